@@ -7,9 +7,9 @@ directory, working directory, a folder of PATH) is touched in threads alone.
 How it works. A run is one `bash -c` in a session of its own; `Sandbox._live` leads it
 from its files to its end.
 
-It prints into files of the state directory, which a thread has made before. That
-thread looks at the disks, too, and no run starts without a look of the last second: so
-a full or broken disk hands tasks back and fails none.
+It prints into pipes. What is small stays in memory, so a short task touches no disk; a
+thread writes the rest into a file. Another thread looks at the disks, and no run starts
+without a look of the last second: so a broken disk hands tasks back and fails none.
 
 What a task starts is found by a *mark*, whatever it does to its session, parents and
 environment: a limit for realtime programs, so high that it is none. Processes inherit
@@ -25,12 +25,12 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import fcntl
 import os
 import re
 import resource
 import signal
 import time
-from _blake2 import blake2b  # hashlib loads OpenSSL: 3.5 MiB
 from functools import partial
 from itertools import accumulate, count
 from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Sequence
@@ -46,13 +46,14 @@ CLOSE_S = 1.0  # the watcher has this long to kill all when the node stops
 PRESS_S = 0.02  # between two looks at what is being ended
 ANSWER_S = 3.0  # a disk that takes longer hangs
 SEEN_S = 1.0  # what was seen of the disks is believed so long
-LOOK_S = 5.0  # between two looks at what running tasks print
-STARTED_S = 0.02  # a start is told with its end, or so long after: that is one change
+LOOK_S = 5.0  # between two looks at a disk that fails
+GATHER_S = 0.02  # a start waits so long to be told with its end, a line for the next
 
+PIPE_BYTES = 1 << 20  # of an output that has become large: the most that Linux allows
+SET_PIPE_BYTES, GET_PIPE_BYTES = 1031, 1032  # fcntl names them since Python 3.10
 TAIL_BYTES = 2000  # of a long stderr: its last line says why a task failed
 KEPT_BYTES = 16 << 20  # of the beginning of an endless output; less is never cut
-CUT = b"\n[leoronic: %d bytes or more were dropped here: this node's disk was full]\n"
-SPARE = 64  # files for outputs that are made at once; a run takes two or three
+CUT = b"\n[leoronic: %d bytes were dropped here: this node's disk was full]\n"
 
 MARKS = 100000  # that a node has: its process number, then five digits, in 32 bits
 NEAR = 100  # process numbers are looked at one by one; of more, all that there are
@@ -96,15 +97,11 @@ class Ended(NamedTuple):
 
 def _read(path: str) -> bytes:
     """Give a file of the kernel's; nothing if it isn't there (any more)."""
-    with contextlib.suppress(OSError), open(path, "rb", 0) as file:
-        return file.read(1 << 16)
-    return b""
-
-
-def _write(path: str, data: bytes) -> None:
-    """Write to a file of the kernel's, if it is there."""
-    with contextlib.suppress(OSError), open(path, "wb", 0) as file:
-        file.write(data)
+    try:
+        with open(path, "rb", 0) as file:
+            return file.read(1 << 14)
+    except OSError:
+        return b""
 
 
 def _numbers(path: str, name: str = "") -> list[int]:
@@ -190,25 +187,63 @@ def marked(pids: Any = None) -> dict[int, list[int]]:
     return found
 
 
+class Output:
+    """What a run prints, or the files that it leaves, packed."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path  # of its file, once it is large
+        self.size = 0
+        self.tail = b""  # all of it while it is small
+
+    @property
+    def is_large(self) -> bool:
+        """Whether it lies in its file."""
+        return self.size > SMALL_OUTPUT_BYTES
+
+    def write(self, piece: bytes, may_cut: bool = True) -> None:
+        """Append a piece; that may block once the output is large.
+
+        Of an output that has half of the disk only the beginning is kept.
+        """
+        unwritten = piece if self.is_large else self.tail + piece
+        self.tail = (self.tail + piece[-SMALL_OUTPUT_BYTES:])[-SMALL_OUTPUT_BYTES:]
+        self.size += len(piece)
+        if self.is_large:
+            with open(self.path, "ab") as file:
+                if may_cut and file.tell() > max(2 * KEPT_BYTES, free_bytes(self.path)):
+                    file.truncate(KEPT_BYTES)
+                    file.write(CUT % (self.size - len(piece) - KEPT_BYTES))
+                file.write(unwritten)
+
+    def last_line(self) -> str:
+        """Give the last line: that of a stderr says why a task failed."""
+        text = self.tail[-TAIL_BYTES:].decode("utf-8", "replace").strip()
+        return re.sub(r"^bash: (-c: )?line \d+: *(\d+ )?", "", text.rpartition("\n")[2])
+
+
 class Run:
     """One run on its way."""
 
-    def __init__(self, effect: Any) -> None:
+    def __init__(self, effect: Any, folder: str) -> None:
         self.key, self.record, self.attempt = effect
         self.needs = self.record.needs
         # Of what is placed for it: its own folder, or its copies (with a number).
-        self.name = "leoronic-" + blake2b(self.key.encode(), digest_size=6).hexdigest()
+        self.name = "leoronic-" + digest_of(self.key.encode())[:12]
         self.has_files = bool(self.needs.files) or self.needs.results is not None
         self.known: dict[str, list[int]] = {}  # how its folder was when it began
         self.go_on: Then = bool  # with an error it breaks off what it waits for
+        self.wake: Then = bool  # ends a `Sandbox._nap`
         self.is_refused = False
         self.pid = self.mark = 0
-        self.printed: list[Any] = []  # files for out, err, and what it leaves
+        kinds = ("out", "err", "left") if self.needs.results else ("out", "err")
+        self.outputs = [Output(f"{folder}/{kind}-{self.name}") for kind in kinds]
+        self.pipes: dict[int, Output] = {}  # that are open
         self.began = self.began_clock = 0.0  # wall clock, and ours
         self.kills: list[int] = []  # by the kernel, before it began
-        self.on_exit: Then | None = None  # gets the status of its bash
-        self.on_gone: Then | None = None  # waits for the end of what that has started
+        self.end: Any = None  # an Ended, once its bash has
+        self.is_gone = False  # so has all that its bash started
         self.cause = ""  # why it was told to stop
+        self.flaw = ""  # why its output isn't whole
         self.kill_at = 0.0  # it is to end by then; 0: whenever it likes
         self.asked: set[int] = set()  # processes that got their TERM
 
@@ -240,11 +275,13 @@ class Sandbox:
         self._environ = task_environ(config.home)
         # Once, for a folder of PATH may hang.
         self._paths = {name: which(name, self._environ) for name in ("bash", "nice")}
-        self._score, self._umask = _read(SCORE), owner.user_umask
+        score = SCORE if os.access(SCORE, os.W_OK) else os.devnull
+        self._score, self._own_score = os.open(score, os.O_WRONLY), _read(score)
         self._nothing = os.open(os.devnull, os.O_RDWR)
         self._load = os.open("/proc/loadavg", os.O_RDONLY)
         self._runs: dict[str, Run] = {}
-        self._disk, self._finder, self._copier = (loop.thread() for _ in range(3))
+        self._disk, self._finder = loop.thread(), loop.thread()
+        self._copier, self._printer = loop.thread(), loop.thread()
         self._copies = Copies(config.directory, self._folder, files)
         self._waiting: list[Then] = []  # for a look at the disks
         self._seen_at = float("-inf")
@@ -252,8 +289,6 @@ class Sandbox:
         self._on_hang = partial(self._know, HANGS)
         self._memory = self._free = 0  # bytes that are free, in memory and on disk
         self._kills: list[int] = []
-        self._spare: list[Any] = []  # empty files for outputs
-        self._used: list[Any] = []  # others, that are to go
         os.makedirs(self._folder, 0o700, exist_ok=True)
         for fd in map(int, os.listdir("/proc/self/fd")):
             with contextlib.suppress(OSError):
@@ -303,44 +338,31 @@ class Sandbox:
     def look(self, then: Then = bool) -> None:
         """Call `then` once a look of the last second has told how the disks are."""
         now = clock()
-        is_fresh = now < self._seen_at + SEEN_S and len(self._spare) > 2
-        if is_fresh or self._trouble == HANGS:
+        if now < self._seen_at + SEEN_S or self._trouble == HANGS:
             then()
             return
         self._waiting.append(then)
         if len(self._waiting) == 1:  # else a look is under way
-            used, self._used = self._used, []
-            printed = [file for run in self._runs.values() for file in run.printed]
-            job = partial(self._see, used, printed, SPARE - len(self._spare))
-            self._disk.do(job, self._on_seen)
+            self._disk.do(self._see, self._on_seen)
             self._loop.timers[self._on_hang] = now + ANSWER_S
 
-    def _see(self, used: list[Any], printed: list[Any], wanted: int) -> Any:
-        """In a thread: look at the disks, and have empty files for outputs."""
-        for file in used:
-            file.close()
-            with contextlib.suppress(FileNotFoundError):  # the store has it
-                os.unlink(file.name)
-        for file in printed:
-            cut(file)
+    def _see(self) -> tuple[int, int, list[int]]:
+        """In a thread: try the disks; give what is free, and the kernel's kills."""
         os.chdir(self._config.directory)  # tasks begin there; it may be a new one
-        with open(self._folder + "/probe", "wb", 0) as probe:
+        with open(f"{self._folder}/probe-{os.getpid()}", "wb", 0) as probe:
             probe.write(bytes(4096))  # only this tells whether tasks can print
-        free = free_bytes(self._config.directory)
-        top = self._folder
-        new = [open(f"{top}/{clock():.9f}", "a+b", 0) for _ in range(wanted)]
-        return new, machine()[2], free, _numbers(*KILLS)
+        os.unlink(probe.name)  # Each look needs a free inode.
+        return machine()[2], free_bytes("."), _numbers(*KILLS)
 
     def _on_seen(self, seen: Any, error: Any) -> None:
         self._loop.timers.pop(self._on_hang, None)
         self._seen_at = clock()
         if error is None:
-            new, self._memory, self._free, self._kills = seen
-            self._spare += new
+            self._memory, self._free, self._kills = seen
         self._know(_why(error) if error else "")
 
     def _know(self, trouble: str) -> None:
-        if self._runs or trouble:  # they print; a disk that fails may work again
+        if trouble:  # It may work again.
             self._loop.timers[self.look] = clock() + LOOK_S
         if trouble != self._trouble:
             self._trouble = trouble
@@ -384,8 +406,7 @@ class Sandbox:
 
     def start(self, effect: Any) -> None:
         """Start a run."""
-        run = self._runs[effect.run] = Run(effect)
-        self._loop.timers.setdefault(self.look, clock() + LOOK_S)
+        run = self._runs[effect.run] = Run(effect, self._folder)
         run.go_on = follow(self._live(run))
 
     def _live(self, run: Run) -> Steps[None]:
@@ -395,39 +416,33 @@ class Sandbox:
             self._begin(run)
         except (OSError, ValueError) as error:
             run.is_refused = True
-            del self._runs[run.key]
-            self._used += run.printed
+            self._let_go(run)
             if run.has_files:
                 self._copier.do(partial(self._copies.remove, run.name))
             self._executor.on_refused(run.key, _why(error))
             return
-        within, ending = self._loop.within, partial(setattr, run, "on_exit")
-        status = yield partial(within, STARTED_S, ending)
-        if status is None:
-            self._executor.on_started(run.key, run.began)
-            status = yield partial(within, run.needs.timeout or float("inf"), ending)
-        if status is None:
-            time_s = run.needs.timeout
-            text = "%gs" % time_s if time_s % 60 else "%dm" % (time_s / 60)
-            self.kill(run.key, "time-out after " + text, GRACE_S)
-            status = yield ending
-        end = self._end_of(run, status)
-        if self._has_left(run):
-            self.kill(run.key, "", GRACE_S)
-            yield partial(setattr, run, "on_gone")
-        yield from self._hand_over(run, end)
+        yield partial(self._nap, run, True)
+        if not run.is_gone:
+            yield from self._attend(run)
+        yield from self._gather(run)
+        self._let_go(run)
+        yield from self._hand_over(run)
+
+    def _let_go(self, run: Run) -> None:
+        del self._runs[run.key]
+        for fd in run.pipes:
+            os.close(fd)
 
     def _prepare(self, run: Run) -> Steps[None]:
         """Look once more at what its grant relied on, and bring its files."""
-        wanted = set(filter(conditions.is_worker, run.needs.conditions))
-        gone = wanted - (yield from self._held(wanted))
-        if gone:
-            raise ValueError(min(gone) + " no longer holds")
+        if run.needs.conditions:
+            wanted = set(filter(conditions.is_worker, run.needs.conditions))
+            gone = wanted - (yield from self._held(wanted))
+            if gone:
+                raise ValueError(min(gone) + " no longer holds")
         if run.has_files:
             yield aside(self._copier, self._copies.place, run)
         yield self.look
-        while len(self._spare) < 3 and not self._trouble:  # others had them
-            yield self.look
         if self._trouble:
             raise ValueError(self._trouble)
         if self._free < run.needs.disk:
@@ -457,46 +472,116 @@ class Sandbox:
         )
         taken = {other.mark for other in self._runs.values()}
         run.mark = next(m for m in count(os.getpid() * MARKS) if m not in taken)
-        run.printed = [self._spare.pop() for _ in range(3 if needs.results else 2)]
         run.kills = self._kills
         run.began, run.began_clock = time.time(), clock()
-        fds = (self._nothing, *(file.fileno() for file in run.printed[:2]))
         words, nice = ["bash", "-c", command], self._config.nice
         if nice:
             more = max(nice - os.getpriority(os.PRIO_PROCESS, 0), 0)
             words = ["nice", "-n", str(more), *words]
-        run.pid = self._spawn(run.mark, words, environ, fds)
+        ends = []
+        try:
+            for output in run.outputs[:2]:
+                ours, theirs = os.pipe()
+                os.set_blocking(ours, False)
+                run.pipes[ours] = output
+                ends.append(theirs)
+            run.pid = self._spawn(run.mark, words, environ, ends)
+        finally:
+            for fd in ends:
+                os.close(fd)
         if nice:  # Else sessions weigh alike, where the kernel groups by them.
-            _write("/proc/%d/autogroup" % run.pid, b"%d" % nice)
+            group = "/proc/%d/autogroup" % run.pid
+            with contextlib.suppress(OSError), open(group, "w") as file:
+                file.write(str(nice))
 
     def _spawn(self, mark: int, words: list[str], environ: Any, fds: Any) -> int:
-        """Start a bash as its user would, but with a mark."""
+        """Start a bash as its user would, but with a mark; `fds`: stdout, stderr."""
         # What it must inherit is ours for a moment.
-        own, umask = resource.getrlimit(resource.RLIMIT_RTTIME), os.umask(self._umask)
+        own = resource.getrlimit(resource.RLIMIT_RTTIME)
+        umask = os.umask(self._owner.user_umask)
         try:
+            with contextlib.suppress(OSError):  # ours is higher
+                os.write(self._score, OOM_SCORE)
             with contextlib.suppress(ValueError):  # the user's limit is lower: no mark
                 resource.setrlimit(resource.RLIMIT_RTTIME, (mark, own[1]))
-            _write(SCORE, OOM_SCORE)
-            return spawn(words, environ, fds, self._paths[words[0]])
+            return spawn(words, environ, (self._nothing, *fds), self._paths[words[0]])
         finally:
-            _write(SCORE, self._score)
             os.umask(umask)
             resource.setrlimit(resource.RLIMIT_RTTIME, own)
+            with contextlib.suppress(OSError):
+                os.write(self._score, self._own_score)
 
     def run_marked_lines(self, launcher: str) -> None:
         """Run what the user wrote into the launcher; it ends with this node."""
         words = ["bash", "-c", 'bash "$0" --marked-lines &', launcher]
         last = os.getpid() * MARKS + MARKS - 1
-        pid = self._spawn(last, words, self._environ, (self._nothing, 1, 2))
+        pid = self._spawn(last, words, self._environ, (1, 2))
         self._copier.do(partial(os.waitpid, pid, 0))  # a moment, if it can fork
+
+    def _attend(self, run: Run) -> Steps[None]:
+        """Tell that a run has started; take what it prints until it is gone."""
+        self._executor.on_started(run.key, run.began)
+        time_s = run.needs.timeout
+        text = "%gs" % time_s if time_s % 60 else "%dm" % (time_s / 60)
+        stop = partial(self.kill, run.key, "time-out after " + text, GRACE_S)
+        if time_s:
+            self._loop.timers[stop] = run.began_clock + time_s
+        while not run.is_gone:
+            came = yield from self._gather(run)
+            if not run.is_gone:  # Who prints line by line mustn't wake us for each.
+                is_chatty = 0 < came < SMALL_OUTPUT_BYTES // 2
+                yield partial(self._nap, run, is_chatty)
+        self._loop.timers.pop(stop, None)
+
+    def _nap(self, run: Run, is_brief: bool, then: Then) -> None:
+        """Wait until a run is gone or prints more; a brief nap is for GATHER_S."""
+        pipes = [] if is_brief else list(run.pipes)
+
+        def wake() -> None:
+            self._loop.timers.pop(run.wake, None)
+            run.wake = bool
+            for fd in pipes:
+                self._loop.unwatch(fd)
+            then()
+
+        run.wake = wake
+        if is_brief:
+            self._loop.timers[wake] = clock() + GATHER_S
+        for fd in pipes:
+            self._loop.watch(fd, wake)
+
+    def _gather(self, run: Run) -> Steps[int]:
+        """Take all that is in the pipes of a run now; give how much that was."""
+        came = 0
+        for fd, output in list(run.pipes.items()):
+            try:
+                piece = os.read(fd, fcntl.fcntl(fd, GET_PIPE_BYTES))
+            except BlockingIOError:
+                continue
+            came += len(piece)
+            if not piece:
+                del run.pipes[fd]
+                os.close(fd)
+            elif output.size + len(piece) <= SMALL_OUTPUT_BYTES:
+                output.write(piece)
+            else:
+                with contextlib.suppress(OSError):  # This user has many such pipes.
+                    fcntl.fcntl(fd, SET_PIPE_BYTES, PIPE_BYTES)
+                try:
+                    yield aside(self._printer, output.write, piece)
+                except OSError as error:
+                    run.flaw = "what it prints can't be kept: " + _why(error)
+                    self.kill(run.key, run.flaw, GRACE_S)
+        return came
 
     def reap(self) -> None:
         """Take the ends of shells: a child has ended."""
-        for run in [run for run in self._runs.values() if run.on_exit]:
+        for run in [run for run in self._runs.values() if run.pid and not run.end]:
             pid, status = os.waitpid(run.pid, os.WNOHANG)
-            if pid and run.on_exit:
-                then, run.on_exit = run.on_exit, None
-                then(status)
+            if pid:
+                run.end = self._end_of(run, status)
+                run.is_gone = not self._has_left(run)
+                run.wake() if run.is_gone else self.kill(run.key, "", GRACE_S)
         if os.waitpid(self._watcher, os.WNOHANG)[0]:  # a task may have killed it
             os.close(self._life)
             self._watch()
@@ -523,7 +608,8 @@ class Sandbox:
             if last == seen:
                 return False
             new = range(seen + 1, last + 1)
-            if run.mark in marked(new if 0 < len(new) <= NEAR else None):
+            shells = {one.pid for one in self._runs.values() if not one.end}
+            if run.mark in marked({*new} - shells if 0 < len(new) <= NEAR else None):
                 return True
             seen = last  # one may have started another and ended before we came to it
 
@@ -542,31 +628,32 @@ class Sandbox:
         left = marked()
         for run in [run for run in self._runs.values() if run.kill_at]:
             # Its bash has no mark if its user's limit is lower.
-            pids = left.get(run.mark) or [run.pid] * bool(run.on_exit)
+            pids = left.get(run.mark) or [run.pid] * (not run.end)
             foreign = [pid for pid in pids if not run.press(pid)]
-            if run.on_gone is not None and foreign == pids:
-                run.on_gone()
+            if run.end and foreign == pids:
+                run.is_gone = True
+                run.wake()
             else:
                 self._loop.timers[self._press] = clock() + PRESS_S
 
-    def live_output(self, key: str, which: str) -> str:
-        """Give the file in which a run's `out` or `err` gathers; '': it has ended."""
-        run = self._runs.get(key)
-        return run.printed[which == "err"].name if run and run.pid else ""
+    def live_output(self, key: str, which: str) -> bytes | str:
+        """Give a run's `out` or `err` so far, or its file; KeyError: it has ended."""
+        output = self._runs[key].outputs[which == "err"]
+        return output.path if output.is_large else output.tail
 
-    def _hand_over(self, run: Run, end: Ended) -> Steps[None]:
+    def _hand_over(self, run: Run) -> Steps[None]:
         """Tell the end of a run, with what it has printed and left."""
-        del self._runs[run.key]
-        most = max(file.seek(0, os.SEEK_END) for file in run.printed)
+        end, (out, err, *_) = run.end, run.outputs
+        if run.flaw or (end.exit and not end.cause):
+            end = end._replace(exit=end.exit or 1, cause=run.flaw or err.last_line())
         small: dict[str, bytes] = {}
         try:
-            is_large = most > SMALL_OUTPUT_BYTES
-            if run.has_files or is_large or end.took > SEEN_S:
-                thread = self._files.disk if is_large else self._disk
-                thread = self._copier if run.has_files else thread
-                end = yield aside(thread, self._keep, run, end, small)
+            if run.has_files or out.is_large or err.is_large:
+                thread = self._copier if run.has_files else self._files.disk
+                kept = yield aside(thread, self._keep, run, small)
             else:  # All is in memory: no disk is asked.
-                end = self._keep(run, end, small)
+                kept = self._keep(run, small)
+            end = Ended(*end[:6], *kept)
         except Exception as error:  # of whatever kind: the run is over
             why = "what it left can't be kept: " + _why(error)
             self._executor.killed.setdefault(run.key, why)  # another node tries it
@@ -577,52 +664,31 @@ class Sandbox:
             yield self.look
             if self._trouble and not any(full in self._trouble for full in FULL):
                 self._executor.killed.setdefault(run.key, self._trouble)
-        self._used += run.printed
         self._owner.on_run_ended(end, small)
 
-    def _keep(self, run: Run, end: Ended, small: dict[str, bytes]) -> Ended:
+    def _keep(self, run: Run, small: dict[str, bytes]) -> list[Any]:
         """Take what it has printed and left; remove what was placed for it."""
         try:
-            for file in run.printed:
-                cut(file)
-            if end.exit and not end.cause:
-                end = end._replace(cause=last_line(run.printed[1]))
             if run.needs.results and run.key not in self._executor.killed:
                 folder = os.path.join(self._config.directory, run.name)
                 wanted = conditions.split_list(run.needs.results)
-                with open(run.printed[2].fileno(), "wb", closefd=False) as file:
-                    file.writelines(pack(folder, ".", run.known, wanted))
-            out, err, *left = (self._take(file, small) for file in run.printed)
+                for piece in pack(folder, ".", run.known, wanted):
+                    run.outputs[2].write(piece, may_cut=False)
+            return [self._take(output, small) for output in run.outputs]
         finally:
             if run.has_files:
                 self._copies.remove(run.name, has_run=True)
-        return end._replace(out=out, err=err, left=left[0] if left else None)
+            for output in run.outputs:
+                if output.is_large and os.path.exists(output.path):
+                    os.unlink(output.path)
 
-    def _take(self, file: Any, small: dict[str, bytes]) -> list[Any]:
+    def _take(self, output: Output, small: dict[str, bytes]) -> list[Any]:
         """Give size and digest of an output: the store has it, or it is in `small`."""
-        size = file.seek(0, os.SEEK_END)
-        if size > SMALL_OUTPUT_BYTES:
-            return [size, self._files.adopt(file.name)]
-        data = os.pread(file.fileno(), size, 0)
-        digest = digest_of(data) if data else ""
-        small.update({digest: data} if data else {})
-        return [size, digest]
-
-
-def cut(file: Any) -> None:
-    """Keep only the beginning of an output that has half of the disk."""
-    size = file.seek(0, os.SEEK_END)
-    if size > 2 * KEPT_BYTES and size > free_bytes(file.fileno()):
-        file.truncate(KEPT_BYTES)
-        file.write(CUT % (size - KEPT_BYTES))
-
-
-def last_line(file: Any) -> str:
-    """Give the last line of a stderr: it says why a task failed."""
-    size = file.seek(0, os.SEEK_END)
-    tail = os.pread(file.fileno(), TAIL_BYTES, max(size - TAIL_BYTES, 0))
-    last = tail.decode("utf-8", "replace").strip().rpartition("\n")[2]
-    return re.sub(r"^bash: (-c: )?line \d+: *(\d+ )?", "", last)
+        if output.is_large:
+            return [os.path.getsize(output.path), self._files.adopt(output.path)]
+        digest = digest_of(output.tail) if output.size else ""
+        small.update({digest: output.tail} if digest else {})
+        return [output.size, digest]
 
 
 def _why(error: Exception) -> str:

@@ -27,10 +27,10 @@ import conditions
 from cluster.membership import GONE_SILENT_S
 from commands import control
 from commands.control import Call, Core, No, Steps, Wrong, counted, quoted
+from node.files import piece_of
 from node.loop import earliest, harmless, printable
-from node.machine import HOME, tail
+from node.machine import HOME
 from node.settings import format_duration, format_size
-from node.streams import aside
 from taskqueue import LIVING, UNFINISHED, Phase, Record, State
 
 MANY = 1 << 20  # words; `leoronic_del_task` of every task there is
@@ -506,7 +506,8 @@ def attend(
             yield call.control.until(soon)
     found: list[Record] = []
     for one in waited:
-        found.append(core.queue.records.get(one.key, one))
+        is_final = one.state is State.DONE and not one.home  # To unpack one costs.
+        found.append(one if is_final else core.queue.records.get(one.key, one))
         if found[-1].brought not in ("", HOME):
             call.err(f"{found[-1].shown}: {found[-1].brought}")
         yield from call.turn()
@@ -596,9 +597,7 @@ def piece(call: Call, record: Record, run_key: str, which: str, at: int) -> Step
         where = f"{run.detail.get('node', 'the node')}, where {record.shown} ran,"
         again = f"Try later, or: leoronic_retry {record.shown}"
         raise No(f"{where} doesn't give its output. {again}")
-    if isinstance(found, str):  # a file
-        return (yield aside(role.store.disk, tail, found, at))[1], size
-    return found[at:], size
+    return (yield from piece_of(found, at, role.store.disk))[1], size
 
 
 def get_output(call: Call) -> Steps:

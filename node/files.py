@@ -47,6 +47,7 @@ from node.store import SMALL_OUTPUT_BYTES, Kept, Store, digest_of_file
 from node.streams import CUT, Steps, Stream, Streams, Then, aside, follow, words
 
 PIECE_BYTES = 1 << 20  # read at once
+SHOWN_BYTES = 256 << 10  # of what a task prints, in one answer
 PATH_CHARS_MAX = 4096  # Linux takes no longer ones
 COMING_MAX = 4  # files that come at once, and as many outputs; the others wait in line
 OUTPUTS_MAX = 10_000  # wanted at once; others are fetched when somebody asks for them
@@ -244,6 +245,19 @@ class Contents:
         finally:
             stream.fail(CUT)
         return list(json.loads(said.decode("ascii"))["said"])
+
+
+def piece_of(found: bytes | str, at: int, thread: Thread) -> Steps[Any]:
+    """Give the size of a content, and a piece of it from that byte on."""
+
+    def read() -> tuple[int, bytes]:
+        with open(found, "rb", 0) as file:
+            size = file.seek(0, os.SEEK_END)
+            return size, os.pread(file.fileno(), SHOWN_BYTES, min(at, size))
+
+    if isinstance(found, bytes):
+        return len(found), found[at:]
+    return (yield aside(thread, read))
 
 
 def _pieces(found: bytes | str) -> Iterator[bytes]:

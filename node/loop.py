@@ -121,6 +121,7 @@ class Loop:
         self.timers: dict[OnReady, float] = {}
         self._tick = tick
         self._selector = selectors.DefaultSelector()
+        self._watched: dict[int, tuple[OnReady, OnReady | None]] = {}  # by descriptor
         self._soon: SimpleQueue[OnReady] = SimpleQueue()
         self._in, self._out = socket.socketpair()
         self._out.setblocking(False)
@@ -145,9 +146,10 @@ class Loop:
         ready = self._selector.select(max(first - now, 0))
         self.on_wake()
         for key, mask in ready:
-            for function, event in zip(key.data, (1, 2)):  # EVENT_READ, EVENT_WRITE
-                if mask & event and function is not None:
-                    self._call(function)
+            both = self._watched.get(key.fd, ())  # none: one before it has unwatched it
+            for call, event in zip(both, (1, 2)):  # EVENT_READ, EVENT_WRITE
+                if mask & event and call is not None:
+                    self._call(call)
 
     def _call(self, function: OnReady) -> None:
         try:
@@ -172,13 +174,15 @@ class Loop:
     def watch(self, fd: int, on_read: OnReady, on_write: OnReady | None = None) -> None:
         """Call functions when a file is ready; watching again replaces them."""
         events = selectors.EVENT_READ | (selectors.EVENT_WRITE if on_write else 0)
-        is_new = fd not in self._selector.get_map()
-        change = self._selector.register if is_new else self._selector.modify
-        change(fd, events, (on_read, on_write))
+        if fd not in self._watched:
+            self._selector.register(fd, events)
+        elif self._watched[fd][1] != on_write:
+            self._selector.modify(fd, events)
+        self._watched[fd] = on_read, on_write
 
     def unwatch(self, fd: int) -> None:
         """Watch a file no longer."""
-        if fd in self._selector.get_map():
+        if self._watched.pop(fd, None):
             self._selector.unregister(fd)
 
     def thread(self) -> Thread:

@@ -19,14 +19,13 @@ from typing import Any, Callable, Mapping
 import net
 import sandbox
 from node import discovery, settings
-from node.files import Contents, Folder
+from node.files import Contents, Folder, piece_of
 from node.loop import CLOSE_S, STOP_S, VERSION, LogFile, Loop, clock, say
 from node.store import Store
-from node.streams import CUT, GAP, UNREACHABLE, Steps, Stream, Streams, aside, follow
+from node.streams import CUT, GAP, UNREACHABLE, Steps, Stream, Streams, follow
 from taskqueue import Record
 
 HOME = "home"  # the files of a task are where they belong, and nothing is odd
-LIVE_BYTES = 256 << 10  # of what a task prints just now, in one answer
 
 
 class Machine:
@@ -150,12 +149,9 @@ class Machine:
 
     def _live(self, stream: Stream, run: str, which: str, offset: int) -> Steps[None]:
         """Give a piece of what a run prints that goes on here."""
-        path = self.sandbox.live_output(run, which)
-        try:
-            found = yield aside(self.store.disk, tail, path, offset)
-        except OSError:  # It has ended.
-            found = {}, b""
-        stream.answer(*found)
+        found = self.sandbox.live_output(run, which)
+        size, piece = yield from piece_of(found, offset, self.store.disk)
+        stream.answer({"size": size}, piece)
 
     # --- what ends here ---------------------------------------------------------------
 
@@ -191,14 +187,6 @@ class Machine:
         if stuck != former:
             works = "the disk works again; this node takes tasks"
             self.tell("this node takes no tasks: " + stuck if stuck else works)
-
-
-def tail(path: str, offset: int) -> tuple[dict[str, int], bytes]:
-    """Give the size of what was printed, and a piece of it."""
-    with open(path, "rb", 0) as file:
-        size = os.fstat(file.fileno()).st_size
-        file.seek(min(offset, size))
-        return {"size": size}, file.read(LIVE_BYTES)
 
 
 # What is done for each effect of a core's (cluster/worker.py).

@@ -46,7 +46,7 @@ class Box(Told):
         facts = dict(home=str(self.home), directory=str(self.work), nice=0, memory=None)
         facts = SimpleNamespace(**{**facts, **more})
         files = SimpleNamespace(path=lambda digest: str(self.store / digest))
-        files.adopt, files.disk = os.path.basename, self.loop.thread()
+        files.adopt, files.disk = self.adopt, self.loop.thread()
         self.box = sandbox.Sandbox(self.loop, facts, self, files, self)
 
     def close(self):
@@ -57,8 +57,11 @@ class Box(Told):
         with contextlib.suppress(ChildProcessError):
             os.waitpid(watcher, 0)
         signal.set_wakeup_fd(-1)  # Else a later test's file gets numbers of signals.
-        for file in self.box._spare + self.box._used:  # A node leaves them to its end.
-            file.close()
+
+    def adopt(self, path):
+        with open(path, "rb") as file:
+            self.small[path] = file.read()
+        return path
 
     def on_run_ended(self, event, small):
         self.ends[event.run] = event
@@ -190,16 +193,44 @@ def test_tasks_yield_to_their_node_and_to_others(tmp_path, monkeypatch):
 
 def test_an_endless_output_leaves_room_on_the_disk(box, monkeypatch):
     monkeypatch.setattr(sandbox, "KEPT_BYTES", 1000)
-    monkeypatch.setattr(sandbox, "SEEN_S", 0.02)
-    monkeypatch.setattr(sandbox, "LOOK_S", 0.02)
     monkeypatch.setattr(sandbox, "free_bytes", lambda _: 5000)
-    cut = "until (($(stat -Lc %s /proc/$$/fd/5) < 3000)); do sleep 0.02; done"
-    loud = "for i in {1..60}; do printf '%0999d\\n' $i; done"
-    end = box.run("exec 5>&1; echo first; %s; %s; echo last; exit 3" % (loud, cut))
+    end = box.run("echo first; head -c 20000000 /dev/zero; echo last; exit 3")
     out = box.small[end.out[1]]
-    assert end.exit == 3 and len(out) == end.out[0] < 3100
-    assert out.startswith(b"first\n") and out.endswith(b"\nlast\n")
-    assert b"bytes or more were dropped here" in out
+    assert end.exit == 3 and len(out) == end.out[0] < 2 * MIB
+    assert out.startswith(b"first\n") and out.endswith(b"last\n")
+    dropped = int(out.split(b"[leoronic: ")[1].split()[0])
+    assert dropped + out.count(b"\0") == 20000000
+
+
+@pytest.mark.parametrize("size", [0, 65532, 65533, 5 * MIB])
+def test_an_output_is_whole_also_if_a_task_opens_it_again_by_name(box, size):
+    script = "echo a; head -c %d /dev/zero >/dev/stdout; sleep 0.1; echo z >/dev/fd/1"
+    assert box.out(script % size) == "a\n" + "\0" * size + "z\n"
+
+
+def test_a_task_that_prints_line_by_line_or_closes_its_outputs_seldom_wakes_us(box):
+    turns = []
+    box.loop.on_wake = lambda: turns.append(1)
+    lines = "for i in {1..2000}; do echo $i; for j in {1..100}; do :; done; done"
+    end = box.run(lines + "; exec >&- 2>&-; sleep 0.3")
+    assert len(box.small[end.out[1]].split()) == 2000
+    assert len(turns) < 10 + 3 * end.took / sandbox.GATHER_S
+
+
+def test_a_task_whose_output_cant_be_written_is_stopped_and_says_why(box, monkeypatch):
+    def full(_):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    for command in ("yes", "head -c 70000 /dev/zero"):
+        run = box.start("echo >up; while [ -e up ]; do sleep 0.01; done; " + command)
+        box.wait_for("up")
+        monkeypatch.setattr(sandbox, "free_bytes", full)
+        (box.work / "up").unlink()
+        box.until(lambda run=run: run in box.ends)
+        assert box.ends[run].exit and "No space left" in box.ends[run].cause
+        monkeypatch.undo()
+        box.box._seen_at = 0.0
+    assert not box.killed and not os.listdir(str(box.home / "runs"))
 
 
 def test_the_cause_of_an_end_is_told_in_words(box, monkeypatch):
@@ -395,7 +426,9 @@ def test_what_another_users_process_prints_later_is_in_no_other_output(
         raise PermissionError
 
     monkeypatch.setattr(os, "kill", kill)
-    late = "(until [ -e go ]; do sleep 0.01; done; echo late; echo >gone) &"
+    late = (
+        "(trap : PIPE; until [ -e go ]; do sleep 0.01; done; echo late; echo >gone) &"
+    )
     assert box.out(late) == ""
     monkeypatch.undo()
     box.box._seen_at = 0.0
@@ -465,7 +498,7 @@ def test_a_large_output_on_its_way_to_the_store_holds_up_no_other_task(
 
 
 def test_as_many_tasks_as_there_are_cores_begin_at_once(box):
-    runs = {box.start("true") for _ in range(sandbox.SPARE)}
+    runs = {box.start("true") for _ in range(64)}
     box.until(lambda: set(box.ends) == runs)
 
 
