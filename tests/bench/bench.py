@@ -13,11 +13,13 @@ import argparse
 import os
 import platform
 import re
+import socket
 import statistics
 import subprocess
 import sys
 import time
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
@@ -88,9 +90,9 @@ def seconds(command, **more):
     return time.monotonic() - began
 
 
-def xargs():
+def xargs(command="true"):
     """Give tasks per second of xargs: fork and exec of bash, on two processors."""
-    script = "seq %d | xargs -P2 -n1 bash -c true" % options.tasks
+    script = "seq %d | xargs -P2 -n1 bash -c '%s'" % (options.tasks, command)
     return options.tasks / seconds(["bash", "-c", script])
 
 
@@ -107,15 +109,13 @@ def one_node():
     fetch = (fetch + "leoronic_get_output $id; done") % options.tasks
     with ExitStack() as stack:
         (node,) = cluster(stack, 1, cores=2)
-        rate(node)  # the first round starts the shells
-        for what, words in (
-            ("`true`", ["true"]),
-            ("`echo hello`", ["echo hello"]),
-            ("`echo hello`, each output fetched by the shell", ["echo hello", fetch]),
-        ):
-            found = beside(xargs, lambda words=words: rate(node, *words))
-            what = "one node, %d x %s, tasks/s" % (options.tasks, what)
-            row(what, *found, "xargs -P2")
+        for command, after in (("true", ""), ("echo $HOME", ""), ("echo $HOME", fetch)):
+            found = beside(partial(xargs, command), partial(rate, node, command, after))
+            what = "`%s`" % command + ", each output fetched" * bool(after)
+            row(f"one node, {options.tasks} x {what}, tasks/s", *found, "xargs -P2")
+            if command == "true":
+                count = options.tasks * options.rounds
+                row(f"idle comrade after {count:,} tasks, MiB", [pss(*all_of(node))])
 
 
 def one_node_full():
@@ -153,6 +153,34 @@ def one_at_a_time():
         ):
             found = beside(lambda: each("bash -c true"), lambda s=script: each(s))
             row(what, *found, "`bash -c true`", is_cost=True)
+
+
+def large_file():
+    """1 GiB of FILES: hashed, sent to two others, used on one; beside one `cat`."""
+
+    def cat(node):
+        run(node, "head -c 1G /dev/urandom >large; sync large")
+        with socket.socket() as listener, open(node.directory / "copy", "wb") as copy:
+            listener.bind((node.address, 0))
+            listener.listen()
+            send = "cat large >/dev/tcp/%s/%d" % listener.getsockname()
+            with subprocess.Popen(["bash", "-c", send], cwd=node.directory):
+                began = time.monotonic()
+                subprocess.run(
+                    "cat", stdin=listener.accept()[0], stdout=copy, check=True
+                )
+                took = time.monotonic() - began
+        os.unlink(copy.name)
+        return 1024 / took
+
+    add = "leoronic_add_task 1K 1 1K true 'worker:is %s' large 'wc -c <large'"
+    script, pairs = add % ADDRESSES[2] + "; leoronic_wait", []
+    for _ in range(options.rounds):
+        with ExitStack() as stack:
+            node = cluster(stack, 3, cores=1)[0]
+            pairs.append((cat(node), 1024 / timed(node, script)))
+    floors, values = zip(*pairs)
+    row("1 GiB of FILES to three comrades, MiB/s", values, floors, "`cat` over TCP")
 
 
 def first_task():
@@ -220,7 +248,7 @@ def pss(*pids):
 
 
 def all_of(node):
-    """Give the processes of a node: itself, shells, watcher, relay."""
+    """Give the processes of a node: itself, watcher, relay."""
     parents = {int(p): stat_of(p)[1:2] for p in os.listdir("/proc") if p.isdigit()}
     found = [node.pid, *processes_of(node.home)]
     for pid in found:  # it grows on the way
@@ -274,6 +302,7 @@ def idle():
 
 
 QUICK = (one_node, one_node_full, three_nodes, one_at_a_time, many, idle, first_task)
+QUICK += (large_file,)
 BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
 
 if __name__ == "__main__":
