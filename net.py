@@ -49,7 +49,7 @@ FRAME_BYTES_MAX = 1 << 20  # a record with the longest command, escaped, fits
 PIECE_BYTES = 16 << 10  # on its way at once: 2 s at 64 kbit/s don't look like death
 SEND_BUFFER_BYTES = 64 << 10  # fills 100 Mbit/s at 5 ms
 WAITING_BYTES_MAX = 4 << 20  # a peer so far behind is closed; comparing makes it good
-READ_BYTES = 64 << 10  # at a time, so that the loop soon turns to the next
+READ_BYTES = 120 << 10  # at a time; from 128 KiB on, malloc asks the kernel each time
 
 OPTIONS = (
     (socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES),
@@ -237,7 +237,7 @@ class Codec:
 
     def _frames(self) -> list[Frame]:
         """Take the frames that are whole."""
-        data, at, frames = bytes(self._in), 0, []
+        data, at, frames = self._in, 0, []
         while len(data) >= at + HEAD.size:
             size, number = HEAD.unpack_from(data, at)
             if size > FRAME_BYTES_MAX or number >= len(KINDS):
@@ -245,10 +245,11 @@ class Codec:
             end = at + HEAD.size + size
             if len(data) < end + SEAL_BYTES:
                 break
-            self._heard.update(data[at:end])
+            frame = bytes(memoryview(data)[at:end])
+            self._heard.update(frame)
             if self._heard.digest() != data[end : end + SEAL_BYTES]:
                 raise Closed(End.CLOSED)
-            frames.append((KINDS[number], decode(data[at + HEAD.size : end])))
+            frames.append((KINDS[number], decode(frame[HEAD.size :])))
             at = end + SEAL_BYTES
         del self._in[:at]
         return frames

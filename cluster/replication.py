@@ -31,7 +31,7 @@ from functools import partial
 from itertools import islice
 from typing import Any, Callable, Dict, Iterable, Mapping
 
-from taskqueue import LIVING, NUMBER_MAX, Queue, Record, canonical, leaf_of
+from taskqueue import NUMBER_MAX, Queue, Record, canonical, leaf_of
 
 WINDOW = 8  # frames under way to a peer
 SOON_S = 0.05  # what nobody waits for gathers so long before it is sent or written
@@ -43,6 +43,7 @@ FAN = 256  # hashes of a level
 FAN_A_FRAME = 16  # of them shown with all that is below: 70 KB of a long queue
 DIFFERS = 3  # heartbeats in a row with another root, then copies are compared again
 FIRST_WRITES = 30  # of a lone node: till then it begins only what the disk knows of
+BURST = 30  # writes of a lone node that needn't wait for SOON_S
 COPY_S = 3.0  # a grant waits so long for another comrade that knows of it
 PATIENCE_S = 1.9  # for another comrade's disk: 2 s with a turn
 DISK_RETRY_S = 2.0  # after a write that failed
@@ -127,6 +128,7 @@ class Replication:
         self._under_way: dict[int, tuple[float, list[str], OnWritten, int]] = {}
         self._purged = 0  # changes of PURGED that the disk has
         self._write_at = 0.0  # what nobody waits for; NEVER: such a write is under way
+        self._rested_at = 0.0  # the end of the last pause between two of them
         self.is_stuck = False  # the disk hangs
         self._alone_since = -1.0
 
@@ -158,11 +160,11 @@ class Replication:
         """Note that a record changed: the disk and the peers are to have it."""
         key = record.key
         self.dirty[key] = None
-        if not is_gone and any(run.phase in LIVING for run in record.runs.values()):
+        if not is_gone and record.runs and record.living():
             self.living.setdefault(key, self.node.now)
         else:
             self.living.pop(key, None)
-        for box in self._concerned(record):
+        for box in self._concerned(record) if self.boxes else ():
             if is_gone:
                 box.drop(key)
             elif not (self.source and self.hears(box.peer, self.source)):
@@ -428,9 +430,12 @@ class Replication:
             self.node.on_stuck(self.is_stuck)
 
     def _rest(self, error: str) -> None:
-        # A lone comrade's disk is all that knows of its runs if it is killed.
-        pause = SOON_S if self.comrades else 0.0
-        self._write_at = self.node.now + (DISK_RETRY_S if error else pause)
+        # A lone comrade's disk is all that knows of its runs if it is killed: so it
+        # may catch up on the pauses that it didn't need (a token bucket).
+        now = self.node.now
+        since = now if self.comrades else max(self._rested_at, now - BURST * SOON_S)
+        self._rested_at = since + SOON_S
+        self._write_at = now + DISK_RETRY_S if error else self._rested_at
 
     def is_clean(self) -> bool:
         """Say whether the disk has everything."""

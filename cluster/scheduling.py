@@ -80,9 +80,13 @@ class Worker:
 
     def used(self) -> tuple[int, int, int]:
         """Give cores, memory and disk that the runs on this machine asked for."""
-        needs = [r.needs for worker in self.machine for r in worker.runs.values()]
-        cores, memory = sum(n.cores for n in needs), sum(n.memory for n in needs)
-        return cores, memory, sum(n.disk for n in needs)
+        cores = memory = disk = 0
+        for worker in self.machine:
+            for record in worker.runs.values():
+                cores += record.needs.cores
+                memory += record.needs.memory
+                disk += record.needs.disk
+        return cores, memory, disk
 
     def lacks(self, needs: Needs) -> list[str]:
         """Say why such a task can't ever run here as things are; empty: it could."""
@@ -102,7 +106,7 @@ class Worker:
         found = []
         if self.runs and is_alone:
             found.append("wants the node for itself: %d there" % len(self.runs))
-        if any(record.is_alone() for record in self.runs.values()):
+        if any(map(Record.is_alone, self.runs.values())):
             found.append("a task has the node for itself")
         found += short_of("cores", needs.cores, self.cores - cores, "free")
         found += short_of("memory", needs.memory, free, "free")
@@ -112,7 +116,7 @@ class Worker:
         """Say whether it gets nothing at all now."""
         if self.draining or self.stuck or len(self.runs) >= self.cores:
             return True
-        return any(record.is_alone() for record in self.runs.values())
+        return any(map(Record.is_alone, self.runs.values()))
 
 
 # What a task asks of a worker (`here`: its `worker:` conditions), and whom it passes
@@ -179,7 +183,7 @@ class Scheduler:
             self.place(record)
         elif old is State.WAITING or new not in UNFINISHED:
             self._let_go(record)
-        if new not in UNFINISHED:
+        if new not in UNFINISHED and self._awaited:
             over = ("queue:done " + record.root, "queue:after " + record.root)
             for text in (*over, conditions.IS_FIRST):
                 self._reopen(text)
@@ -480,9 +484,11 @@ class Scheduler:
         """Call the runs of who is gone lost; grant tasks, most idle workers first."""
         for writer in [w for w, runs in self.runs.items() if runs and is_gone(w)]:
             self.lose(writer)
-        free = [w for w in self.workers.values() if self.ready and not w.is_full()]
-        while free:
-            free.sort(key=lambda w: (w.used()[0] - w.cores, w.name, w.writer))
+        free = list(self.workers.values())
+        while free and self.ready:
+            free = [worker for worker in free if not worker.is_full()]
+            if free[1:]:
+                free.sort(key=lambda w: (w.used()[0] - w.cores, w.name, w.writer))
             free = [worker for worker in free if self._serve(worker, now, ballot)]
 
     def lose(self, writer: str) -> None:

@@ -44,8 +44,8 @@ DISK_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS)
 ON_ONE = ("queue:done", "queue:after")  # conditions on one task
 NAMES = "Write up to 64 letters, digits, dots, dashes or underscores, not all or last"
 LINE_CHARS = 250000  # no task is longer
-WORD = r"""'[^']*'|"[^"\\]*"|[^ \t\r\n'"\\]+"""
-EASY = re.compile(rf"[ \t\r]*(?:(?:{WORD})(?:[ \t\r]+|$))*")
+WORD = re.compile(r"""'[^']*'|"[^"\\]*"|[^ \t\r\n'"\\]+""")
+EASY = re.compile(rf"[ \t\r]*(?:(?:{WORD.pattern})(?:[ \t\r]+|$))*")
 CHECKED = 10  # of the tasks just added: can they ever start?
 LONG = "alone on= if= after= name= timeout= retries= priority= send= no-send results="
 LONG_OPTIONS = [*LONG.split(), "no-results", "home="]
@@ -259,7 +259,8 @@ def read(line: str | list[str]) -> NewTask:
     """Read a task, a line or its words: options, seven fields, and perhaps an ID."""
     try:
         words = split(line) if isinstance(line, str) else line
-        options, fields = getopt(words, "", OPTIONS)
+        has_options = words and words[0][:2] == "--"  # -5 is a wrong MEMORY
+        options, fields = getopt(words, "", OPTIONS) if has_options else ([], words)
     except ValueError:
         raise Wrong("a quote is not closed, or a backslash ends the line") from None
     except GetoptError as problem:
@@ -280,7 +281,7 @@ def split(line: str) -> list[str]:
     """Split a line into words, as a shell would; ValueError: a quote is open."""
     line = line[:LINE_CHARS]
     if EASY.fullmatch(line):  # shlex needs the square of a word's length
-        return [w[1:-1] if w[0] in "'\"" else w for w in re.findall(WORD, line)]
+        return [w[1:-1] if w[0] in "'\"" else w for w in WORD.findall(line)]
     return shlex.split(line)
 
 
@@ -458,7 +459,10 @@ def _add_lines(call: Call, lines: Iterable[tuple[str, Any]]) -> Steps:
     roots: dict[str, str] = {}  # ids of earlier lines -> their keys
     for place, line in lines:
         try:
-            tasks.append((yield from _finish(call, read(line), kept, roots)))
+            task = read(line)
+            if task.needs.files:
+                task = yield from _with_files(call, task, kept)
+            tasks.append(_resolved(call, task, roots))
         except Wrong as problem:
             raise type(problem)(f"{place}{problem}") from None
         yield from call.turn()
@@ -472,20 +476,33 @@ def _add_lines(call: Call, lines: Iterable[tuple[str, Any]]) -> Steps:
     yield from _print_ids(call, tasks)
 
 
-def _finish(call: Call, task: NewTask, kept: Any, roots: Any) -> Steps:
-    """Have a task's files kept, and find what it refers to."""
-    core, needs, files = call.core, task.needs, []
-    for name in (file.name for file in needs.files):
+def _with_files(call: Call, task: NewTask, kept: dict[str, Any]) -> Steps:
+    """Have a task's FILES kept; say if its command won't find them."""
+    names, texts = [file.name for file in task.needs.files], task.needs.conditions
+    for name in names:
         kept[name] = kept.get(name) or (yield from _keep(call, name, "FILES"))
-        files.append(File(name, *kept[name][:3]))
-    texts = [look_up(core, text, roots) for text in needs.conditions]
-    if needs.keep_names:
+    files = tuple(File(name, *kept[name][:3]) for name in names)
+    if task.needs.keep_names:
         places = {kept_name(file.name): file.digest for file in files}
         if len(places) < len(files):
             raise Wrong("two FILES have the same name. Leave out --keep-names")
-        texts += (f"{conditions.MAY_PLACE} {d} {name}" for name, d in places.items())
-    needs = needs._replace(conditions=tuple(filter(None, texts)), files=tuple(files))
-    task = sound(task._replace(needs=needs))
+        texts += tuple(f"{conditions.MAY_PLACE} {d} {n}" for n, d in places.items())
+    else:
+        left = dict(enumerate(map(quoted, names)))
+        odd = renames(task.command, names, lambda i: left.pop(i, ""))[1]
+        what = "COMMANDS doesn't say %s as FILES does, so the task won't find it"
+        for text in [*odd, *map(what.__mod__, left.values())]:
+            call.err(text)
+    return task._replace(needs=task.needs._replace(conditions=texts, files=files))
+
+
+def _resolved(call: Call, task: NewTask, roots: dict[str, str]) -> NewTask:
+    """Find the tasks that a task waits for; say if it was here before, and is over."""
+    core, needs = call.core, task.needs
+    texts = tuple(filter(None, [look_up(core, t, roots) for t in needs.conditions]))
+    if texts != needs.conditions:
+        task = task._replace(needs=needs._replace(conditions=texts))
+    sound(task)
     if task.name:
         key = core.queue.named_key(task)
         roots[task.name] = task.origin or key
@@ -494,13 +511,6 @@ def _finish(call: Call, task: NewTask, kept: Any, roots: Any) -> Steps:
             call.err(
                 f"{queue.ending(there)}. To repeat it: leoronic_retry {there.shown}"
             )
-    if not needs.keep_names:
-        names = [file.name for file in files]
-        left = dict(enumerate(map(quoted, names)))
-        odd = renames(task.command, names, lambda i: left.pop(i, ""))[1]
-        what = "COMMANDS doesn't say %s as FILES does, so the task won't find it"
-        for text in [*odd, *map(what.__mod__, left.values())]:
-            call.err(text)
     return task
 
 

@@ -36,7 +36,7 @@ from _blake2 import blake2b
 from _sqlite3 import Connection, DatabaseError, connect  # the package: 0.5 MiB more
 from collections import deque
 from functools import partial
-from itertools import starmap
+from itertools import chain, starmap
 from typing import Any, Callable, Iterable, Iterator, NamedTuple
 
 from node.loop import Loop, Misuse, Quit, clock
@@ -56,6 +56,7 @@ FREE_BYTES = 64 << 20  # with less left the disk counts as full
 SMALL_OUTPUT_BYTES = 64 << 10  # in the database; a larger one is a file
 PIECE_BYTES = 256 << 10  # hashed at once
 NEW_FILES = 1000  # the last ones kept: their tasks may be about to be added
+VALUES_MAX = 999  # in one statement of an older SQLite: 333 rows
 RETRY_S = 1.0  # while the disk fails
 
 PRAGMAS = (
@@ -298,7 +299,11 @@ class Store:
             self._end_list(name, is_valid=bool(effect.close))
 
     def _put(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        self._db.executemany(PUT, starmap(sealed, rows))
+        # Many in one statement: after each, this thread waits 5 ms for a busy loop.
+        values = list(chain.from_iterable(starmap(sealed, rows)))
+        for at in range(0, len(values), VALUES_MAX):
+            some = values[at : at + VALUES_MAX]
+            self._db.execute(PUT + ", (?, ?, ?)" * (len(some) // 3 - 1), some)
 
     def _drop(self, keys: Iterable[bytes]) -> None:
         self._db.executemany("DELETE FROM rows WHERE key = ?", ((key,) for key in keys))
@@ -520,7 +525,8 @@ def is_sound(key: Any, value: Any, mark: Any) -> bool:
 
 def opened(path: str) -> Connection:
     """Open a database, whatever its state."""
-    db = connect(path, timeout=0, isolation_level=None, check_same_thread=False)
+    db = connect(path, timeout=0, check_same_thread=False, cached_statements=16)
+    db.isolation_level = None
     db.text_factory = bytes  # a flipped bit may make text of it
     for pragma in PRAGMAS:
         db.execute("PRAGMA " + pragma).fetchall()

@@ -36,7 +36,7 @@ import net
 from node.loop import Loop, Thread, clock
 
 PIECE_BYTES = 16 << 10  # 2 s at 64 kbit/s: a silence that makes nobody suspect
-PIECE_BYTES_MAX = 64 << 10  # larger ones cost the processor more, not less
+PIECE_BYTES_MAX = 256 << 10  # on a line that has shown 20 Mbit/s
 AHEAD_BYTES = 1 << 20  # read at once, while as much is waiting to be sent
 WINDOW_BYTES_MAX = 4 << 20  # fills 1 Gbit/s also where a busy node answers in 30 ms
 QUICK_S = 0.2  # a window that took less grows
@@ -92,7 +92,7 @@ class Stream:
         self.heard = clock()
         self._way = streams.way_to(to)
         self._streams = streams
-        self._came = bytearray()  # and isn't read yet
+        self._came: list[bytes] = []  # and isn't read yet
         self._reader: Then | None = None
         self._out = bytearray()
         self._writer: Then | None = None
@@ -202,7 +202,7 @@ class Stream:
             self.fail(GAP)
         else:
             self._got += len(fields["body"])
-            self._came += fields["body"]
+            self._came += filter(None, [fields["body"]])
             self.error = "" if kind == "END" else None
             if kind == "END" and self.n > 0:
                 self.close("")
@@ -211,7 +211,7 @@ class Stream:
 
     def _hand_over(self) -> None:
         if self._reader is not None and (self._came or self.error is not None):
-            data = bytes(self._came)
+            data = b"".join(self._came)
             self._came.clear()
             if self.error is None:
                 self._tell("MORE", taken=self._got)

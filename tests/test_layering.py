@@ -10,7 +10,7 @@ from helpers import CHECKOUT
 
 # What can neither do I/O, nor read a clock, nor draw at random (hashlib: only hashes).
 PURE_LIBRARY = set(
-    "__future__ _blake2 bisect collections enum functools itertools json "
+    "__future__ _blake2 _json bisect collections enum functools itertools json "
     "operator re struct typing zlib".split()
 )
 IMPURE_CALLS = {"open", "print", "input", "exec", "eval", "compile", "__import__"}
