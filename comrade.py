@@ -173,10 +173,8 @@ class Comrade(Machine):
     def _ready_line(self) -> str:
         me, offer, others = self.core.me, self.core.executor.offer, self._others()
         cores, memory = control.counted(offer["cores"], "core"), offer["memory"]
-        text = "leoronic: %s is ready at %s:%d, %s, %s of memory; " % (
-            *(me.name, me.address, self.config.port),
-            *(cores, settings.format_size(memory)),
-        )
+        text = f"leoronic: {me.name} is ready at {me.address}:{self.config.port}, "
+        text += f"{cores}, {settings.format_size(memory)} of memory; "
         met = "joined " + ", ".join(others.values())
         return text + (met if others else "no other comrade was found yet")
 
@@ -279,7 +277,7 @@ class Comrade(Machine):
 
     performs = {
         **PERFORM,
-        "Acked": lambda comrade, effect: comrade.control.on_acked(effect),
+        "Acked": lambda comrade, effect: effect.ticket(effect),
         "CloseLink": lambda comrade, effect: comrade.close_link(*effect),
     }
 

@@ -1,15 +1,15 @@
 """Conditions: what must hold before a task may start, as text and as meaning.
 
 Rules. Everything that knows what a condition looks like stands here. Pure (D6): whether
-a file is there or a command is on the PATH is asked of functions that are passed in.
+a file is there or a command is on the PATH is asked of an object that is passed in.
 
 How it works. A condition is a verb and, after one blank, its argument. `parse` makes
 such texts of what a user wrote, once, when the task is added; records hold them:
 
     "queue:is_first; worker:tag  gpu"  --parse-->  ["queue:is_first", "worker:tag gpu"]
 
-VERBS is the one table of verbs: what each takes, its line of help, and for a `worker:`
-condition its meaning. The scheduler decides the `queue:` ones (cluster/scheduling.py).
+VERBS is the one table of verbs: what each takes, and its line of help. `holds` decides
+the `worker:` conditions, the scheduler the `queue:` ones (cluster/scheduling.py).
 
 D9  What `parse` refuses, `split` refuses too, if a peer tells of it. Only a regex isn't
     judged again: another version of Python may judge otherwise.
@@ -19,13 +19,14 @@ from __future__ import annotations
 
 import re
 from collections import namedtuple
-from typing import Callable, Mapping, NamedTuple
+from typing import Any, Callable, Mapping
 
 BLANKS = " \t\r\n"  # what may stand around a piece; other white space may be in a name
 SHOWN_CHARS = 200  # of what is wrong, in a message
 IS_FIRST = "queue:is_first"
 MAY_PLACE = "worker:may_place"  # made from --keep-names
 ON = "worker:on"  # made from --on NODE|TAG
+ON_DISK = ("worker:has_file", "worker:has_command", MAY_PLACE)
 
 
 class WrongCondition(ValueError):
@@ -35,17 +36,6 @@ class WrongCondition(ValueError):
         text = text if len(text) <= SHOWN_CHARS else text[:SHOWN_CHARS] + ".."
         shown = text if text.isprintable() else ascii(text)
         super().__init__(f"CONDITIONS can't have {shown}{why}. Write {remedy}")
-
-
-class WorkerFacts(NamedTuple):
-    """What `holds` may ask about one node; the functions look at the node's disk."""
-
-    name: str
-    address: str
-    tags: frozenset[str]
-    has_file: Callable[[str], bool]  # (path in the working directory)
-    has_command: Callable[[str], bool]  # (name)
-    may_place: Callable[[str, str], bool]  # (name, digest)
 
 
 def split_list(text: str) -> list[str]:
@@ -76,12 +66,6 @@ def _is_placing(text: str) -> bool:
     return bool(re.match("[0-9a-f]{64} ", text)) and relative_inside(text[65:])
 
 
-def _is_node(argument: str, node: WorkerFacts) -> bool:
-    # Nodes that share a name are shown as name@address, so that is an answer as well.
-    names = (node.name, node.address, f"{node.name}@{node.address}")
-    return argument.lower() in (name.lower() for name in names)
-
-
 # The name an argument has in the help -> is it sound, and what it must be.
 ARGUMENTS: Mapping[str, tuple[Callable[[str], bool], str]] = {
     "": (lambda text: not text, ""),
@@ -95,8 +79,7 @@ ARGUMENTS: Mapping[str, tuple[Callable[[str], bool], str]] = {
 }
 
 
-# What a verb takes, its help ('': made by options), and its meaning on a node.
-Verb = namedtuple("Verb", "takes help holds", defaults=(lambda argument, node: False,))
+Verb = namedtuple("Verb", "takes help")  # without help: options make it
 VERBS: Mapping[str, Verb] = {
     IS_FIRST: Verb("", "all older tasks are complete"),
     "queue:all_with_cmd_done": Verb(
@@ -107,24 +90,15 @@ VERBS: Mapping[str, Verb] = {
     ),
     "queue:done": Verb("ID", "the task ID is complete"),
     "queue:after": Verb("ID", "the task ID is complete with exit 0"),
-    "worker:tag": Verb(
-        "TAG", "the node has the tag TAG", lambda tag, node: tag in node.tags
-    ),
+    "worker:tag": Verb("TAG", "the node has the tag TAG"),
     "worker:has_file": Verb(
-        *("PATH", "the node has the file PATH in its working directory"),
-        lambda path, node: node.has_file(path),
+        "PATH", "the node has the file PATH in its working directory"
     ),
-    "worker:has_command": Verb(
-        *("NAME", "the node has the command NAME on its PATH"),
-        lambda name, node: node.has_command(name),
-    ),
-    "worker:is": Verb("NODE", "it is the node with the name or address NODE", _is_node),
-    ON: Verb("NODE", "", lambda on, node: on in node.tags or _is_node(on, node)),
-    MAY_PLACE: Verb(
-        *("DIGEST NAME", ""), lambda both, node: node.may_place(both[65:], both[:64])
-    ),
+    "worker:has_command": Verb("NAME", "the node has the command NAME on its PATH"),
+    "worker:is": Verb("NODE", "it is the node with the name or address NODE"),
+    ON: Verb("NODE", ""),
+    MAY_PLACE: Verb("DIGEST NAME", ""),
 }
-
 
 # What users may write, and what it means.
 HELP = {
@@ -169,7 +143,15 @@ def is_worker(text: str) -> bool:
     return text.startswith("worker:")
 
 
-def holds(text: str, node: WorkerFacts) -> bool:
-    """Tell whether a `worker:` condition holds on that node."""
+def holds(text: str, offer: Mapping[str, Any], disk: Any) -> bool:
+    """Tell whether a `worker:` condition holds on the node that makes this offer.
+
+    For the verbs of ON_DISK, `disk` has methods of their names.
+    """
     verb, argument = split(text)
-    return bool(VERBS[verb].holds(argument, node))
+    if verb in ON_DISK:
+        return bool(getattr(disk, verb.partition(":")[2])(argument))
+    # Nodes that share a name are shown as name@address, so that is an answer as well.
+    names = "{name} {address} {name}@{address}".format(**offer).lower().split()
+    is_named = verb in ("worker:is", ON) and argument.lower() in names
+    return is_named or (verb in ("worker:tag", ON) and argument in offer["tags"])

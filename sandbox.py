@@ -37,9 +37,8 @@ from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 import conditions
 from node.files import Copies, pack, renames, unique_name
-from node.loop import Loop, clock
+from node.loop import NEVER, Loop, Steps, Then, aside, clock, follow
 from node.store import SMALL_OUTPUT_BYTES, digest_of, free_bytes
-from node.streams import Steps, Then, aside, follow
 
 GRACE_S = 5.0  # between TERM and KILL (D13)
 CLOSE_S = 1.0  # the watcher has this long to kill all when the node stops
@@ -47,6 +46,7 @@ PRESS_S = 0.02  # between two looks at what is being ended
 ANSWER_S = 3.0  # a disk that takes longer hangs
 SEEN_S = 1.0  # what was seen of the disks is believed so long
 LOOK_S = 5.0  # between two looks at a disk that fails
+FETCHED_S = 60.0  # for so long a result may be on its way home, and keeps its room
 GATHER_S = 0.02  # a start waits so long to be told with its end, a line for the next
 
 PIPE_BYTES = 1 << 20  # of an output that has become large: the most that Linux allows
@@ -63,7 +63,6 @@ SCORE = "/proc/self/oom_score_adj"
 
 CGROUPS = "/sys/fs/cgroup"
 KILLS = ("/proc/vmstat", "oom_kill")  # for want of memory
-ON_DISK = ("worker:has_", conditions.MAY_PLACE)  # conditions that ask a disk
 HANGS = "a disk doesn't answer"
 FULL = (os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT))
 
@@ -190,10 +189,11 @@ def marked(pids: Any = None) -> dict[int, list[int]]:
 class Output:
     """What a run prints, or the files that it leaves, packed."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, store: Any) -> None:
         self.path = path  # of its file, once it is large
+        self._store = store
         self.size = 0
-        self.tail = b""  # all of it while it is small
+        self.head = self._tail = b""  # While it is small, its head is all of it.
 
     @property
     def is_large(self) -> bool:
@@ -205,26 +205,31 @@ class Output:
 
         Of an output that has half of the disk only the beginning is kept.
         """
-        unwritten = piece if self.is_large else self.tail + piece
-        self.tail = (self.tail + piece[-SMALL_OUTPUT_BYTES:])[-SMALL_OUTPUT_BYTES:]
-        self.size += len(piece)
-        if self.is_large:
-            with open(self.path, "ab") as file:
-                if may_cut and file.tell() > max(2 * KEPT_BYTES, free_bytes(self.path)):
-                    file.truncate(KEPT_BYTES)
-                    file.write(CUT % (self.size - len(piece) - KEPT_BYTES))
-                file.write(unwritten)
+        try:
+            if self.size + len(piece) > SMALL_OUTPUT_BYTES:
+                self._store.make_room(len(piece), FETCHED_S)
+                with open(self.path, "r+b" if self.is_large else "wb") as file:
+                    most = max(2 * KEPT_BYTES, free_bytes(self.path))
+                    if file.seek(0, os.SEEK_END) > most and may_cut:
+                        file.seek(file.truncate(KEPT_BYTES))
+                        file.write(CUT % (self.size - KEPT_BYTES))
+                    file.write(piece if self.is_large else self.head + piece)
+            else:
+                self.head += piece
+        finally:
+            self.size += len(piece)
+            self._tail = (self._tail + piece[-TAIL_BYTES:])[-TAIL_BYTES:]
 
     def last_line(self) -> str:
         """Give the last line: that of a stderr says why a task failed."""
-        text = self.tail[-TAIL_BYTES:].decode("utf-8", "replace").strip()
+        text = self._tail.decode("utf-8", "replace").strip()
         return re.sub(r"^bash: (-c: )?line \d+: *(\d+ )?", "", text.rpartition("\n")[2])
 
 
 class Run:
     """One run on its way."""
 
-    def __init__(self, effect: Any, folder: str) -> None:
+    def __init__(self, effect: Any, folder: str, store: Any) -> None:
         self.key, self.record, self.attempt = effect
         self.needs = self.record.needs
         # Of what is placed for it: its own folder, or its copies (with a number).
@@ -236,7 +241,7 @@ class Run:
         self.is_refused = False
         self.pid = self.mark = 0
         kinds = ("out", "err", "left") if self.needs.results else ("out", "err")
-        self.outputs = [Output(f"{folder}/{kind}-{self.name}") for kind in kinds]
+        self.outputs = [Output(f"{folder}/{kind}-{self.name}", store) for kind in kinds]
         self.pipes: dict[int, Output] = {}  # that are open
         self.began = self.began_clock = 0.0  # wall clock, and ours
         self.kills: list[int] = []  # by the kernel, before it began
@@ -283,8 +288,9 @@ class Sandbox:
         self._disk, self._finder = loop.thread(), loop.thread()
         self._copier, self._printer = loop.thread(), loop.thread()
         self._copies = Copies(config.directory, self._folder, files)
+        self.has_file, self.may_place = self._copies.has_file, self._copies.may_place
         self._waiting: list[Then] = []  # for a look at the disks
-        self._seen_at = float("-inf")
+        self._seen_at = -NEVER
         self._trouble = ""  # why no task can run here
         self._on_hang = partial(self._know, HANGS)
         self._memory = self._free = 0  # bytes that are free, in memory and on disk
@@ -382,23 +388,21 @@ class Sandbox:
 
     def _held(self, wanted: Iterable[str]) -> Steps[set[str]]:
         """Say which `worker:` conditions hold here; what takes too long doesn't."""
-        on_disk = [text for text in wanted if text.startswith(ON_DISK)]
+        on_disk = [text for text in wanted if text.startswith(conditions.ON_DISK)]
         held = {text for text in wanted if text not in on_disk and self._holds(text)}
         if on_disk:
             found = aside(self._finder, list, filter(self._holds, on_disk))
             held.update((yield partial(self._loop.within, ANSWER_S, found)) or ())
         return held
 
+    def has_command(self, name: str) -> bool:
+        """In a thread: say whether tasks find a program of that name."""
+        return which(name, self._environ) != ""
+
     def _holds(self, text: str) -> bool:
         """Say whether a `worker:` condition holds here."""
-        offer = self._executor.offer
-        has_command = lambda name: which(name, self._environ) != ""  # noqa: E731
-        facts = conditions.WorkerFacts(
-            *(offer["name"], offer["address"], frozenset(offer["tags"])),
-            *(self._copies.has_file, has_command, self._copies.may_place),
-        )
         try:
-            return conditions.holds(text, facts)
+            return conditions.holds(text, self._executor.offer, self)
         except (OSError, ValueError):  # no such name can be
             return False
 
@@ -406,7 +410,7 @@ class Sandbox:
 
     def start(self, effect: Any) -> None:
         """Start a run."""
-        run = self._runs[effect.run] = Run(effect, self._folder)
+        run = self._runs[effect.run] = Run(effect, self._folder, self._files)
         run.go_on = follow(self._live(run))
 
     def _live(self, run: Run) -> Steps[None]:
@@ -597,7 +601,7 @@ class Sandbox:
         elif number:
             names = {s.value: s.name[3:] for s in signal.Signals}
             cause = "signal %s" % names.get(number, number)
-        times = (run.began, time.time(), clock() - run.began_clock)
+        times = (run.began, time.time(), round(clock() - run.began_clock, 4))
         return Ended(run.key, code, cause, *times)
 
     def _has_left(self, run: Run) -> bool:
@@ -638,8 +642,9 @@ class Sandbox:
 
     def live_output(self, key: str, which: str) -> bytes | str:
         """Give a run's `out` or `err` so far, or its file; KeyError: it has ended."""
+        self._runs[key].wake()  # Something may wait in its pipes.
         output = self._runs[key].outputs[which == "err"]
-        return output.path if output.is_large else output.tail
+        return output.path if output.is_large else output.head
 
     def _hand_over(self, run: Run) -> Steps[None]:
         """Tell the end of a run, with what it has printed and left."""
@@ -659,7 +664,7 @@ class Sandbox:
             self._executor.killed.setdefault(run.key, why)  # another node tries it
             end = end._replace(exit=end.exit or 1, cause=end.cause or why)
         if end.exit or end.took > SEEN_S:
-            self._seen_at = float("-inf")  # what it had is free again
+            self._seen_at = -NEVER  # what it had is free again
         if end.exit:  # Is the disk to blame? Not if it is full: the next one would be.
             yield self.look
             if self._trouble and not any(full in self._trouble for full in FULL):
@@ -686,8 +691,8 @@ class Sandbox:
         """Give size and digest of an output: the store has it, or it is in `small`."""
         if output.is_large:
             return [os.path.getsize(output.path), self._files.adopt(output.path)]
-        digest = digest_of(output.tail) if output.size else ""
-        small.update({digest: output.tail} if digest else {})
+        digest = digest_of(output.head) if output.size else ""
+        small.update({digest: output.head} if digest else {})
         return [output.size, digest]
 
 

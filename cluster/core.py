@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections import namedtuple
 from functools import partial
-from itertools import islice
+from itertools import count, islice
 from typing import Any, Callable, Generator, Iterable, Iterator
 
 import taskqueue
@@ -70,6 +70,7 @@ class Core(Node):
         self.ghosts: dict[str, Ghost] = {}  # by link
         self._told: dict[str, Any] = {}  # ghosts
         self._adds: list[Iterator[bool]] = []  # what is being added
+        self._groups = count(1)  # long lists among that
         self._names: dict[str, str] = {}  # users' own ids in that -> keys
         # Nodes -> tasks that are over, and whose files aren't home on that node.
         self.away: dict[str, dict[str, None]] = {}
@@ -258,50 +259,50 @@ class Core(Node):
 
     # --- users, and this machine ------------------------------------------------------
 
-    def add(self, ticket: int, tasks: list[NewTask], wall: float) -> None:
+    def add(self, ticket: Any, tasks: list[NewTask], wall: float) -> None:
         """Add tasks, all or none; Acked follows. `wall` is the time for display.
 
         The list is used up: of 100,000 that saves 10 MiB.
         """
         self._adds.append(self._add(ticket, tasks, wall))
 
-    def _add(self, ticket: int, tasks: list[NewTask], wall: float) -> Iterator[bool]:
+    def _add(self, ticket: Any, tasks: list[NewTask], wall: float) -> Iterator[bool]:
         """Do a part in each turn of the loop; False: it waits for the disk."""
         new: dict[str, Record] = {}
+        group = next(self._groups) if len(tasks) > SLICE else 0  # see worker.Persist
         try:
-            keys = yield from self._write(ticket, tasks, wall, new)
+            keys = yield from self._write(group, tasks, wall, new)
         except ValueError as problem:
             self._free_names(new)
             self.emit(Acked(ticket, [], str(problem)))
-            yield from self._take_back(ticket, new)
+            yield from self._take_back(group, new)
             return
-        for count, record in enumerate(new.values(), 1):
+        for number, record in enumerate(new.values(), 1):
             self.queue.join(record)
             if not record.name:  # Else a failed add of the same may yet drop its row.
                 self.replicas.dirty.pop(record.key, None)
-            if count % SLICE == 0:
+            if number % SLICE == 0:
                 yield True
         self._free_names(new)
         then = partial(self._on_kept, ticket, keys)
         self.replicas.keep(keys, then, len(new) == len(keys))
 
-    def _take_back(self, ticket: int, new: Iterable[str]) -> Iterator[bool]:
+    def _take_back(self, group: int, new: Iterable[str]) -> Iterator[bool]:
         """Let the disk drop what it has of a list, however long it fails."""
         said = ["not yet"]
         while any(said):
             said, until = [], self.now + DISK_RETRY_S
-            self.replicas.write([], said.append, 0, 0, ticket)
+            self.replicas.write([], said.append, 0, 0, group)
             while not said or (said[0] and not self.is_due(until)):
                 yield False
         self.replicas.dirty.update(dict.fromkeys(new))
 
     def _write(
-        self, ticket: int, tasks: list[NewTask], wall: float, new: dict[str, Record]
+        self, group: int, tasks: list[NewTask], wall: float, new: dict[str, Record]
     ) -> Generator[bool, None, list[str]]:
         """Write tasks to this disk, and give their keys; nobody else knows of them."""
         keys: list[str] = []
         label = "/%d-%s" % (self._tasks + 1, self.me.writer)
-        group = ticket if len(tasks) > SLICE else 0
         said: list[str] = []  # by the disk, of each part: what is wrong, or ''
         parts, until = 0, 0.0
         tasks.reverse()
@@ -349,7 +350,7 @@ class Core(Node):
         for record in new.values():
             self._names.pop(record.name, None)
 
-    def _on_kept(self, ticket: int, keys: Any, error: str, has_copy: bool) -> None:
+    def _on_kept(self, ticket: Any, keys: Any, error: str, has_copy: bool) -> None:
         """Answer a ticket: what it asked for is kept as D10 says, or can't be."""
         note = ""
         if error and has_copy:
@@ -360,14 +361,14 @@ class Core(Node):
             note = ONLY_HERE % "is reachable"
         self.emit(Acked(ticket, [] if error else keys, error, note))
 
-    def delete(self, ticket: int, keys: Iterable[str]) -> None:
+    def delete(self, ticket: Any, keys: Iterable[str]) -> None:
         """Take tasks out of the queue; running ones are stopped. Acked follows."""
         keys = [key for key in keys if key in self.queue.records]
         for key in keys:
             self.queue.change(key, "deleted", True)
         self.replicas.keep(keys, partial(self._on_kept, ticket, keys))
 
-    def sync(self, ticket: int) -> None:
+    def sync(self, ticket: Any) -> None:
         """Acked follows when all that is known now is on this disk."""
         self.replicas.sync(lambda error: self.emit(Acked(ticket, (), error)))
 

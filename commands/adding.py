@@ -34,9 +34,8 @@ import taskqueue
 from commands import control, queue
 from commands.control import Call, Core, No, Steps, Wrong, checked, quoted, unfit
 from node.files import kept_name, renames
-from node.loop import printable
+from node.loop import NEVER, aside, printable
 from node.settings import parse_size
-from node.streams import aside
 from taskqueue import UNFINISHED, File, Needs, NewTask, Record, State, is_name
 
 OPTIONS = ("keep-names", "timeout=", "retries=", "priority=")
@@ -77,15 +76,15 @@ def run(call: Call) -> Steps:
     """
     (record,) = yield from _add(call, (yield from _make(call)))
     try:
-        (record,), _ = yield from queue.attend(call, [record], None, BOTH)
+        bad = yield from queue.attend(call, [record], BOTH)
     except (GeneratorExit, No):  # whoever called has gone, or it can never start
-        call.core.delete(0, [record.key])  # Of a node that stops nobody hears that.
+        call.core.delete(bool, [record.key])  # A node that stops tells nobody.
         raise
     call.control.added_by(call.shell).discard(record.key)
-    how, has_failed = queue.detail(record), record.state in queue.OVER
-    if has_failed and not how.get("err", (0, ""))[0]:  # it hasn't said why itself
-        call.err(queue.ending(record))
-    return how.get("exit") or int(has_failed)
+    how = queue.detail(bad[0]) if bad else {}
+    if bad and not how.get("err", (0, ""))[0]:  # it hasn't said why itself
+        call.err(queue.ending(bad[0]))
+    return how.get("exit") or len(bad)
 
 
 def map_(call: Call) -> Steps:
@@ -98,10 +97,10 @@ def map_(call: Call) -> Steps:
     succeeded. After Ctrl-C they go on. For the options see: leoronic_run --help
     """
     added = yield from _add(call, (yield from _make(call, has_values=True)))
-    added, _ = yield from queue.attend(call, added, None, BOTH)
-    call.control.added_by(call.shell).difference_update(one.key for one in added)
-    bad = [queue.ending(one) for one in added if one.state in queue.OVER]
-    return queue.tell(call, bad)
+    keys = [record.key for record in added]
+    bad = yield from queue.attend(call, added, BOTH)
+    call.control.added_by(call.shell).difference_update(keys)
+    return queue.tell(call, list(map(queue.ending, bad)))
 
 
 def add(call: Call) -> Steps:
@@ -223,7 +222,6 @@ def results(call: Call) -> Steps:
     When its caller ends, it stops what is left under NAME.
     """
     core, name = call.core, "".join(call.words(0, 1)[1])
-    attend = partial(queue.attend, call, streams=BOTH[:1])
     left: dict[str, Record] = {}
     try:
         while True:
@@ -234,22 +232,23 @@ def results(call: Call) -> Steps:
             for key in [k for k in left if not queue.is_awaited(core, left[k])]:
                 record = left.pop(key)
                 try:
-                    (record,), _ = yield from attend([record])
+                    yield from queue.attend(call, [record], BOTH[:1])
+                    record = core.queue.records.get(key, record)
                     how = f"{record.state.value} {queue.ending(record)}"
                 except No as problem:  # Nobody has what it printed: it runs again.
                     core.on_brought(key, record.telling_run() or "", "")
                     left[key], how = record, f"lost {problem}"
                 call.tell("K", printable(f"{record.name} {how}"))
             while core.now < look_at or (version == core.queue.version and not added):
-                yield call.control.until(look_at if core.now < look_at else None)
+                yield call.control.until(look_at if core.now < look_at else NEVER)
     finally:  # What is being added is known by then.
-        call.control.ask(core.sync)(lambda acked: _stop(core, name))
+        core.sync(lambda acked: _stop(core, name))
 
 
 def _stop(core: Core, name: str) -> None:
     """Stop what was added last under a name."""
     keys = core.queue.labels.get(core.queue.last_under(name), ())
-    core.delete(0, [key for key in keys if queue.is_open(core, key)])
+    core.delete(bool, [key for key in keys if queue.is_open(core, key)])
 
 
 # --- what a user writes ---------------------------------------------------------------
@@ -545,17 +544,13 @@ def _add(call: Call, tasks: list[NewTask]) -> Steps:
     if not tasks:
         call.err("there is nothing to add")
         return []
-    add = call.control.ask(core.add, tasks, time.time())
 
-    def begin(then: Any) -> None:
-        def answer(acked: Any) -> None:
-            if call.name == "run" and call.is_over:  # Whoever called has gone.
-                core.delete(0, acked.keys)
-            then(acked)
+    def answer(then: Any, acked: Any) -> None:
+        if call.name == "run" and call.is_over:  # Whoever called has gone.
+            core.delete(bool, acked.keys)
+        then(acked)
 
-        add(answer)
-
-    acked = yield begin
+    acked = yield lambda then: core.add(partial(answer, then), tasks, time.time())
     if acked.error:
         raise No("nothing was added: " + acked.error)
     if acked.note:

@@ -16,7 +16,7 @@ what tells one shell from another, and its lines. The answer is lines:
 A *verb* is a generator; its docstring is its --help. It yields what it waits for: a
 function that is given `then`, and calls that with the answer, now or later.
 
-    acked = yield control.ask(core.delete, keys)    the core, which answers by ticket
+    acked = yield control.ask(core.delete, keys)    the core, which answers with Acked
     data = yield aside(thread, job)                 what may block: a user's directory
     yield control.until(deadline)                   the queue has changed, or it is time
     yield call.room                                 others have a turn; the client reads
@@ -36,12 +36,11 @@ import os
 import re
 import socket
 from _operator import _compare_digest  # hmac's, without OpenSSL's 3.5 MiB
-from itertools import count
 from typing import TYPE_CHECKING, Any, Callable, Generator, Iterable, Mapping, Sequence
 
-from node.loop import printable, traced
+from node.loop import NEVER, Start, Then, follow, printable, traced
 from node.settings import format_size, parse_duration
-from node.streams import UNREACHABLE, Start, Stream, Then, follow
+from node.streams import UNREACHABLE, Stream
 
 if TYPE_CHECKING:
     from cluster.core import Core as Core
@@ -49,6 +48,7 @@ else:
     Core = Any  # A ghost has no memory for what only a comrade needs.
 
 REQUEST_BYTES_MAX = 256 << 20  # a list of a million long lines
+STRANGERS_MAX = 256  # that have shown no token yet; a process may open 1024 files
 HEAD_FIELDS = 4  # argc, cwd, columns, caller
 RECEIVED_BYTES = 65536  # read from or written to a client at once
 OUT_BYTES_MAX = 1 << 20  # then the verb waits until the client has read half of it
@@ -105,7 +105,7 @@ class Call:
         self.columns, self.lines = 80, 24  # of the terminal
         self.width = 0  # its columns if stdout is one
         self.out = bytearray()
-        self.is_over = False
+        self.has_token = self.is_over = False
         self._is_drawn = False  # a progress line
         self._is_within = False  # a line that a task prints
         self.ghost = ""  # where the caller and FILES are, if they aren't here
@@ -136,8 +136,8 @@ class Call:
         token = self.control.token + b"\0"
         if len(self._request) < len(token):
             return  # To refuse a wrong first byte would tell the right one.
-        is_known = _compare_digest(bytes(self._request[: len(token)]), token)
-        if not is_known or len(self._request) > REQUEST_BYTES_MAX:
+        self.has_token = _compare_digest(bytes(self._request[: len(token)]), token)
+        if not self.has_token or len(self._request) > REQUEST_BYTES_MAX:
             raise ValueError("no request of ours")
         if data[-1:] != b"\0":
             return  # Within a word: a long one isn't looked through each time.
@@ -326,8 +326,6 @@ class Control:
         self.calls: dict[Call, None] = {}  # oldest first
         self.at_stop: list[Then] = []  # called when this node has stopped
         self.added: dict[str, set[str]] = {}  # shell -> tasks not waited for yet
-        self._asked: dict[int, Then] = {}  # of the core, by ticket
-        self._tickets = count(1)
         self._until: dict[Callable[[], None], None] = {}  # those go on at a change
         self._path = ""
         self._listener = socket.socket()
@@ -354,11 +352,14 @@ class Control:
         call = Call(self, sock)
         self.role.loop.watch(sock.fileno(), call.on_readable)
         call.on_readable()  # most have asked by now: that saves a turn
+        strangers = [one for one in self.calls if not one.has_token]
+        if len(strangers) > STRANGERS_MAX:
+            strangers[0].close()
 
     def serve(self, stream: Stream) -> Steps:
         """Answer a call that a ghost has passed on."""
         call = Call(self, None)
-        call.ghost, call.stream, stream.patience = stream.to, stream, float("inf")
+        call.ghost, call.stream, stream.patience = stream.to, stream, NEVER
         call.feed(self.token + b"\0")  # the link has proved itself
         try:
             yield from stream.receive(call.feed)
@@ -382,21 +383,7 @@ class Control:
         for call in list(self.calls):
             call.close()
 
-    def ask(self, method: Callable[..., None], *args: Any) -> Start:
-        """Ask the core for something; the answer is cluster.core.Acked."""
-
-        def wait(then: Then) -> None:
-            ticket = next(self._tickets)
-            self._asked[ticket] = then
-            method(ticket, *args)
-
-        return wait
-
-    def on_acked(self, acked: Any) -> None:
-        """Hand a verb the core's answer; nobody waits for that to ticket 0."""
-        self._asked.pop(acked.ticket, bool)(acked)
-
-    def until(self, deadline: float | None = None) -> Start:
+    def until(self, deadline: float = NEVER) -> Start:
         """Wait until the queue has changed, or for that time."""
 
         def wait(then: Then) -> None:
@@ -406,8 +393,7 @@ class Control:
                 then()
 
             self._until[go_on] = None
-            if deadline is not None:
-                self.role.loop.timers[go_on] = deadline
+            self.role.loop.timers[go_on] = deadline
 
         return wait
 
@@ -435,7 +421,7 @@ def pass_on(call: Call, request: bytes) -> Steps:
     while core.peer and not core.clairvoyant:  # It hasn't answered yet.
         yield call.control.until(core.now + ANSWER_S)
     stream = call.role.streams.open("", "call")
-    stream.patience = float("inf")
+    stream.patience = NEVER
     try:
         stream.write(request)
         data = yield stream.read
@@ -450,6 +436,11 @@ def pass_on(call: Call, request: bytes) -> Steps:
         raise NoComrade(NOBODY if stream.error == UNREACHABLE else broke)
     call.is_over = True
     return 0
+
+
+def ask(method: Callable[..., None], *args: Any) -> Start:
+    """Ask the core for something; the ticket is the function that gets its Acked."""
+    return lambda then: method(then, *args)
 
 
 def verbs_of(*modules: Any) -> dict[str, Verb]:

@@ -23,9 +23,8 @@ from cluster.membership import in_order
 from commands import control, queue
 from commands.control import Call, Core, No, Steps, Wrong, counted, quoted
 from node.files import COLLECTED, Unpacker, make_folder, pack_file
-from node.loop import printable
+from node.loop import aside, printable, words
 from node.settings import format_duration, format_size
-from node.streams import aside, words
 from taskqueue import State
 
 NODE_HEADS = "ADDRESS NAME ROLE STATE CORES MEMORY DISK RUNNING TAGS".split()

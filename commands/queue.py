@@ -28,7 +28,7 @@ from cluster.membership import GONE_SILENT_S
 from commands import control
 from commands.control import Call, Core, No, Steps, Wrong, counted, quoted
 from node.files import piece_of
-from node.loop import earliest, harmless, printable
+from node.loop import NEVER, harmless, printable
 from node.machine import HOME
 from node.settings import format_duration, format_size
 from taskqueue import LIVING, UNFINISHED, Phase, Record, State
@@ -451,37 +451,39 @@ def wait(call: Call) -> Steps:
     options, words = call.words(0, MANY, "timeout=")
     given = options.get("timeout", "0")
     seconds = control.checked("--timeout", given, *control.DURATION)
-    deadline = core.now + seconds if options else None
+    deadline = core.now + seconds if options else NEVER
     if "all" in words or not words:
         told = set(call.control.added_by(call.shell))
-        mine = yield from newest_tries(call, told)
-        failed = sorted(one for one in mine if one.state is State.FAILED)
-        waited = unfinished(core) + failed
+        waited = sorted((yield from newest_tries(call, told)))
+        waited = unfinished(core) + [r for r in waited if r.state is State.FAILED]
     else:
         waited = yield from meant(call, words)
         told = {record.key for record in waited}
-    waited, left = yield from attend(call, waited, deadline)
-    if left:
-        call.err(f"time is up: {len(left)} of {counted(len(waited))} not finished")
+    of_all = counted(len(waited))
+    bad = yield from attend(call, waited, (), deadline)
+    if waited:
+        left = sum(is_awaited(core, record) for record in waited)
+        call.err(f"time is up: {left} of {of_all} not finished")
         return TIME_UP
-    acked = yield call.control.ask(core.sync)
+    acked = yield control.ask(core.sync)
     if acked.error:
         call.err(f"they are over, but a restart may forget that: {acked.error}")
     call.control.added_by(call.shell).difference_update(told)
-    return tell(call, [ending(one) for one in waited if one.state in OVER])
+    return tell(call, list(map(ending, bad)))
 
 
-def attend(
-    call: Call, waited: list[Record], deadline: float | None = None, streams: Any = ()
-) -> Steps:
+def attend(call: Call, left: list[Record], streams: Any, until: float = NEVER) -> Steps:
     """Wait until tasks are over and, if their home is here, their files are, too.
 
     Prints their `streams` meanwhile, one task after the other, and what is odd with
-    files. Gives the tasks as they are now, and those not done in time.
+    files. Gives those that didn't succeed. `left` is used up, unless time is up first:
+    a finished task takes 1.5 KB for as long as anybody holds it.
     """
-    core, began, seen = call.core, call.core.now, -1
-    first = sum(is_awaited(core, record) for record in waited)
-    left, look_at = waited[::-1], began + (LOOK_S if streams else 0.0)
+    core, seen = call.core, -1
+    bad: list[Record] = []
+    start = len(left), sum(is_awaited(core, record) for record in left), core.now
+    look_at = core.now + (LOOK_S if streams else 0.0)
+    left.reverse()
     at: dict[str, Any] = {}  # how far the next of them was shown
     while left:
         version, came = core.queue.version, 0
@@ -491,55 +493,50 @@ def attend(
         if came or version != core.queue.version:
             yield call.room
         elif is_over:
-            left.pop()
+            one = left.pop()
+            if one.home or one.state is not State.DONE:  # More may be known by now.
+                one = core.queue.records.get(one.key, one)
+            bad += [one] if one.state in OVER else []
+            if one.brought not in ("", HOME):
+                call.err(f"{one.shown}: {one.brought}")
             at.clear()
             yield from call.turn()
-        elif deadline is not None and core.now >= deadline:
+        elif core.now >= until:
             break
         elif version != seen and core.now >= look_at:
             seen = version
-            yield from _look(call, waited, left, first, began)
+            yield from _look(call, bad + left, *start)
             look_at = core.now + LOOK_S + len(left) / LOOK_TASKS
         else:
-            soon = core.now + FOLLOW_S if streams else None
-            soon = earliest([deadline, soon, look_at if version != seen else None])
-            yield call.control.until(soon)
-    found: list[Record] = []
-    for one in waited:
-        is_final = one.state is State.DONE and not one.home  # To unpack one costs.
-        found.append(one if is_final else core.queue.records.get(one.key, one))
-        if found[-1].brought not in ("", HOME):
-            call.err(f"{found[-1].shown}: {found[-1].brought}")
-        yield from call.turn()
-    return found, [one for one in left if is_awaited(core, one)]
+            soon = min(until, core.now + FOLLOW_S if streams else NEVER)
+            yield call.control.until(soon if version == seen else min(soon, look_at))
+    return bad
 
 
-def _look(
-    call: Call, waited: list[Record], left: list[Record], first: int, began: float
-) -> Steps:
+def _look(call: Call, some: list[Record], total: int, first: int, at: float) -> Steps:
     """Show how far tasks are; give up if none of those left can ever start.
 
-    `first` were left when it `began`.
+    All of a `total` but `some` have succeeded; `first` were left at the time `at`.
     """
     core, never = call.core, ""
-    left = [record for record in left if is_awaited(core, record)]
+    left = [record for record in some if is_awaited(core, record)]
     still = [record for record in left if is_open(core, record.key)]
-    over, states = len(waited) - len(left), [record.state for record in waited]
-    text = f"{over}/{len(waited)} finished"
+    over, states = total - len(left), [record.state for record in some]
+    text = f"{over}/{total} finished"
     for state in (State.RUNNING, State.FAILED):
         text += f", {states.count(state)} {state.value}" * (state in states)
     if not still:
         size = format_size(sum(record.left()[0] for record in left))
         text = f"files of {counted(len(left))} are on their way here: {size}"
-    elif len(waited) == 1 or State.RUNNING not in states:
+    elif total == 1 or State.RUNNING not in states:
         why = reason(core, still[-1])
         how = ending(still[-1]) + f": {why}" * bool(why)
-        text = how if len(waited) == 1 else f"{text}; {how}"
+        text = how if total == 1 else f"{text}; {how}"
     else:
         if first > len(left):
-            each = (core.now - began) / (first - len(left))
+            each = (core.now - at) / (first - len(left))
             text += f", {format_duration(each * len(left))} left"
-        text += f"  [{'#' * (20 * over // len(waited)):.<20}]"
+        text += f"  [{'#' * (20 * over // total):.<20}]"
     call.progress(text)
     for record in left:
         never = hopeless(core, record)
@@ -611,7 +608,7 @@ def get_output(call: Call) -> Steps:
     streams = [("err" if "stderr" in options else "out", "O")]
     for record in (yield from meant(call, words)):
         if "follow" in options:
-            yield from attend(call, [record], None, streams)
+            yield from attend(call, [record], streams)
             continue
         if not record.telling_run():
             raise No(f"{record.shown} hasn't run yet. See: leoronic_why {record.shown}")
@@ -650,7 +647,7 @@ def del_task(call: Call) -> Steps:
             problems.append(f"{what}To forget it, type: leoronic_clean {record.shown}")
     keys = [record.key for record in chosen if record.state in UNFINISHED]
     for i in range(0, len(keys), DELETED):
-        acked = yield call.control.ask(core.delete, keys[i : i + DELETED])
+        acked = yield control.ask(core.delete, keys[i : i + DELETED])
         problems += [f"a restart may undo that: {acked.error}"] if acked.error else []
     return tell(call, problems)
 
@@ -678,6 +675,6 @@ def clean(call: Call) -> Steps:
             what = f"{record.shown} is kept, as other tasks wait for it to succeed. "
             problems.append(what + f"Run it again with: leoronic_retry {record.shown}")
         yield from call.turn()
-    acked = yield call.control.ask(core.sync)
+    acked = yield control.ask(core.sync)
     problems += [f"a restart may undo that: {acked.error}"] if acked.error else []
     return tell(call, problems)

@@ -21,7 +21,7 @@ from commands import queue
 from commands.control import Call, No, Steps
 from commands.nodes import node_rows
 from node import command
-from node.streams import aside
+from node.loop import aside
 from taskqueue import Record
 
 TASKS_MAX = 200  # in one answer

@@ -1,6 +1,6 @@
 """What every node has; and how each of our processes starts, by this very file:
 
-    python3 -E -W ignore -X utf8 node/__init__.py comrade ARGUMENT...
+    python3 -ES -W ignore -X utf8 node/__init__.py comrade ARGUMENT...
 
 It calls `main` of comrade.py, ghost.py or a module of the relay's. They are imported,
 not run as scripts: Python keeps what it made of a module, but compiles a script at each
@@ -14,9 +14,9 @@ import _signal  # type: ignore[import-not-found]
 import os
 import sys
 
-# -E: a PYTHONPATH of the user's is for tasks. -W: a user's regex may give rise to
+# -ES: PYTHONPATH and packages are for tasks. -W: a user's regex may give rise to
 # warnings. utf8: file names are the same bytes on all nodes, whatever their locale.
-OPTIONS = ("-E", "-W", "ignore", "-X", "utf8")
+OPTIONS = ("-ES", "-W", "ignore", "-X", "utf8")
 
 
 def command(module: str) -> "list[str]":
@@ -35,13 +35,9 @@ def become(module: str) -> None:
 
 
 def _start(module: str, arguments: "list[str]") -> int:
-    """Look for modules in the library, then here, then in what pip has installed.
-
-    A task may write `re.py` into the program's folder; a package may be called `net`.
-    """
+    # The library first: a task may write `re.py` into the program's folder.
     own = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-    places = [*sys.path[1:], own]  # the first one is the folder of this file
-    sys.path[:] = sorted(places, key=lambda at: ("-packages" in at, at == own))
+    sys.path[:] = [*sys.path[1:], own]  # the first one is the folder of this file
     for number in (_signal.SIGINT, _signal.SIGTERM, _signal.SIGHUP):
         if _signal.getsignal(number) != _signal.SIG_IGN:  # until the role hears them
             _signal.signal(number, lambda number, frame: os._exit(0))

@@ -42,9 +42,9 @@ from io import BytesIO
 from itertools import accumulate, chain
 from typing import Any, Callable, Generator, Iterator, Sequence, Union
 
-from node.loop import Loop, Thread
+from node.loop import NEVER, Loop, Steps, Then, Thread, aside, follow, words
 from node.store import SMALL_OUTPUT_BYTES, Kept, Store, digest_of_file
-from node.streams import CUT, Steps, Stream, Streams, Then, aside, follow, words
+from node.streams import CUT, Stream, Streams
 
 PIECE_BYTES = 1 << 20  # read at once
 SHOWN_BYTES = 256 << 10  # of what a task prints, in one answer
@@ -176,7 +176,7 @@ class Contents:
         file, or any. OSError: it can't be had, in words.
         """
         args = {"path": path, "name": name, "is_any": is_any}
-        answer = yield from self._streams.ask(node, "keep", float("inf"), **args)
+        answer = yield from self._streams.ask(node, "keep", NEVER, **args)
         facts = answer[0] if answer else {}
         if "digest" in facts:
             kept = Kept(**facts)
@@ -238,7 +238,7 @@ class Contents:
         Gives what its user should know. OSError: it failed.
         """
         stream = self._streams.open(node, "put", into=into, token=token)
-        stream.patience = float("inf")
+        stream.patience = NEVER
         try:
             yield from stream.send(pieces, thread)
             said = yield from stream.read_all()
@@ -618,7 +618,7 @@ class Copies:
     def _keep_name(self, run: Any, file: Any, unique: str) -> None:
         """Copy a file, then give the copy the file's own name."""
         name = kept_name(file.name)
-        if not self.may_place(name, file.digest):
+        if not self.may_place(f"{file.digest} {name}"):
             raise ValueError(file.name + " is there already, and differs")
         path = self._inside(name)
         if os.path.lexists(path):
@@ -689,8 +689,9 @@ class Copies:
         """Say whether a file or folder of that name is there, and not elsewhere."""
         return os.path.exists(self._inside(os.path.realpath(self._inside(name))))
 
-    def may_place(self, name: str, digest: str) -> bool:
-        """Say whether a run could have this file under that name."""
+    def may_place(self, both: str) -> bool:
+        """Say whether a run could have a file under a name: "DIGEST NAME"."""
+        digest, _, name = both.partition(" ")
         path = self._inside(name)
         if os.path.lexists(owner_of(path)):  # another run's
             return False

@@ -7,7 +7,8 @@ Comrade, ghost and relay turn in the same way, so that a reader learns it once:
     select   waits until then, or for a file that is ready, and calls its function
 
 Whatever may block (a disk, a directory of the user's) is a job for a `Thread`:
-`thread.do(job, then)`. `then(result, error)` is called back in the loop.
+`thread.do(job, then)`. `then(result, error)` is called back in the loop. What waits
+several times is written as `Steps`, a generator: `result = yield aside(thread, job)`.
 
 Rules. One thread owns all state: jobs get what they need as arguments and give a
 result. Knows nothing of tasks or the cluster. The only place that reads the clock that
@@ -32,8 +33,9 @@ import threading
 import time
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Callable, Iterable, Optional
+from typing import Any, Callable, Generator, Iterable, TypeVar
 
+NEVER = float("inf")
 NAP_S = 1e6  # no select takes much more
 RETRY_S = 0.1  # after a bug of ours stopped a turn halfway
 LOG_LINES_MAX = 1000  # that wait for the disk
@@ -45,8 +47,10 @@ VERSION = "1.0"  # of the program; the protocol's is in net.py
 SEARCH_S = 0.02  # of a user's regex on one command; then it counts as matching
 
 OnReady = Callable[[], object]
-Job = Callable[[], Any]
-Then = Callable[[Any, Optional[Exception]], object]
+T = TypeVar("T")
+Then = Callable[..., object]  # (result=None, error=None)
+Start = Callable[[Then], object]
+Steps = Generator[Start, Any, T]  # see `follow`
 
 
 class Quit(Exception):
@@ -66,20 +70,15 @@ def clock() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def earliest(times: Iterable[float | None]) -> float | None:
-    """Give the first of some deadlines; None: there is none."""
-    return min((t for t in times if t is not None), default=None)
-
-
 class Thread:
     """Does jobs one after the other, beside the loop. It starts with the first."""
 
     def __init__(self, call_soon: Callable[[OnReady], object]) -> None:
-        self.jobs: SimpleQueue[tuple[Job, Then | None] | None] = SimpleQueue()
+        self.jobs: SimpleQueue[tuple[OnReady, Then | None] | None] = SimpleQueue()
         self._call_soon = call_soon
         self._thread: threading.Thread | None = None
 
-    def do(self, job: Job, then: Then | None = None) -> None:
+    def do(self, job: OnReady, then: Then | None = None) -> None:
         """Have a job done; `then` gets its result and None, or None and its error."""
         self.jobs.put((job, then))
         if self._thread is None:
@@ -127,7 +126,7 @@ class Loop:
         self._out.setblocking(False)
         self.watch(self._in.fileno(), self._on_wake)
 
-    def turn(self, until: float | None = None) -> None:
+    def turn(self, until: float = NEVER) -> None:
         """Do what is due, wait for what comes next, at most until then, and take it."""
         now = self.clock()
         for function in [one for one, at in self.timers.items() if at <= now]:
@@ -142,7 +141,8 @@ class Loop:
         if self.is_over:
             return
         now = self.clock()
-        first = earliest((due, until, now + NAP_S, *self.timers.values())) or now
+        first = min(until, now + NAP_S, *self.timers.values())
+        first = first if due is None else min(first, due)
         ready = self._selector.select(max(first - now, 0))
         self.on_wake()
         for key, mask in ready:
@@ -160,7 +160,7 @@ class Loop:
             if getattr(owner, "is_expendable", False):
                 owner.close()
 
-    def within(self, wait_s: float, job: Callable[[Then], object], then: Any) -> None:
+    def within(self, wait_s: float, job: Start, then: Then) -> None:
         """Have something done; `then` gets its answer, or None if that takes longer."""
 
         def answer(result: Any = None, error: Exception | None = None) -> None:
@@ -207,6 +207,27 @@ class Loop:
             self._call(self._soon.get())
 
 
+def follow(steps: Any) -> Then:
+    """Carry `Steps` on, which read from top to bottom though they wait in between.
+
+    They yield functions that are given `then`, and go on with what it is called with.
+    Gives that `then`: to call it with an error breaks off what they wait for.
+    """
+
+    def go_on(result: Any = None, error: Exception | None = None) -> None:
+        if steps.gi_frame and not steps.gi_running:  # else they are being broken off
+            with contextlib.suppress(StopIteration):
+                (steps.send(result) if error is None else steps.throw(error))(go_on)
+
+    go_on()
+    return go_on
+
+
+def aside(thread: Thread, job: Callable[..., Any], *args: Any) -> Start:
+    """Do what may block in a thread: `result = yield aside(thread, job)`."""
+    return partial(thread.do, partial(job, *args))
+
+
 # --- the log, and words on a terminal -------------------------------------------------
 
 
@@ -251,6 +272,11 @@ def traced() -> str:
     except (ImportError, OSError) as problem:  # no descriptor is left
         return repr(problem.__context__)
     return format_exc()
+
+
+def words(problem: Exception) -> str:
+    """Say what is wrong, for a user."""
+    return getattr(problem, "strerror", None) or str(problem) or repr(problem)
 
 
 def printable(text: str) -> str:

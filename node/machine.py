@@ -20,9 +20,9 @@ import net
 import sandbox
 from node import discovery, settings
 from node.files import Contents, Folder, piece_of
-from node.loop import CLOSE_S, STOP_S, VERSION, LogFile, Loop, clock, say
+from node.loop import CLOSE_S, STOP_S, VERSION, LogFile, Loop, Steps, clock, follow, say
 from node.store import Store
-from node.streams import CUT, GAP, UNREACHABLE, Steps, Stream, Streams, follow
+from node.streams import CUT, GAP, UNREACHABLE, Stream, Streams
 from taskqueue import Record
 
 HOME = "home"  # the files of a task are where they belong, and nothing is odd

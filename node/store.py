@@ -65,7 +65,7 @@ PRAGMAS = (
     "journal_mode=WAL",
     "synchronous=FULL",
     "wal_autocheckpoint=250",  # pages; then SQLite moves its log into the database
-    "cache_size=-512",  # KiB of memory: a change needs a few pages
+    "cache_size=-256",  # KiB of memory: a change needs a few pages
 )
 SCHEMA = (
     "CREATE TABLE rows (key BLOB PRIMARY KEY, value BLOB, hash BLOB) WITHOUT ROWID",
@@ -392,25 +392,30 @@ class Store:
         return Kept(digest, part.size, mode, size)
 
     def receive(self, size: int) -> Part:
-        """Begin a file of about that size, not in the loop.
-
-        On a full disk it gets the room of what no unfinished task needs; what wasn't
-        used for longest goes first.
-        """
-        if self._tasks is not None and free_bytes(self.home) < size + FREE_BYTES:
-            # At once: the loop changes it.
-            tasks = list(self._tasks.records.live.values())
-            unfinished = (t for t in tasks if t.state.value in ("waiting", "running"))
-            needed = {file.digest for task in unfinished for file in task.needs.files}
-            names = set(filter(DIGEST.fullmatch, os.listdir(self.path(""))))
-            names -= needed.union(self._new)
-            for path in sorted(map(self.path, names), key=os.path.getmtime):
-                if free_bytes(self.home) < size + FREE_BYTES:
-                    self.files.discard(os.path.basename(path))
-                    os.unlink(path)
+        """Begin a file of about that size, not in the loop."""
+        self.make_room(size)
         if free_bytes(self.home) < size:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         return Part(self.path("part-%d" % time.monotonic_ns()))
+
+    def make_room(self, size: int, age_s: float = 0.0) -> None:
+        """On a full disk, drop files that no unfinished task needs; not in the loop.
+
+        What wasn't used for longest goes first; what was used within `age_s` stays.
+        """
+        if self._tasks is None or free_bytes(self.home) >= size + FREE_BYTES:
+            return
+        tasks = list(self._tasks.records.live.values())  # at once: the loop changes it
+        unfinished = (t for t in tasks if t.state.value in ("waiting", "running"))
+        needed = {file.digest for task in unfinished for file in task.needs.files}
+        names = set(filter(DIGEST.fullmatch, os.listdir(self.path(""))))
+        names -= needed.union(self._new)
+        with contextlib.suppress(FileNotFoundError):  # Another thread makes room, too.
+            for at, name in sorted((os.path.getmtime(self.path(n)), n) for n in names):
+                is_old = abs(time.time() - at) >= age_s
+                if is_old and free_bytes(self.home) < size + FREE_BYTES:
+                    self.files.discard(name)
+                    os.unlink(self.path(name))
 
 
 class Part:
@@ -525,7 +530,7 @@ def is_sound(key: Any, value: Any, mark: Any) -> bool:
 
 def opened(path: str) -> Connection:
     """Open a database, whatever its state."""
-    db = connect(path, timeout=0, check_same_thread=False, cached_statements=16)
+    db = connect(path, timeout=0, check_same_thread=False, cached_statements=8)
     db.isolation_level = None
     db.text_factory = bytes  # a flipped bit may make text of it
     for pragma in PRAGMAS:

@@ -28,12 +28,12 @@ from __future__ import annotations
 
 import json
 import os
-from contextlib import suppress
 from functools import partial
-from typing import Any, Callable, Dict, Generator, Iterator, TypeVar
+from typing import Any, Callable, Iterator
 
 import net
-from node.loop import Loop, Thread, clock
+from net import Fields
+from node.loop import Loop, Steps, Then, Thread, aside, clock, follow, words
 
 PIECE_BYTES = 16 << 10  # 2 s at 64 kbit/s: a silence that makes nobody suspect
 PIECE_BYTES_MAX = 256 << 10  # on a line that has shown 20 Mbit/s
@@ -48,38 +48,6 @@ SMALL_BYTES = 1000  # of an answer that needn't wait behind files
 UNREACHABLE = "it can't be reached"
 CUT = "the link to it broke"
 GAP = "some of it was lost on the way"
-
-T = TypeVar("T")
-Then = Callable[..., object]  # (result=None, error=None)
-Start = Callable[[Then], object]
-Steps = Generator[Start, Any, T]  # see `follow`
-Fields = Dict[str, Any]
-
-
-def follow(steps: Any) -> Then:
-    """Carry `Steps` on, which read from top to bottom though they wait in between.
-
-    They yield functions that are given `then`, and go on with what it is called with.
-    Gives that `then`: to call it with an error breaks off what they wait for.
-    """
-
-    def go_on(result: Any = None, error: Exception | None = None) -> None:
-        if steps.gi_frame and not steps.gi_running:  # else they are being broken off
-            with suppress(StopIteration):
-                (steps.send(result) if error is None else steps.throw(error))(go_on)
-
-    go_on()
-    return go_on
-
-
-def aside(thread: Thread, job: Callable[..., Any], *args: Any) -> Start:
-    """Do what may block in a thread: `result = yield aside(thread, job)`."""
-    return partial(thread.do, partial(job, *args))
-
-
-def words(problem: Exception) -> str:
-    """Say what is wrong, for a user."""
-    return getattr(problem, "strerror", None) or str(problem) or repr(problem)
 
 
 class Stream:

@@ -149,7 +149,7 @@ class Desk:
                 if self.disk != "later":
                     self.written("" if self.disk == "at once" else self.disk)
             elif isinstance(effect, Acked):
-                self.control.on_acked(effect)
+                effect.ticket(effect)
             elif isinstance(effect, Check):
                 holds = [text for text in effect.conditions if self.holds(text)]
                 self.core.executor.on_found(holds, None, 100 * GIB)

@@ -63,6 +63,7 @@ def test_a_wrong_field_changes_nothing_and_is_named(desk, name):
 
 
 def test_a_wrong_option_is_named(desk):
+    assert "MEMORY can't be -5" in refused(desk, "add_task", *task(MEMORY="-5"))
     for text in ("--retries -1", "--timeout soon", "--priority 1.5", "--fast"):
         assert text.split()[0] in refused(desk, "add_task", *text.split(), *task())
 

@@ -1,21 +1,15 @@
 """Conditions: reading a user's text, the form in records, what holds on a node."""
 
 import random
+from types import SimpleNamespace
 
 import pytest
 
 import conditions
-from conditions import WorkerFacts, WrongCondition
+from conditions import WrongCondition
 
 DIGEST = "0123456789abcdef" * 4
-BARE = WorkerFacts(
-    name="old1",
-    address="10.0.0.7",
-    tags=frozenset(),
-    has_file=lambda path: False,
-    has_command=lambda name: False,
-    may_place=lambda name, digest: False,
-)
+OFFER = {"name": "old1", "address": "10.0.0.7", "tags": ["gpu", "ssd"]}
 
 
 def test_lists_split_at_semicolons_and_keep_escaped_ones():
@@ -89,19 +83,15 @@ def test_a_peer_can_bring_in_nothing_that_a_user_could_not_d9():
 
 
 def test_what_a_node_must_have_is_asked_of_the_node():
-    may_place = f"worker:may_place {DIGEST} in/a b"
-    for text, has in (
-        ("worker:tag gpu", {"tags": frozenset(["gpu", "ssd"])}),
-        ("worker:has_file a/b c", {"has_file": lambda path: path == "a/b c"}),
-        ("worker:has_command gcc", {"has_command": lambda name: name == "gcc"}),
-        (may_place, {"may_place": lambda *file: file == ("in/a b", DIGEST)}),
-    ):
-        assert conditions.is_worker(text)
-        assert conditions.holds(text, BARE._replace(**has))
-        assert not conditions.holds(text, BARE)
+    has = dict(has_file="a/b c", has_command="gcc", may_place=DIGEST + " in/a b")
+    disk = SimpleNamespace(**{verb: what.__eq__ for verb, what in has.items()})
+    for both in (*has.items(), ("tag", "gpu"), ("on", "ssd"), ("on", "old1")):
+        text = "worker:%s %s" % both
+        assert conditions.is_worker(text) and conditions.holds(text, OFFER, disk)
+        assert not conditions.holds(text + "x", OFFER, disk)
     for node in ("old1", "OLD1", "10.0.0.7", "old1@10.0.0.7"):
-        assert conditions.holds("worker:is " + node, BARE)
+        assert conditions.holds("worker:is " + node, OFFER, disk)
     for node in ("old", "old11", "10.0.0.70", "old1@10.0.0.8", "@"):
-        assert not conditions.holds("worker:is " + node, BARE)
+        assert not conditions.holds("worker:is " + node, OFFER, disk)
     assert not conditions.is_worker("queue:is_first")
-    assert not conditions.holds("queue:is_first", BARE)
+    assert not conditions.holds("queue:is_first", OFFER, disk)

@@ -120,7 +120,7 @@ def test_a_client_that_goes_away_ends_its_verb_and_what_was_asked_goes_on():
 
     def verb(call):
         try:
-            yield call.control.ask(call.core.sync)
+            yield control.ask(call.core.sync)
             ended.append("went on")
         finally:
             ended.append("closed")
@@ -214,6 +214,16 @@ def test_who_has_no_token_or_has_gone_is_dropped(port):
         assert sock.recv(1) == b"" and len(port.control.calls) == 1
     port.turn()
     assert not port.control.calls and port.waits
+
+
+def test_silent_strangers_get_few_descriptors_and_push_no_caller_out(port, monkeypatch):
+    monkeypatch.setattr(control, "STRANGERS_MAX", 3)
+    socks = [port.connect("verb", "0", "wait"), *(port.connect() for _ in range(9))]
+    assert [call.name for call in port.control.calls] == ["verb", "", "", ""]
+    with port.connect("verb", "3") as sock:
+        assert sock.recv(100) == b"O 3\nxxxX 0\n"
+    for sock in socks:
+        sock.close()
 
 
 def test_words_are_shown_harmlessly_and_in_bounds():

@@ -16,8 +16,8 @@ from test_streams import Net, Node
 
 from node import files, store, streams
 from node.files import COLLECTED, PART, SENT, Contents, Unpacker, pack, pack_file
+from node.loop import follow
 from node.store import DIGEST, Store, digest_of
-from node.streams import follow
 
 MIB = 1 << 20
 

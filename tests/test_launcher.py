@@ -177,7 +177,7 @@ def test_the_first_python_that_will_do_is_taken(program, tmp_path):
     fake(bin_, "python3", "is Python 3.5", "yes", "")
     fake(bin_, "python3.13", text="#!/bin/sh\necho not installed >&2; exit 127\n")
     fake(bin_, "python3.11", "ok", "yes", str(fake(tmp_path, "real python")))
-    start = "%s -E -W ignore -X utf8 %s/node/__init__.py comrade\n"
+    start = "%s -ES -W ignore -X utf8 %s/node/__init__.py comrade\n"
     code, out, err = launch(program, PATH=path)
     assert (code, err) == (0, b"")
     assert out.decode() == start % (tmp_path / "real python", program)

@@ -20,8 +20,7 @@ from helpers import CHECKOUT, Told, is_alive
 
 import sandbox
 from cluster.worker import Start
-from node.loop import Loop, clock
-from node.streams import follow
+from node.loop import Loop, clock, follow
 from taskqueue import COMMAND_BYTES_MAX, File, Needs, Record
 
 PATIENCE_S = 30.0  # for what takes milliseconds on an idle machine
@@ -47,6 +46,7 @@ class Box(Told):
         facts = SimpleNamespace(**{**facts, **more})
         files = SimpleNamespace(path=lambda digest: str(self.store / digest))
         files.adopt, files.disk = self.adopt, self.loop.thread()
+        files.make_room = lambda size, age_s: None
         self.box = sandbox.Sandbox(self.loop, facts, self, files, self)
 
     def close(self):

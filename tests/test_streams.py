@@ -5,7 +5,8 @@ from collections import deque
 import pytest
 
 from node import streams
-from node.streams import PATIENCE_S, WINDOW_BYTES_MAX, Streams, follow
+from node.loop import follow
+from node.streams import PATIENCE_S, WINDOW_BYTES_MAX, Streams
 
 DATA = bytes(range(256)) * 4096 * 3  # 3 MiB
 

@@ -277,10 +277,12 @@ def idle():
         haunted = Haunted(1, 1, 61)
         haunted.ghosts[0].env["LEORONIC_PYTHON"] = PYTHON  # its own: they share nothing
         bare = [PYTHON, "-S", "-c", "import time; time.sleep(9)"]
-        with ExitStack() as stack, subprocess.Popen(bare) as process:
+        with ExitStack() as stack:  # alone: no other Python pays half of its pages
             (node,) = cluster(stack, 1, cores=2)
             time.sleep(1)
             memory.append(pss(*all_of(node)))
+        with subprocess.Popen(bare) as process:
+            time.sleep(1)
             lows.append(pss(process.pid))
             process.kill()
         with haunted:

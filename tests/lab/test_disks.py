@@ -4,6 +4,7 @@ What single calls of the store do when they fail is shown in its own tests; dama
 copied and empty disks in test_crash.py and test_cluster.py.
 """
 
+import os
 import shutil
 import time
 from contextlib import ExitStack
@@ -125,6 +126,17 @@ def test_a_task_that_fills_the_disk_or_prints_more_than_it_holds_harms_no_other_
         (disk / "filler").unlink()
         assert node.run("echo next", here) == b"next\n"
         await_equal(lan.nodes)
+
+
+def test_large_outputs_get_the_room_of_old_ones(lab):
+    lan = lab(1, is_up=False)
+    (node,) = lan.nodes
+    with small_disk(node, "150m"):
+        lan.start()
+        for _ in range(12):
+            assert len(node.run("head -c 20000000 /dev/urandom")) == 20000000
+            for path in (node.home / "files").iterdir():
+                os.utime(str(path), (0, path.stat().st_mtime - 3600))
 
 
 USER = 61307  # nobody else's: the limit is one on all processes of a user
