@@ -158,10 +158,11 @@ class Core(Node):
         self.turn_by(self.members.refresh_at)  # something may have changed meanwhile
 
     def _forget(self) -> None:
-        """Purge finished tasks that are too many, but for those that others need."""
+        """Purge finished tasks that are too many, but for those still needed."""
         excess, packed = self.queue.excess(FORGET), self.queue.records.packed
         if excess and all(box.differs == 0 for box in self.replicas.comrades):
-            kept = (key for key in excess if not self.scheduler.may_forget(key))
+            records, may_forget = self.queue.records, self.scheduler.may_forget
+            kept = (k for k in excess if records[k].is_away or not may_forget(k))
             needed = dict.fromkeys(kept)
             for key in needed:  # Others have their turn before it.
                 packed[key] = packed.pop(key)
@@ -186,8 +187,7 @@ class Core(Node):
         self.replicas.on_change(record, is_gone=new is None)
         if record.home:
             away = self.away.setdefault(record.home.partition(":")[0], {})
-            is_over = new is not None and new not in UNFINISHED
-            if is_over and record.left()[1] and not record.brought:
+            if new is not None and record.is_away:
                 away[record.key] = None
             else:
                 away.pop(record.key, None)

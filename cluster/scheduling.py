@@ -47,6 +47,7 @@ def short_of(what: str, needed: int, found: int, where: str) -> list[str]:
     if needed <= found:
         return []
     unit, one = ("M", 1 << 20) if needed < 1 << 30 else ("G", 1 << 30)
+    unit, one = ("K", 1 << 10) if needed < 1 << 20 else (unit, one)
     unit, one = ("", 1) if what == "cores" else (unit, one)
     sizes = ["%g%s" % (round(n / one, 1), unit) for n in (needed, max(found, 0))]
     return ["%s: needs %s, %s %s" % (what, *sizes, where)]
@@ -431,12 +432,8 @@ class Scheduler:
 
         All sides agree, and who comes or goes changes only its own share.
         """
-
-        def weight(node: str) -> int:
-            return hash64(node + key)
-
-        nodes = {*self.here, *self.apart}
-        return bool(self.apart) and max(nodes, key=weight) in self.apart
+        nodes = [*self.here, *self.apart] if self.apart else []
+        return max(nodes, key=lambda n: hash64(n + key), default="") in self.apart
 
     def may_go(self, worker: Worker, record: Record, now: float) -> bool:
         """Say whether a task may be offered: not refused, nor failed there of late."""

@@ -241,8 +241,8 @@ class Executor:
         why = self.killed.pop(run_key, why)
         self._advance(self.mine.pop(run_key), run_key, Phase.RETURNED, why=why)
 
-    def on_ended(self, end: Any) -> str:
-        """Take the end of a run (sandbox.Ended), and give its task.
+    def on_ended(self, end: Any) -> None:
+        """Take the end of a run (sandbox.Ended).
 
         It is ENDED, or RETURNED if it was stopped through no fault of its own.
         """
@@ -258,7 +258,6 @@ class Executor:
             detail = {k: v for k, v in end._asdict().items() if v is not None}
             del detail["run"]
             self._advance(key, end.run, Phase.ENDED, **detail)
-        return key
 
     def _advance(self, key: str, run_key: str, phase: Phase, **detail: Any) -> None:
         """Write what happened to a run of ours, unless its task is purged."""

@@ -16,7 +16,7 @@ what tells one shell from another, and its lines. The answer is lines:
 A *verb* is a generator; its docstring is its --help. It yields what it waits for: a
 function that is given `then`, and calls that with the answer, now or later.
 
-    acked = yield control.ask(core.delete, keys)    the core, which answers with Acked
+    acked = yield core.sync                         the core: `then` is the ticket
     data = yield aside(thread, job)                 what may block: a user's directory
     yield control.until(deadline)                   the queue has changed, or it is time
     yield call.room                                 others have a turn; the client reads
@@ -36,6 +36,7 @@ import os
 import re
 import socket
 from _operator import _compare_digest  # hmac's, without OpenSSL's 3.5 MiB
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Callable, Generator, Iterable, Mapping, Sequence
 
 from node.loop import NEVER, Start, Then, follow, printable, traced
@@ -123,7 +124,7 @@ class Call:
             data = self.sock.recv(RECEIVED_BYTES)
             if data and not self.name:
                 self.feed(data)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError:
             return
         except (OSError, ValueError):
             data = b""
@@ -283,7 +284,7 @@ class Call:
         try:
             while self.sock is not None and self.out:
                 del self.out[: self.sock.send(self.out[:RECEIVED_BYTES])]
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError:
             pass
         except OSError:
             self.close()
@@ -373,9 +374,8 @@ class Control:
 
     def close(self) -> None:
         """Take all away; tell those who wait for it that this node has stopped."""
-        if self._path:  # first: who hears that may call another node at once
+        with suppress(OSError):  # first: who hears that may call another node at once
             os.unlink(self._path)
-            self.role.loop.unwatch(self._listener.fileno())
         self._listener.close()
         for then in self.at_stop:
             then()
@@ -436,11 +436,6 @@ def pass_on(call: Call, request: bytes) -> Steps:
         raise NoComrade(NOBODY if stream.error == UNREACHABLE else broke)
     call.is_over = True
     return 0
-
-
-def ask(method: Callable[..., None], *args: Any) -> Start:
-    """Ask the core for something; the ticket is the function that gets its Acked."""
-    return lambda then: method(then, *args)
 
 
 def verbs_of(*modules: Any) -> dict[str, Verb]:

@@ -74,7 +74,7 @@ def _table(core: Core, width: int) -> list[str]:
 def node_rows(core: Core) -> dict[str, dict[str, Any]]:
     """Give all nodes by id, each as `leoronic_nodes --json` shows it."""
     found, members = {}, core.members
-    everyone = members.everyone()
+    everyone, names = members.everyone(), members.names()
     order = in_order({facts["address"] for facts in everyone.values()})
     for node_id in sorted(everyone, key=lambda i: order.index(everyone[i]["address"])):
         facts = everyone[node_id]
@@ -87,7 +87,7 @@ def node_rows(core: Core) -> dict[str, dict[str, Any]]:
         place = members.place_of(node_id) if is_ghost and facts["at"] else ""
         found[node_id] = {
             "address": facts["address"],
-            "name": members.shown_name(node_id),
+            "name": names[node_id],
             "role": "ghost" if is_ghost else "comrade",
             "state": queue.node_state(core, node_id),
             "cores": facts["cores"],
@@ -96,7 +96,7 @@ def node_rows(core: Core) -> dict[str, dict[str, Any]]:
             "disk_free": max(facts["free_disk"] - disk, 0),
             "running": len(worker.runs) if worker is not None else 0,
             "tags": facts["tags"],
-            "clairvoyant": members.shown_name(place) if place else None,
+            "clairvoyant": names.get(place),
         }
     return found
 
@@ -196,13 +196,16 @@ def _node_called(core: Core, words: list[str]) -> str:
     if not words:
         return str(core.me.node_id)
     name, members, found = words[0].lower(), core.members, []
-    for node_id, facts in members.everyone().items():
-        names = members.shown_name(node_id), facts["name"], facts["address"]
+    for node_id, shown in members.names().items():
+        facts = members.facts_of(node_id)
+        names = shown, facts["name"], facts["address"]
         found += [node_id] * (name in map(str.lower, names))
     if not found:
         raise No(f"there is no node {quoted(name)}. See: leoronic_nodes")
     if len(found) > 1:
         raise No(f"{len(found)} nodes are called {quoted(name)}. Type the address")
+    if core.way_to(found[0]) is None:
+        raise No(f"{quoted(name)} can't be reached. See: leoronic_nodes")
     return found[0]
 
 
@@ -279,8 +282,8 @@ def send_file(call: Call) -> Steps:
     what = f"{name}, {control.amount(facts.st_size)}"
 
     def send(node: Node) -> Steps:
-        pieces, token = pack_file(path, name), os.urandom(8).hex()
-        said = yield from call.role.files.put(node["id"], "", pieces, thread, token)
+        pieces = pack_file(path, name)
+        said = yield from call.role.files.put(node["id"], "", pieces, thread, "")
         if said:
             raise OSError("; ".join(said))
         call.line(f"{node['name']} has {what}")
@@ -351,7 +354,8 @@ def doctor(call: Call) -> Steps:
         call.line(f"    {remedy}")
     verdict = counted(len(found), "problem") if found else "all is well"
     if len(nodes) == 1:
-        verdict += ". If there are more: is port 7117 open, and the cookie the same?"
+        port = nodes[0].get("port", 7117)
+        verdict += f". If there are more: is port {port} open, and the cookie the same?"
     call.line(f"{counted(len(nodes), 'node')}, {verdict}")
     return 1 if found else 0
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import json
 import time
+from functools import partial
 from itertools import chain
 from types import SimpleNamespace
 from typing import Any, Iterable, Iterator, Tuple
@@ -279,9 +280,8 @@ def told(core: Core, record: Record) -> list[str]:
     if never:
         lines.append("can't start as things are: " + never)
     if record.state is State.WAITING:
-        states = {i: node_state(core, i) for i in core.members.everyone()}
-        away = [i for i, state in states.items() if state in ("lost", "suspect")]
-        rows = [(core.members.shown_name(i), False, "it is " + states[i]) for i in away]
+        nodes = [(n, node_state(core, i)) for i, n in core.members.names().items()]
+        rows = [(n, False, "it is " + s) for n, s in nodes if s in ("lost", "suspect")]
         rows = [*_anywhere(core, record), *_on_nodes(core, record), *rows]
         for subject, is_met, text in rows:
             lines.append(f"{'ok' if is_met else 'not yet':7}  {subject}: {text}")
@@ -465,7 +465,7 @@ def wait(call: Call) -> Steps:
         left = sum(is_awaited(core, record) for record in waited)
         call.err(f"time is up: {left} of {of_all} not finished")
         return TIME_UP
-    acked = yield control.ask(core.sync)
+    acked = yield core.sync
     if acked.error:
         call.err(f"they are over, but a restart may forget that: {acked.error}")
     call.control.added_by(call.shell).difference_update(told)
@@ -647,7 +647,7 @@ def del_task(call: Call) -> Steps:
             problems.append(f"{what}To forget it, type: leoronic_clean {record.shown}")
     keys = [record.key for record in chosen if record.state in UNFINISHED]
     for i in range(0, len(keys), DELETED):
-        acked = yield control.ask(core.delete, keys[i : i + DELETED])
+        acked = yield partial(core.delete, keys=keys[i : i + DELETED])
         problems += [f"a restart may undo that: {acked.error}"] if acked.error else []
     return tell(call, problems)
 
@@ -669,12 +669,15 @@ def clean(call: Call) -> Steps:
         if record.state in UNFINISHED or record.living():
             if words:
                 problems.append(f"{record.shown} isn't over yet. See: leoronic_why")
+        elif record.is_away and words in ([], ["all"]):
+            what = f"{record.shown} is kept, as its files aren't home yet. "
+            problems.append(what + f"To give them up: leoronic_clean {record.shown}")
         elif core.scheduler.may_forget(record.key):
             core.queue.purge([record.key])
         else:
             what = f"{record.shown} is kept, as other tasks wait for it to succeed. "
             problems.append(what + f"Run it again with: leoronic_retry {record.shown}")
         yield from call.turn()
-    acked = yield control.ask(core.sync)
+    acked = yield core.sync
     problems += [f"a restart may undo that: {acked.error}"] if acked.error else []
     return tell(call, problems)

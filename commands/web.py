@@ -56,8 +56,6 @@ class Refused(Exception):
 class Server(ThreadingHTTPServer):
     """The page of one node."""
 
-    daemon_threads = True
-
     def __init__(self, home: str, port: int, is_lan: bool) -> None:
         self.home, self.is_lan, self.key = home, is_lan, os.urandom(12).hex()
         self.results = tempfile.TemporaryDirectory(prefix="leoronic-page-")
@@ -82,9 +80,6 @@ class Page(BaseHTTPRequestHandler):
     server: Server
     protocol_version = "HTTP/1.1"
     timeout = 20.0  # of who says or reads nothing
-
-    def log_message(self, format: str, *args: Any) -> None:
-        """Say nothing: nobody reads it."""
 
     def do_GET(self) -> None:
         """Show or change something."""

@@ -216,17 +216,18 @@ class Contents:
     # --- what tasks leave -------------------------------------------------------------
 
     def bring(
-        self, node: str, into: str, left: tuple[int, str], worker: str
+        self, node: str, into: str, left: tuple[int, str], worker: str, token: str = ""
     ) -> Steps[list[str] | None]:
         """Put the files that a task has left into a directory of a node.
 
         Gives what its user should know; None: nobody has them. OSError: it failed.
+        With a `token` it tidies up after a try with the same one that was killed.
         """
         for _ in range(BRING_TRIES):
             found = yield from self.find(left[1], left[0], worker)
             if found is not None:
                 pieces, disk = _pieces(found), self._store.disk
-                return (yield from self.put(node, into, pieces, disk, left[1][:16]))
+                return (yield from self.put(node, into, pieces, disk, token))
             yield self._pause
         return None
 
@@ -363,12 +364,6 @@ def _below(top: str, start: str, private: Sequence[str] | None = None) -> Iterat
             yield os.path.relpath(os.path.join(folder, name), top)
 
 
-def facts_below(top: str) -> dict[str, list[int]]:
-    """Say how everything in a directory is now, by path."""
-    paths = _below(top, ".")
-    return {path: _facts(os.lstat(os.path.join(top, path))) for path in paths}
-
-
 def _facts(facts: os.stat_result) -> list[int]:
     return [facts.st_size, facts.st_mtime_ns]
 
@@ -401,9 +396,11 @@ class Unpacker:
         self._mark: Any = None
         if mark:
             self._mark = open(os.path.join(top, mark), "a+", encoding="ascii")
-            self._mark.seek(0)  # A power cut may have left half a line.
-            lines = (json.loads(line) for line in self._mark if line.endswith("]\n"))
-            self._brought = {path: facts for path, *facts in lines}
+            self._mark.seek(0)
+            for line in self._mark:
+                with contextlib.suppress(ValueError):  # half a line, by a power cut
+                    path, *facts = json.loads(line)
+                    self._brought[path] = facts
 
     def begin(self) -> bytes:
         """Give what needn't come: it is as it was brought."""
@@ -511,7 +508,7 @@ class Unpacker:
             self.odd.append("%s is there as %s" % (path, os.path.basename(to)))
         if self._mark:
             self._brought[path] = [size, time]
-            self._mark.write(json.dumps([path, size, time]) + "\n")
+            self._mark.write("\n" + json.dumps([path, size, time]))
         self.files += 1
         self.bytes += size
 
@@ -613,7 +610,7 @@ class Copies:
         new.close()
         if new.missing:
             raise ValueError("; ".join(new.missing))
-        run.known = facts_below(folder)
+        run.known = {p: _facts(os.lstat(f"{folder}/{p}")) for p in _below(folder, ".")}
 
     def _keep_name(self, run: Any, file: Any, unique: str) -> None:
         """Copy a file, then give the copy the file's own name."""

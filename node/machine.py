@@ -168,7 +168,8 @@ class Machine:
         holder = self.core.members.present.get(run.worker, run.worker)
         how: str | None = ""
         try:
-            said = yield from self.files.bring(node, into, run.detail["left"], holder)
+            left = run.detail["left"]
+            said = yield from self.files.bring(node, into, left, holder, record.key)
             if said is not None:
                 how = "; ".join(said) or HOME
         except OSError as problem:

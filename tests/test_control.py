@@ -120,7 +120,7 @@ def test_a_client_that_goes_away_ends_its_verb_and_what_was_asked_goes_on():
 
     def verb(call):
         try:
-            yield control.ask(call.core.sync)
+            yield call.core.sync
             ended.append("went on")
         finally:
             ended.append("closed")
@@ -224,6 +224,13 @@ def test_silent_strangers_get_few_descriptors_and_push_no_caller_out(port, monke
         assert sock.recv(100) == b"O 3\nxxxX 0\n"
     for sock in socks:
         sock.close()
+
+
+def test_a_node_stops_well_although_its_control_file_is_gone(port, tmp_path):
+    (tmp_path / "control").unlink()
+    port.control.at_stop.append(lambda: port.waits.append("told"))
+    port.control.close()
+    assert port.waits == ["told"]
 
 
 def test_words_are_shown_harmlessly_and_in_bounds():

@@ -226,6 +226,14 @@ def test_secrets_the_program_former_copies_and_what_is_no_file_are_left_out(tmp_
     assert into.odd == ["link: it is a link"]
 
 
+def test_half_a_line_that_a_power_cut_has_left_stops_no_later_collection(tmp_path):
+    top, dest = tmp_path / "top", tmp_path / "dest"
+    top.mkdir(), dest.mkdir()
+    (top / "a").write_text("a")
+    (dest / COLLECTED).write_text('["b", 1')
+    assert [copy(top, dest).files for _ in range(2)] == [1, 0]
+
+
 def test_who_collects_into_one_folder_at_once_mixes_up_nothing(tmp_path):
     top, dest = tmp_path / "top", tmp_path / "dest"
     top.mkdir()

@@ -270,6 +270,8 @@ def test_results_wait_for_a_home_that_is_off_and_lost_ones_are_made_again(tmp_pa
         cluster.ledger.open_gate()
         until("done", lambda: second.state(id_) == "done")
         assert not (tmp_path / "n").exists()
+        assert b"its files aren't home yet" in second.sh("leoronic_clean")[2]
+        assert second.sh("leoronic_drain " + first.address)[0] == 1  # it hears nothing
         first.start()
         until("here", (tmp_path / "n").exists)
         assert len((tmp_path / "n").read_bytes()) > 1 << 20

@@ -115,11 +115,11 @@ def test_a_task_that_fills_the_disk_or_prints_more_than_it_holds_harms_no_other_
         loud = node.add("head -c 10G /dev/zero", here)
         beside = [node.add("sleep 1; echo beside", here) for _ in range(3)]
         assert node.wait(*beside, seconds=120) == 0, node.told()
-        assert node.wait(loud, seconds=200) in (0, 1)
+        assert node.wait(loud, seconds=200) == 0
         assert shutil.disk_usage(str(disk)).free > 100e6
         assert memory_of(node.pid) - before < 64
-        tail = node.sh("leoronic_get_output %s | tail -c 300" % loud)[1]
-        assert b"were dropped here" in tail
+        said = node.sh("leoronic_get_output %s | tr -d '\\0'" % loud)[1]
+        assert said.count(b"were dropped here") == 1
         # Its own working directory is as good a place: here it is the worst one.
         filler = node.add("head -c 1G /dev/zero >'%s/filler'" % disk, here)
         assert node.wait(filler, seconds=60) == 1
