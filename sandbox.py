@@ -45,11 +45,11 @@ CLOSE_S = 1.0  # the watcher has this long to kill all when the node stops
 PRESS_S = 0.02  # between two looks at what is being ended
 ANSWER_S = 3.0  # a disk that takes longer hangs
 SEEN_S = 1.0  # what was seen of the disks is believed so long
-LOOK_S = 5.0  # between two looks at a disk that fails
+LOOK_S = 5.0  # between two looks at a disk that fails, or is printed to
 FETCHED_S = 60.0  # for so long a result may be on its way home, and keeps its room
 GATHER_S = 0.02  # a start waits so long to be told with its end, a line for the next
 
-PIPE_BYTES = 1 << 20  # of an output that has become large: the most that Linux allows
+PIPE_BYTES = 256 << 10  # of a large output; all pipes of a user may have 64 MiB
 SET_PIPE_BYTES, GET_PIPE_BYTES = 1031, 1032  # fcntl names them since Python 3.10
 TAIL_BYTES = 2000  # of a long stderr: its last line says why a task failed
 KEPT_BYTES = 16 << 20  # of the beginning of an endless output; less is never cut
@@ -192,12 +192,12 @@ class Output:
     def __init__(self, path: str, store: Any) -> None:
         self.path = path  # of its file, once it is large
         self._store = store
-        self.size = 0
+        self.size, self.has_file = 0, False
         self.head = self._tail = b""  # While it is small, its head is all of it.
 
     @property
     def is_large(self) -> bool:
-        """Whether it lies in its file."""
+        """Whether it lies in its file; else a first write to that may have failed."""
         return self.size > SMALL_OUTPUT_BYTES
 
     def write(self, piece: bytes, may_cut: bool = True) -> None:
@@ -205,20 +205,19 @@ class Output:
 
         Of an output that has half of the disk only the beginning is kept.
         """
-        try:
-            if self.size + len(piece) > SMALL_OUTPUT_BYTES:
-                self._store.make_room(len(piece), FETCHED_S)
-                with open(self.path, "r+b" if self.is_large else "wb") as file:
-                    most = max(2 * KEPT_BYTES, free_bytes(self.path))
-                    if file.seek(0, os.SEEK_END) > most and may_cut:
-                        file.seek(file.truncate(KEPT_BYTES))
-                        file.write(CUT % (self.size - KEPT_BYTES))
-                    file.write(piece if self.is_large else self.head + piece)
-            else:
-                self.head += piece
-        finally:
-            self.size += len(piece)
-            self._tail = (self._tail + piece[-TAIL_BYTES:])[-TAIL_BYTES:]
+        if self.size + len(piece) <= SMALL_OUTPUT_BYTES:
+            self.head += piece
+        else:
+            self.has_file = True
+            self._store.make_room(KEPT_BYTES, FETCHED_S)
+            with open(self.path, "r+b" if self.is_large else "wb") as file:
+                most = max(2 * KEPT_BYTES, free_bytes(self.path))
+                if file.seek(0, os.SEEK_END) > most and may_cut:
+                    file.seek(file.truncate(KEPT_BYTES))
+                    file.write(CUT % (self.size - KEPT_BYTES))
+                file.write(piece if self.is_large else self.head + piece)
+        self.size += len(piece)
+        self._tail = (self._tail + piece[-TAIL_BYTES:])[-TAIL_BYTES:]
 
     def last_line(self) -> str:
         """Give the last line: that of a stderr says why a task failed."""
@@ -287,6 +286,7 @@ class Sandbox:
         self._runs: dict[str, Run] = {}
         self._disk, self._finder = loop.thread(), loop.thread()
         self._copier, self._printer = loop.thread(), loop.thread()
+        self._printer.do(bool)  # It starts now: a task may use up all processes.
         self._copies = Copies(config.directory, self._folder, files)
         self.has_file, self.may_place = self._copies.has_file, self._copies.may_place
         self._waiting: list[Then] = []  # for a look at the disks
@@ -425,7 +425,7 @@ class Sandbox:
                 self._copier.do(partial(self._copies.remove, run.name))
             self._executor.on_refused(run.key, _why(error))
             return
-        yield partial(self._nap, run, True)
+        yield partial(self._nap, run, GATHER_S)
         if not run.is_gone:
             yield from self._attend(run)
         yield from self._gather(run)
@@ -532,14 +532,14 @@ class Sandbox:
             self._loop.timers[stop] = run.began_clock + time_s
         while not run.is_gone:
             came = yield from self._gather(run)
-            if not run.is_gone:  # Who prints line by line mustn't wake us for each.
-                is_chatty = 0 < came < SMALL_OUTPUT_BYTES // 2
-                yield partial(self._nap, run, is_chatty)
+            if not run.is_gone:  # The less it prints, the longer its pipes can hold it.
+                pause_s = GATHER_S / (1 + came / 4096) * (0 < came < PIPE_BYTES / 2)
+                yield partial(self._nap, run, pause_s)
         self._loop.timers.pop(stop, None)
 
-    def _nap(self, run: Run, is_brief: bool, then: Then) -> None:
-        """Wait until a run is gone or prints more; a brief nap is for GATHER_S."""
-        pipes = [] if is_brief else list(run.pipes)
+    def _nap(self, run: Run, pause_s: float, then: Then) -> None:
+        """Wait until a run is gone, or for a pause; without one, until it prints."""
+        pipes = [] if pause_s else list(run.pipes)
 
         def wake() -> None:
             self._loop.timers.pop(run.wake, None)
@@ -549,8 +549,8 @@ class Sandbox:
             then()
 
         run.wake = wake
-        if is_brief:
-            self._loop.timers[wake] = clock() + GATHER_S
+        if pause_s:
+            self._loop.timers[wake] = clock() + pause_s
         for fd in pipes:
             self._loop.watch(fd, wake)
 
@@ -566,11 +566,14 @@ class Sandbox:
             if not piece:
                 del run.pipes[fd]
                 os.close(fd)
+            elif run.flaw:
+                pass  # What follows a gap isn't kept.
             elif output.size + len(piece) <= SMALL_OUTPUT_BYTES:
                 output.write(piece)
             else:
                 with contextlib.suppress(OSError):  # This user has many such pipes.
                     fcntl.fcntl(fd, SET_PIPE_BYTES, PIPE_BYTES)
+                self._loop.timers.setdefault(self.look, clock() + LOOK_S)  # may hang
                 try:
                     yield aside(self._printer, output.write, piece)
                 except OSError as error:
@@ -585,7 +588,9 @@ class Sandbox:
             if pid:
                 run.end = self._end_of(run, status)
                 run.is_gone = not self._has_left(run)
-                run.wake() if run.is_gone else self.kill(run.key, "", GRACE_S)
+                if not run.is_gone:
+                    self.kill(run.key, "", GRACE_S)
+                run.wake()
         if os.waitpid(self._watcher, os.WNOHANG)[0]:  # a task may have killed it
             os.close(self._life)
             self._watch()
@@ -653,7 +658,7 @@ class Sandbox:
             end = end._replace(exit=end.exit or 1, cause=run.flaw or err.last_line())
         small: dict[str, bytes] = {}
         try:
-            if run.has_files or out.is_large or err.is_large:
+            if run.has_files or out.has_file or err.has_file:
                 thread = self._copier if run.has_files else self._files.disk
                 kept = yield aside(thread, self._keep, run, small)
             else:  # All is in memory: no disk is asked.
@@ -684,7 +689,7 @@ class Sandbox:
             if run.has_files:
                 self._copies.remove(run.name, has_run=True)
             for output in run.outputs:
-                if output.is_large and os.path.exists(output.path):
+                if output.has_file and os.path.exists(output.path):
                     os.unlink(output.path)
 
     def _take(self, output: Output, small: dict[str, bytes]) -> list[Any]:

@@ -35,6 +35,7 @@ from taskqueue import NUMBER_MAX, Queue, Record, canonical, leaf_of
 
 WINDOW = 8  # frames under way to a peer
 SOON_S = 0.05  # what nobody waits for gathers so long before it is sent or written
+ALONE_S = 0.01  # ... on a lone node: if it is killed, only its disk knows of its runs
 FRAME_RECORDS = 200  # in one frame, and no more than ...
 FRAME_BYTES = 32768  # ... about this many bytes: 5 ms of a 64 Mbit/s link
 INTERVALS = 200  # of PURGED, in one frame; but all of a writer
@@ -43,7 +44,6 @@ FAN = 256  # hashes of a level
 FAN_A_FRAME = 16  # of them shown with all that is below: 70 KB of a long queue
 DIFFERS = 3  # heartbeats in a row with another root, then copies are compared again
 FIRST_WRITES = 30  # of a lone node: till then it begins only what the disk knows of
-BURST = 30  # writes of a lone node that needn't wait for SOON_S
 COPY_S = 3.0  # a grant waits so long for another comrade that knows of it
 PATIENCE_S = 1.9  # for another comrade's disk: 2 s with a turn
 DISK_RETRY_S = 2.0  # after a write that failed
@@ -128,7 +128,6 @@ class Replication:
         self._under_way: dict[int, tuple[float, list[str], OnWritten, int]] = {}
         self._purged = 0  # changes of PURGED that the disk has
         self._write_at = 0.0  # what nobody waits for; NEVER: such a write is under way
-        self._rested_at = 0.0  # the end of the last pause between two of them
         self.is_stuck = False  # the disk hangs
         self._alone_since = -1.0
 
@@ -430,12 +429,8 @@ class Replication:
             self.node.on_stuck(self.is_stuck)
 
     def _rest(self, error: str) -> None:
-        # A lone comrade's disk is all that knows of its runs if it is killed: so it
-        # may catch up on the pauses that it didn't need (a token bucket).
-        now = self.node.now
-        since = now if self.comrades else max(self._rested_at, now - BURST * SOON_S)
-        self._rested_at = since + SOON_S
-        self._write_at = now + DISK_RETRY_S if error else self._rested_at
+        pause = SOON_S if self.comrades else ALONE_S * (self._writes >= FIRST_WRITES)
+        self._write_at = self.node.now + (DISK_RETRY_S if error else pause)
 
     def is_clean(self) -> bool:
         """Say whether the disk has everything."""

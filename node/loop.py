@@ -82,8 +82,9 @@ class Thread:
         """Have a job done; `then` gets its result and None, or None and its error."""
         self.jobs.put((job, then))
         if self._thread is None:
-            self._thread = threading.Thread(target=self._work, daemon=True)
-            self._thread.start()
+            thread = threading.Thread(target=self._work, daemon=True)
+            thread.start()  # If no process is left, the next job tries again.
+            self._thread = thread
 
     def close(self, wait_s: float) -> None:
         """Wait until all is done, for so long: a disk that hangs keeps nobody here."""

@@ -393,17 +393,17 @@ class Store:
 
     def receive(self, size: int) -> Part:
         """Begin a file of about that size, not in the loop."""
-        self.make_room(size)
+        self.make_room(size + FREE_BYTES)
         if free_bytes(self.home) < size:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         return Part(self.path("part-%d" % time.monotonic_ns()))
 
     def make_room(self, size: int, age_s: float = 0.0) -> None:
-        """On a full disk, drop files that no unfinished task needs; not in the loop.
+        """Drop what no unfinished task needs until so much is free; not in the loop.
 
         What wasn't used for longest goes first; what was used within `age_s` stays.
         """
-        if self._tasks is None or free_bytes(self.home) >= size + FREE_BYTES:
+        if self._tasks is None or free_bytes(self.home) >= size:
             return
         tasks = list(self._tasks.records.live.values())  # at once: the loop changes it
         unfinished = (t for t in tasks if t.state.value in ("waiting", "running"))
@@ -413,7 +413,7 @@ class Store:
         with contextlib.suppress(FileNotFoundError):  # Another thread makes room, too.
             for at, name in sorted((os.path.getmtime(self.path(n)), n) for n in names):
                 is_old = abs(time.time() - at) >= age_s
-                if is_old and free_bytes(self.home) < size + FREE_BYTES:
+                if is_old and free_bytes(self.home) < size:
                     self.files.discard(name)
                     os.unlink(self.path(name))
 

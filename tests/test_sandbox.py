@@ -222,15 +222,22 @@ def test_a_task_whose_output_cant_be_written_is_stopped_and_says_why(box, monkey
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     for command in ("yes", "head -c 70000 /dev/zero"):
-        run = box.start("echo >up; while [ -e up ]; do sleep 0.01; done; " + command)
+        run = box.start("echo a | tee up; while [ -e up ]; do :; done; " + command)
         box.wait_for("up")
         monkeypatch.setattr(sandbox, "free_bytes", full)
         (box.work / "up").unlink()
         box.until(lambda run=run: run in box.ends)
         assert box.ends[run].exit and "No space left" in box.ends[run].cause
+        assert box.small[box.ends[run].out[1]].startswith(b"a\n")
         monkeypatch.undo()
         box.box._seen_at = 0.0
     assert not box.killed and not os.listdir(str(box.home / "runs"))
+
+
+def test_a_task_prints_much_although_no_thread_can_be_started(box, monkeypatch):
+    box.run("true"), box.box._files.disk.do(bool)  # as at the start of a node
+    monkeypatch.setattr(threading.Thread, "start", None)
+    assert len(box.out("head -c 100000 /dev/zero")) == 100000
 
 
 def test_the_cause_of_an_end_is_told_in_words(box, monkeypatch):
