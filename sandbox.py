@@ -449,7 +449,7 @@ class Sandbox:
         yield self.look
         if self._trouble:
             raise ValueError(self._trouble)
-        if self._free < run.needs.disk:
+        if self._free < run.needs.storage:  # Its files have their room by now.
             raise ValueError("not enough free disk space")
         if self._config.memory is None and self._memory < run.needs.memory:
             raise ValueError("not enough free memory")

@@ -152,7 +152,9 @@ class Store:
         elif not os.path.exists(self._queue):
             if os.path.exists(self.path("")):
                 notices.append("the queue has vanished; this node begins without tasks")
-            make(self._queue)
+            make(self._queue + ".first")  # Half of one would look damaged.
+            os.rename(self._queue + ".first", self._queue)
+            sync_folder(self.home)
         try:
             self._db = checked(self._queue + "/db")
         except (DatabaseError, ValueError) as problem:  # ValueError: of garbled names
@@ -552,7 +554,7 @@ def checked(path: str) -> Connection:
 def make(folder: str, damaged: str = "") -> None:
     """Make a database, with all that can be read of a damaged one."""
     os.makedirs(folder, 0o700, exist_ok=True)
-    for name in os.listdir(folder):  # of a repair that was cut short
+    for name in os.listdir(folder):  # of a try that was cut short
         os.unlink(folder + "/" + name)
     db = opened(folder + "/db")
     for statement in SCHEMA:

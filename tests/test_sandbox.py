@@ -456,6 +456,12 @@ def test_a_check_tells_what_holds_here_and_what_is_free(box):
     assert "free disk" in box.refused("true", storage=1 << 60)
 
 
+def test_a_file_may_take_more_than_half_of_the_free_disk(box, monkeypatch):
+    taken = lambda: sum(path.stat().st_size for path in box.work.iterdir())  # noqa: E731
+    monkeypatch.setattr(sandbox, "free_bytes", lambda _: 1500 - taken())
+    assert box.out("wc -c <big", files=(box.file("big", bytes(1000)),)) == "1000\n"
+
+
 def test_a_disk_that_hangs_stops_no_turn_and_hands_runs_back(box, monkeypatch):
     monkeypatch.setattr(sandbox, "ANSWER_S", 0.3)
     box.run("true")

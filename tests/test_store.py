@@ -143,6 +143,16 @@ def test_a_power_cut_while_a_start_drops_a_long_list_keeps_no_part_of_it(home):
     assert rows_in(home) == {}
 
 
+def test_a_first_start_that_was_cut_short_isnt_called_damage(home):
+    child = os.fork()
+    if not child:
+        store.SCHEMA = map(os._exit, [0])
+        Desk(home)
+        os._exit(1)
+    assert os.waitpid(child, 0)[1] == 0
+    assert opened(home).notices == []
+
+
 def test_outputs_are_found_by_their_digests_until_they_are_too_many(home, monkeypatch):
     desk = Desk(home)
     (home / "out").write_bytes(LARGE)
