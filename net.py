@@ -65,10 +65,10 @@ OPTIONS = (
 Fields = Dict[str, Any]
 Frame = Tuple[str, Fields]  # its kind, and what it says
 
-# The kinds of frames, by their numbers; one only appends. What each says and means
-# stands in cluster/README.md.
+# The kinds of frames, by their numbers; a change needs a new VERSION. What each says
+# and means stands in cluster/README.md.
 KINDS = (
-    "HEARTBEAT MEMBER RECORDS GOT PURGED TREE LEAF MARK MARKED DRAIN OFFER NEWS BYE"
+    "HEARTBEAT MEMBER RECORDS GOT PURGED TREE LEAF MARK MARKED OFFER NEWS BYE"
     " OUTPUT OPEN DATA MORE END"
 ).split()
 STREAMS = frozenset(["OPEN", "DATA", "MORE", "END"])  # not the core's
@@ -98,7 +98,7 @@ ENDS = {errno.ECONNREFUSED: End.REFUSED, errno.ECONNRESET: End.EOF}  # others: S
 # --- the codec ------------------------------------------------------------------------
 
 MAGIC = b"Leoronic"
-VERSION = 7  # of all this; versions that differ don't talk to each other
+VERSION = 8  # of all this; versions that differ don't talk to each other
 HELLO = struct.Struct("!8sH16s8s8s32s")  # the same in every version
 HEAD = struct.Struct("!IB")
 PROOF_BYTES, SEAL_BYTES = 32, 16

@@ -372,14 +372,6 @@ class Core(Node):
         """Acked follows when all that is known now is on this disk."""
         self.replicas.sync(lambda error: self.emit(Acked(ticket, (), error)))
 
-    def drain(self, is_on: bool, node_id: str = "") -> None:
-        """Let a node take no new task, or take them again; '' is this one."""
-        way = self.way_to(node_id)
-        if way == "":
-            self.executor.offer["draining"] = is_on
-        elif way is not None:
-            self.send(way, "DRAIN", {"node": node_id, "on": is_on})
-
     def refresh(self) -> None:
         """Find out what is free here: somebody looks, and it may be long ago."""
         self.executor.check_at = 0.0
@@ -509,7 +501,6 @@ class Core(Node):
 
 
 FRAMES: dict[str, Callable[[Core, str, Facts], None]] = {  # others are replication's
-    "DRAIN": lambda core, _, fields: core.drain(bool(fields["on"]), fields["node"]),
     "MEMBER": lambda core, peer, fields: core.members.on_member(peer, fields),
     "OFFER": Core._on_offer,
 }

@@ -224,10 +224,6 @@ class GhostCore(Node):
             old = list(records)[: RECORDS_MAX // 10]
             self.queue.forget(key for key in old if key not in needed)
 
-    def drain(self, is_on: bool, node_id: str = "") -> None:
-        """Take no new task, or take them again."""
-        self.executor.offer["draining"] = is_on
-
     # --- the link ---------------------------------------------------------------------
 
     def on_link(self, peer: str, writer: str) -> None:
@@ -257,8 +253,6 @@ class GhostCore(Node):
         self._heard_at = self.now
         if kind == "NEWS":
             self._on_news(fields)
-        elif kind == "DRAIN":
-            self.drain(bool(fields["on"]))
         else:
             self.replicas.on_frame(peer, kind, fields)
 

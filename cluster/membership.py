@@ -62,6 +62,7 @@ OFFER: Rules = {  # what a worker offers; sizes in bytes
     "free_disk": NUMBER,
     "holds": _texts,  # of the conditions that tasks wait for
     "tags": _texts,
+    "awaits": IDS,  # digests of files that are slow to come: their tasks can wait
     "draining": flag,
     "stuck": WORDS,  # why it can take no task: a disk fails
     "whole": flag,  # it offers the machine: others at its address share that

@@ -15,7 +15,8 @@ Who goes first:
   PATIENCE_S a worker is kept free for it (backfill, as in Slurm).
 - While comrades are missing, a side of a split begins with its own share of the tasks,
   by rendezvous hashing (Thaler and Ravishankar, 1998). So fewer run twice.
-- What a worker refused isn't offered to it for 1 s, then 2 s, ...
+- What a worker refused isn't offered to it for 1 s, then 2 s, ...; nor is what
+  needs a file that it still awaits.
 - A task that failed goes to a worker where it hasn't failed, if there is one.
 - A worker on which all fails, while others do well, gets one task each DOUBT_S.
 - A task that lost its worker twice runs alone; after LOSSES_MAX it is given up.
@@ -77,6 +78,7 @@ class Worker:
         # Of memory None is all that it offers.
         self.free_memory, self.free_disk = offer["free_memory"], offer["free_disk"]
         self.draining, self.stuck = offer["draining"], offer["stuck"]
+        self.awaits = frozenset(offer["awaits"])
         self.fresh.clear()
 
     def used(self) -> tuple[int, int, int]:
@@ -93,6 +95,7 @@ class Worker:
         """Say why such a task can't ever run here as things are; empty: it could."""
         here = filter(conditions.is_worker, needs.conditions)
         found = [text for text in here if text not in self.holds]
+        found += ["waits for " + f.name for f in needs.files if f.digest in self.awaits]
         found += short_of("cores", needs.cores, self.cores, "there")
         found += short_of("memory", needs.memory, self.memory, "there")
         return found + short_of("disk", needs.disk, self.free_disk, "free")
@@ -439,6 +442,8 @@ class Scheduler:
         """Say whether a task may be offered: not refused, nor failed there of late."""
         if worker.refused.get(record.key, (0.0,))[0] > now:
             return False
+        if worker.awaits and any(f.digest in worker.awaits for f in record.needs.files):
+            return False  # `lacks` says so too, but each turn asks this of many.
         failed = self._failed_on(record) if record.runs or record.origin else ()
         if worker.writer not in failed:
             return True

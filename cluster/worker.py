@@ -24,11 +24,12 @@ from collections import namedtuple
 from itertools import accumulate, takewhile
 from typing import Any, Callable, Iterable, NamedTuple, Sequence
 
-from taskqueue import Phase, Queue, Record, State, canonical, run_order
+from taskqueue import File, Phase, Queue, Record, State, canonical, run_order
 
 KILL_GRACE_S = 5.0  # between TERM and KILL (D13)
 STOP_GRACE_S = 1.0  # the same when the node stops: all is over within 2 s
 FILE_S = 5.0  # grants wait for a file so long, all in all: 150 MiB on a LAN
+AWAITED_MAX = 100  # files that take longer, and that the leader is told of
 FOUND_S = 1.0  # what was seen free here is believed this long, while tasks wait
 MUCH = 64 << 20  # bytes of memory: whoever leaves as much is noticed at once
 STEP = 1 << 20  # bytes: what is free is told in steps, for it changes all the time
@@ -110,7 +111,7 @@ class Executor:
         self.offer: dict[str, Any] = dict(name=me.name, address=me.address)
         self.offer.update(cores=me.cores, memory=me.memory, tags=clipped(me.tags))
         self.offer.update(free_memory=None, free_disk=0, holds=[], draining=False)
-        self.offer.update(stuck="", whole=me.is_whole)
+        self.offer.update(stuck="", whole=me.is_whole, awaits=[])
         self.files: set[str] = set()  # digests in this node's store
         self.mine: dict[str, str] = {}  # run key -> task: what runs here
         self.killed: dict[str, str] = {}  # run key -> why, on its way out
@@ -157,7 +158,11 @@ class Executor:
 
     def look(self, is_shared: IsShared) -> None:
         """Act on all records that changed, and on what waits to start."""
-        records = self.queue.records
+        records, offer = self.queue.records, self.offer
+        for digest in self.files.intersection(self._lacked):  # It has come.
+            del self._lacked[digest]
+            offer["awaits"] = [other for other in offer["awaits"] if other != digest]
+            self.node.turn_by(self.node.now)
         keys, self.changed = sorted(self.changed), set()
         for record in filter(None, map(records.get, keys)):
             for run_key, run in sorted(record.runs.items()):
@@ -190,14 +195,9 @@ class Executor:
             why = ELSEWHERE
         elif not self._has_room(record):
             why = NO_ROOM
-        self._lacked = {d: at for d, at in self._lacked.items() if d not in self.files}
         lacked = [file for file in record.needs.files if file.digest not in self.files]
-        for file in lacked:
-            if file.digest not in self._lacked:
-                self._lacked[file.digest] = self.node.now
-                self.emit(WantFile(file.digest, file.size, ""))
-            if self.is_due(self._lacked[file.digest] + FILE_S):
-                why = why or NO_FILE
+        if lacked and self._is_late(lacked):
+            why = why or NO_FILE
         if why:
             self._advance(record.key, run, Phase.RETURNED, why=why)
         elif lacked or (leader == self.writer and not is_shared(record.key)):
@@ -205,6 +205,18 @@ class Executor:
         else:
             self.mine[run] = record.key
             self.emit(Start(run, record, attempt))
+
+    def _is_late(self, lacked: list[File]) -> bool:
+        """Ask for files; if they take long, the leader is told which one is awaited."""
+        for file in lacked:
+            if file.digest not in self._lacked:
+                self._lacked[file.digest] = self.node.now
+                self.emit(WantFile(file.digest, file.size, ""))
+        late = [f for f in lacked if self.is_due(self._lacked[f.digest] + FILE_S)]
+        if late:
+            last = max(reversed(late), key=lambda file: file.size).digest  # to come
+            self.offer["awaits"] = [last, *self.offer["awaits"]][:AWAITED_MAX]
+        return bool(late)
 
     def _has_room(self, record: Record) -> bool:
         records, keys = self.queue.records, self.mine.values()

@@ -29,7 +29,7 @@ from taskqueue import State
 
 NODE_HEADS = "ADDRESS NAME ROLE STATE CORES MEMORY DISK RUNNING TAGS".split()
 TAG_CHARS_MAX = 200
-STOP_S = 5.0  # another node has so long to say that it stops
+ORDER_S = 5.0  # a node has so long to say that it stops, or drains
 ANSWERED_S = 0.1  # what was said to a ghost has left by then
 TOP_S = 1.0  # between two views
 FAILED_MAX = 3  # of the last failed tasks, in a view
@@ -157,14 +157,14 @@ def get_tags(call: Call) -> Steps:
 
 def drain(call: Call) -> Steps:
     """leoronic_drain [NODE]: let a node finish what it runs, and take nothing new."""
-    call.core.drain(True, _node_called(call.core, call.words(0, 1)[1]))
-    yield call.room
+    node_id = _node_called(call.core, call.words(0, 1)[1])
+    return (yield from _order(call, node_id, "drain", is_on=True))
 
 
 def undrain(call: Call) -> Steps:
     """leoronic_undrain [NODE]: let a node take tasks again; without NODE, this one."""
-    call.core.drain(False, _node_called(call.core, call.words(0, 1)[1]))
-    yield call.room
+    node_id = _node_called(call.core, call.words(0, 1)[1])
+    return (yield from _order(call, node_id, "drain", is_on=False))
 
 
 def stop(call: Call) -> Steps:
@@ -180,15 +180,20 @@ def stop(call: Call) -> Steps:
     for node_id in chosen:
         if node_id == me and call.ghost:  # the answer goes there first
             call.role.loop.timers[call.role.stop] = core.now + ANSWERED_S
-            continue
-        if node_id == me:
+        elif node_id == me:
             call.role.stop()
             yield call.control.at_stop.append
-            continue
-        if not (yield from call.role.streams.ask(node_id, "stop", STOP_S)):
-            call.err(f"{core.members.shown_name(node_id)} doesn't answer")
-            code = 1
+        else:
+            code |= yield from _order(call, node_id, "stop")
     return code
+
+
+def _order(call: Call, node_id: str, verb: str, **args: Any) -> Steps:
+    """Have a node do something; give 1 if it doesn't say that it does."""
+    if (yield from call.role.streams.ask(node_id, verb, ORDER_S, **args)):
+        return 0
+    call.err(f"{call.core.members.shown_name(node_id)} doesn't answer")
+    return 1
 
 
 def _node_called(core: Core, words: list[str]) -> str:

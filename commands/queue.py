@@ -412,7 +412,7 @@ def _on_nodes(core: Core, record: Record) -> list[Why]:
         if until > core.now:
             left = "%d s" % (until - core.now + 1)
             found.append(f"refused it ({refusal}); asked again in {left}")
-        elif not scheduler.may_go(worker, record, core.now):
+        elif not lacks and not scheduler.may_go(worker, record, core.now):
             found.append("it failed there; another node is to try it")
         if worker.kept_for not in ("", record.key):
             found.append("is kept free for a bigger task that has waited longer")

@@ -68,7 +68,7 @@ class Machine:
         self.files = Contents(loop, self.streams, self.store, self)
         self.folder = Folder(loop, self.streams, config)
         self.streams.verbs.update(health=self._on_health, live=self._live)
-        self.streams.verbs["stop"] = self._on_stop
+        self.streams.verbs.update(stop=self._on_stop, drain=self._on_drain)
 
     # --- the loop ---------------------------------------------------------------------
 
@@ -144,8 +144,12 @@ class Machine:
         stream.answer(self.health())
 
     def _on_stop(self, stream: Stream) -> None:
-        stream.answer({"stops": True})
+        stream.answer({})
         self.stop()
+
+    def _on_drain(self, stream: Stream, is_on: bool) -> None:
+        self.core.executor.offer["draining"] = bool(is_on)
+        stream.answer({})
 
     def _live(self, stream: Stream, run: str, which: str, offset: int) -> Steps[None]:
         """Give a piece of what a run prints that goes on here."""

@@ -136,10 +136,12 @@ class Desk:
     def ask_node(self, to, verb, patience=0.0, **args):
         """Answer as node/machine.py does where a run goes on."""
         self.asked.append((to, verb, args))
+        if verb == "drain":
+            self.core.executor.offer["draining"] = args["is_on"]
         data = self.live.get((args.get("run"), args.get("which")))
         at = args.get("offset")
         piece = ({"size": len(data)}, data[at : at + PIECE_BYTES]) if data else None
-        return piece or ({}, b"") if verb == "live" else None
+        return piece or ({}, b"") if verb in ("live", "drain") else None
         yield  # as a generator
 
     def perform(self, effects):

@@ -8,7 +8,7 @@ from functools import partial
 from types import FunctionType, ModuleType
 
 import pytest
-from test_membership import GHOST, OFFER, A, B, C, D, facts, process
+from test_membership import GHOST, OFFER, A, B, D, facts, process
 from test_scheduling import calls_of, matches
 
 import net
@@ -24,7 +24,6 @@ SOUND = {  # short frames; fuzz/readers.py has those of other kinds
     "RECORDS": {"n": 1, "r": []},
     "GOT": {"n": 1},
     "MARKED": {"n": 1, "ok": True},
-    "DRAIN": {"node": C, "on": True},
     "OFFER": {"offer": OFFER, "session": 1, "former": [], "term": 0},
 }
 
@@ -198,7 +197,7 @@ def test_a_link_that_breaks_for_a_moment_makes_no_task_run_twice():
     lan.add(count=60)
     lan.run(3)
     leader, other = sorted(lan.cores, key=lambda i: not lan.cores[i].members.leads())
-    lan.cores[other].drain(True)
+    lan.cores[other].executor.offer["draining"] = True
     lan.run(1)
     lan.started.clear()
     lan.add(node=leader)
@@ -390,6 +389,17 @@ def test_a_grant_begins_or_is_handed_back_and_says_why(what, why):
     (record,) = core.queue.records.values()
     assert record.runs[run_key].detail.get("why", "") == why
     assert len(lan.started) == (not why)
+
+
+def test_a_task_starts_as_soon_as_its_file_has_come_however_long_that_took():
+    lan = Lan(A, B)
+    lan.cores[A].executor.offer["draining"] = True
+    lan.add(count=50, files=FILES[:1])
+    lan.run(90)
+    grants = sum(len(one.runs) for one in lan.cores[A].queue.records.values())
+    lan.cores[B].executor.files.add(FILES[0].digest)
+    lan.run(0.5)
+    assert lan.started == [B] * 50 and grants <= 4
 
 
 def test_conditions_that_fill_no_frame_dont_keep_a_ghost_from_its_tasks():

@@ -11,6 +11,7 @@ OFFER = dict(
     name="old9", address="10.0.0.9", cores=2, memory=1 << 30, tags=[], holds=[]
 )
 OFFER.update(free_memory=None, free_disk=1 << 30, draining=False, stuck="", whole=False)
+OFFER.update(awaits=[])
 
 
 def process(node, n=1):

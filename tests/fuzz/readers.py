@@ -105,7 +105,7 @@ GOOD = dict(
 )
 OF_COMRADES = {*core.FRAMES, *replication.FRAMES} - core.GHOST_FRAMES
 OF_GHOSTS = {*core.GHOST_FRAMES, *replication.FRAMES}
-TO_GHOSTS = {"NEWS", "DRAIN", *replication.FRAMES}
+TO_GHOSTS = {"NEWS", *replication.FRAMES}
 
 
 def decoder(dice):

@@ -522,8 +522,19 @@ def test_a_lone_node_whose_disk_hangs_begins_nothing_that_the_disk_may_not_know(
     finish(world)
 
 
-@catches("a file isn't waited for for ever")
 @catches("what was refused waits")
+def test_a_node_that_refuses_a_task_is_asked_ever_less_often():
+    world = cluster(1)
+    world.refuse("a", 1.0)
+    added(world, "a", 1, "1 0")
+    world.run(12)
+    (record,) = world.node("a").queue.records.values()
+    assert len(record.runs) <= 5  # at 0, 1, 3, 7 s
+    world.refuse("a", 0.0)
+    finish(world)
+
+
+@catches("a file isn't waited for for ever")
 def test_a_file_that_never_comes_holds_up_no_other_task():
     world = cluster(2)
     world.add("b", 2, "1 0", files=(FILE,), concurrency=False)
@@ -533,7 +544,7 @@ def test_a_file_that_never_comes_holds_up_no_other_task():
     world.run(12)
     assert [begun(world, key) for key in others] == [["a"], ["a"]]
     runs = [len(r.runs) for r in world.node("a").queue.records.values()]
-    assert max(runs) <= 6  # handed back at 0, 1, 3, 7 s, ... after the first
+    assert max(runs) <= 2  # one was granted to b, one handed back by a
     world.start("b")
     finish(world)
 
