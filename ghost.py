@@ -32,7 +32,7 @@ from typing import Sequence
 import net
 import sandbox
 from cluster import ghostcore, worker
-from commands import adding, control, nodes, queue, view
+from commands import control, nodes, view
 from node import discovery, settings
 from node.files import RELAY
 from node.loop import Misuse, clock, show
@@ -41,7 +41,7 @@ from node.store import InUse
 
 LONELY_S = 5.0  # at the start without anybody: then the user is told
 FORMER_MAX = 20  # writers of former processes that are told, so that nobody waits
-VERBS = control.verbs_of(adding, nodes, queue, view)
+VERBS = control.verbs_of(nodes, view)  # Its clairvoyant has the others.
 
 USAGE = """usage: python3 ghost.py [N | ADDRESS]
 

@@ -64,7 +64,7 @@ DURATION = parse_duration, "Write seconds, or 90s, 10m, 1h30m"  # for `checked`
 SHORT_TEXT = re.compile(rb"(?=.{1,600}\Z)(?:[\t -~]*\n)+", re.DOTALL)
 # What concerns this very machine, or begins at it: a ghost answers it. The last three
 # also concern others.
-OWN = "add_tag del_tag get_tags task_format get_all_files send_file doctor web".split()
+OWN = "add_tag del_tag get_tags get_all_files send_file doctor web".split()
 OWN_ALONE = ("drain", "undrain", "stop")
 NOBODY = "no comrade is reachable from here. Start one with: bash leoronic"
 
@@ -154,17 +154,15 @@ class Call:
         self.lines = int(lines) if is_size(lines) else 24
         self.width = self.columns if "1" in self.tty else 0
         verb = self.control.verbs.get(self.name)
-        if verb is None:
-            self.err("this node's Leoronic is too old for that. Start it again")
-            return self.end(2)
         self._help = re.sub(r"\n    ", "\n", str(verb.__doc__)).strip() + "\n"
         is_own = self.name in OWN or (self.name in OWN_ALONE and not self.args)
-        if self.args == ["--help"]:
-            steps = self.pour([self._help])
-        elif self.control.is_ghosts and not is_own:
+        if self.control.is_ghosts and not is_own:
             steps = pass_on(self, request)
+        elif verb is None:
+            self.err("this node's Leoronic is too old for that. Start it again")
+            return self.end(2)
         else:
-            steps = verb(self)
+            steps = self.pour([self._help]) if self.args == ["--help"] else verb(self)
         self._verb = self._serve(steps)
         follow(self._verb)
 

@@ -455,6 +455,8 @@ def test_a_ghost_adds_asks_and_leaves_and_its_own_calls_are_its_own(all_three):
     assert len(set(ids)) == 2000
     ghost.call("leoronic_del_task", task, *ids)
     assert ghost.call("leoronic_get_tags") == "spooky\n"
+    for words in (["task_format"], ["run", "--help"], ["add_tag", "--help"]):
+        assert ghost.ask(*words) == first.ask(*words)
     assert "Traceback" not in first.told() + ghost.told()
 
 

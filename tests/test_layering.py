@@ -23,7 +23,7 @@ HEAVY = set(
 )
 # What only a comrade has: 0.6 MiB that others don't load.
 NOT_LOADED = {
-    "ghost": {"cluster.core", "cluster.scheduling", "comrade"},
+    "ghost": {"cluster.core", "cluster.scheduling", "commands.adding", "comrade"},
     "node.relay": {"cluster.core", "cluster.ghostcore", "taskqueue", "comrade"},
 }
 FUNCTION_LINES_MAX = 60

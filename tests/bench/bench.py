@@ -303,7 +303,8 @@ def idle():
     row("idle traffic for each peer, both ways, bytes/s", traffic)
 
 
-QUICK = (one_node, one_node_full, three_nodes, one_at_a_time, many, idle, first_task)
+# The very first start in a folder compiles the program, and has 2 MiB more for that.
+QUICK = (first_task, one_node, one_node_full, three_nodes, one_at_a_time, many, idle)
 QUICK += (large_file,)
 BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
 
