@@ -105,8 +105,7 @@ class Comrade(Machine):
     def _load(self) -> Core:
         """Make the core, with what the disk has."""
         config, store = self.config, self.store
-        facts = {name: data.decode("ascii") for name, data in store.meta.items()}
-        place = settings.place_of(config.home)
+        facts, place = store.meta, settings.place_of(config.home)
         if not settings.is_same_place(facts.get("place", place), place):
             self.tell("this state directory is a copy of another node's: a new id")
             facts = {"members": facts.get("members", "{}")}
@@ -185,7 +184,7 @@ class Comrade(Machine):
         queue, members = self.core.queue, self.core.members
         if (self._seen, self._met) != (queue.version, members.version):
             self._seen = queue.version
-            self.control.on_change()  # Who awaits files may have gone with them.
+            self.control.changed.set()  # Who awaits files may have gone with them.
         if self._met != members.version:
             self._met = members.version
             self._look_who_is_here()
@@ -271,9 +270,9 @@ class Comrade(Machine):
         more = nodes.health_of_core(self.core)
         return {**super().health(), **more, **self.links.health()}
 
-    def _on_nodes(self, stream: Any) -> None:
+    def _on_nodes(self, stream: Any) -> net.Fields:
         found = nodes.node_rows(self.core).items()
-        stream.answer({"nodes": [dict(row, id=node_id) for node_id, row in found]})
+        return {"nodes": [dict(row, id=node_id) for node_id, row in found]}
 
     performs = {
         **PERFORM,

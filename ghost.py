@@ -80,8 +80,8 @@ class Ghost(Machine):
     def _load(self) -> ghostcore.GhostCore:
         """Make the core, with the ends that a former process couldn't tell."""
         store = self.store
-        writer, known = os.urandom(8).hex(), store.meta.get("writers", b"")
-        former = known.decode("ascii").split()[-FORMER_MAX:]
+        writer = os.urandom(8).hex()
+        former = store.meta.get("writers", "").split()[-FORMER_MAX:]
         me = worker.Identity(writer, writer, **self.offered())
         found = ghostcore.GhostCore(me, self.choice)
         store.follow(found.queue, found.executor.files)

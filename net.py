@@ -98,7 +98,7 @@ ENDS = {errno.ECONNREFUSED: End.REFUSED, errno.ECONNRESET: End.EOF}  # others: S
 # --- the codec ------------------------------------------------------------------------
 
 MAGIC = b"Leoronic"
-VERSION = 8  # of all this; versions that differ don't talk to each other
+VERSION = 9  # of all this; versions that differ don't talk to each other
 HELLO = struct.Struct("!8sH16s8s8s32s")  # the same in every version
 HEAD = struct.Struct("!IB")
 PROOF_BYTES, SEAL_BYTES = 32, 16
@@ -129,13 +129,12 @@ def fingerprint(cookie: bytes) -> bytes:
     return mac(cookie, b"cluster")[:16]
 
 
-def encode(fields: Fields) -> bytes:
+def encode(fields: Fields, most: float = FRAME_BYTES_MAX) -> bytes:
     """Give a frame's payload; ValueError: it is too long."""
     text = _to_json({name: x for name, x in fields.items() if name != "body"})
-    payload = text.encode("ascii")
-    if "body" in fields:
-        payload += b"\0" + fields["body"]
-    if len(payload) > FRAME_BYTES_MAX:
+    body = [fields["body"]] if "body" in fields else []
+    payload = b"\0".join([text.encode("ascii"), *body])
+    if len(payload) > most:
         raise ValueError("a frame of %d bytes" % len(payload))
     return payload
 

@@ -37,8 +37,8 @@ from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 import conditions
 from node.files import Copies, pack, renames, unique_name
-from node.loop import NEVER, Loop, Steps, Then, aside, clock, follow
-from node.store import SMALL_OUTPUT_BYTES, digest_of, free_bytes
+from node.loop import NEVER, Event, Loop, Steps, Then, clock, follow
+from node.store import SMALL_OUTPUT_BYTES, digest_of, discard, free_bytes
 
 GRACE_S = 5.0  # between TERM and KILL (D13)
 CLOSE_S = 1.0  # the watcher has this long to kill all when the node stops
@@ -228,7 +228,7 @@ class Output:
 class Run:
     """One run on its way."""
 
-    def __init__(self, effect: Any, folder: str, store: Any) -> None:
+    def __init__(self, effect: Any, folder: str, store: Any, timers: Any) -> None:
         self.key, self.record, self.attempt = effect
         self.needs = self.record.needs
         # Of what is placed for it: its own folder, or its copies (with a number).
@@ -236,7 +236,7 @@ class Run:
         self.has_files = bool(self.needs.files) or self.needs.results is not None
         self.known: dict[str, list[int]] = {}  # how its folder was when it began
         self.go_on: Then = bool  # with an error it breaks off what it waits for
-        self.wake: Then = bool  # ends a `Sandbox._nap`
+        self.news = Event(timers)  # it has printed, or is gone
         self.is_refused = False
         self.pid = self.mark = 0
         kinds = ("out", "err", "left") if self.needs.results else ("out", "err")
@@ -391,9 +391,10 @@ class Sandbox:
         on_disk = [text for text in wanted if text.startswith(conditions.ON_DISK)]
         held = {text for text in wanted if text not in on_disk and self._holds(text)}
         if on_disk:
-            found = aside(self._finder, list, filter(self._holds, on_disk))
-            held.update((yield partial(self._loop.within, ANSWER_S, found)) or ())
-        return held
+            done, found = Event(self._loop.timers), filter(self._holds, on_disk)
+            self._finder.do(partial(held.update, found), done.set)
+            yield done.wait(clock() + ANSWER_S)
+        return held.copy()
 
     def has_command(self, name: str) -> bool:
         """In a thread: say whether tasks find a program of that name."""
@@ -410,7 +411,8 @@ class Sandbox:
 
     def start(self, effect: Any) -> None:
         """Start a run."""
-        run = self._runs[effect.run] = Run(effect, self._folder, self._files)
+        run = Run(effect, self._folder, self._files, self._loop.timers)
+        self._runs[run.key] = run
         run.go_on = follow(self._live(run))
 
     def _live(self, run: Run) -> Steps[None]:
@@ -425,7 +427,7 @@ class Sandbox:
                 self._copier.do(partial(self._copies.remove, run.name))
             self._executor.on_refused(run.key, _why(error))
             return
-        yield partial(self._nap, run, GATHER_S)
+        yield run.news.wait(clock() + GATHER_S)
         if not run.is_gone:
             yield from self._attend(run)
         yield from self._gather(run)
@@ -445,7 +447,7 @@ class Sandbox:
             if gone:
                 raise ValueError(min(gone) + " no longer holds")
         if run.has_files:
-            yield aside(self._copier, self._copies.place, run)
+            yield self._copier.aside(self._copies.place, run)
         yield self.look
         if self._trouble:
             raise ValueError(self._trouble)
@@ -530,29 +532,18 @@ class Sandbox:
         stop = partial(self.kill, run.key, "time-out after " + text, GRACE_S)
         if time_s:
             self._loop.timers[stop] = run.began_clock + time_s
+        came = yield from self._gather(run)
         while not run.is_gone:
+            if 0 < came < PIPE_BYTES / 2:  # The less, the longer its pipes can hold it.
+                yield run.news.wait(clock() + GATHER_S / (1 + came / 4096))
+            else:
+                for fd in run.pipes:
+                    self._loop.watch(fd, run.news.set)
+                yield run.news.wait()
+                for fd in run.pipes:
+                    self._loop.unwatch(fd)
             came = yield from self._gather(run)
-            if not run.is_gone:  # The less it prints, the longer its pipes can hold it.
-                pause_s = GATHER_S / (1 + came / 4096) * (0 < came < PIPE_BYTES / 2)
-                yield partial(self._nap, run, pause_s)
         self._loop.timers.pop(stop, None)
-
-    def _nap(self, run: Run, pause_s: float, then: Then) -> None:
-        """Wait until a run is gone, or for a pause; without one, until it prints."""
-        pipes = [] if pause_s else list(run.pipes)
-
-        def wake() -> None:
-            self._loop.timers.pop(run.wake, None)
-            run.wake = bool
-            for fd in pipes:
-                self._loop.unwatch(fd)
-            then()
-
-        run.wake = wake
-        if pause_s:
-            self._loop.timers[wake] = clock() + pause_s
-        for fd in pipes:
-            self._loop.watch(fd, wake)
 
     def _gather(self, run: Run) -> Steps[int]:
         """Take all that is in the pipes of a run now; give how much that was."""
@@ -575,7 +566,7 @@ class Sandbox:
                     fcntl.fcntl(fd, SET_PIPE_BYTES, PIPE_BYTES)
                 self._loop.timers.setdefault(self.look, clock() + LOOK_S)  # may hang
                 try:
-                    yield aside(self._printer, output.write, piece)
+                    yield self._printer.aside(output.write, piece)
                 except OSError as error:
                     run.flaw = "what it prints can't be kept: " + _why(error)
                     self.kill(run.key, run.flaw, GRACE_S)
@@ -590,7 +581,7 @@ class Sandbox:
                 run.is_gone = not self._has_left(run)
                 if not run.is_gone:
                     self.kill(run.key, "", GRACE_S)
-                run.wake()
+                run.news.set()
         if os.waitpid(self._watcher, os.WNOHANG)[0]:  # a task may have killed it
             os.close(self._life)
             self._watch()
@@ -641,13 +632,13 @@ class Sandbox:
             foreign = [pid for pid in pids if not run.press(pid)]
             if run.end and foreign == pids:
                 run.is_gone = True
-                run.wake()
+                run.news.set()
             else:
                 self._loop.timers[self._press] = clock() + PRESS_S
 
     def live_output(self, key: str, which: str) -> bytes | str:
         """Give a run's `out` or `err` so far, or its file; KeyError: it has ended."""
-        self._runs[key].wake()  # Something may wait in its pipes.
+        self._runs[key].news.set()  # Something may wait in its pipes.
         output = self._runs[key].outputs[which == "err"]
         return output.path if output.is_large else output.head
 
@@ -660,7 +651,7 @@ class Sandbox:
         try:
             if run.has_files or out.has_file or err.has_file:
                 thread = self._copier if run.has_files else self._files.disk
-                kept = yield aside(thread, self._keep, run, small)
+                kept = yield thread.aside(self._keep, run, small)
             else:  # All is in memory: no disk is asked.
                 kept = self._keep(run, small)
             end = Ended(*end[:6], *kept)
@@ -689,8 +680,8 @@ class Sandbox:
             if run.has_files:
                 self._copies.remove(run.name, has_run=True)
             for output in run.outputs:
-                if output.has_file and os.path.exists(output.path):
-                    os.unlink(output.path)
+                if output.has_file:
+                    discard(output.path)
 
     def _take(self, output: Output, small: dict[str, bytes]) -> list[Any]:
         """Give size and digest of an output: the store has it, or it is in `small`."""

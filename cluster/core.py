@@ -21,14 +21,13 @@ from __future__ import annotations
 
 from collections import namedtuple
 from functools import partial
-from itertools import count, islice
-from typing import Any, Callable, Generator, Iterable, Iterator
+from itertools import islice
+from typing import Any, Callable, Iterable, Iterator
 
 import taskqueue
 from cluster import worker
 from cluster.membership import ATTACH, Facts, Membership, check, in_order
 from cluster.node import PAUSE_S, Node
-from cluster.replication import DISK_RETRY_S, PATIENCE_S
 from cluster.scheduling import Scheduler
 from taskqueue import FINAL, UNFINISHED, NewTask, Phase, Record, State, run_order
 
@@ -36,7 +35,6 @@ START_S = 3.0  # after a start from disk known nodes are waited for so long
 MEET_S = 2.0  # a new peer has so long to tell what is done already
 LOOK_S = 1.0  # while tasks wait for a worker, it is looked for so often
 SLICE = 250  # tasks of a long list handled in one turn of the loop: some ms
-PARTS = 4  # of a list that the disk may owe an answer for
 COMING_MAX = 4  # tasks whose files come home at once
 HOME_AGAIN_S = 5.0  # until files are brought again to a ghost that wasn't reached
 FORGET = 200  # finished tasks forgotten in one turn
@@ -70,7 +68,6 @@ class Core(Node):
         self.ghosts: dict[str, Ghost] = {}  # by link
         self._told: dict[str, Any] = {}  # ghosts
         self._adds: list[Iterator[bool]] = []  # what is being added
-        self._groups = count(1)  # long lists among that
         self._names: dict[str, str] = {}  # users' own ids in that -> keys
         # Nodes -> tasks that are over, and whose files aren't home on that node.
         self.away: dict[str, dict[str, None]] = {}
@@ -268,64 +265,49 @@ class Core(Node):
 
     def _add(self, ticket: Any, tasks: list[NewTask], wall: float) -> Iterator[bool]:
         """Do a part in each turn of the loop; False: it waits for the disk."""
-        new: dict[str, Record] = {}
-        group = next(self._groups) if len(tasks) > SLICE else 0  # see worker.Persist
-        try:
-            keys = yield from self._write(group, tasks, wall, new)
-        except ValueError as problem:
-            self._free_names(new)
-            self.emit(Acked(ticket, [], str(problem)))
-            yield from self._take_back(group, new)
-            return
-        for number, record in enumerate(new.values(), 1):
-            self.queue.join(record)
-            if not record.name:  # Else a failed add of the same may yet drop its row.
-                self.replicas.dirty.pop(record.key, None)
-            if number % SLICE == 0:
-                yield True
-        self._free_names(new)
-        then = partial(self._on_kept, ticket, keys)
-        self.replicas.keep(keys, then, len(new) == len(keys))
-
-    def _take_back(self, group: int, new: Iterable[str]) -> Iterator[bool]:
-        """Let the disk drop what it has of a list, however long it fails."""
-        said = ["not yet"]
-        while any(said):
-            said, until = [], self.now + DISK_RETRY_S
-            self.replicas.write([], said.append, 0, 0, group)
-            while not said or (said[0] and not self.is_due(until)):
-                yield False
-        self.replicas.dirty.update(dict.fromkeys(new))
-
-    def _write(
-        self, group: int, tasks: list[NewTask], wall: float, new: dict[str, Record]
-    ) -> Generator[bool, None, list[str]]:
-        """Write tasks to this disk, and give their keys; nobody else knows of them."""
         keys: list[str] = []
+        new: dict[str, Record] = {}
         label = "/%d-%s" % (self._tasks + 1, self.me.writer)
-        said: list[str] = []  # by the disk, of each part: what is wrong, or ''
-        parts, until = 0, 0.0
         tasks.reverse()
-        while not any(said) and (tasks or len(said) < parts):
-            if not tasks or parts - len(said) >= PARTS:
-                said += [SILENT] if self.is_due(until) else []
-                yield False
-                continue
-            rows = []
-            for _ in range(min(SLICE, len(tasks))):
+        try:
+            while tasks:
                 record = self._record(tasks.pop(), label, wall)
                 keys.append(record.key)
                 if record.key not in new and record.key not in self.queue.records:
                     new[record.key], self._names[record.name] = record, record.key
-                    text = taskqueue.text_of(record).encode("ascii")
-                    rows.append((record.key, text))
-            self.replicas.write(rows, said.append, group, 0 if tasks else group)
-            parts, until = parts + 1, self.now + PATIENCE_S
-            if tasks:
+                if len(keys) % SLICE == 0:
+                    yield True
+            yield from self._write(new)
+        except ValueError as problem:
+            self.emit(Acked(ticket, [], str(problem)))
+        else:
+            for number, record in enumerate(new.values(), 1):
+                self.queue.join(record)
+                if not record.name:  # Else a failed add of the same may drop its row.
+                    self.replicas.dirty.pop(record.key, None)
+                if number % SLICE == 0:
+                    yield True
+            then = partial(self._on_kept, ticket, keys)
+            self.replicas.keep(keys, then, len(new) == len(keys))
+        for record in new.values():
+            self._names.pop(record.name, None)
+
+    def _write(self, new: dict[str, Record]) -> Iterator[bool]:
+        """Write tasks that nobody knows of yet, in one transaction; or ValueError."""
+        rows = []
+        for key, record in new.items():
+            record.text = taskqueue.text_of(record)
+            rows.append((key, record.text))
+            if len(rows) % SLICE == 0:
                 yield True
-        if any(said):
-            raise ValueError(max(said))
-        return keys
+        said: list[str] = []  # by the disk: what is wrong, or ''
+        began = self.now
+        self.replicas.write(rows, said.append)
+        while not (said or self.replicas.is_late(began)):
+            yield False
+        if said != [""]:
+            self.replicas.save(new, bool)  # It may get them after all: drop them.
+            raise ValueError(said[0] if said else SILENT)
 
     def _record(self, task: NewTask, label: str, wall: float) -> Record:
         """Make the record of a new task; ValueError says why it can't be added."""
@@ -345,10 +327,6 @@ class Core(Node):
             key = "%d-%s" % (self._tasks, self.me.writer)
         taskqueue.split_key(key)  # A mad peer may have used up all numbers.
         return self.queue.new(key, task, self.me.name, wall)
-
-    def _free_names(self, new: dict[str, Record]) -> None:
-        for record in new.values():
-            self._names.pop(record.name, None)
 
     def _on_kept(self, ticket: Any, keys: Any, error: str, has_copy: bool) -> None:
         """Answer a ticket: what it asked for is kept as D10 says, or can't be."""

@@ -150,14 +150,14 @@ class GhostCore(Node):
         elif new is not None:
             del self.replicas.dirty[record.key]  # no end, no row
 
-    def persist(self, number: int, rows: Any, *what: Any) -> None:
+    def persist(self, number: int, rows: Any, meta: Any) -> None:
         """Write the ends that nobody else keeps yet; drop the others."""
-        kept = [(key, row if key in self.untold else None) for key, row in rows]
+        kept = [(key, row if key in self.untold else "") for key, row in rows]
         self.emit(worker.Persist(number, kept, {}))
 
     # --- start and stop ---------------------------------------------------------------
 
-    def load(self, rows: Iterable[bytes], former: Iterable[str]) -> None:
+    def load(self, rows: Iterable[str], former: Iterable[str]) -> None:
         """Take the ends that former processes couldn't tell anybody."""
         self.former = list(former)
         self.replicas.load(rows, {})

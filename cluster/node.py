@@ -89,9 +89,9 @@ class Node:
         """Send a frame with the effects of this turn."""
         self.emit(worker.Send(peer, kind, fields))
 
-    def persist(self, *what: Any) -> None:
+    def persist(self, number: int, rows: Any, meta: Any) -> None:
         """Have something written, as Persist says; `on_written` is told."""
-        self.emit(worker.Persist(*what))
+        self.emit(worker.Persist(number, rows, meta))
 
     def on_stuck(self, is_stuck: bool) -> None:
         """The disk owes an answer for long, or has given it."""

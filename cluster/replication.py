@@ -47,12 +47,13 @@ FIRST_WRITES = 30  # of a lone node: till then it begins only what the disk know
 COPY_S = 3.0  # a grant waits so long for another comrade that knows of it
 PATIENCE_S = 1.9  # for another comrade's disk: 2 s with a turn
 DISK_RETRY_S = 2.0  # after a write that failed
-STUCK_S = 2.0  # a disk that owes an answer this long hangs: a busy one takes 0.1 s
+STUCK_S = 1.9  # a disk that owes an answer this long hangs: a busy one takes 0.1 s
+ROW_S = 0.0002  # ... and so much longer for each row: 30 times what it takes here
 ROWS_A_WRITE = 1000  # records in one batch: some ms to serialise
 PURGED = "purged/"  # in the meta that goes with a batch: a writer's intervals as JSON
 
 Fields = Dict[str, Any]  # of a frame
-OnWritten = Callable[[str], None]  # gets an error, or ''
+OnWritten = Callable[[str], object]  # gets an error, or ''
 Then = Callable[[str, bool], None]  # gets what this disk said, and if others have it
 NEVER = float("inf")
 
@@ -128,6 +129,7 @@ class Replication:
         self._under_way: dict[int, tuple[float, list[str], OnWritten, int]] = {}
         self._purged = 0  # changes of PURGED that the disk has
         self._write_at = 0.0  # what nobody waits for; NEVER: such a write is under way
+        self._rows = 0  # of the longest write since the disk was idle
         self.is_stuck = False  # the disk hangs
         self._alone_since = -1.0
 
@@ -368,33 +370,37 @@ class Replication:
 
     # --- the disk ---------------------------------------------------------------------
 
-    def load(self, rows: Iterable[bytes], meta: Mapping[str, bytes]) -> None:
+    def load(self, rows: Iterable[str], meta: Mapping[str, str]) -> None:
         """Take what the disk had: records as JSON texts, and the meta."""
         for name, value in meta.items():
             if name.startswith(PURGED):
-                self.queue.cover({name[len(PURGED) :]: json.loads(value.decode())})
+                self.queue.cover({name[len(PURGED) :]: json.loads(value)})
         for row in rows:
-            self.queue.merge([row.decode("ascii", "replace")])
+            self.queue.merge([row])
         self.dirty.clear()
         self._purged = self.queue.purged.changes
 
-    def write(self, rows: Any, then: OnWritten, *groups: int) -> None:
+    def write(self, rows: Any, then: OnWritten) -> None:
         """Write rows (of Persist) as one transaction; `then` gets an error or ''."""
         purged, self._writes = self.queue.purged, self._writes + 1
         keys = [key for key, _ in rows]
+        self._rows = max(len(rows), self._rows if self._under_way else 0)
         self._under_way[self._writes] = self.node.now, keys, then, self._purged
         # What is purged is on disk in the very batch that drops its rows, or before.
         changed = purged.since(self._purged) if self._purged < purged.changes else []
         self._purged = purged.changes
-        meta = {PURGED + w: canonical(purged.intervals[w]).encode() for _, w in changed}
-        self.node.persist(self._writes, rows, meta, *groups)
+        meta = {PURGED + w: canonical(purged.intervals[w]) for _, w in changed}
+        self.node.persist(self._writes, rows, meta)
+
+    def is_late(self, began: float) -> bool:
+        """Say whether the disk should have answered a write that began then."""
+        return bool(self.is_due(began + STUCK_S + self._rows * ROW_S))
 
     def save(self, keys: Iterable[str], then: OnWritten) -> None:
         """Write tasks as they are, or drop the rows of those that are gone."""
-        rows: list[tuple[str, bytes | None]] = []
-        for key in list(keys):
-            text = self.queue.records.text(key) if key in self.queue.records else ""
-            rows.append((key, text.encode("ascii") or None))
+        records = self.queue.records
+        rows = [(key, records.text(key) if key in records else "") for key in keys]
+        for key, _ in rows:
             self.dirty.pop(key, None)
         self.write(rows, then)
 
@@ -424,7 +430,7 @@ class Replication:
             self._write_at = NEVER
             self.save(islice(self.dirty, ROWS_A_WRITE), self._rest)
         since = next(iter(self._under_way.values()), (NEVER,))[0]
-        if self.is_due(since + STUCK_S) != self.is_stuck:
+        if self.is_late(since) != self.is_stuck:
             self.is_stuck = not self.is_stuck
             self.node.on_stuck(self.is_stuck)
 

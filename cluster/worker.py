@@ -54,11 +54,8 @@ IsShared = Callable[[str], bool]  # does another comrade know of a task as it is
 Effect = Any  # one of these; core.py and ghostcore.py have some of their own
 Send = namedtuple("Send", "peer kind fields")  # a frame
 CloseLink = namedtuple("CloseLink", "peer")  # the core has forgotten it already
-# Write rows (key, bytes or None: drop it) and meta as one transaction -> on_written.
-# Rows of a group count once it is closed, and never if it is aborted.
-Persist = namedtuple(
-    "Persist", "number rows meta group close abort", defaults=(0, 0, 0)
-)
+# Write rows (key, text; '' drops it) and meta as one transaction -> on_written.
+Persist = namedtuple("Persist", "number rows meta")
 # Find out which conditions hold here, and what is free -> on_found.
 Check = namedtuple("Check", "conditions")
 # Run a task here -> on_started, on_refused, on_ended.

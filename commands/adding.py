@@ -34,7 +34,7 @@ import taskqueue
 from commands import control, queue
 from commands.control import Call, Core, No, Steps, Wrong, checked, quoted, unfit
 from node.files import kept_name, renames
-from node.loop import NEVER, aside, printable
+from node.loop import NEVER, printable
 from node.settings import parse_size
 from taskqueue import UNFINISHED, File, Needs, NewTask, Record, State, is_name
 
@@ -212,7 +212,7 @@ def submit(call: Call) -> Steps:
         yield from _add(call, new)
     keys = (key for task in tasks for key in there.get(task.name, ()))
     call.control.added_by(call.shell).update(keys)
-    call.control.on_change()  # `results` looks for them.
+    call.control.changed.set()  # `results` looks for them.
 
 
 def results(call: Call) -> Steps:
@@ -240,7 +240,7 @@ def results(call: Call) -> Steps:
                     left[key], how = record, f"lost {problem}"
                 call.tell("K", printable(f"{record.name} {how}"))
             while core.now < look_at or (version == core.queue.version and not added):
-                yield call.control.until(look_at if core.now < look_at else NEVER)
+                yield call.change(look_at if core.now < look_at else NEVER)
     finally:  # What is being added is known by then.
         core.sync(lambda acked: _stop(core, name))
 
@@ -360,13 +360,13 @@ def _make(call: Call, has_values: bool = False) -> Steps:
         names = dict.fromkeys([*also, *named])
         for name in (name for name in names if name not in sent):
             sent[name] = yield from _keep(call, name, "--send" if name in also else "")
-        files = tuple(File(name, *sent[name][:3]) for name in names if sent[name])
+        files = tuple(File(name, *sent[name]["file"]) for name in names if sent[name])
         task = model._replace(command=command, needs=model.needs._replace(files=files))
         tasks.append(sound(task._replace(name=value if "--ids" in last else "")))
         yield from call.turn()
     found = [name for name, kept in sent.items() if kept]
     if found:
-        size = control.amount(sum(sent[name].packed for name in found))
+        size = control.amount(sum(sent[name]["bytes"] for name in found))
         call.err(f"sends {control.listed(found, 3)} ({size})")
     return tasks
 
@@ -468,7 +468,7 @@ def _add_lines(call: Call, lines: Iterable[tuple[str, Any]]) -> Steps:
     named = [one for one in tasks if one.name and not call.ghost]
     new = [one for one in named if one.name not in call.core.queue.names]
     clashes = (one for one in new if os.path.isfile(os.path.join(call.cwd, one.name)))
-    one = (yield aside(call.role.folder.thread, next, clashes, None)) if new else None
+    one = (yield call.aside(next, clashes, None)) if new else None
     if one is not None:
         what = f"ID can't be {one.name}, which is a file here. Quote all of COMMANDS: "
         raise Wrong(f"{what}'{one.command} {one.name}'")
@@ -480,7 +480,7 @@ def _with_files(call: Call, task: NewTask, kept: dict[str, Any]) -> Steps:
     names, texts = [file.name for file in task.needs.files], task.needs.conditions
     for name in names:
         kept[name] = kept.get(name) or (yield from _keep(call, name, "FILES"))
-    files = tuple(File(name, *kept[name][:3]) for name in names)
+    files = tuple(File(name, *kept[name]["file"]) for name in names)
     if task.needs.keep_names:
         places = {kept_name(file.name): file.digest for file in files}
         if len(places) < len(files):

@@ -17,8 +17,8 @@ A *verb* is a generator; its docstring is its --help. It yields what it waits fo
 function that is given `then`, and calls that with the answer, now or later.
 
     acked = yield core.sync                         the core: `then` is the ticket
-    data = yield aside(thread, job)                 what may block: a user's directory
-    yield control.until(deadline)                   the queue has changed, or it is time
+    data = yield call.aside(job)                    what may block: a user's directory
+    yield call.change(deadline)                     the queue has changed, or it is time
     yield call.room                                 others have a turn; the client reads
     yield from call.turn()                          the same, if it has worked for long
 
@@ -36,10 +36,10 @@ import os
 import re
 import socket
 from _operator import _compare_digest  # hmac's, without OpenSSL's 3.5 MiB
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any, Callable, Generator, Iterable, Mapping, Sequence
 
-from node.loop import NEVER, Start, Then, follow, printable, traced
+from node.loop import NEVER, Event, Start, Then, follow, printable, traced
 from node.settings import format_size, parse_duration
 from node.streams import UNREACHABLE, Stream
 
@@ -100,6 +100,7 @@ class Call:
         self.control, self.sock = control, sock
         self.role = control.role  # comrade.py's or ghost.py's
         self.core: Core = self.role.core
+        self.aside, self.change = self.role.loop.aside, control.changed.wait
         self.name = ""  # of the verb; '': the request isn't whole yet
         self.args: list[str] = []
         self.cwd = self.tty = self.shell = self._help = ""
@@ -286,7 +287,7 @@ class Call:
             pass
         except OSError:
             self.close()
-        if self.stream is not None and self.stream.has_room:
+        if self.stream is not None and not self.stream.out:
             data = bytes(self.out)
             self.out.clear()
             if self.is_over:
@@ -323,9 +324,9 @@ class Control:
         self.verbs: Mapping[str, Verb] = verbs
         self.token = os.urandom(16).hex().encode("ascii")
         self.calls: dict[Call, None] = {}  # oldest first
-        self.at_stop: list[Then] = []  # called when this node has stopped
+        self.changed = Event(role.loop.timers)  # the queue has
+        self.stopped = Event(role.loop.timers)  # this node has
         self.added: dict[str, set[str]] = {}  # shell -> tasks not waited for yet
-        self._until: dict[Callable[[], None], None] = {}  # those go on at a change
         self._path = ""
         self._listener = socket.socket()
 
@@ -375,30 +376,10 @@ class Control:
         with suppress(OSError):  # first: who hears that may call another node at once
             os.unlink(self._path)
         self._listener.close()
-        for then in self.at_stop:
-            then()
+        self.stopped.set()
         self.flush()
         for call in list(self.calls):
             call.close()
-
-    def until(self, deadline: float = NEVER) -> Start:
-        """Wait until the queue has changed, or for that time."""
-
-        def wait(then: Then) -> None:
-            def go_on() -> None:
-                self.role.loop.timers.pop(go_on, None)
-                del self._until[go_on]
-                then()
-
-            self._until[go_on] = None
-            self.role.loop.timers[go_on] = deadline
-
-        return wait
-
-    def on_change(self) -> None:
-        """Let those go on who wait for a change of the queue."""
-        for go_on in list(self._until):
-            go_on()
 
     def added_by(self, shell: str) -> set[str]:
         """Give the tasks that a shell has added, and not waited for."""
@@ -417,18 +398,14 @@ def pass_on(call: Call, request: bytes) -> Steps:
     """Let this ghost's clairvoyant answer a call."""
     core: Any = call.core
     while core.peer and not core.clairvoyant:  # It hasn't answered yet.
-        yield call.control.until(core.now + ANSWER_S)
-    stream = call.role.streams.open("", "call")
-    stream.patience = NEVER
-    try:
+        yield call.change(core.now + ANSWER_S)
+    with closing(call.role.streams.open("", "call", NEVER)) as stream:
         stream.write(request)
         data = yield stream.read
         while data:
             call.out += data
             yield call.room
             data = yield stream.read
-    finally:
-        stream.fail("nobody waits for it any more")
     if stream.error:
         broke = "the link to the comrade broke. See later: leoronic_get_queue"
         raise NoComrade(NOBODY if stream.error == UNREACHABLE else broke)

@@ -17,18 +17,20 @@ import os
 import re
 import stat
 import time
+from contextlib import closing
 from typing import Any, Dict, Iterator, Tuple
 
 from cluster.membership import in_order
 from commands import control, queue
 from commands.control import Call, Core, No, Steps, Wrong, counted, quoted
 from node.files import COLLECTED, Unpacker, make_folder, pack_file
-from node.loop import aside, printable, words
+from node.loop import printable, words
 from node.settings import format_duration, format_size
 from taskqueue import State
 
 NODE_HEADS = "ADDRESS NAME ROLE STATE CORES MEMORY DISK RUNNING TAGS".split()
 TAG_CHARS_MAX = 200
+WAIT_S = 60.0  # a node, or its disk, that gives nothing for so long hangs
 ORDER_S = 5.0  # a node has so long to say that it stops, or drains
 ANSWERED_S = 0.1  # what was said to a ghost has left by then
 TOP_S = 1.0  # between two views
@@ -49,7 +51,7 @@ def nodes(call: Call) -> Steps:
     core = call.core
     options, _ = call.words(0, 0, "json")
     core.refresh()
-    yield call.control.until(core.now + LOOK_S)
+    yield call.change(core.now + LOOK_S)
     if options:
         call.line(json.dumps(list(node_rows(core).values())))
         return
@@ -119,7 +121,7 @@ def top(call: Call) -> Steps:
         call.raw(text.encode())
         look_at = core.now + TOP_S
         while core.now < look_at:
-            yield call.control.until(look_at)
+            yield call.change(look_at)
         yield call.room
 
 
@@ -182,7 +184,7 @@ def stop(call: Call) -> Steps:
             call.role.loop.timers[call.role.stop] = core.now + ANSWERED_S
         elif node_id == me:
             call.role.stop()
-            yield call.control.at_stop.append
+            yield call.control.stopped.wait()
         else:
             code |= yield from _order(call, node_id, "stop")
     return code
@@ -237,25 +239,21 @@ def get_all_files(call: Call) -> Steps:
     Only what is new comes. Left out are the program, and names that begin with a
     dot.
     """
-    given, thread = (call.words(0, 1)[1] or ["."])[0], call.role.folder.thread
+    given = (call.words(0, 1)[1] or ["."])[0]
     dest = os.path.abspath(call.path(given))
     nodes = yield from known_nodes(call)
     try:
-        yield aside(thread, make_folder, dest)
+        yield call.aside(make_folder, dest)
     except OSError as problem:
         raise No(f"can't write to {quoted(given)}: {words(problem)}") from None
 
     def collect(node: Node) -> Steps:
         name = NAME_CHARS.sub("_", node["name"]).lstrip(".-") or node["address"]
         into = os.path.join(dest, name)
-        copy = yield aside(thread, Unpacker, into, COLLECTED)
-        stream = call.role.streams.open(node["id"], "collect")
-        try:
-            stream.end((yield aside(thread, copy.begin)))
-            yield from stream.receive(copy.feed, thread)
-        finally:
-            stream.fail("nobody waits for it any more")
-            thread.do(copy.close)
+        copy = yield call.aside(Unpacker, into, COLLECTED)
+        with closing(call.role.streams.open(node["id"], "collect", WAIT_S)) as stream:
+            stream.end((yield call.aside(copy.known)))
+            yield call.aside(copy.take, stream.pieces())
         came = f"{counted(copy.files, 'new file')}, {control.amount(copy.bytes)}"
         call.line(f"{into}: {came}")
         if copy.odd:
@@ -272,13 +270,13 @@ def send_file(call: Call) -> Steps:
     With TAG: of the nodes that have that tag. See also: worker:has_file
     """
     given, *tags = call.words(1, 2)[1]
-    path, thread = call.path(given), call.role.folder.thread
+    path = call.path(given)
     nodes = yield from known_nodes(call)
     chosen = [node for node in nodes if not set(tags) - set(node["tags"])]
     if not chosen:
         raise No(f"no node has the tag {quoted(tags[0])}. See: leoronic_nodes")
     try:
-        facts = yield aside(thread, os.stat, path)
+        facts = yield call.aside(os.stat, path)
         if not stat.S_ISREG(facts.st_mode):
             raise OSError("it is no regular file")
     except OSError as problem:
@@ -287,8 +285,7 @@ def send_file(call: Call) -> Steps:
     what = f"{name}, {control.amount(facts.st_size)}"
 
     def send(node: Node) -> Steps:
-        pieces = pack_file(path, name)
-        said = yield from call.role.files.put(node["id"], "", pieces, thread, "")
+        said = yield from call.role.files.put(node["id"], "", pack_file(path, name))
         if said:
             raise OSError("; ".join(said))
         call.line(f"{node['name']} has {what}")
@@ -327,10 +324,10 @@ def get(call: Call) -> Steps:
 
 def known_nodes(call: Call) -> Steps:
     """Give all nodes; a comrade knows them, a ghost's clairvoyant does."""
-    said = yield from call.role.streams.ask("", "nodes")
-    if said is None:
+    said = yield from call.role.streams.ask("", "nodes", WAIT_S)
+    if not said:
         raise control.NoComrade(control.NOBODY)
-    return said[0]["nodes"]
+    return said["nodes"]
 
 
 def health_of_core(core: Core) -> dict[str, Any]:
@@ -350,8 +347,8 @@ def doctor(call: Call) -> Steps:
     for node in nodes:
         began = time.time()
         if node["state"] != "lost":
-            said = yield from call.role.streams.ask(node["id"], "health")
-            node.update(said[0] if said is not None else {})
+            said = yield from call.role.streams.ask(node["id"], "health", WAIT_S)
+            node.update(said)
             node["ahead"] = node.get("wall", 0.0) - (began + time.time()) / 2
     found = [(node["name"], *one) for node in nodes for one in findings(node, nodes)]
     for name, text, remedy in found:

@@ -509,7 +509,7 @@ def attend(call: Call, left: list[Record], streams: Any, until: float = NEVER) -
             look_at = core.now + LOOK_S + len(left) / LOOK_TASKS
         else:
             soon = min(until, core.now + FOLLOW_S if streams else NEVER)
-            yield call.control.until(soon if version == seen else min(soon, look_at))
+            yield call.change(soon if version == seen else min(soon, look_at))
     return bad
 
 
@@ -584,7 +584,7 @@ def piece(call: Call, record: Record, run_key: str, which: str, at: int) -> Step
     if run.phase is Phase.STARTED:
         args = {"run": run_key, "which": which, "offset": at}
         said = yield from role.streams.ask(node, "live", ANSWER_S, **args)
-        return (said[1], said[0].get("size", -1)) if said else (b"", -1)
+        return said.get("body", b""), said.get("size", -1)
     is_known = run.phase in (Phase.GRANTED, Phase.ENDED)
     size, digest = run.detail.get(which, (0 if is_known else -1, ""))
     if at >= size:
@@ -594,7 +594,7 @@ def piece(call: Call, record: Record, run_key: str, which: str, at: int) -> Step
         where = f"{run.detail.get('node', 'the node')}, where {record.shown} ran,"
         again = f"Try later, or: leoronic_retry {record.shown}"
         raise No(f"{where} doesn't give its output. {again}")
-    return (yield from piece_of(found, at, role.store.disk))[1], size
+    return (yield from piece_of(found, at, role.store.disk))["body"], size
 
 
 def get_output(call: Call) -> Steps:
@@ -621,7 +621,7 @@ def get_output(call: Call) -> Steps:
             elif core.now >= until:
                 raise No(f"nobody says what {record.shown} prints now. Try later")
             else:
-                yield call.control.until(min(until, core.now + FOLLOW_S))
+                yield call.change(min(until, core.now + FOLLOW_S))
 
 
 def del_task(call: Call) -> Steps:

@@ -21,7 +21,6 @@ from commands import queue
 from commands.control import Call, No, Steps
 from commands.nodes import node_rows
 from node import command
-from node.loop import aside
 from taskqueue import Record
 
 TASKS_MAX = 200  # in one answer
@@ -45,8 +44,8 @@ def web(call: Call) -> Steps:
 
     none, out = subprocess.DEVNULL, subprocess.PIPE
     begin = partial(subprocess.Popen, words, stdin=none, stdout=out, stderr=none)
-    page = yield aside(call.role.folder.thread, partial(begin, start_new_session=True))
-    url = yield aside(call.role.folder.thread, page.stdout.readline)
+    page = yield call.aside(partial(begin, start_new_session=True))
+    url = yield call.aside(page.stdout.readline)
     if not url:
         raise No("the page can't be shown. Is there space for temporary files?")
     call.line(url.decode().strip())

@@ -1,17 +1,18 @@
 """Files between nodes, and in working directories.
 
     Contents   what tasks need, and what they printed: had from any node that has it
-    pack       files and directories as bytes, but for what the other end has
-    Unpacker   puts these bytes below a directory
+    pack       files and directories as a tar, but for what the other end has
+    Unpacker   puts such a tar below a directory
     Folder     the working directory of this node, for whoever asks
     Copies     the necessary files of runs, in that directory
 
-Rules. What touches a disk is done in a thread: one for the state directory, others for
-the directories of users, which may lie on a file server that hangs.
+Rules. What touches a disk is done in a thread. Each transfer has its own, for a
+directory of the user's may lie on a file server that hangs.
 
 How it works. A content is asked of one node after another until its digest is right;
-where it breaks off it begins anew at the next. `pack` gives for each file a line of
-facts (JSON), its bytes, and a line that is empty if they are whole.
+where it breaks off it begins anew at the next. What a tar has no field for stands in
+each member's comment (pax), as JSON. A member takes back the one before it if that has
+the same name: so a file that breaks off is told of, though its size was promised.
 
 Invariants
 1. Nothing is written outside the target. A file that is there is replaced only if it is
@@ -27,26 +28,28 @@ Owners, holes and the times of directories aren't kept.
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import filecmp
 import json
 import os
 import re
 import stat
-from _blake2 import blake2b  # hashlib loads OpenSSL: 3.5 MiB
 from collections import Counter, deque
+from contextlib import closing, suppress
 from fnmatch import fnmatchcase as fnmatch
 from functools import lru_cache, partial
-from io import BytesIO
 from itertools import accumulate, chain
-from typing import Any, Callable, Generator, Iterator, Sequence, Union
+from types import SimpleNamespace
+from typing import Any, Callable, Iterable, Iterator, Sequence, Union
 
-from node.loop import NEVER, Loop, Steps, Then, Thread, aside, follow, words
-from node.store import SMALL_OUTPUT_BYTES, Kept, Store, digest_of_file
-from node.streams import CUT, Stream, Streams
+from net import Fields
+from node import store
+from node.loop import NEVER, Loop, Steps, Then, Thread, follow, words
+from node.store import PIECE_BYTES, SMALL_OUTPUT_BYTES, Store, discard, pieces_of
+from node.streams import Stream, Streams
 
-PIECE_BYTES = 1 << 20  # read at once
+BLOCK_BYTES = 512  # of a tar; two of zeros end it
+SLICE_BYTES = 64 << 10  # for tarfile, which copies what it has at each header
 SHOWN_BYTES = 256 << 10  # of what a task prints, in one answer
 PATH_CHARS_MAX = 4096  # Linux takes no longer ones
 COMING_MAX = 4  # files that come at once, and as many outputs; the others wait in line
@@ -59,6 +62,7 @@ AGAIN_EACH_S = 0.003  # ... and so much more for each: 10,000 cost no more than 
 COARSE_NS = 2 * 10**9  # a stick with FAT knows times in steps of two seconds
 
 COLLECTED, SENT = ".leoronic_collected", ".leoronic_sent"  # tell what was brought
+FILE, FOLDER, NOTE = b"0", b"5", b"6"  # in a tar; a FIFO stands for what isn't there
 PART = ".leoronic_part_"
 PROGRAM = frozenset(
     "README.md leoronic leoronic_utilities comrade.py ghost.py taskqueue.py "
@@ -83,7 +87,6 @@ class Contents:
     def __init__(self, loop: Loop, streams: Streams, store: Store, owner: Any) -> None:
         self._loop, self._streams = loop, streams
         self._store, self._owner = store, owner
-        self._users = loop.thread()
         # Files and outputs have a line each, so that nobody waits for the large ones.
         self._wanted: set[tuple[str, bool]] = set()
         self._lines: dict[bool, deque[Any]] = {True: deque(), False: deque()}
@@ -133,29 +136,22 @@ class Contents:
         return found
 
     def _look(self, digest: str, is_file: bool) -> Steps[Found]:
-        if is_file:
-            path, disk = self._store.path(digest), self._store.disk
-            return path if (yield aside(disk, os.path.exists, path)) else None
-        found: Found  # Python 3.7 takes no yield behind this.
-        found = yield partial(self._store.output, digest)
-        return found
+        path = self._store.path(digest)
+        if not is_file:
+            return (yield self._store.output(digest))  # type: ignore[no-any-return]
+        return path if (yield self._store.disk.aside(os.path.exists, path)) else None
 
     def _fetch(self, digest: str, size: int, node: str, is_file: bool) -> Steps[Found]:
-        stream = self._streams.open(node, "content", digest=digest, is_file=is_file)
-        stream.patience, disk = STALL_S, self._store.disk
+        args = {"digest": digest, "is_file": is_file}
+        stream = self._streams.open(node, "content", STALL_S, **args)
         try:
             if is_file:
-                part = yield aside(disk, self._store.receive, size)
-                try:
-                    yield from stream.receive(part.write, disk)
-                    yield aside(disk, part.finish)
-                finally:
-                    disk.do(part.close)
+                yield self._loop.aside(self._store.keep, stream.pieces(), size)
             else:
                 self._store.keep_output((yield from stream.read_all()))
                 self._store.write()
         except OSError as problem:
-            stream.fail(words(problem))
+            stream.close(words(problem))
             if str(problem) != MISSING:
                 self._loop.log("%s of %s: %s" % (digest, node, problem))
             return None
@@ -164,54 +160,50 @@ class Contents:
     def _give(self, stream: Stream, digest: str, is_file: bool) -> Steps[None]:
         found = yield from self._look(digest, is_file)
         if found is None:
-            raise OSError(MISSING)
-        yield from stream.send(_pieces(found), self._store.disk)
+            stream.close(MISSING)
+        elif isinstance(found, bytes):
+            stream.end(found)
+        else:
+            yield self._loop.aside(stream.send, pieces_of(found))
 
     # --- files of users -----------------------------------------------------------
 
-    def keep(self, node: str, path: str, name: str, is_any: bool) -> Steps[Kept]:
+    def keep(self, node: str, path: str, name: str, is_any: bool) -> Steps[Fields]:
         """Take a file of a user in, from this machine ('') or a ghost's.
 
         With a name, `path` is a directory, and what has the name there is packed: a
-        file, or any. OSError: it can't be had, in words.
+        file, or any. Gives `file`: digest, size and mode; and the `bytes` of what is
+        packed in it. OSError: it can't be had, in words.
         """
         args = {"path": path, "name": name, "is_any": is_any}
-        answer = yield from self._streams.ask(node, "keep", NEVER, **args)
-        facts = answer[0] if answer else {}
-        if "digest" in facts:
-            kept = Kept(**facts)
-            if (yield from self.find(kept.digest, kept.size, node, True)):
+        kept = yield from self._streams.ask(node, "keep", NEVER, **args)
+        if "file" in kept:
+            digest, size, _ = kept["file"]
+            if (yield from self.find(digest, size, node, True)):
                 return kept
-        why = facts.get("error", "%s is gone with its node" % path)
-        raise OSError(facts.get("errno"), why)
+        why = kept.get("error", "%s is gone with its node" % path)
+        raise OSError(kept.get("errno"), why)
 
-    def _keep(self, stream: Stream, path: str, name: str, is_any: bool) -> Steps[None]:
+    def _keep(self, stream: Stream, path: str, name: str, is_any: bool) -> Steps[Any]:
         try:
-            kept = yield aside(self._users, self._take_in, path, name, is_any)
-            stream.answer(kept._asdict())
+            return (yield self._loop.aside(self._take_in, path, name, is_any))
         except OSError as problem:
-            stream.answer({"error": words(problem), "errno": problem.errno})
+            return {"error": words(problem), "errno": problem.errno}
 
-    def _take_in(self, top: str, name: str, is_any: bool) -> Kept:
-        if not name:
-            facts = os.stat(top)
-            if not (stat.S_ISREG(facts.st_mode) or stat.S_ISDIR(facts.st_mode)):
-                raise OSError(errno.EINVAL, "it is no regular file")
-            return self._store.keep(_pieces(top), facts.st_size, facts.st_mode & 0o777)
-        from glob import escape, glob
-
-        names = [name]
-        if not os.path.exists(os.path.join(top, name)):
-            found = filter(os.path.isfile, glob(os.path.join(escape(top), name)))
-            names = [os.path.relpath(path, top) for path in found]
-        if not names:
-            raise OSError(errno.ENOENT, os.strerror(errno.ENOENT))
-        if not is_any and os.path.isdir(os.path.join(top, name)):
-            raise OSError(errno.EISDIR, "%s is a directory" % name)
-        inner = (os.path.join(top, path) for one in names for path in _below(top, one))
-        size = sum(map(os.path.getsize, filter(os.path.isfile, inner)))
-        packs = (pack(top, one, None) for one in names)
-        return self._store.keep(chain.from_iterable(packs), size)
+    def _take_in(self, top: str, name: str, is_any: bool) -> Fields:
+        facts = os.stat(top)
+        pieces, size, mode = pieces_of(top), facts.st_size, facts.st_mode & 0o777
+        if name:
+            names, mode = _meant(top, name, is_any), 0
+            inner = (f"{top}/{path}" for one in names for path in _below(top, one))
+            size = sum(map(os.path.getsize, filter(os.path.isfile, inner)))
+            pieces = chain.from_iterable(pack(top, one, None) for one in names)
+        elif not (stat.S_ISREG(facts.st_mode) or stat.S_ISDIR(facts.st_mode)):
+            raise OSError(errno.EINVAL, "it is no regular file")
+        digest = self._store.keep(pieces, size)
+        self._store.new.append(digest)
+        kept = os.path.getsize(self._store.path(digest))
+        return {"file": [digest, kept, mode], "bytes": size}
 
     # --- what tasks leave -------------------------------------------------------------
 
@@ -226,48 +218,50 @@ class Contents:
         for _ in range(BRING_TRIES):
             found = yield from self.find(left[1], left[0], worker)
             if found is not None:
-                pieces, disk = _pieces(found), self._store.disk
-                return (yield from self.put(node, into, pieces, disk, token))
+                return (yield from self.put(node, into, pieces_of(found), token))
             yield self._pause
         return None
 
     def put(
-        self, node: str, into: str, pieces: Iterator[bytes], thread: Thread, token: str
+        self, node: str, into: str, pieces: Iterator[bytes], token: str = ""
     ) -> Steps[list[str]]:
         """Put what is packed into a directory of a node, '' the one it works in.
 
         Gives what its user should know. OSError: it failed.
         """
-        stream = self._streams.open(node, "put", into=into, token=token)
-        stream.patience = NEVER
-        try:
-            yield from stream.send(pieces, thread)
-            said = yield from stream.read_all()
-        finally:
-            stream.fail(CUT)
-        return list(json.loads(said.decode("ascii"))["said"])
+        stream = self._streams.open(node, "put", NEVER, into=into, token=token)
+        with closing(stream):
+            yield self._loop.aside(stream.send, pieces)
+            return list(json.loads((yield from stream.read_all()))["said"])
+
+
+def _meant(top: str, name: str, is_any: bool) -> list[str]:
+    """Give what a word, or a pattern, names in a directory; OSError: nothing."""
+    from glob import escape, glob
+
+    names = [name]
+    if not os.path.exists(os.path.join(top, name)):
+        found = filter(os.path.isfile, glob(os.path.join(escape(top), name)))
+        names = [os.path.relpath(path, top) for path in found]
+    if not names:
+        raise OSError(errno.ENOENT, os.strerror(errno.ENOENT))
+    if not is_any and os.path.isdir(os.path.join(top, name)):
+        raise OSError(errno.EISDIR, "%s is a directory" % name)
+    return names
 
 
 def piece_of(found: bytes | str, at: int, thread: Thread) -> Steps[Any]:
-    """Give the size of a content, and a piece of it from that byte on."""
+    """Give the size of a content, and a piece of it from that byte on, as its body."""
 
-    def read() -> tuple[int, bytes]:
+    def read() -> Fields:
         with open(found, "rb", 0) as file:
             size = file.seek(0, os.SEEK_END)
-            return size, os.pread(file.fileno(), SHOWN_BYTES, min(at, size))
+            file.seek(min(at, size))
+            return {"size": size, "body": file.read(SHOWN_BYTES)}
 
     if isinstance(found, bytes):
-        return len(found), found[at:]
-    return (yield aside(thread, read))
-
-
-def _pieces(found: bytes | str) -> Iterator[bytes]:
-    """Give a content: its bytes, or what is under its path."""
-    if isinstance(found, bytes):
-        yield found
-    else:
-        with open(found, "rb", 0) as file:
-            yield from iter(partial(file.read, PIECE_BYTES), b"")
+        return {"size": len(found), "body": found[at:]}
+    return (yield thread.aside(read))
 
 
 # --- directories ----------------------------------------------------------------------
@@ -302,7 +296,7 @@ def pack(
         except OSError as problem:
             if known is None:
                 raise
-            yield _line(path=path, missing=words(problem))
+            yield _header(path, missing=words(problem))
 
 
 def _entry(full: str, path: str, was: Any, facts: os.stat_result) -> Iterator[bytes]:
@@ -312,10 +306,10 @@ def _entry(full: str, path: str, was: Any, facts: os.stat_result) -> Iterator[by
     elif stat.S_ISDIR(facts.st_mode):
         os.listdir(full)  # OSError: it can't be read
         if was is None:
-            yield _line(path=path, mode=facts.st_mode)
+            yield _header(path, FOLDER, facts)
     else:
         what = "a link" if stat.S_ISLNK(facts.st_mode) else "no regular file"
-        yield _line(path=path, left_out="it is " + what)
+        yield _header(path, left_out="it is " + what)
 
 
 def pack_file(full: str, path: str, was: Any = None) -> Iterator[bytes]:
@@ -326,7 +320,7 @@ def pack_file(full: str, path: str, was: Any = None) -> Iterator[bytes]:
     with open(full, "rb") as file:
         facts, why = os.fstat(file.fileno()), ""
         size, time = _facts(facts)
-        yield _line(path=path, mode=facts.st_mode, size=size, time=time, was=was)
+        yield _header(path, FILE, facts, time=time, was=was)
         for at in range(0, size, PIECE_BYTES):
             most, piece = min(PIECE_BYTES, size - at), b""
             try:
@@ -337,7 +331,7 @@ def pack_file(full: str, path: str, was: Any = None) -> Iterator[bytes]:
         now = os.fstat(file.fileno())
         if now.st_size <= size and now.st_mtime_ns != time:  # a log may grow
             why = why or "it changed while it was read"
-        yield why.encode("utf-8", "replace") + b"\n"
+        yield bytes(-size % BLOCK_BYTES) + (_header(path, missing=why) if why else b"")
 
 
 def _below(top: str, start: str, private: Sequence[str] | None = None) -> Iterator[str]:
@@ -368,8 +362,15 @@ def _facts(facts: os.stat_result) -> list[int]:
     return [facts.st_size, facts.st_mtime_ns]
 
 
-def _line(**facts: Any) -> bytes:
-    return json.dumps(facts).encode("ascii") + b"\n"
+def _header(path: str, kind: bytes = NOTE, facts: Any = None, **comment: Any) -> bytes:
+    import tarfile  # 1 MiB that few need
+
+    member: Any = tarfile.TarInfo(path)
+    member.type, member.pax_headers = kind, {"comment": json.dumps(comment)}
+    if facts is not None:
+        member.mode, member.mtime = facts.st_mode & 0o777, int(facts.st_mtime)
+        member.size = facts.st_size if kind == FILE else 0
+    return bytes(member.tobuf(tarfile.PAX_FORMAT, "utf-8"))
 
 
 class Unpacker:
@@ -386,103 +387,92 @@ class Unpacker:
         self.files = self.bytes = 0  # that came
         self.odd: list[str] = []  # what was left out, or got another name
         self.missing: list[str] = []
-        self._data = BytesIO()
-        self._steps = self._unpack()  # yields where more bytes are needed
         above, name = os.path.split(top)
         self._top = os.path.join(os.path.realpath(above), name)  # no link itself
         self._part = os.path.join(top, PART + (token or os.urandom(8).hex()))
-        self._is_awaited = mark == SENT
+        self._mark = mark and os.path.join(top, mark)
         self._brought: dict[str, list[int]] = {}  # path -> size and time when packed
-        self._mark: Any = None
         if mark:
-            self._mark = open(os.path.join(top, mark), "a+", encoding="ascii")
-            self._mark.seek(0)
-            for line in self._mark:
-                with contextlib.suppress(ValueError):  # half a line, by a power cut
-                    path, *facts = json.loads(line)
-                    self._brought[path] = facts
+            with open(self._mark, "a+", encoding="ascii") as file:
+                file.seek(0)
+                for line in file:
+                    with suppress(ValueError):  # half a line, by a power cut
+                        path, *facts = json.loads(line)
+                        self._brought[path] = facts
 
-    def begin(self) -> bytes:
+    def known(self) -> bytes:
         """Give what needn't come: it is as it was brought."""
         known = self._brought.items()
         same = {p: f for p, f in known if is_as(os.path.join(self._top, p), f)}
         return json.dumps(same).encode("ascii")
 
-    def feed(self, data: bytes) -> None:
-        """Take the next bytes."""
-        self._data = BytesIO(data)
-        next(self._steps)
+    def take(self, pieces: Iterable[bytes]) -> None:
+        """Take a tar, which needs no end; OSError: it broke off, or is none."""
+        import tarfile
 
-    def close(self) -> None:
-        """Remove what is half here."""
-        if self._mark is not None:
-            self._mark.close()
-        self._steps.close()
-        with contextlib.suppress(FileNotFoundError):
-            os.unlink(self._part)
+        size, pieces = SLICE_BYTES, chain(pieces, [bytes(2 * BLOCK_BYTES)])
+        slices = (p[at : at + size] for p in pieces for at in range(0, len(p), size))
+        source: Any = SimpleNamespace(read=lambda size: next(slices, b""))
+        try:
+            tar: Any = tarfile.open(mode="r|", fileobj=source, encoding="utf-8")
+            member = tar.next()
+            while member is not None:
+                why = self._fill_part(tar.extractfile(member)) if member.isreg() else ""
+                tar.members.clear()  # It would keep them all.
+                following = tar.next()
+                if following is None or following.name != member.name:
+                    self._note(member, why)
+                member = following
+            if any(slices):
+                raise tarfile.TarError("a header is wrong")
+        except tarfile.TarError as problem:
+            raise OSError("the files are damaged: %s" % problem) from None
+        finally:
+            discard(self._part)
 
-    def _unpack(self) -> Generator[None, None, None]:
-        while True:
-            facts = json.loads((yield from self._line()))
-            why = facts.get("missing", "")
-            if "size" in facts:
-                why = yield from self._fill_part(facts["size"])
-            try:
-                if "left_out" in facts:
-                    self.odd.append("%s: %s" % (facts["path"], facts["left_out"]))
-                elif not why:
-                    self._place(**facts)
-            except (OSError, ValueError) as problem:
-                why = words(problem)
-            if why:
-                self.missing.append("%s: %s" % (facts["path"], why))
-
-    def _line(self) -> Generator[None, None, str]:
-        line = b""
-        while not line.endswith(b"\n"):
-            more = self._data.readline()
-            if not more:
-                yield
-            line += more
-        return line[:-1].decode("utf-8", "replace")
-
-    def _fill_part(self, left: int) -> Generator[None, None, str]:
+    def _fill_part(self, source: Any) -> str:
         """Write the bytes of a file; give why it isn't whole."""
         why = ""
-        with open(self._part, "wb", 0) as file:
-            while left > 0:
-                piece = self._data.read(min(left, PIECE_BYTES))
-                if not piece:
-                    yield
-                left -= len(piece)
+        with open(self._part, "wb", 0) as part:
+            for piece in iter(partial(source.read, PIECE_BYTES), b""):
                 try:
                     while piece and not why:
-                        piece = piece[file.write(piece) :]
+                        piece = piece[part.write(piece) :]
                 except OSError as problem:
                     why = words(problem)
-            if self._is_awaited:  # by tasks: a power cut mustn't leave it empty
-                os.fsync(file.fileno())
-        line = yield from self._line()
-        return why or line
+            if self._mark.endswith(SENT):  # for tasks: a power cut mustn't empty it
+                os.fsync(part.fileno())
+        return why
 
-    def _place(
-        self, path: str, mode: int, size: int = -1, time: int = 0, was: Any = None
-    ) -> None:
+    def _note(self, member: Any, why: str) -> None:
+        """Place a member, or note why it isn't there."""
+        comment = json.loads(member.pax_headers["comment"])
+        why = why or comment.get("missing", "")
+        try:
+            if "left_out" in comment:
+                self.odd.append("%s: %s" % (member.name, comment["left_out"]))
+            elif not why:
+                self._place(member, **comment)
+        except (OSError, ValueError) as problem:
+            why = words(problem)
+        if why:
+            self.missing.append("%s: %s" % (member.name, why))
+
+    def _place(self, member: Any, time: int = 0, was: Any = None) -> None:
         """Make a directory, or give the part its name; OSError: it can't be there."""
-        parts = path.split("/")
-        if {"", ".", ".."}.intersection(parts) or len(path) > PATH_CHARS_MAX:
+        from shutil import move
+
+        path = member.name
+        if {"", ".", ".."}.intersection(path.split("/")) or len(path) > PATH_CHARS_MAX:
             raise OSError("its path leads elsewhere, or is too long")
         full = os.path.join(self._top, path)
         folder = os.path.dirname(full)
         if self._mark and os.path.realpath(folder) != folder:
             raise OSError("a link leads elsewhere")
+        if member.isdir():
+            return make_folder(full, mode=member.mode & 0o777 | 0o700)
         make_folder(folder)
-        if size < 0:
-            if not os.path.isdir(full):
-                os.mkdir(full)
-                os.chmod(full, mode & 0o777 | 0o700)
-            return
-        os.chmod(self._part, mode & 0o777)
+        os.chmod(self._part, member.mode & 0o777)
         os.utime(self._part, ns=(time, time))
         was = was or self._brought.get(path)
         is_ours = os.path.relpath(full, TOP).partition("/")[0] in PROGRAM
@@ -495,22 +485,20 @@ class Unpacker:
                 raise OSError("another file of that name is there, and was kept")
             number += 1
             to = "%s.%d" % (full, number)
-        from shutil import move
-
         near = os.path.join(folder, os.path.basename(self._part))
         try:
             move(self._part, near)  # the folder may be on another disk
             os.replace(near, to)
         finally:
-            with contextlib.suppress(FileNotFoundError):
-                os.unlink(near)
+            discard(near)
         if number:
             self.odd.append("%s is there as %s" % (path, os.path.basename(to)))
         if self._mark:
-            self._brought[path] = [size, time]
-            self._mark.write("\n" + json.dumps([path, size, time]))
+            self._brought[path] = [member.size, time]
+            with open(self._mark, "a", encoding="ascii") as file:
+                file.write("\n" + json.dumps([path, member.size, time]))
         self.files += 1
-        self.bytes += size
+        self.bytes += member.size
 
 
 def is_as(path: str, known: Sequence[int]) -> bool:
@@ -524,7 +512,7 @@ def is_as(path: str, known: Sequence[int]) -> bool:
     return stat.S_ISREG(facts.st_mode) and facts.st_size == known[0] and is_old
 
 
-def make_folder(path: str, note: Callable[[str], object] = bool) -> None:
+def make_folder(path: str, note: Any = bool, mode: int = 0o755) -> None:
     """Make a directory and those above it, for others to read: our umask is strict.
 
     `note` is told of each one before it is made.
@@ -532,19 +520,20 @@ def make_folder(path: str, note: Callable[[str], object] = bool) -> None:
     if not os.path.isdir(path):
         make_folder(os.path.dirname(path), note)
         note(path)
-        os.mkdir(path)
-        os.chmod(path, 0o755)
+        os.makedirs(path, exist_ok=True)  # Another thread may make it, too.
+        os.chmod(path, mode)
 
 
 class Folder:
-    """The working directory of this node, for whoever asks; `thread` is for users'."""
+    """The working directory of this node, for whoever asks."""
 
     def __init__(self, loop: Loop, streams: Streams, config: Any) -> None:
-        self.thread = loop.thread()
-        self._directory = config.directory
+        self._loop, self._directory = loop, config.directory
         program = (os.path.join(config.program, name) for name in PROGRAM)
         self._private = (config.home, config.cookie_file, *program)
-        self.thread.do(self._clean)
+        # What tasks have left comes home in turn: two may want one name.
+        self._home = loop.thread()
+        loop.aside(self._clean)(lambda *answer: None)
         streams.verbs.update(collect=self._collect, put=self._put)
 
     def _clean(self) -> None:
@@ -555,20 +544,18 @@ class Folder:
 
     def _collect(self, stream: Stream) -> Steps[None]:
         """Give all that is in it, but for what the asker has."""
-        known = json.loads((yield from stream.read_all()).decode("ascii"))
-        yield aside(self.thread, os.listdir, self._directory)  # OSError: it is gone
+        known = json.loads((yield from stream.read_all()))
+        yield self._loop.aside(os.listdir, self._directory)  # OSError: it is gone
         pieces = pack(self._directory, ".", known, private=self._private)
-        yield from stream.send(pieces, self.thread)
+        yield self._loop.aside(stream.send, pieces)
 
-    def _put(self, stream: Stream, into: str, token: str) -> Steps[None]:
+    def _put(self, stream: Stream, into: str, token: str) -> Steps[Fields]:
         """Take files into a directory, '' this one; the answer says what is odd."""
         place = (into, "") if into else (self._directory, SENT)
-        new = yield aside(self.thread, Unpacker, *place, token)
-        try:
-            yield from stream.receive(new.feed, self.thread)
-        finally:
-            self.thread.do(new.close)
-        stream.answer({"said": new.odd + new.missing})
+        aside = self._home.aside if token else self._loop.aside
+        new = yield aside(Unpacker, *place, token)
+        yield aside(new.take, stream.pieces())
+        return {"said": new.odd + new.missing}
 
 
 # --- necessary files of runs ----------------------------------------------------------
@@ -605,9 +592,7 @@ class Copies:
         os.mkdir(folder)  # OSError: the working directory is gone
         new = Unpacker(folder)
         for file in run.needs.files:
-            for piece in self._pieces(run, file):
-                new.feed(piece)
-        new.close()
+            new.take(self._pieces(run, file))
         if new.missing:
             raise ValueError("; ".join(new.missing))
         run.known = {p: _facts(os.lstat(f"{folder}/{p}")) for p in _below(folder, ".")}
@@ -635,8 +620,6 @@ class Copies:
         self._note(run, path)
         with open(path, "xb") as copy:
             copy.writelines(self._pieces(run, file))
-            if copy.tell() != file.size:
-                raise ValueError(file.name + " is damaged in the store")
             os.fchmod(copy.fileno(), file.mode & 0o777)
 
     def _note(self, run: Any, path: str) -> None:
@@ -647,7 +630,9 @@ class Copies:
         """Give a file of the store, unless the run is stopped meanwhile."""
         source = self._files.path(file.digest)
         os.utime(source)  # the store drops first what wasn't used for longest
-        for piece in _pieces(source):
+        if os.path.getsize(source) != file.size:
+            raise ValueError(file.name + " is damaged in the store")
+        for piece in pieces_of(source):
             if run.is_refused:
                 raise ValueError("it is stopped")
             yield piece
@@ -655,15 +640,15 @@ class Copies:
     def remove(self, name: str, has_run: bool = False) -> None:
         """Remove what was placed for a run; if that ended here, whatever it became."""
         note = os.path.join(self._notes, name)
-        with contextlib.suppress(OSError), open(note, "rb") as file:
+        with suppress(OSError), open(note, "rb") as file:
             for path in reversed(os.fsdecode(file.read()).split("\0")[:-1]):
-                with contextlib.suppress(OSError):
+                with suppress(OSError):
                     self._remove(path, name, has_run)
             os.unlink(note)
 
     def _remove(self, path: str, name: str, has_run: bool) -> None:
         owner = ""
-        with contextlib.suppress(OSError), open(owner_of(path)) as file:
+        with suppress(OSError), open(owner_of(path)) as file:
             owner = file.read()
         if os.path.basename(path).startswith(name):
             remove_tree(path)
@@ -703,8 +688,7 @@ class Copies:
 @lru_cache(None)
 def digest_at(path: str, size: int, time_ns: int) -> str:
     """Give the SHA-256 of a file, read once while it stays as it is."""
-    with open(path, "rb", 0) as file:
-        return digest_of_file(file)
+    return store.digest_of_all(pieces_of(path))
 
 
 def remove_tree(path: str) -> None:
@@ -721,7 +705,7 @@ def remove_tree(path: str) -> None:
 def owner_of(path: str) -> str:
     """Give where it stands whose copy a file with a name of its own is."""
     folder, name = os.path.split(path)
-    return f"{folder}/.leoronic-{blake2b(os.fsencode(name), digest_size=6).hexdigest()}"
+    return f"{folder}/.leoronic-{store.digest_of(os.fsencode(name))[:12]}"
 
 
 def kept_name(name: str) -> str:

@@ -8,7 +8,7 @@ Comrade, ghost and relay turn in the same way, so that a reader learns it once:
 
 Whatever may block (a disk, a directory of the user's) is a job for a `Thread`:
 `thread.do(job, then)`. `then(result, error)` is called back in the loop. What waits
-several times is written as `Steps`, a generator: `result = yield aside(thread, job)`.
+several times is written as `Steps`, a generator: `result = yield loop.aside(job)`.
 
 Rules. One thread owns all state: jobs get what they need as arguments and give a
 result. Knows nothing of tasks or the cluster. The only place that reads the clock that
@@ -86,6 +86,10 @@ class Thread:
             thread.start()  # If no process is left, the next job tries again.
             self._thread = thread
 
+    def aside(self, job: Callable[..., Any], *args: Any) -> Start:
+        """Do a job in its turn: `result = yield thread.aside(job)`."""
+        return partial(self.do, partial(job, *args))
+
     def close(self, wait_s: float) -> None:
         """Wait until all is done, for so long: a disk that hangs keeps nobody here."""
         if self._thread is not None:
@@ -161,17 +165,6 @@ class Loop:
             if getattr(owner, "is_expendable", False):
                 owner.close()
 
-    def within(self, wait_s: float, job: Start, then: Then) -> None:
-        """Have something done; `then` gets its answer, or None if that takes longer."""
-
-        def answer(result: Any = None, error: Exception | None = None) -> None:
-            if self.timers.pop(late, None) is not None:
-                then(result, error)
-
-        late = partial(then, None)
-        self.timers[late] = self.clock() + wait_s
-        job(answer)
-
     def watch(self, fd: int, on_read: OnReady, on_write: OnReady | None = None) -> None:
         """Call functions when a file is ready; watching again replaces them."""
         events = selectors.EVENT_READ | (selectors.EVENT_WRITE if on_write else 0)
@@ -190,6 +183,25 @@ class Loop:
         """Make a thread for what may block; what it answers is taken in the loop."""
         return Thread(self.call_soon)
 
+    def aside(self, job: Callable[..., Any], *args: Any) -> Start:
+        """Do a job in a thread of its own: if it hangs, it holds up no other."""
+
+        def start(then: Then) -> None:
+            thread = self.thread()
+            try:
+                thread.do(partial(job, *args), then)
+            except RuntimeError:  # Tasks have used up all processes.
+                self.timers[partial(start, then)] = self.clock() + RETRY_S
+            thread.close(0)
+
+        return start
+
+    def wait(self, start: Start) -> Any:
+        """In a thread: have something done in the loop, and wait for its answer."""
+        answers: SimpleQueue[Any] = SimpleQueue()
+        self.call_soon(partial(start, lambda answer=None: answers.put(answer)))
+        return answers.get()
+
     def call_soon(self, function: OnReady) -> None:
         """Call a function in the loop (from any thread)."""
         self._soon.put(function)
@@ -200,12 +212,38 @@ class Loop:
         """Call a function, in the loop, after any of these signals."""
         signal.set_wakeup_fd(self._out.fileno(), warn_on_full_buffer=False)
         for number in numbers:
-            signal.signal(number, lambda number, frame: self.call_soon(function))
+            signal.signal(number, lambda number, frame: self._soon.put(function))
 
     def _on_wake(self) -> None:
         self._in.recv(4096)
         for _ in range(self._soon.qsize()):
             self._call(self._soon.get())
+
+
+class Event:
+    """Something that steps wait for: `yield event.wait()`."""
+
+    def __init__(self, timers: dict[OnReady, float]) -> None:
+        self._timers = timers
+        self._waiting: dict[OnReady, None] = {}
+
+    def wait(self, until: float = NEVER) -> Start:
+        """Wait until it happens, or for that time."""
+
+        def start(then: Then) -> None:
+            def go_on() -> None:
+                self._timers.pop(go_on, None)
+                del self._waiting[go_on]
+                then()
+
+            self._waiting[go_on], self._timers[go_on] = None, until
+
+        return start
+
+    def set(self, *answer: Any) -> None:
+        """Let all go on who wait."""
+        for go_on in list(self._waiting):
+            go_on()
 
 
 def follow(steps: Any) -> Then:
@@ -222,11 +260,6 @@ def follow(steps: Any) -> Then:
 
     go_on()
     return go_on
-
-
-def aside(thread: Thread, job: Callable[..., Any], *args: Any) -> Start:
-    """Do what may block in a thread: `result = yield aside(thread, job)`."""
-    return partial(thread.do, partial(job, *args))
 
 
 # --- the log, and words on a terminal -------------------------------------------------

@@ -139,23 +139,21 @@ class Machine:
         stuck = self.core.executor.offer["stuck"]
         return {"version": VERSION, "wall": time.time(), "stuck": stuck}
 
-    def _on_health(self, stream: Stream) -> Steps[None]:
+    def _on_health(self, stream: Stream) -> Steps[net.Fields]:
         yield self.sandbox.look
-        stream.answer(self.health())
+        return self.health()
 
-    def _on_stop(self, stream: Stream) -> None:
-        stream.answer({})
-        self.stop()
+    def _on_stop(self, stream: Stream) -> net.Fields:
+        self.loop.call_soon(self.stop)  # The answer leaves first.
+        return {"ok": True}
 
-    def _on_drain(self, stream: Stream, is_on: bool) -> None:
+    def _on_drain(self, stream: Stream, is_on: bool) -> net.Fields:
         self.core.executor.offer["draining"] = bool(is_on)
-        stream.answer({})
+        return {"ok": True}
 
-    def _live(self, stream: Stream, run: str, which: str, offset: int) -> Steps[None]:
+    def _live(self, stream: Stream, run: str, which: str, offset: int) -> Steps[Any]:
         """Give a piece of what a run prints that goes on here."""
-        found = self.sandbox.live_output(run, which)
-        size, piece = yield from piece_of(found, offset, self.store.disk)
-        stream.answer({"size": size}, piece)
+        return piece_of(self.sandbox.live_output(run, which), offset, self.store.disk)
 
     # --- what ends here ---------------------------------------------------------------
 

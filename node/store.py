@@ -11,9 +11,6 @@ How it works. What the core wants written gathers while a transaction is under w
 is the next one: a hundred small changes cost one fsync. One thread has the database,
 another hashes and copies files; the loop waits for neither, even if a disk hangs.
 
-A long list of tasks comes in parts, each with a row that names its tasks. Once these
-rows are gone the list is valid; a start, or `abort`, drops the tasks that they name.
-
 Invariants
 1. Written without error: it is fsynced. With an error: none of it counts.
 2. Each row has its hash, for SQLite doesn't notice a flipped bit. A database that can't
@@ -36,10 +33,10 @@ from _blake2 import blake2b
 from _sqlite3 import Connection, DatabaseError, connect  # the package: 0.5 MiB more
 from collections import deque
 from functools import partial
-from itertools import chain, starmap
-from typing import Any, Callable, Iterable, Iterator, NamedTuple
+from itertools import islice, starmap
+from typing import Any, Callable, Iterable, Iterator
 
-from node.loop import Loop, Misuse, Quit, clock
+from node.loop import Loop, Misuse, Quit, Start, clock
 
 # The small C modules: hashlib brings OpenSSL, 3.5 MiB. For files it is worth that: it
 # takes a quarter of the time, and lets other threads work.
@@ -54,9 +51,9 @@ OUTPUTS_BYTES_MAX = 64 << 20  # of the small ones, all together; the oldest go f
 PRINTED_BYTES_MAX = 8 << 20  # of them in memory, while the disk fails
 FREE_BYTES = 64 << 20  # with less left the disk counts as full
 SMALL_OUTPUT_BYTES = 64 << 10  # in the database; a larger one is a file
-PIECE_BYTES = 256 << 10  # hashed at once
+PIECE_BYTES = 1 << 20  # of a file, read at once
 NEW_FILES = 1000  # the last ones kept: their tasks may be about to be added
-VALUES_MAX = 999  # in one statement of an older SQLite: 333 rows
+ROWS_MAX = 333  # in one statement: an older SQLite takes 999 values
 RETRY_S = 1.0  # while the disk fails
 
 PRAGMAS = (
@@ -65,6 +62,7 @@ PRAGMAS = (
     "journal_mode=WAL",
     "synchronous=FULL",
     "wal_autocheckpoint=250",  # pages; then SQLite moves its log into the database
+    "journal_size_limit=%d" % (4 << 20),  # bytes of that log; a long list needs more
     "cache_size=-256",  # KiB of memory: a change needs a few pages
 )
 SCHEMA = (
@@ -73,23 +71,15 @@ SCHEMA = (
 )
 READ = "SELECT key, value, hash FROM rows WHERE key >= ? AND key < ? ORDER BY key "
 PUT = "REPLACE INTO rows VALUES (?, ?, ?)"
+DROP = "DELETE FROM rows WHERE key IN (%s)"
 PUT_OUTPUT = "REPLACE INTO outputs (digest, data) VALUES (?, ?)"  # now the newest
 # Keys of tasks begin with a digit; the others are smaller.
-FACT, LIST, TASKS, END = b".fact ", b".list ", b"0", b":"
+FACT, TASKS, END = ".fact ", b"0", b":"
 DIGEST = re.compile("[0-9a-f]{64}")
 
 
 class InUse(Misuse):
     """Another process has this state directory; nothing in it was touched."""
-
-
-class Kept(NamedTuple):
-    """A file in the store, and the permission bits that its source had."""
-
-    digest: str
-    size: int
-    mode: int
-    packed: int = 0  # bytes of the files that are packed in it, if it is a pack
 
 
 class Store:
@@ -103,7 +93,7 @@ class Store:
         self, home: str, loop: Loop, on_trouble: Callable[[str], object] = bool
     ) -> None:
         self.home = home
-        self.meta: dict[str, bytes] = {}  # facts beside the tasks
+        self.meta: dict[str, str] = {}  # facts beside the tasks
         self.files: set[str] = set()  # the digests of those that are here
         self.printed: dict[str, bytes] = {}  # outputs, by digest: the next `write` does
         self.disk = loop.thread()  # for whatever else may wait for a disk
@@ -114,10 +104,10 @@ class Store:
         self._waiting: deque[tuple[Any, Callable[[int, str], object]]] = deque()
         self._trouble = ""
         self._is_sound = False  # the disk took the last transaction
-        self._saved: dict[str, bytes] = {}  # `meta` as it is on disk
+        self._saved: dict[str, str] = {}  # `meta` as it is on disk
         self._outputs_bytes = OUTPUTS_BYTES_MAX + 1  # or less: not counted yet
         self._strays: set[str] = set()  # what was here and no task names
-        self._new: deque[str] = deque(maxlen=NEW_FILES)
+        self.new: deque[str] = deque(maxlen=NEW_FILES)  # files that stay in any case
         self._tasks: Any = None  # the queue
 
     # --- start and end ----------------------------------------------------------------
@@ -128,10 +118,6 @@ class Store:
             self._lock = take(self.home)
             notices = self._open_queue()
             os.makedirs(self.path(""), 0o700, exist_ok=True)
-            if os.path.isdir(self.home + "/outputs"):  # of a former version
-                for name in os.listdir(self.home + "/outputs"):
-                    os.rename(self.home + "/outputs/" + name, self.path(name))
-                os.rmdir(self.home + "/outputs")
             for name in os.listdir(self.path("")):
                 if name.startswith("part-"):  # this node was killed, or lost power
                     os.unlink(self.path(name))
@@ -154,7 +140,7 @@ class Store:
                 notices.append("the queue has vanished; this node begins without tasks")
             make(self._queue + ".first")  # Half of one would look damaged.
             os.rename(self._queue + ".first", self._queue)
-            sync_folder(self.home)
+            sync(self.home)
         try:
             self._db = checked(self._queue + "/db")
         except (DatabaseError, ValueError) as problem:  # ValueError: of garbled names
@@ -165,16 +151,13 @@ class Store:
             kept = self.home + time.strftime("/damaged-%Y%m%d-%H%M%S-%%d") % os.getpid()
             os.rename(self._queue, kept)
             os.rename(new, self._queue)
-            sync_folder(self.home)
+            sync(self.home)
             text = "the queue's database was damaged (%s). What could be read of it is "
             text += "here, the rest may come from other comrades; it is kept as %s"
             notices.append(text % (problem, kept))
             self._db = checked(self._queue + "/db")
-        self._db.execute("BEGIN")  # A power cut may come here, too.
-        self._end_list(LIST, is_valid=False)
-        self._db.execute("COMMIT")
-        for key, value, _ in self._db.execute(READ, (FACT, LIST)):
-            self.meta[key[len(FACT) :].decode()] = value
+        for key, value, _ in self._db.execute(READ, (b"", TASKS)):
+            self.meta[key.decode()[len(FACT) :]] = value.decode()
         return notices
 
     def follow(self, tasks: Any, files: set[str]) -> None:
@@ -182,12 +165,13 @@ class Store:
         files.update(self.files)
         self._tasks, self.files = tasks, files
 
-    def load(self) -> Iterator[bytes]:
+    def load(self) -> Iterator[str]:
         """Yield all tasks. To be read to its end before anything is written."""
         for _, value, _ in self._db.execute(READ, (TASKS, END)):
+            text = value.decode("ascii", "replace")
             if self._strays:
-                self._strays -= set(DIGEST.findall(value.decode("latin-1")))
-            yield value
+                self._strays -= set(DIGEST.findall(text))
+            yield text
 
     def tidy(self) -> None:
         """Drop the files that none of the loaded tasks names."""
@@ -216,7 +200,7 @@ class Store:
 
     def remember(self, **facts: str) -> None:
         """Keep facts beside the tasks; at the next start they are in `meta`."""
-        self.meta.update({name: text.encode() for name, text in facts.items()})
+        self.meta.update(facts)
         self.write()
 
     def write(self) -> None:
@@ -271,9 +255,9 @@ class Store:
                 self._saved = {}  # so that something is written in any case
             run("BEGIN")
             for effect in effects:
-                self._apply(effect)
+                self._put(effect.rows)
             changed = meta.items() - self._saved.items()
-            self._put((FACT + name.encode(), value) for name, value in changed)
+            self._put((FACT + name, text) for name, text in changed)
             self._put_outputs(printed)
             run("COMMIT")
         except Exception as problem:  # Of whatever kind: who waits is to be told.
@@ -286,34 +270,22 @@ class Store:
 
     def _is_new(self, effect: Any) -> bool:
         """Say whether it adds a task."""
-        keys = [key.encode() for key, row in effect.rows if row is not None]
+        keys = [key.encode() for key, row in effect.rows if row]
         return not all(self._db.execute(READ, (k, k + b"\0")).fetchone() for k in keys)
 
-    def _apply(self, effect: Any) -> None:
-        put = [(key.encode(), row) for key, row in effect.rows if row is not None]
-        if effect.group and put:
-            name = b"%s%d %s" % (LIST, effect.group, put[0][0])
-            put.append((name, b" ".join(key for key, _ in put)))
-        self._put(put)
-        self._drop(key.encode() for key, row in effect.rows if row is None)
-        if effect.close or effect.abort:
-            name = b"%s%d " % (LIST, effect.close or effect.abort)
-            self._end_list(name, is_valid=bool(effect.close))
+    def _put(self, rows: Iterable[tuple[str, str]]) -> None:
+        """Write rows, and drop those without a text.
 
-    def _put(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        # Many in one statement: after each, this thread waits 5 ms for a busy loop.
-        values = list(chain.from_iterable(starmap(sealed, rows)))
-        for at in range(0, len(values), VALUES_MAX):
-            some = values[at : at + VALUES_MAX]
-            self._db.execute(PUT + ", (?, ?, ?)" * (len(some) // 3 - 1), some)
-
-    def _drop(self, keys: Iterable[bytes]) -> None:
-        self._db.executemany("DELETE FROM rows WHERE key = ?", ((key,) for key in keys))
-
-    def _end_list(self, name: bytes, is_valid: bool) -> None:
-        """Forget which tasks came with a list; if it isn't valid, the tasks as well."""
-        for key, tasks, _ in self._db.execute(READ, (name, name + b"~")).fetchall():
-            self._drop([key] if is_valid else [key, *tasks.split()])
+        Many in one statement: after each, this thread waits 5 ms for a busy loop.
+        """
+        left = ((key.encode(), text.encode()) for key, text in rows)
+        for some in iter(lambda: list(islice(left, ROWS_MAX)), []):
+            put = [value for row in some if row[1] for value in sealed(*row)]
+            gone = [key for key, text in some if not text]
+            if put:
+                self._db.execute(PUT + ", (?, ?, ?)" * (len(put) // 3 - 1), put)
+            if gone:
+                self._db.execute(DROP % ", ".join("?" * len(gone)), gone)
 
     def _put_outputs(self, printed: dict[str, bytes]) -> None:
         """Keep small outputs; if all are too many, the oldest eighth goes."""
@@ -333,8 +305,7 @@ class Store:
         try:
             open(look, "wb").close()
             os.unlink(look)
-            with contextlib.suppress(FileNotFoundError):
-                os.unlink(ballast)
+            discard(ballast)
             if free_bytes(self.home) < 2 * BALLAST_BYTES:
                 return self._words(OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
             with open(ballast, "wb", 0) as file:
@@ -353,30 +324,24 @@ class Store:
 
     # --- what tasks printed -----------------------------------------------------------
 
-    def adopt(self, path: str) -> str:
-        """Take a file of this directory in, not in the loop; give its digest."""
-        with open(path, "rb", 0) as file:
-            digest = digest_of_file(file)
-            place(file, path, self.path(digest))
-        return digest
-
     def keep_output(self, data: bytes) -> str:
         """Keep a small output, from the next `write` on; any thread may."""
         digest = digest_of(data)
         self.printed[digest] = data
         return digest
 
-    def output(self, digest: str, then: Callable[[Any], object]) -> None:
-        """Find a small output: `then` gets its bytes, or None."""
-        self._writer.do(partial(self.find, digest), lambda found, _: then(found))
+    def output(self, digest: str) -> Start:
+        """Find a small output: its bytes, or None."""
+        return self._writer.aside(self.find, digest)
 
     def find(self, digest: str) -> Any:
         """Give what `output` gives, but not in the loop."""
         if digest in self.printed:
             return self.printed[digest]
         query = "SELECT data FROM outputs WHERE digest = ?"
-        found = self._db.execute(query, (digest.encode(),)).fetchone()
-        return found[0] if found and digest_of(found[0]) == digest else None
+        with contextlib.suppress(DatabaseError, TypeError):  # none, or a damaged one
+            (found,) = self._db.execute(query, (digest.encode(),)).fetchone()
+            return found if digest_of(found) == digest else None
 
     # --- files ------------------------------------------------------------------------
 
@@ -384,21 +349,30 @@ class Store:
         """Give where a file, or a large output, is or would be."""
         return "%s/files/%s" % (self.home, digest)
 
-    def keep(self, pieces: Iterable[bytes], size: int, mode: int = 0) -> Kept:
-        """Take a file of about that size in, not in the loop."""
-        with contextlib.closing(self.receive(size)) as part:
-            for piece in pieces:
-                part.write(piece)
-            digest = part.finish()
-        self._new.append(digest)
-        return Kept(digest, part.size, mode, size)
-
-    def receive(self, size: int) -> Part:
-        """Begin a file of about that size, not in the loop."""
+    def keep(self, pieces: Iterable[bytes], size: int) -> str:
+        """Take a file of about that size in, not in the loop; give its digest."""
         self.make_room(size + FREE_BYTES)
         if free_bytes(self.home) < size:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-        return Part(self.path("part-%d" % time.monotonic_ns()))
+        path = self.path("part-" + os.urandom(8).hex())
+        try:
+            with open(path, "xb") as file:
+                digest = digest_of_all(pieces, file.write)
+            return self.adopt(path, digest)
+        finally:
+            discard(path)
+
+    def adopt(self, path: str, digest: str = "") -> str:
+        """Give a file of this directory its name, fsynced; not in the loop."""
+        digest = digest or digest_of_all(pieces_of(path))
+        to = self.path(digest)
+        if os.path.exists(to) and os.path.getsize(to) == os.path.getsize(path):
+            os.utime(to)  # That content is used again now.
+        else:
+            sync(path)
+            os.rename(path, to)
+            sync(self.path(""))
+        return digest
 
     def make_room(self, size: int, age_s: float = 0.0) -> None:
         """Drop what no unfinished task needs until so much is free; not in the loop.
@@ -411,41 +385,13 @@ class Store:
         unfinished = (t for t in tasks if t.state.value in ("waiting", "running"))
         needed = {file.digest for task in unfinished for file in task.needs.files}
         names = set(filter(DIGEST.fullmatch, os.listdir(self.path(""))))
-        names -= needed.union(self._new)
+        names -= needed.union(self.new.copy())
         with contextlib.suppress(FileNotFoundError):  # Another thread makes room, too.
             for at, name in sorted((os.path.getmtime(self.path(n)), n) for n in names):
                 is_old = abs(time.time() - at) >= age_s
                 if is_old and free_bytes(self.home) < size:
                     self.files.discard(name)
                     os.unlink(self.path(name))
-
-
-class Part:
-    """A file on its way into the store; `finish` gives it its name."""
-
-    def __init__(self, path: str) -> None:
-        import hashlib
-
-        self.size, self._path = 0, path
-        self._file, self._summary = open(path, "xb"), hashlib.sha256()
-
-    def write(self, piece: bytes) -> None:
-        """Append a piece."""
-        self._summary.update(piece)
-        self.size += self._file.write(piece)
-
-    def finish(self) -> str:
-        """Put it in its place, fsynced; give its digest."""
-        digest = self._summary.hexdigest()
-        self._file.flush()
-        place(self._file, self._path, os.path.dirname(self._path) + "/" + digest)
-        return digest
-
-    def close(self) -> None:
-        """Forget what came, unless it is in its place."""
-        self._file.close()
-        with contextlib.suppress(OSError):
-            os.unlink(self._path)
 
 
 # --- the directory --------------------------------------------------------------------
@@ -479,19 +425,14 @@ def free_bytes(path: str) -> int:
     return facts.f_bavail * facts.f_frsize
 
 
-def place(file: Any, path: str, to: str) -> None:
-    """Give a file its name, fsynced; if that content is there, it is used again now."""
-    if os.path.exists(to) and os.path.getsize(to) == os.path.getsize(path):
+def discard(path: str) -> None:
+    """Remove a file, if it is there."""
+    with contextlib.suppress(FileNotFoundError):
         os.unlink(path)
-        os.utime(to)
-        return
-    os.fsync(file.fileno())
-    os.rename(path, to)
-    sync_folder(os.path.dirname(to))
 
 
-def sync_folder(path: str) -> None:
-    """Make sure that the names in a folder are on the disk."""
+def sync(path: str) -> None:
+    """Make sure that a file, or the names in a folder, are on the disk."""
     fd = os.open(path, os.O_RDONLY)
     try:
         os.fsync(fd)
@@ -502,18 +443,28 @@ def sync_folder(path: str) -> None:
         os.close(fd)
 
 
+def pieces_of(found: bytes | str) -> Iterator[bytes]:
+    """Give a content: its bytes, or what is under its path."""
+    if isinstance(found, bytes):
+        yield found
+    else:
+        with open(found, "rb", 0) as file:
+            yield from iter(partial(file.read, PIECE_BYTES), b"")
+
+
 def digest_of(data: bytes) -> str:
     """Give the SHA-256 by which something is kept."""
     return str(sha256(data).hexdigest())
 
 
-def digest_of_file(file: Any) -> str:
-    """Give the SHA-256 of what an open file has from here on."""
+def digest_of_all(pieces: Iterable[bytes], also: Callable[[bytes], Any] = len) -> str:
+    """Give the SHA-256 of a file; each piece is `also` handed to a function."""
     import hashlib
 
     summary = hashlib.sha256()
-    for piece in iter(partial(file.read, PIECE_BYTES), b""):
+    for piece in pieces:
         summary.update(piece)
+        also(piece)
     return summary.hexdigest()
 
 
@@ -565,13 +516,13 @@ def make(folder: str, damaged: str = "") -> None:
         with contextlib.suppress(DatabaseError, ValueError):
             salvage(damaged, folder, db)
         db.execute("COMMIT")
-        for name in {"copy", "copy-wal"}.intersection(os.listdir(folder)):
-            os.unlink(folder + "/" + name)
+        discard(folder + "/copy")
+        discard(folder + "/copy-wal")
     # Closing would do this too, but never say that it failed.
     db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
     db.close()
-    sync_folder(folder)
-    sync_folder(os.path.dirname(folder))
+    sync(folder)
+    sync(os.path.dirname(folder))
 
 
 def salvage(damaged: str, folder: str, new: Connection) -> None:

@@ -16,7 +16,8 @@ that one is, or goes through) and the opener's number, which the server turns ne
 How it works. An end sends what its window allows beyond what the other end has read.
 The window is one small piece at first, and grows while all of it is read in a moment;
 pieces grow with it. So a slow line, wherever it is on the way, carries heartbeats
-between two pieces. In each link pieces wait behind everything else.
+between two pieces. In each link pieces wait behind everything else. A thread that
+moves a file waits for the stream as it does for its disk: `pieces` and `send`.
 
 Invariants
 1. Memory holds two windows of a stream: who reads slowly is sent no more.
@@ -26,22 +27,20 @@ Invariants
 
 from __future__ import annotations
 
-import json
 import os
 from functools import partial
 from typing import Any, Callable, Iterator
 
 import net
 from net import Fields
-from node.loop import Loop, Steps, Then, Thread, aside, clock, follow, words
+from node.loop import NEVER, Loop, Steps, Then, clock, follow, words
 
 PIECE_BYTES = 16 << 10  # 2 s at 64 kbit/s: a silence that makes nobody suspect
 PIECE_BYTES_MAX = 256 << 10  # on a line that has shown 20 Mbit/s
-AHEAD_BYTES = 1 << 20  # read at once, while as much is waiting to be sent
+AHEAD_BYTES = 1 << 20  # of small pieces, gathered for one trip to the loop
 WINDOW_BYTES_MAX = 4 << 20  # fills 1 Gbit/s also where a busy node answers in 30 ms
 QUICK_S = 0.2  # a window that took less grows
-PATIENCE_S = 60.0  # of an opener: a disk that gives nothing for so long hangs
-SERVER_PATIENCE_S = 3600.0  # the opener says when it gives up, if it can
+SERVER_WAIT_S = 3600.0  # the opener says when it gives up, if it can
 LOOK_S = 1.0  # while there are streams, it is looked so often whether they go on
 SMALL_BYTES = 1000  # of an answer that needn't wait behind files
 
@@ -53,20 +52,20 @@ GAP = "some of it was lost on the way"
 class Stream:
     """One end. `error` is None while more may come, then '' or why it broke off."""
 
-    def __init__(self, streams: Streams, to: str, me: str, n: int) -> None:
+    def __init__(self, streams: Streams, to: str, me: str, n: int, patience: float):
         self.to, self.me, self.n = to, me, n
         self.error: str | None = None
-        self.patience = PATIENCE_S if n > 0 else SERVER_PATIENCE_S
+        self.patience = patience
         self.heard = clock()
         self._way = streams.way_to(to)
-        self._streams = streams
+        self._streams, self._loop = streams, streams.loop
         self._came: list[bytes] = []  # and isn't read yet
         self._reader: Then | None = None
-        self._out = bytearray()
+        self.out = memoryview(b"")  # waits for the window
         self._writer: Then | None = None
         self._got = self._sent = self._taken = 0  # bytes; taken: by the other end
         self._is_open = True
-        self._is_ending = False  # END follows `_out`
+        self._is_ending = False  # END follows `out`
         self._window = PIECE_BYTES
         self._full: tuple[int, float] | None = None  # where and when the window was
         self._look()
@@ -78,19 +77,11 @@ class Stream:
         self._reader = then
         self._hand_over()
 
-    def receive(
-        self, take: Callable[[bytes], object], thread: Thread | None = None
-    ) -> Steps[None]:
-        """Hand all that comes to `take`, which may need a thread; OSError: it broke."""
-        came: list[bytes] = []
+    def receive(self, take: Callable[[bytes], object]) -> Steps[None]:
+        """Hand all that comes to `take`; OSError: it broke off."""
         data = yield self.read
-        while data or came:
-            came.append(data)
-            if thread is None:
-                take(came.pop())
-            elif not data or sum(map(len, came)) >= AHEAD_BYTES:
-                yield aside(thread, take, b"".join(came))
-                came.clear()
+        while data:
+            take(data)
             data = yield self.read
         if self.error:
             raise OSError(self.error)
@@ -101,43 +92,39 @@ class Stream:
         yield from self.receive(came.append)
         return b"".join(came)
 
-    @property
-    def has_room(self) -> bool:
-        """Whether it would take more to send."""
-        return len(self._out) < AHEAD_BYTES
+    def pieces(self) -> Iterator[bytes]:
+        """In a thread: give all that comes; OSError: it broke off."""
+        yield from iter(partial(self._loop.wait, self.read), b"")
+        if self.error:
+            raise OSError(self.error)
 
     def write(self, data: bytes, then: Then | None = None) -> None:
-        """Send bytes; `then` is called once there is room for more, or it is over."""
-        self._out += data
-        self._writer = then
+        """Send bytes. The next may follow once `then` is called: `out` is empty."""
+        self.out, self._writer = memoryview(data), then
         self._flush()
 
-    def send(self, pieces: Iterator[bytes], thread: Thread) -> Steps[None]:
-        """Send all that an iterator gives, which works in a thread."""
-        data = yield aside(thread, _some, pieces)
-        while data and self._is_open:
-            yield partial(self.write, data)
-            data = yield aside(thread, _some, pieces)
-        self.end()
+    def send(self, pieces: Iterator[bytes]) -> None:
+        """In a thread: send these pieces, and the end."""
+        for data in iter(partial(_some, pieces), b""):
+            self._loop.wait(partial(self.write, data))
+            if not self._is_open:
+                break
+        self._loop.call_soon(self.end)
 
     def end(self, data: bytes = b"") -> None:
         """Send the last bytes."""
         self._is_ending = True
         self.write(data)
 
-    def answer(self, facts: Fields, body: bytes = b"") -> None:
-        """Answer what was asked by `Streams.ask`."""
-        self.end(json.dumps(facts).encode("ascii") + b"\n" + body)
-
-    def fail(self, error: str) -> None:
+    def close(self, error: str = CUT) -> None:
         """Break it off, and tell the other end why; no harm once it is over."""
         if self._is_open:
             self._tell("END", at=self._sent, error=error, body=b"")
-            self.close(error)
+            self._finish(error)
 
     # --- for Streams --------------------------------------------------------------
 
-    def close(self, error: str) -> None:
+    def _finish(self, error: str) -> None:
         """Know that nothing more comes or goes."""
         self._is_open = False
         self._streams.ends.pop((self.to, self.n), None)
@@ -148,11 +135,11 @@ class Stream:
     def _look(self) -> None:
         """End it if it doesn't go on."""
         if self._streams.way_to(self.to) != self._way:
-            self.fail(CUT)
+            self.close()
         elif clock() >= self.heard + self.patience:
-            self.fail("it doesn't answer")
+            self.close("it doesn't answer")
         elif self._is_open:
-            self._streams.loop.timers[self._look] = clock() + LOOK_S
+            self._loop.timers[self._look] = clock() + LOOK_S
 
     def on_frame(self, kind: str, fields: Fields) -> None:
         """Take a frame of the other end."""
@@ -165,15 +152,15 @@ class Stream:
                 self._full = None
             self._flush()
         elif fields.get("error"):
-            self.close(str(fields["error"]))
+            self._finish(str(fields["error"]))
         elif fields["at"] != self._got:
-            self.fail(GAP)
+            self.close(GAP)
         else:
             self._got += len(fields["body"])
             self._came += filter(None, [fields["body"]])
             self.error = "" if kind == "END" else None
             if kind == "END" and self.n > 0:
-                self.close("")
+                self._finish("")
             else:
                 self._hand_over()
 
@@ -188,21 +175,20 @@ class Stream:
 
     def _flush(self) -> None:
         size = min(max(self._window // 4, PIECE_BYTES), PIECE_BYTES_MAX)
-        while self._is_open and (self._out or self._is_ending):
+        while self._is_open and (self.out or self._is_ending):
             if self._sent >= self._taken + self._window:
                 self._full = self._full or (self._sent, clock())
                 break
-            body = bytes(self._out[:size])
-            del self._out[:size]
-            if self._out or not self._is_ending:
+            body, self.out = bytes(self.out[:size]), self.out[size:]
+            if self.out or not self._is_ending:
                 self._tell("DATA", at=self._sent, body=body)
                 self._sent += len(body)
                 continue
             self._is_ending = False
             self._tell("END", at=self._sent, error="", body=body)
             if self.n < 0:
-                self.close("")
-        if self._writer is not None and (self.has_room or not self._is_open):
+                self._finish("")
+        if self._writer is not None and not (self.out and self._is_open):
             writer, self._writer = self._writer, None
             writer()
 
@@ -211,7 +197,7 @@ class Stream:
 
 
 def _some(pieces: Iterator[bytes]) -> bytes:
-    """Give the next pieces as one, if they are small: each trip to a thread costs."""
+    """Give the next pieces as one, if they are small: each trip to the loop costs."""
     some: list[bytes] = []
     size, until = 0, clock() + QUICK_S
     for piece in pieces:
@@ -232,31 +218,28 @@ class Streams:
     def __init__(
         self, me: str, loop: Loop, links: dict[str, net.Link], owner: Any
     ) -> None:
-        self.verbs: dict[str, Callable[..., Steps[None] | None]] = {}
+        # Each gives an answer to `ask`, or steps; these may end with one, too.
+        self.verbs: dict[str, Callable[..., Fields | Steps[Any]]] = {}
         self.loop = loop
         self._me, self._links, self._owner = me, links, owner
         self.ends: dict[tuple[str, int], Stream] = {}  # that are open
         # Random, since answers to a former process may still come.
         self._count = int.from_bytes(os.urandom(4), "big")
 
-    def open(self, to: str, verb: str, **args: Any) -> Stream:
-        """Ask a node for something; write what belongs to it, and read the answer."""
-        self._count += 1
-        stream = self.ends[to, self._count] = Stream(self, to, self._me, self._count)
+    def open(self, to: str, verb: str, wait_s: float, **args: Any) -> Stream:
+        """Ask a node for something, which may be silent for so long."""
+        n = self._count = self._count + 1
+        stream = self.ends[to, n] = Stream(self, to, self._me, n, wait_s)
         stream._tell("OPEN", verb=verb, args=args)
         return stream
 
-    def ask(
-        self, to: str, verb: str, patience: float = PATIENCE_S, **args: Any
-    ) -> Steps[Any]:
-        """Ask a node something small; gives facts and bytes, or None."""
-        stream = self.open(to, verb, **args)
-        stream.patience = patience
+    def ask(self, to: str, verb: str, wait_s: float, **args: Any) -> Steps[Fields]:
+        """Ask a node something small; give its answer, or {}: there is none."""
         try:
-            head, _, body = (yield from stream.read_all()).partition(b"\n")
-        except OSError:
-            return None
-        return json.loads(head.decode("ascii")), body
+            answer = yield from self.open(to, verb, wait_s, **args).read_all()
+            return net.decode(answer)
+        except (OSError, net.Closed):
+            return {}
 
     def on_frame(self, peer: str, kind: str, fields: Fields) -> None:
         """Take a frame of a peer, or of this node (''), or pass it on.
@@ -275,20 +258,21 @@ class Streams:
             self.on_frame("", "END", dict(back, error=UNREACHABLE, body=b""))
 
     def _take(self, kind: str, fields: Fields) -> None:
-        ends = fields["by"], -fields["n"]
+        ends = by, n = fields["by"], -fields["n"]
         if kind == "OPEN":
-            stream = self.ends[ends] = Stream(self, ends[0], fields["to"], ends[1])
+            stream = self.ends[ends] = Stream(self, by, fields["to"], n, SERVER_WAIT_S)
             follow(self._serve(stream, fields["verb"], fields["args"]))
         elif ends in self.ends:
             self.ends[ends].on_frame(kind, fields)
 
     def _serve(self, stream: Stream, verb: str, args: Fields) -> Steps[None]:
         try:
-            steps = self.verbs[verb](stream, **args)
-            if steps is not None:  # else it is done
-                yield from steps
+            found = self.verbs[verb](stream, **args)
+            answer = found if isinstance(found, dict) else (yield from found)
+            if answer is not None:
+                stream.end(net.encode(answer, NEVER))
         except (KeyError, OSError, TypeError, ValueError) as problem:
-            stream.fail(words(problem))
+            stream.close(words(problem))
 
     def pass_on(self, peer: str, kind: str, fields: Fields) -> None:
         """Send a frame to a peer: bytes in the bulk lane, the rest at once.

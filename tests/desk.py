@@ -15,7 +15,6 @@ from cluster.core import Acked, Core
 from cluster.worker import Check, Identity, Kill, Persist, Start, Stopped
 from commands import adding, nodes, queue, view
 from commands.control import Call, Control, verbs_of
-from node.store import Kept
 from sandbox import Ended
 
 GIB = 1 << 30
@@ -103,7 +102,6 @@ class Desk:
         self.streams = SimpleNamespace(ask=self.ask_node)
         self.files = SimpleNamespace(keep=self.keep, find=self.find)
         self.store = SimpleNamespace(disk=self)
-        self.folder = SimpleNamespace(thread=self)
         self.health = lambda: {"strange": {}}
         modules = verbs_of(adding, nodes, queue, view)
         self.control, self._version = Control(self, verbs or modules), -1
@@ -115,12 +113,8 @@ class Desk:
     def call_soon(self, then):
         self._soon.append(then)
 
-    def do(self, job, then):
-        try:
-            result, error = job(), None
-        except Exception as problem:
-            result, error = None, problem
-        self.call_soon(lambda: then(result, error))
+    def aside(self, job, *args):
+        return lambda then: self.call_soon(lambda: then(job(*args)))
 
     def keep(self, ghost, path, name, is_any):
         found = self.here.get(path, OSError(2, "cannot read %s: No such file" % path))
@@ -140,8 +134,8 @@ class Desk:
             self.core.executor.offer["draining"] = args["is_on"]
         data = self.live.get((args.get("run"), args.get("which")))
         at = args.get("offset")
-        piece = ({"size": len(data)}, data[at : at + PIECE_BYTES]) if data else None
-        return piece or ({}, b"") if verb in ("live", "drain") else None
+        piece = {"size": len(data), "body": data[at:][:PIECE_BYTES]} if data else {}
+        return {"ok": True} if verb == "drain" else piece
         yield  # as a generator
 
     def perform(self, effects):
@@ -179,7 +173,7 @@ class Desk:
         self.perform(self.core.tick(self.now)[0])
         version = self.core.queue.version
         if version != self._version:
-            self.control.on_change()
+            self.control.changed.set()
         self._version = version
         for client in self.clients:
             client.read()
@@ -256,4 +250,4 @@ def task(**fields):
 
 def file(path, content="0", size=10):
     """Give what the store says of a file that it keeps."""
-    return Kept((content * 64)[:64], size, 0o644)
+    return {"file": [(content * 64)[:64], size, 0o644], "bytes": size}

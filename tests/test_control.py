@@ -228,7 +228,7 @@ def test_silent_strangers_get_few_descriptors_and_push_no_caller_out(port, monke
 
 def test_a_node_stops_well_although_its_control_file_is_gone(port, tmp_path):
     (tmp_path / "control").unlink()
-    port.control.at_stop.append(lambda: port.waits.append("told"))
+    port.control.stopped.wait()(lambda: port.waits.append("told"))
     port.control.close()
     assert port.waits == ["told"]
 

@@ -35,7 +35,6 @@ class Lan:
         self.now = 100.0
         self.cores = {}
         self.disks = dict.fromkeys(nodes, "")  # or "hangs", or an error
-        self.lists = set()  # those of which disks have a part
         self.writes = []  # node, Persist; those not answered yet
         self.rows = {}  # of all disks: those that there are
         self.came = []  # from, to, kind, fields
@@ -67,6 +66,7 @@ class Lan:
                 effects = []
                 for node, core in self.cores.items():
                     effects += [(node, core, one) for one in core.tick(self.now)[0]]
+                    effects += [(node, core, None)] * (core.next_at <= self.now)
                 for effect in effects:
                     self.perform(*effect)
                 writes, self.writes = self.writes, []
@@ -77,8 +77,6 @@ class Lan:
                     if self.disks[node]:
                         self.cores[node].on_written(write.number, self.disks[node])
                         continue
-                    self.lists |= {write.group} - {0}
-                    self.lists -= {write.close, write.abort}
                     self.rows.update({(node, key): row for key, row in write.rows})
                     self.rows = {key: row for key, row in self.rows.items() if row}
                     self.cores[node].on_written(write.number, "")
@@ -187,7 +185,7 @@ def test_a_peer_that_takes_nothing_more_holds_up_no_add_for_long_d10():
     lan.cores[A].on_link(M, process(M))
     lan.add(count=5000, conditions=("worker:tag none",))
     lan.add()
-    lan.run(5)  # 1.6 s of them to write the list, as turns are slow here
+    lan.run(5)
     assert {one.ticket for one in lan.acked} == {1, 2}
 
 
@@ -298,21 +296,34 @@ def test_a_new_ghost_is_known_to_all_however_many_came_and_went():
     assert "%016x" % n in lan.cores[leader].members.present
 
 
-def test_a_part_of_a_list_is_dropped_also_if_the_disk_fails_for_long():
-    """Else the next start drops its tasks, which may have been added again."""
+def test_a_list_that_was_refused_leaves_a_disk_that_takes_it_after_all():
     lan = Lan(A)
     lan.disks[A] = "hangs"
     lan.add(count=1000)
+    lan.run(3)
+    assert lan.acked[0].error and [len(one.rows) for _, one in lan.writes] == [1000] * 2
+    lan.disks[A], dropping, lan.writes = "", lan.writes[1:], lan.writes[:1]
     lan.run()
-    lan.disks[A], lan.writes = "", lan.writes[:1]
-    lan.run()
-    assert lan.lists
-    lan.disks[A] = "disk I/O error"
+    lan.disks[A], lan.writes = "disk I/O error", dropping
     lan.run(5)
-    assert lan.acked[0].error and lan.lists
+    assert len(lan.rows) == 1000 and not lan.states()
     lan.disks[A] = ""
     lan.run(3)
-    assert not lan.lists and not lan.rows
+    assert not lan.rows
+
+
+def test_a_disk_that_is_busy_with_a_long_list_does_not_hang():
+    lan = Lan(A)
+    lan.disks[A] = "hangs"
+    lan.add(count=20000, conditions=("worker:tag none",))
+    while not lan.writes:
+        lan.run()
+    lan.add()
+    lan.run(4)
+    assert not (lan.acked or lan.cores[A].executor.offer["stuck"])
+    lan.disks[A] = ""
+    lan.run(10)
+    assert [one.error for one in lan.acked] == ["", ""]
 
 
 def test_the_cost_of_comparing_follows_the_difference_and_not_the_length():

@@ -30,18 +30,15 @@ class Keeper(Node):
 
     def __init__(self, net, name, home):
         super().__init__(net, name)
-        self.logged = []
-        self.log = self.logged.append
-        self.thread = lambda: self
-        self.store = Store(str(home), self)
+        self.store = Store(str(home), net)
         self.store.open()
-        self.contents = Contents(self, self.streams, self.store, self)
+        self.contents = Contents(net, self.streams, self.store, self)
 
     def neighbours(self):
         return [name for name in self.net.names if name != self.name]
 
     def put(self, data):
-        return self.store.keep([data], len(data)).digest
+        return self.store.keep([data], len(data))
 
 
 @pytest.fixture
@@ -87,9 +84,9 @@ def test_a_file_that_nobody_has_comes_once_somebody_has_it(net):
     assert not a.store.files
     digest = c.put(b"late")
     net.pass_by(100)
-    assert a.store.files == {digest} and not a.logged
+    assert a.store.files == {digest} and not net.logged
     net.pass_by(100)
-    assert not a.timers
+    assert not net.timers
 
 
 def test_small_outputs_are_kept_in_the_database_and_large_ones_as_files(net):
@@ -111,15 +108,15 @@ def test_a_users_file_is_kept_once_and_what_is_none_is_refused_in_words(net, tmp
         (tmp_path / name).write_bytes(b"y" * MIB)
         (tmp_path / name).chmod(mode)
         kept = ask(net, a.contents.keep("b", str(tmp_path / name), "", False))
-        assert kept[:3] == (digest_of(b"y" * MIB), MIB, mode)
-    assert [os.listdir(it.store.path("")) for it in (a, b)] == [[kept.digest]] * 2
+        assert kept["file"] == [digest_of(b"y" * MIB), MIB, mode]
+    assert [os.listdir(it.store.path("")) for it in (a, b)] == [kept["file"][:1]] * 2
     os.mkfifo(str(tmp_path / "fifo"))
     os.truncate(str(tmp_path / "a.sh"), 1 << 42)
     cases = {"fifo": "no regular file", "": "Is a directory", "x": "No such file"}
     for name, why in dict(cases, **{"a.sh": "No space left"}).items():
         with pytest.raises(OSError, match=why):
             ask(net, a.contents.keep("b", str(tmp_path / name), "", False))
-    assert [os.listdir(it.store.path("")) for it in (a, b)] == [[kept.digest]] * 2
+    assert [os.listdir(it.store.path("")) for it in (a, b)] == [kept["file"][:1]] * 2
 
 
 # --- directories ----------------------------------------------------------------------
@@ -128,10 +125,8 @@ def test_a_users_file_is_kept_once_and_what_is_none_is_refused_in_words(net, tmp
 def copy(top, dest, *private):
     """Collect a directory, in pieces that are cut anywhere."""
     into = Unpacker(str(dest), COLLECTED)
-    data = b"".join(pack(str(top), ".", json.loads(into.begin()), private=private))
-    for at in range(0, len(data), 777):
-        into.feed(data[at : at + 777])
-    into.close()
+    data = b"".join(pack(str(top), ".", json.loads(into.known()), private=private))
+    into.take(data[at : at + 777] for at in range(0, len(data), 777))
     return into
 
 
@@ -171,6 +166,19 @@ def test_a_copy_is_equal_and_only_what_has_changed_comes_again(tmp_path):
     assert (found.files, found.missing, tree(dest)) == (2, [], tree(top))
 
 
+def test_what_is_packed_is_a_tar_that_tar_reads(tmp_path):
+    top, dest = tmp_path / "top", tmp_path / "dest"
+    fill(top), dest.mkdir()
+    data = b"".join(pack(str(top), ".", None))
+    subprocess.run(["tar", "-xp"], cwd=str(dest), input=data, check=True)
+    assert [one[::2] for one in tree(dest).values()] == [
+        one[::2] for one in tree(top).values()
+    ]
+    for damaged in (data[:1000], b"x" + data[1:], data[:1536] + b"x" + data[1537:]):
+        with pytest.raises(OSError, match="the files are damaged"):
+            Unpacker(str(dest)).take([damaged])
+
+
 def test_what_the_user_has_changed_or_made_in_a_copy_is_never_overwritten(tmp_path):
     top, dest = tmp_path / "top", tmp_path / "dest"
     fill(top)
@@ -198,8 +206,7 @@ def test_what_a_task_has_left_comes_to_a_folder_on_another_disk_too(tmp_path):
             pytest.skip("there is one disk only")
         (tmp_path / "home" / "link").symlink_to(other)
         into = Unpacker(str(tmp_path / "home"))
-        into.feed(b"".join(pack_file(str(tmp_path / "made"), "link/made")))
-        into.close()
+        into.take(pack_file(str(tmp_path / "made"), "link/made"))
         assert (into.missing, os.listdir(other)) == ([], ["made"])
         assert Path(other, "made").read_text() == "new"
 
@@ -221,8 +228,7 @@ def test_secrets_the_program_former_copies_and_what_is_no_file_are_left_out(tmp_
     assert found.missing == [] and len(found.odd) == 2
     assert "link: it is a link" in found.odd
     into = Unpacker(str(tmp_path / "results"))
-    into.feed(b"".join(pack(str(top), ".", {}, ["link"])))
-    into.close()
+    into.take(pack(str(top), ".", {}, ["link"]))
     assert into.odd == ["link: it is a link"]
 
 
@@ -239,13 +245,14 @@ def test_who_collects_into_one_folder_at_once_mixes_up_nothing(tmp_path):
     top.mkdir()
     for name in "ab":
         (top / name).write_text(name * 3000000)
-    both = [Unpacker(str(dest), COLLECTED) for _ in range(2)]
     pieces = list(pack(str(top), ".", {}, private=()))
-    for one, some in zip(
-        [*both, *both], (pieces[:7], pieces[:3], pieces[7:], pieces[3:])
-    ):
-        any(map(one.feed, some))
-    any(map(Unpacker.close, both))
+
+    def halting():
+        yield from pieces[:7]
+        copy(top, dest)
+        yield from pieces[7:]
+
+    Unpacker(str(dest), COLLECTED).take(halting())
     assert tree(dest) == tree(top)
 
 
@@ -258,20 +265,18 @@ def test_the_programs_own_files_are_never_written_over(tmp_path, monkeypatch):
     (tmp_path / "new").write_text("made by a task")
     into = Unpacker(str(tmp_path))
     for name in ("net.py", "mine.py"):
-        into.feed(b"".join(pack_file(str(tmp_path / "new"), name, was)))
-    into.close()
+        into.take(pack_file(str(tmp_path / "new"), name, was))
     assert into.odd == ["net.py is there as net.py.1"]
     assert (tmp_path / "net.py").read_text() == "old"
     assert (tmp_path / "mine.py").read_text() == "made by a task"
 
 
-@pytest.mark.parametrize("path", ["../x", "/x", "a/../../x", "", ".", "x/"])
+@pytest.mark.parametrize("path", ["../x", "/x", "a/../../x", "", ".", "a//x"])
 def test_nothing_is_written_outside_the_target(tmp_path, path):
     (tmp_path / "top").mkdir()
     (tmp_path / "file").write_text("x")
     into = Unpacker(str(tmp_path / "top"), SENT)
-    into.feed(b"".join(pack_file(str(tmp_path / "file"), path)))
-    into.close()
+    into.take(pack_file(str(tmp_path / "file"), path))
     assert len(into.missing) == 1
     assert sorted(name.name for name in tmp_path.rglob("*")) == [SENT, "file", "top"]
 
@@ -282,11 +287,18 @@ def test_a_file_that_changes_while_it_is_read_or_breaks_off_isnt_put_there(tmp_p
     path.write_bytes(bytes(2 * files.PIECE_BYTES))
     into = Unpacker(str(top), SENT)
     pieces = pack_file(str(path), "file")
-    into.feed(next(pieces) + next(pieces))
-    assert [name[: len(PART)] for name in sorted(os.listdir(str(top)))] == [PART, SENT]
-    path.write_text("shorter")
-    into.feed(b"".join(pieces))
-    into.close()
+
+    def halting(then):
+        yield next(pieces) + next(pieces)
+        assert [name[: len(PART)] for name in sorted(os.listdir(top))] == [PART, SENT]
+        then()
+        yield from pieces
+
+    with pytest.raises(OSError, match="No such file"):
+        into.take(halting((top / "none").read_bytes))
+    assert os.listdir(str(top)) == [SENT]
+    pieces = pack_file(str(path), "file")
+    into.take(halting(lambda: path.write_text("shorter")))
     assert into.missing == ["file: it changed while it was read"]
     assert os.listdir(str(top)) == [SENT]
 

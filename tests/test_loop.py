@@ -1,6 +1,7 @@
 """A loop's threads and limits; the log, on good disks and on bad ones."""
 
 import os
+import threading
 import time
 
 import pytest
@@ -21,6 +22,18 @@ def test_a_thread_does_jobs_in_order_and_answers_in_the_loop():
         turning.turn()
     assert told == [ZeroDivisionError, (2, None)]
     thread.close(10)
+
+
+def test_a_job_aside_waits_for_no_other_and_starts_once_there_is_a_process(monkeypatch):
+    turning, told, hangs = Loop(clock, print), [], threading.Event()
+    turning.aside(hangs.wait)(print)
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", threading.Lock().release)  # it raises
+        turning.aside(turning.wait, lambda then: then(7))(lambda *it: told.append(it))
+    while not told:
+        turning.turn()
+    assert told == [(7, None)]
+    hangs.set()
 
 
 def test_a_timer_calls_once_and_can_be_moved_and_cancelled():

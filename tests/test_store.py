@@ -38,16 +38,16 @@ class Desk:
         self.loop = Loop(lambda: None, self.logged.append)
         self.store = Store(str(home), self.loop, on_trouble)
         self.notices = self.store.open()
-        rows = [row.split(b" ", 1) for row in self.store.load()]
+        rows = [row.encode().split(b" ", 1) for row in self.store.load()]
         self.rows = {key.decode(): value for key, value in rows}
         self.errors = {}
         self._count = 0
 
-    def persist(self, rows, *lists):
+    def persist(self, rows):
         """Ask for one effect of the core; a row says its key, so that `load` does."""
         self._count += 1
-        told = [(k, v if v is None else k.encode() + b" " + v) for k, v in rows.items()]
-        effect = Persist(self._count, told, {"term": b"7"}, *lists)
+        told = [(k, "" if v is None else k + " " + v.decode()) for k, v in rows.items()]
+        effect = Persist(self._count, told, {"term": "7"})
         self.store.persist(effect, self.errors.__setitem__)
         return self._count
 
@@ -57,17 +57,16 @@ class Desk:
             assert clock() < until, self.logged
             self.loop.turn(until)
 
-    def write(self, rows, *lists):
-        number = self.persist(rows, *lists)
+    def write(self, rows):
+        number = self.persist(rows)
         self.until(lambda: number in self.errors)
         return self.errors[number]
 
-    def asked(self, ask, *args):
-        """Call a method whose answer comes later; give that."""
+    def output(self, digest):
         found = []
-        ask(*args, lambda *answer: found.append(answer))
+        self.store.output(digest)(lambda data, error: found.append(data))
         self.until(lambda: found)
-        return found[0] if len(found[0]) > 1 else found[0][0]
+        return found[0]
 
     def close(self):
         self.store.close(PATIENCE_S)
@@ -108,39 +107,9 @@ def test_what_was_written_is_there_after_a_restart(home):
     assert desk.write({"1-a": None, "2-a": b"new"}) == ""
     desk.close()
     assert rows_in(home) == {"2-a": b"new", "0-x": b"3"}
-    assert opened(home).store.meta == {"node_id": b"me", "term": b"7"}
+    assert opened(home).store.meta == {"node_id": "me", "term": "7"}
     shutil.rmtree(str(home / "queue"))
     assert "has vanished" in opened(home).notices[0] and rows_in(home) == {}
-
-
-def test_a_long_list_is_valid_at_once_or_never(home):
-    desk = Desk(home)
-    for number in (5, 50, 6):  # 50 isn't a part of 5
-        for part in range(3):
-            assert desk.write({"%d-%d" % (number, part): b""}, number) == ""
-    desk.write({"5-last": b""}, 5, 5)
-    desk.write({}, 0, 0, 6)
-    desk.close()  # as after a crash: 50 is still open
-    assert sorted(rows_in(home)) == ["5-0", "5-1", "5-2", "5-last"]
-
-
-def test_a_power_cut_while_a_start_drops_a_long_list_keeps_no_part_of_it(home):
-    desk = Desk(home)
-    desk.write({"%d-a" % n: b"" for n in range(9)}, 5)
-    desk.close()
-    drop = Store._drop
-
-    def cut(it, keys):
-        drop(it, list(keys)[:3])
-        os._exit(0)
-
-    child = os.fork()
-    if not child:
-        Store._drop = cut
-        Desk(home)
-        os._exit(1)
-    assert os.waitpid(child, 0)[1] == 0
-    assert rows_in(home) == {}
 
 
 def test_a_first_start_that_was_cut_short_isnt_called_damage(home):
@@ -161,19 +130,19 @@ def test_outputs_are_found_by_their_digests_until_they_are_too_many(home, monkey
     desk.write({})
     desk.close()
     desk = Desk(home)
-    assert desk.asked(desk.store.output, digests[0]) == b"hello\n"
+    assert desk.output(digests[0]) == b"hello\n"
     assert Path(desk.store.path(digests[1])).read_bytes() == LARGE
-    assert desk.asked(desk.store.output, "0" * 64) is None
+    assert desk.output("0" * 64) is None
     monkeypatch.setattr(store, "OUTPUTS_BYTES_MAX", 1000)
     new = [desk.store.keep_output(b"%d" % n * 500) for n in range(9)]
     desk.write({})
-    assert desk.asked(desk.store.output, digests[0]) is None
-    assert desk.asked(desk.store.output, new[-1])
+    assert desk.output(digests[0]) is None
+    assert desk.output(new[-1])
     desk.close()
 
 
 def put(it, data):
-    return it.keep([data], len(data)).digest
+    return it.keep([data], len(data))
 
 
 def test_what_unfinished_tasks_need_stays_whatever_has_the_same_content(
@@ -195,13 +164,12 @@ def test_what_unfinished_tasks_need_stays_whatever_has_the_same_content(
     it.adopt(str(tmp_path / "out"))
     for age, digest in enumerate(digests):
         os.utime(it.path(digest), (age, age))
-    it._new.clear()  # as after a start
     monkeypatch.setattr(store, "FREE_BYTES", 0)
     monkeypatch.setattr(store, "free_bytes", lambda _: 5 - len(os.listdir(it.path(""))))
-    it.receive(3).close()
+    it.make_room(3)
     assert files == {digests[0], digests[2]} == set(os.listdir(it.path("")))
     with pytest.raises(OSError, match="No space left"):
-        it.receive(9)
+        it.keep([], 9)
     assert files == {digests[0]} == set(os.listdir(it.path("")))
 
 
@@ -216,16 +184,6 @@ def test_a_start_drops_what_no_task_names(home):
     assert desk.store.files == {kept[0]}
     desk.close()
     assert os.listdir(str(home / "files")) == [kept[0]]
-
-
-def test_a_start_takes_what_a_former_version_had_and_drops_halves(home):
-    opened(home)
-    (home / "outputs").mkdir()
-    (home / "outputs" / digest_of(LARGE)).write_bytes(LARGE)
-    (home / "files" / "part-1").write_text("half a file")
-    assert opened(home).store.files == {digest_of(LARGE)}
-    assert os.listdir(str(home / "files")) == [digest_of(LARGE)]
-    assert not (home / "outputs").exists()
 
 
 def test_outputs_that_a_full_disk_doesnt_take_use_little_memory(desk, monkeypatch):
@@ -308,7 +266,7 @@ def test_a_damaged_database_is_kept_and_said_and_what_can_be_read_lives_on(home,
     assert "was damaged" in desk.notices[0] and str(kept) in desk.notices[0]
     assert how == "empty" or (kept / "db").read_bytes() == before
     if most < 100:
-        assert desk.store.meta == {"term": b"7"}
+        assert desk.store.meta == {"term": "7"}
         assert desk.store.find(digest_of(b"hello, world")) == b"hello, world"
     assert desk.write({"1-new": b"1"}) == ""
     desk.close()
@@ -377,7 +335,7 @@ def work(home, told, **fault):
     for n in range(8):
         rows = {"%d-a" % n: b"", "99-a": b"%d" % n, "99-b": b"%d" % n}
         os.write(told, b"no " if desk.write(rows) else b"%d-a " % n)
-        desk.write({"%d-list" % n: b""}, 7, 7 * (n == 7))
+        desk.write({"%d-list" % i: b"x" * 900 for i in range(400) if n == 3})
     desk.close()
 
 
@@ -403,7 +361,7 @@ def sweep(home, call, how):
         assert promised - {"no"} <= set(found), (n, promised)
         assert code or set(rows) - {"77-w"} <= set(found), n
         assert found.get("99-a") == found.get("99-b"), n
-        assert sum(key.endswith("list") for key in found) in (0, 8), n
+        assert sum(key.endswith("list") for key in found) in (0, 400), n
         failed += "no" in promised or "7-a" not in promised
     assert failed > 1
 
@@ -442,7 +400,7 @@ def test_a_full_disk_takes_changes_and_deletions_and_with_room_all_again(
     error, n = "", 0
     while not error:
         n += 1
-        error = desk.write({"%d-new" % n: os.urandom(4000)})
+        error = desk.write({"%d-new" % n: os.urandom(2000).hex().encode()})
     assert "No space left" in error and told == [error]
     for n in range(200):
         changes = {"%d-old" % n: b"deleted" * 20, "%d-old" % (n + 250): None}

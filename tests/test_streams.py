@@ -1,65 +1,73 @@
 """Streams between nodes in a row: a frame goes one step at a time, and may be lost."""
 
-from collections import deque
+from functools import partial
+from queue import SimpleQueue
 
 import pytest
 
 from node import streams
-from node.loop import follow
-from node.streams import PATIENCE_S, WINDOW_BYTES_MAX, Streams
+from node.loop import Loop, Thread, follow
+from node.streams import WINDOW_BYTES_MAX, Streams
 
+PATIENCE_S = 60.0
 DATA = bytes(range(256)) * 4096 * 3  # 3 MiB
 
 
-class Net:
-    """Nodes a, b, c, ...: each has a link to its neighbours. Also plays their loop."""
+class Net(Loop):
+    """Nodes a, b, c, ...: each has a link to its neighbours. Also their one loop."""
 
     def __init__(self, names, monkeypatch):
-        self.now = 1000.0
-        self.names = names
+        self.now, self.names = 1000.0, names
         self.cut = []  # links, as "ab"
-        self.soon = deque()
         self.frames = []  # kinds, and bytes of their bodies
         self.drop = ""  # a kind that is lost
-        monkeypatch.setattr(streams, "clock", lambda: self.now)
+        self.working = 0  # threads that don't wait for this loop
+        self.timers, self.logged, self._soon = {}, [], SimpleQueue()
+        self.call_soon, self.log = self._soon.put, self.logged.append
+        self.clock = lambda: self.now
+        monkeypatch.setattr(streams, "clock", self.clock)
         self.nodes = {name: Node(self, name) for name in names}
 
+    def _count(self, step, then, *answer):
+        self.working += step
+        then(*answer)
+
+    def thread(self):
+        def do(job, then=lambda *_: None):
+            self.working += 1
+            Thread.do(made, job, partial(self._count, -1, then))
+
+        made = super().thread()
+        made.do = do
+        return made
+
+    def wait(self, start):
+        counted = lambda then: start(partial(self._count, 1, then))  # noqa: E731
+        return super().wait(partial(self._count, -1, counted))
+
     def run(self):
-        while self.soon:
-            self.soon.popleft()()
+        while self.working or not self._soon.empty():
+            self._soon.get()()
 
     def pass_by(self, seconds):
         self.now += seconds
-        for node in self.nodes.values():
-            for function in [f for f, at in node.timers.items() if at <= self.now]:
-                del node.timers[function]
-                function()
+        for function in [f for f, at in self.timers.items() if at <= self.now]:
+            del self.timers[function]
+            function()
         self.run()
 
 
 class Node:
-    """A node, as its streams see it: it owns them, their loop, and their thread."""
+    """A node, as its streams see it."""
 
     def __init__(self, net, name):
-        self.net, self.name, self.timers = net, name, {}
-        self.clock = lambda: net.now
-        self.streams = Streams(name, self, {}, self)
-        self.served = []
-        self.streams.verbs["take"] = self.served.append
-        self.streams.verbs["echo"] = lambda stream, **args: stream.answer(args, b"body")
+        self.net, self.name, self.served = net, name, []
+        self.streams = Streams(name, net, {}, self)
+        self.streams.verbs["take"] = lambda stream: self.served.append(stream) or ()
+        self.streams.verbs["echo"] = lambda stream, **args: dict(args, body=b"body")
 
-    def call_soon(self, function):
-        self.net.soon.append(function)
-
-    def do(self, job, then=lambda *_: None):
-        def work():
-            try:
-                answer = job(), None
-            except OSError as problem:
-                answer = None, problem
-            then(*answer)
-
-        self.net.soon.append(work)
+    def open(self, to, verb="take", wait_s=PATIENCE_S):
+        return self.streams.open(to, verb, wait_s)
 
     def way_to(self, to):
         if to in ("", self.name):
@@ -77,10 +85,7 @@ class Node:
             self.net.nodes[peer].streams.on_frame(self.name, kind, fields)
 
         if kind != self.net.drop:
-            self.net.soon.append(arrive)
-
-    def push(self, peer):
-        pass
+            self.net.call_soon(arrive)
 
 
 @pytest.fixture
@@ -103,14 +108,13 @@ def read(stream):
 
 @pytest.mark.parametrize("opener, server", ["ab", "ad", "da", "aa"])
 def test_bytes_go_both_ways_between_any_two_nodes(net, opener, server):
-    stream = net.nodes[opener].streams.open(server, "take")
+    stream = net.nodes[opener].open(server)
     stream.end(DATA)
     net.run()
     (other,) = net.nodes[server].served
     question, answer = read(other), read(stream)
     net.run()
-    thread = net.nodes[server]
-    follow(other.send(iter([b"so ", b"it ", DATA]), thread))
+    net.aside(other.send, iter([b"so ", b"it ", DATA]))(lambda *_: None)
     net.run()
     assert b"".join(question) == DATA and other.error == ""
     assert b"".join(answer) == b"so it " + DATA and stream.error == ""
@@ -118,7 +122,7 @@ def test_bytes_go_both_ways_between_any_two_nodes(net, opener, server):
 
 
 def test_who_reads_slowly_is_sent_no_more_than_a_window(net):
-    stream = net.nodes["a"].streams.open("b", "take")
+    stream = net.nodes["a"].open("b")
     stream.write(DATA * 9)
     net.run()
     (other,) = net.nodes["b"].served
@@ -129,13 +133,13 @@ def test_who_reads_slowly_is_sent_no_more_than_a_window(net):
         other.read(lambda data: None)
         net.run()
         assert 0 < sum(size for _, size in net.frames) - before <= WINDOW_BYTES_MAX
-    assert not stream.has_room
+    assert stream.out
 
 
 @pytest.mark.parametrize("drop", ["DATA", "MORE", "END", "OPEN"])
 def test_what_is_lost_on_the_way_ends_the_stream_and_gives_no_wrong_bytes(net, drop):
     net.drop = drop
-    stream = net.nodes["a"].streams.open("c", "take")
+    stream = net.nodes["a"].open("c")
     stream.end(DATA)
     answer = read(stream)
     net.run()
@@ -149,8 +153,7 @@ def test_what_is_lost_on_the_way_ends_the_stream_and_gives_no_wrong_bytes(net, d
 
 
 def test_a_link_that_is_lost_ends_its_streams_at_both_ends(net):
-    stream = net.nodes["a"].streams.open("b", "take")
-    stream.patience = float("inf")
+    stream = net.nodes["a"].open("b", wait_s=float("inf"))
     net.run()
     came = read(stream), read(net.nodes["b"].served[0])
     net.cut = ["ab"]
@@ -162,7 +165,7 @@ def test_a_link_that_is_lost_ends_its_streams_at_both_ends(net):
 @pytest.mark.parametrize("cut, to", [("ab", "c"), ("bc", "c"), ("", "x")])
 def test_who_cant_be_reached_is_told_at_once(net, cut, to):
     net.cut = [cut]
-    stream = net.nodes["a"].streams.open(to, "take")
+    stream = net.nodes["a"].open(to)
     came = read(stream)
     net.run()
     assert came == [b""] and stream.error == streams.UNREACHABLE
@@ -170,15 +173,14 @@ def test_who_cant_be_reached_is_told_at_once(net, cut, to):
 
 def test_what_fails_in_a_thread_is_told_to_the_other_end(net):
     def serve(stream):
-        yield from stream.send(pieces(), thread)
+        yield net.aside(stream.send, pieces())
 
     def pieces():
         yield DATA
         raise OSError(5, "the disk is broken")
 
-    thread = net.nodes["b"]
     net.nodes["b"].streams.verbs["give"] = serve
-    stream = net.nodes["a"].streams.open("b", "give")
+    stream = net.nodes["a"].open("b", "give")
     came = read(stream)
     net.run()
     assert DATA.startswith(b"".join(came)) and stream.error == "the disk is broken"
@@ -193,9 +195,10 @@ def test_a_question_is_answered_or_given_up(net):
     for steps in (ask("echo", a=1), ask("unknown"), ask("take")):
         follow(steps)
     net.run()
-    assert said == [({"a": 1}, b"body"), None]
+    assert said == [{"a": 1, "body": b"body"}, {}]
     net.pass_by(4)
     assert len(said) == 2
     net.pass_by(1)
-    assert said[2] is None
-    assert not net.nodes["a"].timers  # nothing is due (D5)
+    assert said[2] == {}
+    net.pass_by(1)
+    assert not net.timers  # nothing is due (D5)

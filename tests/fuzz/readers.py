@@ -8,6 +8,7 @@ equal. Records, damaged databases: test_taskqueue.py, test_store.py.
 
 import json
 import os
+import tarfile
 import tempfile
 import time
 from functools import wraps
@@ -266,7 +267,7 @@ def stream(dice):
     """Frames of streams at a node between others: what is sent on is a frame."""
     with pytest.MonkeyPatch.context() as patch:
         row = Net("abc", patch)
-        end = row.nodes["a"].streams.open("b", "take")
+        end = row.nodes["a"].open("b")
         row.run()
         ends = {"to": dice.choice("abcx"), "by": dice.choice("ac"), "n": -end.n}
         good = {
@@ -282,10 +283,20 @@ def stream(dice):
 
 
 TOP = tempfile.TemporaryDirectory(prefix="leoronic fuzz ")
-PACKED = b"".join(
-    b'{"path":"%s","mode":420,"size":3,"time":5}\nabc\n' % path
-    for path in (b"d/x", b"../y", b"link/z")
-)
+COMMENT = b'{"time": 5, "was": [3, 5]}'
+
+
+@uncounted
+def _tar(dice):
+    """Make a tar with odd members, and perhaps wrong bytes."""
+    data = b""
+    for path in (b"d", b"d/x", b"../y", b"link/z"):
+        path, comment = (dice.choice((x, mangled(x, dice))) for x in (path, COMMENT))
+        member = tarfile.TarInfo(os.fsdecode(path))
+        member.type, member.size = bytes([dice.choice(b"00001256S")]), 512
+        member.pax_headers = {"comment": os.fsdecode(comment)}
+        data += member.tobuf(tarfile.PAX_FORMAT) + bytes(512 * member.isreg())
+    return dice.choice((data, mangled(data, dice)))
 
 
 def packed(dice):
@@ -296,10 +307,8 @@ def packed(dice):
         os.symlink("..", os.path.join(top, "link"))
         into = files.Unpacker(top, files.SENT)
         try:
-            into.begin()
-            into.feed(mangled(b'{"path":"d","mode":493}\n' + PACKED, dice))
+            into.take([_tar(dice)])
         finally:
-            into.close()
             assert os.listdir(above) == ["top"]
             assert not any(name.startswith(files.PART) for name in os.listdir(top))
 
@@ -329,7 +338,6 @@ def task_file(dice):
         adding.sound(adding.read(line))
 
 
-SWEEP = (b"1K", b"1", b"1K", b"true", b"", b"", b"sort \"{}\" > '{.}'.out; echo {#}")
 CALLS = (
     (b"add_task", *TASK),
     *((b"get_queue", flag) for flag in (b"--json", b"--csv", b"failed", b"-x")),
@@ -337,7 +345,8 @@ CALLS = (
     *((b"wait", b"--timeout", b"1s", b"1-aaaaaaaa"), (b"del_task", b"1-", b"x")),
     *((b"add_tag", b"gpu", b"big"), (b"drain", b"old1"), (b"retry", b"1-")),
     *((b"clean", b"1-"), (b"doctor",), (b"top",), (b"add_tasks", LINES)),
-    (b"add_sweep", *SWEEP, b"--", b"a", b"b"),
+    (b"map", b"-c", b"1", b"--name", b"x", b"sort {} > {.}", b"--", b"a", b"b"),
+    (b"add", b"--after", b"1-", b"--results", b"*.png", b"--on", b"gpu", b"ls", b"a"),
 )
 
 
@@ -385,7 +394,7 @@ def environment(dice):
 def rows(dice):
     """What a state directory gives back at the start of a comrade."""
     one = Desk().core
-    one.load([canonical(changed(_record(dice), dice)).encode() for _ in KEYS], {})
+    one.load([canonical(changed(_record(dice), dice)) for _ in KEYS], {})
     one.begin([W], [V], 1001.0)
     one.tick(1002.0)
 
@@ -398,7 +407,7 @@ READERS = [
     Reader("ghost's core", ghost, share=0.1),
     Reader("streams", stream, PEERS_ERRORS),
     # In a thread, with a disk to wait for.
-    Reader("packed files", packed, DEEP_ERRORS, share=0.5, limit_s=0.5),
+    Reader("packed files", packed, (*DEEP_ERRORS, OSError), share=0.5, limit_s=0.5),
     Reader("conditions", condition, (conditions.WrongCondition,)),
     Reader("list of tasks", task_file, (Wrong,)),
     Reader("control port", requests, (ValueError,)),

@@ -337,7 +337,7 @@ class Judge:
     # --- disks --------------------------------------------------------------------
 
     def on_fsync(self, host, batch):
-        for key in host.disk.rows if batch.close else [key for key, _ in batch.rows]:
+        for key, _ in batch.rows:
             if key in host.disk.rows:
                 self._note(host, key)
             elif host.name in self.world.ghosts:
@@ -353,9 +353,9 @@ class Judge:
         """Note what a row keeps: a task, that it is deleted, ends of ghosts' runs."""
         row, is_comrades = host.disk.rows[key], host.name in self.world.hosts
         if is_comrades:
-            for what in WHATS if b'"del":true' in row else WHATS[:1]:
+            for what in WHATS if '"del":true' in row else WHATS[:1]:
                 self.kept[what].setdefault(key, {})[host.name] = True
-        runs = json.loads(row.decode()).get("runs", {}) if key in self.ends else {}
+        runs = json.loads(row).get("runs", {}) if key in self.ends else {}
         for run, (writer, _, phase, _) in runs.items():
             if phase == Phase.ENDED and writer in self.ghosts:
                 if is_comrades:

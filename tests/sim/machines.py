@@ -40,7 +40,6 @@ class Disk:
         self.rows, self.meta = {}, {}
         self.past = deque([({}, {})], 20)  # what it held before each write
         self.under_way = []  # batches; a crash may leave them there, or not
-        self.groups = {}  # open ones -> their rows
         self.failed_at = -1.0
         self.fails_once = False
         self.be("")
@@ -63,11 +62,7 @@ class Disk:
         rows, is_full = batch.rows, self.trouble == "full"
         if is_full and any(row and key not in self.rows for key, row in rows):
             return ERRORS["full"]
-        if batch.group:
-            self.groups.setdefault(batch.group, []).extend(rows)
-            rows = ()
-        self.groups.pop(batch.abort, None)
-        for key, row in (*rows, *self.groups.pop(batch.close, ())):
+        for key, row in rows:
             self.rows.pop(key, None)
             self.rows.update({key: row} if row else {})
         self.meta.update(batch.meta)
@@ -77,7 +72,7 @@ class Disk:
         """Lose what wasn't fsynced, or nothing."""
         if rng.random() < 0.5:
             self.commit()
-        self.under_way, self.groups = [], {}
+        self.under_way = []
 
     def restore(self, rng):
         """Hold what it held some writes ago: an old backup."""
@@ -271,7 +266,7 @@ class Worker(Process):
 
     def __init__(self, host):
         super().__init__(host)
-        self.found = {k: data.decode("ascii") for k, data in host.disk.meta.items()}
+        self.found = dict(host.disk.meta)
         if self.found.get("place", host.name) != host.name:  # a copied disk
             self.found.pop("node_id", ""), self.found.pop("writers", "")
         self.writer = "%016x" % self.world.rng.getrandbits(64)
@@ -356,8 +351,7 @@ class Worker(Process):
     # --- the disk ---------------------------------------------------------------------
 
     def do_persist(self, effect):
-        own = {name: text.encode("ascii") for name, text in self.meta.items()}
-        self.waiting.append(effect._replace(meta=dict(own, **effect.meta)))
+        self.waiting.append(effect._replace(meta=dict(self.meta, **effect.meta)))
         if len(self.waiting) == 1:
             self.world.after(0, self._write)
 
@@ -668,9 +662,6 @@ class Ghost(Worker):
 
     def _find(self, address):
         self.choice.find([address], self.host.now())
-
-    def do_probe(self, effect):
-        self._ask(self.world.host_at(effect.address))
 
     def do_dial(self, effect):
         """Connect: refused where nothing listens, late where its main is paused."""

@@ -78,8 +78,8 @@ def begin_all(self, *args):
     LOOK(self, *args)
 
 
-def write_at_once(self, rows, then, *groups):
-    WRITE(self, rows, nothing, *groups)
+def write_at_once(self, rows, then):
+    WRITE(self, rows, nothing)
     then("")
 
 
