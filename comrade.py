@@ -39,7 +39,7 @@ from cluster.core import Core
 from commands import adding, control, nodes, queue, view
 from node import discovery, settings
 from node.loop import VERSION, Misuse, Quit, clock, open_log, search, show
-from node.machine import PERFORM, Machine
+from node.machine import Machine
 from node.relay import Relay
 
 JOIN_S = 0.4  # a start listens this long for others before it says that it is ready
@@ -157,8 +157,7 @@ class Comrade(Machine):
             self._company = self._others()
             launcher = os.path.join(self.config.program, "leoronic")
             self.sandbox.run_marked_lines(launcher)
-        while not self.loop.is_over:
-            self.loop.turn()
+        self.loop.run()
         self.close()
 
     def _joining_s(self) -> float:
@@ -236,15 +235,6 @@ class Comrade(Machine):
         super().send(peer, kind, fields)
         self.relay.send(peer, kind, fields)
 
-    def close_link(self, peer: str) -> None:
-        """End a link; the core knows it already."""
-        self.links.close(peer)
-        self.relay.close(peer)
-
-    def way_to(self, node: str) -> str | None:
-        """Give the peer that leads to a node; '' is this one; None: none does."""
-        return self.core.way_to(node)
-
     def neighbours(self) -> list[str]:
         """Give the nodes that may have any content."""
         return sorted(self.core.members.component - {self.core.me.node_id})
@@ -273,12 +263,6 @@ class Comrade(Machine):
     def _on_nodes(self, stream: Any) -> net.Fields:
         found = nodes.node_rows(self.core).items()
         return {"nodes": [dict(row, id=node_id) for node_id, row in found]}
-
-    performs = {
-        **PERFORM,
-        "Acked": lambda comrade, effect: effect.ticket(effect),
-        "CloseLink": lambda comrade, effect: comrade.close_link(*effect),
-    }
 
 
 # --- the program ----------------------------------------------------------------------

@@ -36,7 +36,7 @@ from commands import control, nodes, view
 from node import discovery, settings
 from node.files import RELAY
 from node.loop import Misuse, clock, show
-from node.machine import PERFORM, Machine
+from node.machine import Machine
 from node.store import InUse
 
 LONELY_S = 5.0  # at the start without anybody: then the user is told
@@ -99,8 +99,7 @@ class Ghost(Machine):
         """Serve until stopped."""
         self.begin()
         self.core.begin(self.config.peers, clock())
-        while not self.loop.is_over:
-            self.loop.turn()
+        self.loop.run()
         self.close()
 
     def tick(self) -> float:
@@ -129,7 +128,7 @@ class Ghost(Machine):
     def on_hint(self, address: str, node: str, is_ours: bool) -> None:
         """Go to a comrade that says that it is there."""
         if is_ours and not self.core.peer:
-            self.choice.find([address], clock())
+            self.choice.find(address)
 
     def dial(self, address: str) -> None:
         """Connect to a comrade, to become its ghost."""
@@ -178,12 +177,6 @@ class Ghost(Machine):
             body = self._printed[digest]
             self.send(peer, "OUTPUT", {"digest": digest, "body": body})
 
-    def way_to(self, node: str) -> str | None:
-        """Give the peer that leads to a node; '' is this one."""
-        if node == self.core.me.node_id:
-            return ""
-        return self.core.peer if self.core.clairvoyant else None
-
     def neighbours(self) -> list[str]:
         """Give the nodes that may have any content."""
         return [RELAY]
@@ -198,13 +191,6 @@ class Ghost(Machine):
             self._printed.clear()
         self._printed.update(small)
         super().on_run_ended(ended, small)
-
-    performs = {
-        **PERFORM,
-        "CloseLink": lambda ghost, effect: None,  # the BYE before it does that
-        "Dial": lambda ghost, effect: ghost.dial(effect.address),
-        "Push": lambda ghost, effect: ghost.push(*effect),
-    }
 
 
 # --- the program ----------------------------------------------------------------------

@@ -198,10 +198,10 @@ class Core(Node):
             elif source in self.members.links:
                 small = (o for o in run.outputs if o[0] <= worker.SMALL_OUTPUT_BYTES)
                 for size, digest in small:
-                    self.emit(worker.WantOutput(digest, size, source))
+                    self.emit(worker.Want(digest, size, source, False))
         for file in record.needs.files if new in UNFINISHED else ():
             if file.digest not in self.executor.files:  # all comrades keep them
-                self.emit(worker.WantFile(file.digest, file.size, source))
+                self.emit(worker.Want(file.digest, file.size, source, True))
 
     def _may_wait(self, peer: str, record: Record) -> bool:
         """Say whether a peer needn't know of a change at once: it neither leads nor
@@ -294,15 +294,9 @@ class Core(Node):
 
     def _write(self, new: dict[str, Record]) -> Iterator[bool]:
         """Write tasks that nobody knows of yet, in one transaction; or ValueError."""
-        rows = []
-        for key, record in new.items():
-            record.text = taskqueue.text_of(record)
-            rows.append((key, record.text))
-            if len(rows) % SLICE == 0:
-                yield True
         said: list[str] = []  # by the disk: what is wrong, or ''
         began = self.now
-        self.replicas.write(rows, said.append)
+        self.replicas.write(new, said.append)
         while not (said or self.replicas.is_late(began)):
             yield False
         if said != [""]:
@@ -366,8 +360,7 @@ class Core(Node):
     def on_link(self, peer: str, writer: str) -> None:
         """A comrade has proved that it has the cookie: its node id and its writer."""
         if self.members.is_held_off(peer):
-            self.emit(worker.CloseLink(peer))
-            return
+            return self.close(peer, "held off")
         self.replicas.on_link(peer)
         self.members.on_link(peer, writer)
         self._wait([peer], MEET_S)
@@ -383,12 +376,6 @@ class Core(Node):
         elif peer in self.members.links:
             self._awaited.pop(peer, None)
             self.members.on_lost(peer, why)
-
-    def close(self, peer: str, why: str) -> None:
-        if why in ("bad frame", "stubborn") and peer in self.members.links:
-            self.members.hold_off(peer)
-        self.emit(worker.CloseLink(peer))
-        self.on_lost(peer, why)
 
     def _take(self, peer: str, kind: str, fields: Facts) -> None:
         if kind in (GHOST_FRAMES if peer in self.ghosts else FRAMES):
@@ -470,7 +457,8 @@ class Core(Node):
         self.scheduler.share(members.component, members.apart())
 
     def way_to(self, node_id: str) -> str | None:
-        """Give the link that leads to a node; '': it is this one; None: none does."""
+        """Give the link to a node, or a writer; '': it is this one; None: none is."""
+        node_id = self.members.present.get(node_id, node_id)
         if node_id in ("", self.me.node_id):
             return ""
         own = [link for link, ghost in self.ghosts.items() if ghost.writer == node_id]

@@ -65,9 +65,10 @@ class Choice:
         if self.home:
             self._line, self.due = [self.home], now
 
-    def find(self, addresses: Iterable[str], now: float) -> None:
-        """Somebody says just now that he is at these addresses: they are next."""
-        self._line = [a for a in addresses if a not in self._line] + self._line
+    def find(self, address: str) -> None:
+        """Learn where somebody is just now: that is next."""
+        if address not in self._line:
+            self._line.insert(0, address)
 
     def next(self, now: float) -> str:
         """Give whom to dial now, or ''."""
@@ -85,17 +86,18 @@ class Choice:
         self.at, self.dialling, self._line = self.dialling, "", []
         self.due = now + RETURN_S if self.home not in ("", self.at) else NEVER
 
-    def better(self, addresses: list[str]) -> str:
-        """Give the comrade that the user meant, now that all are known; '': it is this.
+    def is_meant(self, addresses: list[str]) -> bool:
+        """Say whether the user meant this comrade, now that all are known.
 
-        Only the first clairvoyant is chosen so.
+        If not, that one is next. Only the first clairvoyant is chosen so.
         """
         self.known.update(addresses)
         index, self.index = self.index, None
         if index is None or not addresses:
-            return ""
+            return True
         meant = in_order(addresses)[index % len(addresses)]
-        return meant if meant != self.at else ""
+        self._line = [meant] * (meant != self.at)
+        return not self._line
 
     def on_failed(self, now: float) -> None:
         """The dial came to nothing: the next one's turn, or a new round."""
@@ -103,10 +105,10 @@ class Choice:
         round_s = 0.0 if self._line else ROUND_S * (1 + self.luck()) / 2
         self.due = now + (RETURN_S if self.at else round_s)
 
-    def on_lost(self, now: float, may_be_there: bool, then: str = "") -> None:
+    def on_lost(self, now: float, may_be_there: bool) -> None:
         """The clairvoyant is lost, or left for another: find the next."""
         lost, self.at = self.at, ""
-        line = dict.fromkeys([then, self.home, lost, *in_order(self.known)])
+        line = dict.fromkeys([*self._line, self.home, lost, *in_order(self.known)])
         self._line = [a for a in line if a and (a != lost or may_be_there)]
         if not self.dialling:
             self.due = now + SPREAD_S * (1 + self.luck()) / 2
@@ -152,7 +154,7 @@ class GhostCore(Node):
 
     def persist(self, number: int, rows: Any, meta: Any) -> None:
         """Write the ends that nobody else keeps yet; drop the others."""
-        kept = [(key, row if key in self.untold else "") for key, row in rows]
+        kept = {key: row if key in self.untold else "" for key, row in rows.items()}
         self.emit(worker.Persist(number, kept, {}))
 
     # --- start and stop ---------------------------------------------------------------
@@ -236,18 +238,19 @@ class GhostCore(Node):
         self._session += 1
         self.replicas.on_link(peer)
 
-    def on_lost(self, peer: str, why: str, then: str = "") -> None:
-        """The link is gone, as of a comrade's (core.py); `then` is whom to go to."""
+    def on_lost(self, peer: str, why: str) -> None:
+        """The link is gone, as of a comrade's (core.py)."""
         if peer == self.peer:
             self.replicas.on_lost(peer)
             self.peer = self.clairvoyant = ""
             self._wanted = None
-            self.choice.on_lost(self.now, why not in ("silent", "stopping"), then)
+            self.choice.on_lost(self.now, why not in ("silent", "stopping"))
 
-    def close(self, peer: str, why: str, then: str = "") -> None:
-        self.send(peer, "BYE", {"why": "closing"})
-        self.emit(worker.CloseLink(peer))
-        self.on_lost(peer, why, then)
+    def way_to(self, node: str) -> str | None:
+        """Give the link that leads to a node; '': it is this one; None: none does."""
+        if node == self.me.node_id:
+            return ""
+        return self.peer if self.clairvoyant else None
 
     def _take(self, peer: str, kind: str, fields: dict[str, Any]) -> None:
         self._heard_at = self.now
@@ -261,6 +264,5 @@ class GhostCore(Node):
         self.clairvoyant = str(fields["name"])
         wanted = [str(text) for text in fields["conditions"]]
         self._wanted = wanted if fields["on"] else None
-        meant = self.choice.better([str(address) for address in fields["addresses"]])
-        if meant:
-            self.close(self.peer, "closing", then=meant)
+        if not self.choice.is_meant([str(address) for address in fields["addresses"]]):
+            self.close(self.peer, "closing")

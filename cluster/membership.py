@@ -150,6 +150,11 @@ class Membership:
             self.note_dead(link.writer, has_said=True)
         elif why == "eof":
             self._closed[peer] = link.writer
+        elif why in ("bad frame", "stubborn"):  # no link for a time that doubles
+            until, pause = self._away.get(peer, (-NEVER, 0.0))
+            is_long_ago = self.node.now >= until + AWAY_MOST_S
+            pause = AWAY_FIRST_S if is_long_ago else min(2 * pause, AWAY_MOST_S)
+            self._away[peer] = (self.node.now + pause, pause)
         self.refresh()
 
     def on_refused(self, peer: str) -> None:
@@ -167,13 +172,6 @@ class Membership:
 
     def _tell_dead(self) -> None:
         self.tell(dead=sorted(list(self.dead)[-DEAD_TOLD:]))
-
-    def hold_off(self, peer: str) -> None:
-        """Have no link with a mad peer for a time that doubles."""
-        until, pause = self._away.get(peer, (-NEVER, 0.0))
-        is_long_ago = self.node.now >= until + AWAY_MOST_S
-        pause = AWAY_FIRST_S if is_long_ago else min(2 * pause, AWAY_MOST_S)
-        self._away[peer] = (self.node.now + pause, pause)
 
     def is_held_off(self, peer: str) -> bool:
         """Say whether a peer is to have no link yet."""

@@ -28,7 +28,7 @@ class Node:
 
     _turn: Callable[[], None]  # do what is due
     _take: Callable[[str, str, dict[str, Any]], None]  # a frame of a peer
-    close: Callable[[str, str], None]  # end a peer's link, and say why
+    on_lost: Callable[[str, str], None]  # a peer's link is gone, and why
 
     def __init__(self, me: worker.Identity, on_change: Callable[..., None]) -> None:
         self.me = me
@@ -88,6 +88,11 @@ class Node:
     def send(self, peer: str, kind: str, fields: dict[str, Any]) -> None:
         """Send a frame with the effects of this turn."""
         self.emit(worker.Send(peer, kind, fields))
+
+    def close(self, peer: str, why: str) -> None:
+        """End a peer's link, and forget it at once."""
+        self.send(peer, "BYE", {"why": "closing"})
+        self.on_lost(peer, why)
 
     def persist(self, number: int, rows: Any, meta: Any) -> None:
         """Have something written, as Persist says; `on_written` is told."""

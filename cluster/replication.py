@@ -126,7 +126,7 @@ class Replication:
         self._marks = self._writes = self._failures = 0
         # Writes under way, the oldest first: since when, tasks, who is told, and what
         # of PURGED the disk had before.
-        self._under_way: dict[int, tuple[float, list[str], OnWritten, int]] = {}
+        self._under_way: dict[int, tuple[float, Fields, OnWritten, int]] = {}
         self._purged = 0  # changes of PURGED that the disk has
         self._write_at = 0.0  # what nobody waits for; NEVER: such a write is under way
         self._rows = 0  # of the longest write since the disk was idle
@@ -380,12 +380,11 @@ class Replication:
         self.dirty.clear()
         self._purged = self.queue.purged.changes
 
-    def write(self, rows: Any, then: OnWritten) -> None:
+    def write(self, rows: Fields, then: OnWritten) -> None:
         """Write rows (of Persist) as one transaction; `then` gets an error or ''."""
         purged, self._writes = self.queue.purged, self._writes + 1
-        keys = [key for key, _ in rows]
         self._rows = max(len(rows), self._rows if self._under_way else 0)
-        self._under_way[self._writes] = self.node.now, keys, then, self._purged
+        self._under_way[self._writes] = self.node.now, rows, then, self._purged
         # What is purged is on disk in the very batch that drops its rows, or before.
         changed = purged.since(self._purged) if self._purged < purged.changes else []
         self._purged = purged.changes
@@ -399,8 +398,8 @@ class Replication:
     def save(self, keys: Iterable[str], then: OnWritten) -> None:
         """Write tasks as they are, or drop the rows of those that are gone."""
         records = self.queue.records
-        rows = [(key, records.text(key) if key in records else "") for key in keys]
-        for key, _ in rows:
+        rows = {key: records.text(key) if key in records else "" for key in keys}
+        for key in rows:
             self.dirty.pop(key, None)
         self.write(rows, then)
 

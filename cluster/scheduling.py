@@ -28,6 +28,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections import deque, namedtuple
+from functools import lru_cache
 from itertools import chain, islice
 from operator import attrgetter
 from typing import Any, Callable, Dict, Iterable, Iterator, Optional, Tuple
@@ -81,14 +82,17 @@ class Worker:
         self.awaits = frozenset(offer["awaits"])
         self.fresh.clear()
 
-    def used(self) -> tuple[int, int, int]:
-        """Give cores, memory and disk that the runs on this machine asked for."""
-        cores = memory = disk = 0
+    def free(self) -> tuple[int, int, int]:
+        """Give the cores, memory and disk that the runs on this machine leave."""
+        cores, memory, disk = self.cores, self.memory, self.free_disk
         for worker in self.machine:
             for record in worker.runs.values():
-                cores += record.needs.cores
-                memory += record.needs.memory
-                disk += record.needs.disk
+                cores -= record.needs.cores
+                memory -= record.needs.memory
+                disk -= record.needs.disk
+        if self.free_memory is not None:
+            fresh = sum([self.runs[run_key].needs.memory for run_key in self.fresh])
+            memory = min(memory, self.free_memory - fresh)
         return cores, memory, disk
 
     def lacks(self, needs: Needs) -> list[str]:
@@ -102,19 +106,15 @@ class Worker:
 
     def busy_with(self, needs: Needs, is_alone: bool) -> list[str]:
         """Say what such a task must wait for here now; empty: there is room."""
-        cores, memory, disk = self.used()
-        free = self.memory - memory
-        if self.free_memory is not None:
-            fresh = sum(self.runs[run_key].needs.memory for run_key in self.fresh)
-            free = min(free, self.free_memory - fresh)
+        cores, memory, disk = self.free()
         found = []
         if self.runs and is_alone:
             found.append("wants the node for itself: %d there" % len(self.runs))
         if any(map(Record.is_alone, self.runs.values())):
             found.append("a task has the node for itself")
-        found += short_of("cores", needs.cores, self.cores - cores, "free")
-        found += short_of("memory", needs.memory, free, "free")
-        return found + short_of("disk", needs.disk, self.free_disk - disk, "free")
+        found += short_of("cores", needs.cores, cores, "free")
+        found += short_of("memory", needs.memory, memory, "free")
+        return found + short_of("disk", needs.disk, disk, "free")
 
     def is_full(self) -> bool:
         """Say whether it gets nothing at all now."""
@@ -126,6 +126,7 @@ class Worker:
 # What a task asks of a worker (`here`: its `worker:` conditions), and whom it passes
 # (`is_foreign`: it is of the share of another side of a split).
 Shape = namedtuple("Shape", "priority cores memory storage here is_alone is_foreign")
+_shape = lru_cache(maxsize=256)(Shape)  # one object for the many tasks of a line
 Known = Optional[State]  # None: it isn't in the queue
 Rank = Tuple[int, bool, int, str]  # -priority, is another side's, order, key
 
@@ -271,7 +272,7 @@ class Scheduler:
         here = tuple(filter(conditions.is_worker, needs.conditions))
         size = (needs.priority, needs.cores, needs.memory, needs.storage)
         is_foreign = self.is_foreign(record.key)
-        self._stand(record, Shape(*size, here, record.is_alone(), is_foreign))
+        self._stand(record, _shape(*size, here, record.is_alone(), is_foreign))
 
     def _stand(self, record: Record, shape: Shape | None) -> None:
         """Let a task stand in that line, or in none, and keep the lines in order."""
@@ -490,7 +491,7 @@ class Scheduler:
         while free and self.ready:
             free = [worker for worker in free if not worker.is_full()]
             if free[1:]:
-                free.sort(key=lambda w: (w.used()[0] - w.cores, w.name, w.writer))
+                free.sort(key=lambda w: (-w.free()[0], w.name, w.writer))
             free = [worker for worker in free if self._serve(worker, now, ballot)]
 
     def lose(self, writer: str) -> None:

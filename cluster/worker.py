@@ -52,9 +52,9 @@ IsShared = Callable[[str], bool]  # does another comrade know of a task as it is
 # --- effects: what the role of a node is to do, and -> what the core is told then -----
 
 Effect = Any  # one of these; core.py and ghostcore.py have some of their own
-Send = namedtuple("Send", "peer kind fields")  # a frame
-CloseLink = namedtuple("CloseLink", "peer")  # the core has forgotten it already
-# Write rows (key, text; '' drops it) and meta as one transaction -> on_written.
+Send = namedtuple("Send", "peer kind fields")  # a frame; BYE ends its link
+# Write rows and meta as one transaction -> on_written. Of a row its `str` is written:
+# it is a text ('' drops it), or a record that stays as it is meanwhile.
 Persist = namedtuple("Persist", "number rows meta")
 # Find out which conditions hold here, and what is free -> on_found.
 Check = namedtuple("Check", "conditions")
@@ -62,10 +62,9 @@ Check = namedtuple("Check", "conditions")
 Start = namedtuple("Start", "run record attempt")
 # Stop a run: TERM, and after the grace KILL -> on_ended with this cause.
 Kill = namedtuple("Kill", "run cause grace_s")
-# Get a necessary file, from this peer first; once here it is in `files`.
-WantFile = namedtuple("WantFile", "digest size peer")
-# The same for a small output of a run that ended elsewhere.
-WantOutput = namedtuple("WantOutput", "digest size peer")
+# Get a content, from this peer first: a necessary file, which is in `files` once it is
+# here, or a small output of a run that ended elsewhere.
+Want = namedtuple("Want", "digest size peer is_file")
 # Bring the files that a run has left to this node, or a ghost of it -> on_brought.
 Bring = namedtuple("Bring", "record run node")
 Log = namedtuple("Log", "text")  # a line
@@ -208,7 +207,7 @@ class Executor:
         for file in lacked:
             if file.digest not in self._lacked:
                 self._lacked[file.digest] = self.node.now
-                self.emit(WantFile(file.digest, file.size, ""))
+                self.emit(Want(file.digest, file.size, "", True))
         late = [f for f in lacked if self.is_due(self._lacked[f.digest] + FILE_S)]
         if late:
             last = max(reversed(late), key=lambda file: file.size).digest  # to come

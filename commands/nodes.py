@@ -81,10 +81,8 @@ def node_rows(core: Core) -> dict[str, dict[str, Any]]:
     for node_id in sorted(everyone, key=lambda i: order.index(everyone[i]["address"])):
         facts = everyone[node_id]
         worker = core.scheduler.workers.get(facts["writer"])
-        cores, memory, disk = worker.used() if worker is not None else (0, 0, 0)
-        free = facts["memory"] - memory
-        if facts["free_memory"] is not None:
-            free = min(free, facts["free_memory"])
+        last = facts["cores"], facts["free_memory"] or 0, facts["free_disk"]
+        cores, memory, disk = (max(n, 0) for n in (worker.free() if worker else last))
         is_ghost = members.is_ghost(node_id)
         place = members.place_of(node_id) if is_ghost and facts["at"] else ""
         found[node_id] = {
@@ -93,10 +91,10 @@ def node_rows(core: Core) -> dict[str, dict[str, Any]]:
             "role": "ghost" if is_ghost else "comrade",
             "state": queue.node_state(core, node_id),
             "cores": facts["cores"],
-            "cores_free": max(facts["cores"] - cores, 0),
-            "memory_free": max(free, 0),
-            "disk_free": max(facts["free_disk"] - disk, 0),
-            "running": len(worker.runs) if worker is not None else 0,
+            "cores_free": cores,
+            "memory_free": memory,
+            "disk_free": disk,
+            "running": len(worker.runs) if worker else 0,
             "tags": facts["tags"],
             "clairvoyant": names.get(place),
         }
@@ -306,9 +304,8 @@ def get(call: Call) -> Steps:
         raise No(f"{queue.ending(chosen[0])}, and has left no files")
     for record in found:
         to, run = call.ghost or core.me.node_id, record.runs[record.telling_run() or ""]
-        holder = core.members.present.get(run.worker, run.worker)
         try:
-            said = yield from call.role.files.bring(to, into, record.left(), holder)
+            said = yield from call.role.files.bring(to, into, run)
         except OSError as problem:
             raise No(f"can't write to {quoted(into)}: {problem}") from None
         if said is None:

@@ -580,16 +580,15 @@ def piece(call: Call, record: Record, run_key: str, which: str, at: int) -> Step
     role, run = call.role, record.runs.get(run_key)
     if run is None:
         return b"", 0  # It hasn't begun.
-    node = role.core.members.present.get(run.worker, run.worker)
     if run.phase is Phase.STARTED:
         args = {"run": run_key, "which": which, "offset": at}
-        said = yield from role.streams.ask(node, "live", ANSWER_S, **args)
+        said = yield from role.streams.ask(run.worker, "live", ANSWER_S, **args)
         return said.get("body", b""), said.get("size", -1)
     is_known = run.phase in (Phase.GRANTED, Phase.ENDED)
     size, digest = run.detail.get(which, (0 if is_known else -1, ""))
     if at >= size:
         return b"", size
-    found = yield from role.files.find(digest, size, node)
+    found = yield from role.files.find(digest, size, run.worker)
     if found is None:
         where = f"{run.detail.get('node', 'the node')}, where {record.shown} ran,"
         again = f"Try later, or: leoronic_retry {record.shown}"

@@ -312,7 +312,9 @@ class Links:
         """A link, or a dial, is over."""
         self._all.pop(link, None)
         if self.links.get(link.node) is link:
-            self._lose(link.node)
+            del self.links[link.node]
+            soon = self.loop.clock() + BROKEN_S
+            self.loop.timers.update({self._dial_missing: soon, self._call_out: soon})
             self._core.on_lost(link.node, link.how)
         elif link.ended is End.SELF:
             self.targets.pop(link.address, None)
@@ -320,19 +322,6 @@ class Links:
             self._note(link.address, link.how, link.why)
             if link.ended is End.REFUSED:
                 self._core.on_dial_refused(self.targets.get(link.address, ""))
-
-    def _lose(self, node: str) -> None:
-        """Dial a node soon whose link is gone."""
-        del self.links[node]
-        soon = self.loop.clock() + BROKEN_S
-        self.loop.timers.update({self._dial_missing: soon, self._call_out: soon})
-
-    def close(self, peer: str) -> None:
-        """End a link; the core knows it already."""
-        link = self.links.get(peer)
-        if link is not None:
-            self._lose(peer)
-            link.bye()
 
     # --- words for the user -----------------------------------------------------------
 

@@ -29,7 +29,6 @@ Owners, holes and the times of directories aren't kept.
 from __future__ import annotations
 
 import errno
-import filecmp
 import json
 import os
 import re
@@ -207,16 +206,15 @@ class Contents:
 
     # --- what tasks leave -------------------------------------------------------------
 
-    def bring(
-        self, node: str, into: str, left: tuple[int, str], worker: str, token: str = ""
-    ) -> Steps[list[str] | None]:
-        """Put the files that a task has left into a directory of a node.
+    def bring(self, node: str, into: str, run: Any, token: str = "") -> Steps[Any]:
+        """Put the files that a run has left into a directory of a node.
 
         Gives what its user should know; None: nobody has them. OSError: it failed.
         With a `token` it tidies up after a try with the same one that was killed.
         """
+        size, digest = run.detail["left"]
         for _ in range(BRING_TRIES):
-            found = yield from self.find(left[1], left[0], worker)
+            found = yield from self.find(digest, size, run.worker)
             if found is not None:
                 return (yield from self.put(node, into, pieces_of(found), token))
             yield self._pause
@@ -460,6 +458,7 @@ class Unpacker:
 
     def _place(self, member: Any, time: int = 0, was: Any = None) -> None:
         """Make a directory, or give the part its name; OSError: it can't be there."""
+        from filecmp import cmp
         from shutil import move
 
         path = member.name
@@ -479,7 +478,7 @@ class Unpacker:
         is_old = bool(was) and is_as(full, was) and not is_ours
         to, number = full, 0
         while os.path.lexists(to) and not is_old:
-            if os.path.isfile(to) and filecmp.cmp(self._part, to, shallow=False):
+            if os.path.isfile(to) and cmp(self._part, to, shallow=False):
                 return
             if self._mark:
                 raise OSError("another file of that name is there, and was kept")

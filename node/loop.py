@@ -31,8 +31,8 @@ import socket
 import sys
 import threading
 import time
+from _queue import SimpleQueue  # the module queue: 0.1 MiB more
 from functools import partial
-from queue import SimpleQueue
 from typing import Any, Callable, Generator, Iterable, TypeVar
 
 NEVER = float("inf")
@@ -130,6 +130,11 @@ class Loop:
         self._in, self._out = socket.socketpair()
         self._out.setblocking(False)
         self.watch(self._in.fileno(), self._on_wake)
+
+    def run(self) -> None:
+        """Turn until `is_over`."""
+        while not self.is_over:
+            self.turn()
 
     def turn(self, until: float = NEVER) -> None:
         """Do what is due, wait for what comes next, at most until then, and take it."""

@@ -2,11 +2,11 @@
 
     Machine <- Comrade, Ghost
 
-    core -- Persist, Check, Start, Kill, WantFile, WantOutput -->  store, sandbox, files
+    core -- Persist, Check, Start, Kill, Want, Bring -->  store, sandbox, files
     core <-- on_written, on_found, on_started, on_refused, on_ended --
 
 Rules. Decides nothing about tasks. What may block is done in threads. The two roles
-add a core, the links to others (`send`, `way_to`, `neighbours`) and `control`.
+add a core, the links to others (`send`, `neighbours`) and `control`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from __future__ import annotations
 import os
 import signal
 import time
-from typing import Any, Callable, Mapping
+from typing import Any, Callable
 
 import net
 import sandbox
@@ -33,7 +33,6 @@ class Machine:
 
     core: Any
     control: Any
-    performs: Mapping[str, Callable[[Any, Any], object]]  # by the names of effects
 
     def __init__(self, config: settings.Settings) -> None:
         self.user_umask = os.umask(0o077)
@@ -61,7 +60,7 @@ class Machine:
     def equip(self, links: dict[str, net.Link]) -> None:
         """Make the parts for tasks and files."""
         core, config, loop = self.core, self.config, self.loop
-        self._links = links
+        self._links, self.way_to = links, core.way_to
         loop.on_wake = lambda: core.wake(clock())
         self.sandbox = sandbox.Sandbox(loop, config, core.executor, self.store, self)
         self.streams = Streams(core.me.node_id, loop, links, self)
@@ -84,7 +83,7 @@ class Machine:
         """Do what the core decides; give the time when it is to be asked again."""
         effects, _ = self.core.tick(clock())
         for effect in effects:
-            self.performs[type(effect).__name__](self, effect)
+            PERFORM[type(effect).__name__](self, effect)
         self.control.flush()
         net.flush(self._links.values())
         return float(self.core.next_at)  # It may have been answered at once.
@@ -167,13 +166,9 @@ class Machine:
     def _bring(self, record: Record, run_key: str, node: str) -> Steps[None]:
         """Bring home what a run has left, and tell the core how that went."""
         run, into = record.runs[run_key], record.home.partition(":")[2]
-        holder = self.core.members.present.get(run.worker, run.worker)
-        how: str | None = ""
         try:
-            left = run.detail["left"]
-            said = yield from self.files.bring(node, into, left, holder, record.key)
-            if said is not None:
-                how = "; ".join(said) or HOME
+            said = yield from self.files.bring(node, into, run, record.key)
+            how: str | None = "" if said is None else "; ".join(said) or HOME
         except OSError as problem:
             why, is_away = problem.strerror, str(problem) in (CUT, GAP, UNREACHABLE)
             how = None if is_away else f"can't write to {into}: {why or problem}"
@@ -192,16 +187,18 @@ class Machine:
             self.tell("this node takes no tasks: " + stuck if stuck else works)
 
 
-# What is done for each effect of a core's (cluster/worker.py).
+# What is done for each effect of a core's (cluster/worker.py), by either role.
 PERFORM: dict[str, Callable[[Any, Any], object]] = {
+    "Acked": lambda comrade, effect: effect.ticket(effect),
     "Bring": lambda machine, effect: follow(machine._bring(*effect)),
     "Check": lambda machine, effect: follow(machine.sandbox.check(*effect)),
+    "Dial": lambda ghost, effect: ghost.dial(*effect),
     "Kill": lambda machine, effect: machine.sandbox.kill(*effect),
     "Log": lambda machine, effect: machine.log.write(effect.text),
     "Persist": lambda m, effect: m.store.persist(effect, m.core.on_written),
+    "Push": lambda ghost, effect: ghost.push(*effect),
     "Send": lambda machine, effect: machine.send(*effect),
     "Start": lambda machine, effect: machine.sandbox.start(effect),
     "Stopped": lambda machine, effect: machine.on_stopped(),
-    "WantFile": lambda machine, effect: machine.files.want(*effect, is_file=True),
-    "WantOutput": lambda machine, effect: machine.files.want(*effect, is_file=False),
+    "Want": lambda machine, effect: machine.files.want(*effect),
 }

@@ -27,8 +27,8 @@ from __future__ import annotations
 import os
 import signal
 import socket
+from _queue import SimpleQueue
 from functools import partial
-from queue import SimpleQueue
 from threading import Thread
 from typing import Any
 
@@ -79,11 +79,6 @@ class Relay:
         """Send a frame to a ghost."""
         if peer in self.links:
             self._writer.do(lambda: self._ghosts.do("deliver", peer, kind, fields))
-
-    def close(self, peer: str) -> None:
-        """End a ghost's link; the core knows it already."""
-        self.send(peer, "BYE", {"why": "closing"})
-        self.links.discard(peer)
 
     def stop(self) -> None:
         """Let the last words leave; the relay ends when this process does."""
@@ -247,6 +242,5 @@ def main(arguments: list[str]) -> None:
     server: Any = BaseManager(("127.0.0.1", 0), key).get_server()
     Thread(target=server.serve_forever, daemon=True).start()
     print(server.address[1], flush=True)
-    while not ghosts.loop.is_over:
-        ghosts.loop.turn()
+    ghosts.loop.run()
     ghosts.log.close(CLOSE_S)

@@ -93,7 +93,7 @@ class Store:
         self, home: str, loop: Loop, on_trouble: Callable[[str], object] = bool
     ) -> None:
         self.home = home
-        self.meta: dict[str, str] = {}  # facts beside the tasks
+        self.meta: dict[str, str] = {}  # facts beside the tasks, as a start found them
         self.files: set[str] = set()  # the digests of those that are here
         self.printed: dict[str, bytes] = {}  # outputs, by digest: the next `write` does
         self.disk = loop.thread()  # for whatever else may wait for a disk
@@ -104,7 +104,8 @@ class Store:
         self._waiting: deque[tuple[Any, Callable[[int, str], object]]] = deque()
         self._trouble = ""
         self._is_sound = False  # the disk took the last transaction
-        self._saved: dict[str, str] = {}  # `meta` as it is on disk
+        self._facts: dict[str, str] = {}  # to be remembered
+        self._saved: dict[str, str] = {}  # ... and as they are on disk
         self._outputs_bytes = OUTPUTS_BYTES_MAX + 1  # or less: not counted yet
         self._strays: set[str] = set()  # what was here and no task names
         self.new: deque[str] = deque(maxlen=NEW_FILES)  # files that stay in any case
@@ -174,8 +175,9 @@ class Store:
             yield text
 
     def tidy(self) -> None:
-        """Drop the files that none of the loaded tasks names."""
+        """After `load`: drop the files that none of the tasks names."""
         self.files -= self._strays
+        self.meta = {}
         self.disk.do(lambda: [*map(os.unlink, map(self.path, self._strays))])
 
     def close(self, wait_s: float) -> None:
@@ -194,13 +196,12 @@ class Store:
 
     def persist(self, effect: Any, then: Callable[[int, str], object]) -> None:
         """Write what the core's Persist says; `then` gets its number, and an error."""
-        self.meta.update(effect.meta)
         self._waiting.append((effect, then))
         self.write()
 
     def remember(self, **facts: str) -> None:
         """Keep facts beside the tasks; at the next start they are in `meta`."""
-        self.meta.update(facts)
+        self._facts = {**self._facts, **facts}
         self.write()
 
     def write(self) -> None:
@@ -223,7 +224,7 @@ class Store:
         """Write all that waits in one transaction; if that fails, each in its own."""
         writes = [self._waiting.popleft() for _ in range(len(self._waiting))]
         effects = [effect for effect, _ in writes]
-        has_more = self.printed or self.meta != self._saved
+        has_more = self.printed or self._facts != self._saved
         if self._is_sound and not (writes or has_more):
             return [], [], ""  # The transaction before this one had it all.
         trouble = "" if self._is_sound else self._look()
@@ -240,7 +241,7 @@ class Store:
 
     def _commit(self, effects: list[Any], trouble: str = "") -> str:
         """Write all or nothing, fsynced; say why if that fails."""
-        run, meta = self._db.execute, self.meta.copy()
+        run, meta = self._db.execute, self._facts
         printed = {} if trouble else self.printed.copy()
         try:
             os.stat(self._queue + "/db")  # SQLite goes on with a file that was removed
@@ -255,8 +256,9 @@ class Store:
                 self._saved = {}  # so that something is written in any case
             run("BEGIN")
             for effect in effects:
-                self._put(effect.rows)
-            changed = meta.items() - self._saved.items()
+                self._put(effect.rows.items())
+            changed = [*meta.items() - self._saved.items()]
+            changed += [fact for effect in effects for fact in effect.meta.items()]
             self._put((FACT + name, text) for name, text in changed)
             self._put_outputs(printed)
             run("COMMIT")
@@ -270,15 +272,15 @@ class Store:
 
     def _is_new(self, effect: Any) -> bool:
         """Say whether it adds a task."""
-        keys = [key.encode() for key, row in effect.rows if row]
+        keys = (key.encode() for key, row in effect.rows.items() if row)
         return not all(self._db.execute(READ, (k, k + b"\0")).fetchone() for k in keys)
 
-    def _put(self, rows: Iterable[tuple[str, str]]) -> None:
+    def _put(self, rows: Iterable[tuple[str, Any]]) -> None:
         """Write rows, and drop those without a text.
 
         Many in one statement: after each, this thread waits 5 ms for a busy loop.
         """
-        left = ((key.encode(), text.encode()) for key, text in rows)
+        left = ((key.encode(), str(row).encode()) for key, row in rows)
         for some in iter(lambda: list(islice(left, ROWS_MAX)), []):
             put = [value for row in some if row[1] for value in sealed(*row)]
             gone = [key for key, text in some if not text]

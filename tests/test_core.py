@@ -77,7 +77,7 @@ class Lan:
                     if self.disks[node]:
                         self.cores[node].on_written(write.number, self.disks[node])
                         continue
-                    self.rows.update({(node, key): row for key, row in write.rows})
+                    self.rows.update({(node, k): str(r) for k, r in write.rows.items()})
                     self.rows = {key: row for key, row in self.rows.items() if row}
                     self.cores[node].on_written(write.number, "")
 

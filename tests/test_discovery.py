@@ -166,7 +166,7 @@ def test_a_node_known_under_two_addresses_has_one_link(lan):
 
 def test_links_that_do_not_hold_are_not_dialled_in_a_tight_loop(lan):
     a, b = lan.peer(1, "a", peers=(2,)), lan.peer(2, "b")
-    b.heard.on_link = lambda peer, writer: b.links.close(peer)
+    b.heard.on_link = lambda peer, writer: b.links.links[peer].bye()
     lan.pass_by(20.0)
     assert 5 < len(a.heard.of("on_link")) < 60
 

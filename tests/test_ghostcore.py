@@ -12,7 +12,7 @@ def choosing(wanted=""):
     """Make a choice that has looked around."""
     choice = Choice(wanted, lambda: 0.5)
     choice.begin([], 0.0)
-    choice.find(FOUND, 0.1)
+    any(map(choice.find, FOUND))
     return choice
 
 
@@ -22,7 +22,7 @@ def attached(at=LOWEST):
     assert choice.next(FIND_S) == at
     choice.on_up(FIND_S)
     choice.known.update(FOUND)
-    assert choice.better(ALL) == ""
+    assert choice.is_meant(ALL)
     return choice
 
 

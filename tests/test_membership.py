@@ -187,13 +187,13 @@ def test_who_promises_nothing_is_cut_off():
     assert not view.links and view.may_grant()
     first, most = membership.AWAY_FIRST_S, membership.AWAY_MOST_S
     for n in range(10):
-        view.hold_off(C)
+        view.on_link(C, process(C)), view.on_lost(C, "stubborn")
         view.now += min(first * 2**n, most) - 0.1
         assert view.is_held_off(C)
         view.now += 0.2
         assert not view.is_held_off(C)
     view.now += 86400
-    view.hold_off(C)
+    view.on_link(C, process(C)), view.on_lost(C, "stubborn")
     view.now += first
     assert not view.is_held_off(C)  # what it did long ago doesn't count
 

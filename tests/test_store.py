@@ -46,7 +46,7 @@ class Desk:
     def persist(self, rows):
         """Ask for one effect of the core; a row says its key, so that `load` does."""
         self._count += 1
-        told = [(k, "" if v is None else k + " " + v.decode()) for k, v in rows.items()]
+        told = {k: "" if v is None else k + " " + v.decode() for k, v in rows.items()}
         effect = Persist(self._count, told, {"term": "7"})
         self.store.persist(effect, self.errors.__setitem__)
         return self._count

@@ -337,7 +337,7 @@ class Judge:
     # --- disks --------------------------------------------------------------------
 
     def on_fsync(self, host, batch):
-        for key, _ in batch.rows:
+        for key in batch.rows:
             if key in host.disk.rows:
                 self._note(host, key)
             elif host.name in self.world.ghosts:

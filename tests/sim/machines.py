@@ -59,12 +59,12 @@ class Disk:
         return [self._write(batch) for batch in batches]
 
     def _write(self, batch):
-        rows, is_full = batch.rows, self.trouble == "full"
+        rows, is_full = batch.rows.items(), self.trouble == "full"
         if is_full and any(row and key not in self.rows for key, row in rows):
             return ERRORS["full"]
         for key, row in rows:
             self.rows.pop(key, None)
-            self.rows.update({key: row} if row else {})
+            self.rows.update({key: str(row)} if row else {})
         self.meta.update(batch.meta)
         return ""
 
@@ -137,7 +137,9 @@ class Wire:
     def send(self, sender, kind, fields):
         world, to, text = self.world, self.other(sender), json.dumps(fields)
         self._put(to, kind, text)
-        if world.rng.random() < world.echo and "D" in MAY[kind]:
+        if kind == "BYE":
+            self.fail(sender, "closing")
+        elif world.rng.random() < world.echo and "D" in MAY[kind]:
             if "R" in MAY[kind]:
                 world.after(world.rng.uniform(0, 1), self._put, to, kind, text)
             else:
@@ -334,10 +336,6 @@ class Worker(Process):
         self.world.judge.on_stopped(self)
         self.world.end(self, is_clean=True)
 
-    def do_closelink(self, effect):
-        if effect.peer in self.wires:
-            self.wires[effect.peer].close(self)
-
     def do_send(self, effect):
         if effect.peer in self.wires:
             self.wires[effect.peer].send(self, effect.kind, effect.fields)
@@ -418,8 +416,9 @@ class Worker(Process):
     def output_of(self, run):
         return [0, ""]
 
-    def do_wantfile(self, effect):
-        self.world.after(0.1, self._fetch, effect.digest)
+    def do_want(self, effect):
+        if effect.is_file:  # What comrades' tasks print is empty here.
+            self.world.after(0.1, self._fetch, effect.digest)
 
     def _fetch(self, digest):
         """Get a file from whoever is linked and has it; try again until then."""
@@ -481,9 +480,6 @@ class Comrade(Worker):
         if effect.ticket:  # 0 is the process's own
             self.world.judge.on_acked(self, effect)
 
-    def do_wantoutput(self, effect):
-        pass  # what comrades' tasks print is empty here
-
     # --- other comrades ---------------------------------------------------------------
 
     def dial(self, name):
@@ -541,13 +537,6 @@ class Comrade(Worker):
                 self.relay.send(*effect)
         super().do_send(effect)
 
-    def do_closelink(self, effect):
-        if self.ghosts.pop(effect.peer, None) is None:
-            super().do_closelink(effect)
-            self._redial(effect.peer)
-        elif self.relay is not None:
-            self.relay.send(effect.peer, "BYE", {"why": "closing"})
-
     # --- ghosts -----------------------------------------------------------------------
 
     def adopt(self, ghost):
@@ -603,8 +592,6 @@ class Relay(Process):
     def send(self, peer, kind, fields):
         if peer in self.wires:
             self.wires[peer].send(self, kind, fields)
-            if kind == "BYE":
-                self.wires[peer].fail(self, "closing")
 
     def on_frame(self, wire, peer, kind, fields):
         main = self.comrade
@@ -634,7 +621,7 @@ class Ghost(Worker):
         self.node.executor.files.update(self.host.files)
         self.node.load(list(self.host.disk.rows.values()), self.former)
         self.world.judge.on_ghost_recovered(self)
-        self.do_persist(worker.Persist(0, [], {}))
+        self.do_persist(worker.Persist(0, {}, {}))
         known = json.loads(self.found.get("comrades", "[]"))
         self.node.begin(known, self.host.now())
         self._look_around()
@@ -644,7 +631,7 @@ class Ghost(Worker):
         known = json.dumps(sorted(self.choice.known))
         if self.node.clairvoyant and self.meta.get("comrades") != known:
             self.meta["comrades"] = known
-            self.do_persist(worker.Persist(0, [], {}))
+            self.do_persist(worker.Persist(0, {}, {}))
 
     def _look_around(self):
         """Ask on the LAN who is there, while there is no clairvoyant."""
@@ -658,10 +645,7 @@ class Ghost(Worker):
         delay = 2 * self.world.latency(self.host, host)
         is_there = host.process is not None and not host.process.is_paused
         if is_there and self.world.reaches(self.host, host) and delay < DIAL_S:
-            self.world.after(delay, self.tell, self._find, host.address)
-
-    def _find(self, address):
-        self.choice.find([address], self.host.now())
+            self.world.after(delay, self.tell, self.choice.find, host.address)
 
     def do_dial(self, effect):
         """Connect: refused where nothing listens, late where its main is paused."""

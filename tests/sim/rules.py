@@ -162,7 +162,7 @@ rule("what was refused waits", Scheduler, "_refuse", nothing)
 rule("a retry goes elsewhere", Scheduler, "_failed_on", always(set()))
 rule("where all fails little is tried", Scheduler, "is_failing", no)
 rule("who kills its nodes is given up", scheduling, "LOSSES_MAX", 99)
-rule("a ghost's index counts all comrades", Choice, "better", always(""))
+rule("a ghost's index counts all comrades", Choice, "is_meant", yes)
 rule("what is purged stays so", Purged, "covers", no)
 rule("later is younger", Queue, "join", forget_order)
 
