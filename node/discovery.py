@@ -72,7 +72,8 @@ def networks(table: str = "/proc/net/route") -> list[tuple[str, str]]:
     rows.sort(key=lambda row: (not row[0].startswith(CARDS), row[0] not in ways_out))
     found = []
     for _, target, gateway, *_, mask, _, _, _ in rows:
-        if gateway == "00000000" and mask not in ("00000000", "FFFFFFFF"):
+        # A VPN may take all ways out by two halves: no LAN is larger than a /8.
+        if gateway == "00000000" and 8 <= bin(int(mask, 16)).count("1") < 32:
             everybody = int(target, 16) | ~int(mask, 16) & 0xFFFFFFFF
             broadcast = socket.inet_ntoa(struct.pack("=I", everybody))
             with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as unused:
@@ -224,7 +225,7 @@ class Links:
     def _choose_address(self) -> None:
         """Tell others the address at which most of them reach this node."""
         here = [link.here for link in self.links.values()]
-        here = here or [own for own, _ in networks()]
+        here = here or list(dict(networks()))
         if here and not self._config.address:
             best = max(here, key=here.count)
             if here.count(best) > here.count(self._core.me.address):

@@ -20,6 +20,7 @@ for a neighbour (one direction is lost).
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -149,6 +150,12 @@ class Machine(Member):
         for name in SECOND:
             self.ip("link", "set", name, "up")
 
+    def shut_port(self):
+        """Drop in silence all that comes to Leoronic's port, as a firewall does."""
+        self.ip("rule", "add", "pref", "2", "lookup", "local")
+        self.ip(*("rule add pref 1 iif eth0 dport %d blackhole" % PORT).split())
+        self.ip("rule", "del", "pref", "0")
+
     def close(self):
         if self.is_up():
             self.go_on()
@@ -241,6 +248,7 @@ class Lan:
             wanted = {"br0", "br1"} | ports if space == self.switch else {"eth0"}
             assert found <= wanted, "%s has %s" % (space, found - wanted)
             routes = run("ip", "-n", space, "route", "show", "table", "all")
+            routes = re.sub(r".* dev %s .*" % SECOND[0], "", routes)
             assert "default" not in routes and " via " not in routes, (space, routes)
             veths = run("ip", "-n", space, "-o", "link", "show", "type", "veth")
             for cable in (one for one in veths.splitlines() if SECOND[0] not in one):

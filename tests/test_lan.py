@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 import netlab
+import pytest
 from figures import within
 from netlab import lab
 from nodes import await_component, until
@@ -73,6 +74,36 @@ def test_with_two_cards_they_meet_on_their_common_network_and_say_so(lab, monkey
     assert lan.nodes[1].is_ready()  # It names its address on the LAN.
     await_component(lan.nodes)
     lan.finish(lan.add(4))
+
+
+@pytest.mark.parametrize("routes", ["default", "0.0.0.0/1 128.0.0.0/1 10.9.0.0/16"])
+def test_a_vpn_that_has_the_way_out_hides_nobody_on_the_lan(lab, routes):
+    lan = lab(2, is_up=False)
+    for node in lan.nodes:
+        node.add_card("10.8.0.2")
+        for route in routes.split():
+            node.ip("route", "add", route, "dev", netlab.SECOND[0])
+    lan.start()  # Each names its address on the LAN.
+    lan.finish(lan.add(4))
+
+
+def test_behind_a_firewall_a_node_says_why_it_is_alone_and_what_it_says_helps(lab):
+    lan = lab(2, is_up=False)
+    shut, other = lan.nodes
+    shut.shut_port()
+    for node in lan.nodes:
+        node.change_program("node/discovery", "ALONE_S = 5.0")
+        node.start()
+    for node in lan.nodes:
+        until("it says why", lambda node=node: "7117 through" in node.printed())
+    assert shut.address + ": it doesn't answer: is it on, and" in other.printed()
+    code, out, _ = other.ask("doctor")
+    assert code == 1 and shut.address.encode() in out
+    assert b"is port 7117 open" in shut.ask("doctor")[1]
+    shut.env["LEORONIC_PEERS"] = other.address
+    shut.restart()
+    await_component(lan.nodes)
+    lan.finish(lan.add(4, by=1))
 
 
 def test_a_switch_that_drops_large_packets_harms_nothing(lab):
