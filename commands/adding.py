@@ -80,7 +80,7 @@ def run(call: Call) -> Steps:
     except (GeneratorExit, No):  # whoever called has gone, or it can never start
         call.core.delete(bool, [record.key])  # A node that stops tells nobody.
         raise
-    call.control.added_by(call.shell).discard(record.key)
+    call.control.forget(call.shell, [record.key])
     how = queue.detail(bad[0]) if bad else {}
     if bad and not how.get("err", (0, ""))[0]:  # it hasn't said why itself
         call.err(queue.ending(bad[0]))
@@ -99,7 +99,7 @@ def map_(call: Call) -> Steps:
     added = yield from _add(call, (yield from _make(call, has_values=True)))
     keys = [record.key for record in added]
     bad = yield from queue.attend(call, added, BOTH)
-    call.control.added_by(call.shell).difference_update(keys)
+    call.control.forget(call.shell, keys)
     return queue.tell(call, list(map(queue.ending, bad)))
 
 
@@ -140,8 +140,8 @@ def add_task(call: Call) -> Steps:
 def task_format(call: Call) -> Steps:
     """leoronic_task_format: print the fields of a task, all conditions, an example."""
     call.words(0, 0)
-    fields = str(add_task.__doc__).partition("\n\n")[2].replace("\n    ", "\n").strip()
-    yield from call.pour([fields + "\n\nConditions:\n"])
+    fields = control.help_of(add_task).partition("\n\n")[2]
+    yield from call.pour([fields + "\nConditions:\n"])
     for usage, meaning in conditions.HELP.items():
         call.line("  " + usage)
         call.line("      " + meaning)

@@ -103,7 +103,7 @@ class Call:
         self.aside, self.change = self.role.loop.aside, control.changed.wait
         self.name = ""  # of the verb; '': the request isn't whole yet
         self.args: list[str] = []
-        self.cwd = self.tty = self.shell = self._help = ""
+        self.cwd = self.tty = self.shell = ""
         self.columns, self.lines = 80, 24  # of the terminal
         self.width = 0  # its columns if stdout is one
         self.out = bytearray()
@@ -154,16 +154,16 @@ class Call:
         self.columns = int(columns) if is_size(columns) else 80
         self.lines = int(lines) if is_size(lines) else 24
         self.width = self.columns if "1" in self.tty else 0
-        verb = self.control.verbs.get(self.name)
-        self._help = re.sub(r"\n    ", "\n", str(verb.__doc__)).strip() + "\n"
         is_own = self.name in OWN or (self.name in OWN_ALONE and not self.args)
+        verb = self.control.verbs.get(self.name)
         if self.control.is_ghosts and not is_own:
             steps = pass_on(self, request)
         elif verb is None:
             self.err("this node's Leoronic is too old for that. Start it again")
             return self.end(2)
         else:
-            steps = self.pour([self._help]) if self.args == ["--help"] else verb(self)
+            is_help = self.args == ["--help"]
+            steps = self.pour([help_of(verb)]) if is_help else verb(self)
         self._verb = self._serve(steps)
         follow(self._verb)
 
@@ -191,7 +191,9 @@ class Call:
 
     def misused(self, what: str) -> Wrong:
         """Say what is wrong with the arguments, and how the utility is called."""
-        usage = self._help.partition(":")[0].replace("\n", " ")
+        usage = (
+            help_of(self.control.verbs[self.name]).partition(":")[0].replace("\n", " ")
+        )
         return Wrong(f"{what}. Type: {usage}")
 
     def path(self, text: str) -> str:
@@ -390,6 +392,13 @@ class Control:
             found.intersection_update(self.role.core.queue.records)
         return found
 
+    def forget(self, shell: str, keys: Iterable[str]) -> None:
+        """Know that a shell has waited for tasks."""
+        found = self.added_by(shell)
+        found.difference_update(keys)
+        if not found:
+            found.clear()  # Only this gives its memory back.
+
 
 # --- calls where only a ghost is ------------------------------------------------------
 
@@ -411,6 +420,11 @@ def pass_on(call: Call, request: bytes) -> Steps:
         raise NoComrade(NOBODY if stream.error == UNREACHABLE else broke)
     call.is_over = True
     return 0
+
+
+def help_of(verb: Verb) -> str:
+    """Give the docstring of a verb, as a user is shown it."""
+    return str(verb.__doc__).replace("\n    ", "\n").strip() + "\n"
 
 
 def verbs_of(*modules: Any) -> dict[str, Verb]:

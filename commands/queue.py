@@ -468,7 +468,7 @@ def wait(call: Call) -> Steps:
     acked = yield core.sync
     if acked.error:
         call.err(f"they are over, but a restart may forget that: {acked.error}")
-    call.control.added_by(call.shell).difference_update(told)
+    call.control.forget(call.shell, told)
     return tell(call, list(map(ending, bad)))
 
 

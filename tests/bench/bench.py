@@ -90,10 +90,10 @@ def seconds(command, **more):
     return time.monotonic() - began
 
 
-def xargs(command="true"):
-    """Give tasks per second of xargs: fork and exec of bash, on two processors."""
+def xargs(node, command="true"):
+    """Give tasks per second of xargs, in the environment of a node's tasks."""
     script = "seq %d | xargs -P2 -n1 bash -c '%s'" % (options.tasks, command)
-    return options.tasks / seconds(["bash", "-c", script])
+    return options.tasks / timed(node, script)
 
 
 def rate(node, command="true", after=""):
@@ -110,7 +110,9 @@ def one_node():
     with ExitStack() as stack:
         (node,) = cluster(stack, 1, cores=2)
         for command, after in (("true", ""), ("echo $HOME", ""), ("echo $HOME", fetch)):
-            found = beside(partial(xargs, command), partial(rate, node, command, after))
+            found = beside(
+                partial(xargs, node, command), partial(rate, node, command, after)
+            )
             what = "`%s`" % command + ", each output fetched" * bool(after)
             row(f"one node, {options.tasks} x {what}, tasks/s", *found, "xargs -P2")
             if command == "true":
@@ -134,7 +136,7 @@ def three_nodes():
     with ExitStack() as stack:
         nodes = cluster(stack, 3, cores=1)
         rate(nodes[0])
-        found = beside(xargs, lambda: rate(nodes[0]))
+        found = beside(partial(xargs, nodes[0]), partial(rate, nodes[0]))
     row("three comrades on this machine, tasks/s", *found, "xargs -P2")
 
 
