@@ -235,9 +235,11 @@ class Comrade(Machine):
         super().send(peer, kind, fields)
         self.relay.send(peer, kind, fields)
 
-    def neighbours(self) -> list[str]:
-        """Give the nodes that may have any content."""
-        return sorted(self.core.members.component - {self.core.me.node_id})
+    def holders(self, node: str) -> list[str]:
+        """Give the nodes that may have a content; this one, or writer, first."""
+        members = self.core.members
+        first = members.present.get(node, node)
+        return [first, *sorted(members.component - {first, members.node_id})]
 
     def shown_name(self) -> str:
         """Give this node's name as users see it."""

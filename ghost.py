@@ -177,9 +177,9 @@ class Ghost(Machine):
             body = self._printed[digest]
             self.send(peer, "OUTPUT", {"digest": digest, "body": body})
 
-    def neighbours(self) -> list[str]:
-        """Give the nodes that may have any content."""
-        return [RELAY]
+    def holders(self, node: str) -> list[str]:
+        """Give the nodes that may have a content."""
+        return [node, RELAY]
 
     def shown_name(self) -> str:
         """Give this ghost's name."""

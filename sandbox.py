@@ -58,6 +58,7 @@ CUT = b"\n[leoronic: %d bytes were dropped here: this node's disk was full]\n"
 MARKS = 100000  # that a node has: its process number, then five digits, in 32 bits
 NEAR = 100  # process numbers are looked at one by one; of more, all that there are
 PROCESSES_LEFT = 256  # of this user's limit: for node and logins, whatever tasks do
+LIMITS = resource.RLIMIT_NPROC, resource.RLIMIT_RTTIME  # of its processes, and its mark
 OOM_SCORE = b"500"  # of 1000: the kernel takes tasks before their node
 SCORE = "/proc/self/oom_score_adj"
 
@@ -308,10 +309,6 @@ class Sandbox:
                 self._copier.do(partial(os.waitpid, pid, 0))
         loop.on_signals([signal.SIGCHLD], self.reap)
         self._copier.do(partial(self._clear, os.listdir(self._folder)))
-        most, hard = resource.getrlimit(resource.RLIMIT_NPROC)
-        if most > 0:  # a fork bomb fails before logins and watcher do
-            most = max(most - PROCESSES_LEFT, most * 3 // 4)
-            resource.setrlimit(resource.RLIMIT_NPROC, (most, hard))
 
     def _watch(self) -> None:
         end, self._life = os.pipe()
@@ -502,18 +499,23 @@ class Sandbox:
 
     def _spawn(self, mark: int, words: list[str], environ: Any, fds: Any) -> int:
         """Start a bash as its user would, but with a mark; `fds`: stdout, stderr."""
-        # What it must inherit is ours for a moment.
-        own = resource.getrlimit(resource.RLIMIT_RTTIME)
+        # What it must inherit is ours for a moment. A fork bomb is to fail before this
+        # node, its watcher and logins do.
+        own = {kind: resource.getrlimit(kind) for kind in LIMITS}
+        most = own[resource.RLIMIT_NPROC][0]
+        most = max(most - PROCESSES_LEFT, most * 3 // 4) if most > 0 else most
         umask = os.umask(self._owner.user_umask)
         try:
             with contextlib.suppress(OSError):  # ours is higher
                 os.write(self._score, OOM_SCORE)
             with contextlib.suppress(ValueError):  # the user's limit is lower: no mark
-                resource.setrlimit(resource.RLIMIT_RTTIME, (mark, own[1]))
+                for kind, limit in zip(LIMITS, (most, mark)):
+                    resource.setrlimit(kind, (limit, own[kind][1]))
             return spawn(words, environ, (self._nothing, *fds), self._paths[words[0]])
         finally:
             os.umask(umask)
-            resource.setrlimit(resource.RLIMIT_RTTIME, own)
+            for kind in LIMITS:
+                resource.setrlimit(kind, own[kind])
             with contextlib.suppress(OSError):
                 os.write(self._score, self._own_score)
 

@@ -267,7 +267,7 @@ class Core(Node):
         """Do a part in each turn of the loop; False: it waits for the disk."""
         keys: list[str] = []
         new: dict[str, Record] = {}
-        label = "/%d-%s" % (self._tasks + 1, self.me.writer)
+        label, size = "/%d-%s" % (self._tasks + 1, self.me.writer), 0
         tasks.reverse()
         try:
             while tasks:
@@ -275,9 +275,10 @@ class Core(Node):
                 keys.append(record.key)
                 if record.key not in new and record.key not in self.queue.records:
                     new[record.key], self._names[record.name] = record, record.key
+                    size += len(record.command + taskqueue.encode_needs(record.needs))
                 if len(keys) % SLICE == 0:
                     yield True
-            yield from self._write(new)
+            yield from self._write(new, size)
         except ValueError as problem:
             self.emit(Acked(ticket, [], str(problem)))
         else:
@@ -292,11 +293,11 @@ class Core(Node):
         for record in new.values():
             self._names.pop(record.name, None)
 
-    def _write(self, new: dict[str, Record]) -> Iterator[bool]:
+    def _write(self, new: dict[str, Record], size: int) -> Iterator[bool]:
         """Write tasks that nobody knows of yet, in one transaction; or ValueError."""
         said: list[str] = []  # by the disk: what is wrong, or ''
         began = self.now
-        self.replicas.write(new, said.append)
+        self.replicas.write(new, said.append, size)
         while not (said or self.replicas.is_late(began)):
             yield False
         if said != [""]:

@@ -48,7 +48,7 @@ COPY_S = 3.0  # a grant waits so long for another comrade that knows of it
 PATIENCE_S = 1.9  # for another comrade's disk: 2 s with a turn
 DISK_RETRY_S = 2.0  # after a write that failed
 STUCK_S = 1.9  # a disk that owes an answer this long hangs: a busy one takes 0.1 s
-ROW_S = 0.0002  # ... and so much longer for each row: 30 times what it takes here
+BYTES_S = 400e3  # ... once it had the time to write at this rate: a poor USB stick
 ROWS_A_WRITE = 1000  # records in one batch: some ms to serialise
 PURGED = "purged/"  # in the meta that goes with a batch: a writer's intervals as JSON
 
@@ -129,7 +129,7 @@ class Replication:
         self._under_way: dict[int, tuple[float, Fields, OnWritten, int]] = {}
         self._purged = 0  # changes of PURGED that the disk has
         self._write_at = 0.0  # what nobody waits for; NEVER: such a write is under way
-        self._rows = 0  # of the longest write since the disk was idle
+        self._size = 0  # bytes of the longest write since the disk was idle
         self.is_stuck = False  # the disk hangs
         self._alone_since = -1.0
 
@@ -380,10 +380,10 @@ class Replication:
         self.dirty.clear()
         self._purged = self.queue.purged.changes
 
-    def write(self, rows: Fields, then: OnWritten) -> None:
-        """Write rows (of Persist) as one transaction; `then` gets an error or ''."""
+    def write(self, rows: Fields, then: OnWritten, size: int) -> None:
+        """Write rows of Persist, about so many bytes; `then` gets an error or ''."""
         purged, self._writes = self.queue.purged, self._writes + 1
-        self._rows = max(len(rows), self._rows if self._under_way else 0)
+        self._size = max(size + 100 * len(rows), self._size if self._under_way else 0)
         self._under_way[self._writes] = self.node.now, rows, then, self._purged
         # What is purged is on disk in the very batch that drops its rows, or before.
         changed = purged.since(self._purged) if self._purged < purged.changes else []
@@ -393,7 +393,7 @@ class Replication:
 
     def is_late(self, began: float) -> bool:
         """Say whether the disk should have answered a write that began then."""
-        return bool(self.is_due(began + STUCK_S + self._rows * ROW_S))
+        return bool(self.is_due(began + STUCK_S + self._size / BYTES_S))
 
     def save(self, keys: Iterable[str], then: OnWritten) -> None:
         """Write tasks as they are, or drop the rows of those that are gone."""
@@ -401,7 +401,7 @@ class Replication:
         rows = {key: records.text(key) if key in records else "" for key in keys}
         for key in rows:
             self.dirty.pop(key, None)
-        self.write(rows, then)
+        self.write(rows, then, sum(map(len, rows.values())))
 
     def sync(self, then: OnWritten) -> None:
         """Call `then` once all that is known now is on disk, or couldn't be written."""

@@ -80,7 +80,7 @@ Found = Union[None, bytes, str]  # a small output's bytes, or a file's path
 class Contents:
     """Files and outputs by their digest: had from other nodes, and given to them.
 
-    The owner has `neighbours()`: the nodes that may have any content.
+    The owner has `holders(node)`: who may have a content, that node first.
     """
 
     def __init__(self, loop: Loop, streams: Streams, store: Store, owner: Any) -> None:
@@ -129,7 +129,7 @@ class Contents:
         """Give a content that is here, or that `node` has, or another one."""
         is_file |= size > SMALL_OUTPUT_BYTES
         found = yield from self._look(digest, is_file)
-        for other in dict.fromkeys([node, *self._owner.neighbours()]):
+        for other in self._owner.holders(node):
             if found is None and other:
                 found = yield from self._fetch(digest, size, other, is_file)
         return found
@@ -326,10 +326,12 @@ def pack_file(full: str, path: str, was: Any = None) -> Iterator[bytes]:
             except OSError as problem:
                 why = words(problem)
             yield piece.ljust(most, b"\0")
+        yield bytes(-size % BLOCK_BYTES)
         now = os.fstat(file.fileno())
         if now.st_size <= size and now.st_mtime_ns != time:  # a log may grow
             why = why or "it changed while it was read"
-        yield bytes(-size % BLOCK_BYTES) + (_header(path, missing=why) if why else b"")
+        if why:
+            yield _header(path, missing=why)
 
 
 def _below(top: str, start: str, private: Sequence[str] | None = None) -> Iterator[str]:
@@ -413,7 +415,7 @@ class Unpacker:
         source: Any = SimpleNamespace(read=lambda size: next(slices, b""))
         try:
             tar: Any = tarfile.open(mode="r|", fileobj=source, encoding="utf-8")
-            member = tar.next()
+            member = tar.firstmember and tar.next()  # Before 3.11 there must be one.
             while member is not None:
                 why = self._fill_part(tar.extractfile(member)) if member.isreg() else ""
                 tar.members.clear()  # It would keep them all.
@@ -532,7 +534,7 @@ class Folder:
         self._private = (config.home, config.cookie_file, *program)
         # What tasks have left comes home in turn: two may want one name.
         self._home = loop.thread()
-        loop.aside(self._clean)(lambda *answer: None)
+        self._home.do(self._clean)
         streams.verbs.update(collect=self._collect, put=self._put)
 
     def _clean(self) -> None:
@@ -551,7 +553,7 @@ class Folder:
     def _put(self, stream: Stream, into: str, token: str) -> Steps[Fields]:
         """Take files into a directory, '' this one; the answer says what is odd."""
         place = (into, "") if into else (self._directory, SENT)
-        aside = self._home.aside if token else self._loop.aside
+        aside = self._home.aside if into else self._loop.aside
         new = yield aside(Unpacker, *place, token)
         yield aside(new.take, stream.pieces())
         return {"said": new.odd + new.missing}

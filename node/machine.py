@@ -6,7 +6,7 @@
     core <-- on_written, on_found, on_started, on_refused, on_ended --
 
 Rules. Decides nothing about tasks. What may block is done in threads. The two roles
-add a core, the links to others (`send`, `neighbours`) and `control`.
+add a core, the links to others (`send`, `holders`) and `control`.
 """
 
 from __future__ import annotations

@@ -34,8 +34,8 @@ class Keeper(Node):
         self.store.open()
         self.contents = Contents(net, self.streams, self.store, self)
 
-    def neighbours(self):
-        return [name for name in self.net.names if name != self.name]
+    def holders(self, node):
+        return [node, *sorted(set(self.net.names) - {node, self.name})]
 
     def put(self, data):
         return self.store.keep([data], len(data))
@@ -301,6 +301,20 @@ def test_a_file_that_changes_while_it_is_read_or_breaks_off_isnt_put_there(tmp_p
     into.take(halting(lambda: path.write_text("shorter")))
     assert into.missing == ["file: it changed while it was read"]
     assert os.listdir(str(top)) == [SENT]
+
+
+def test_a_file_that_goes_stale_while_it_is_read_spoils_no_other(tmp_path):
+    top, dest = tmp_path / "top", tmp_path / "dest"
+    top.mkdir()
+    for name in "abc":
+        (top / name).write_text(name)
+    looks, fstat = iter([0, 0, 0, 1]), os.fstat
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "fstat", lambda fd: fstat(-next(looks, 0) or fd))
+        pieces = list(pack(str(top), ".", {}))
+    into = Unpacker(str(dest))
+    into.take(pieces)
+    assert sorted(os.listdir(str(dest))) == ["a", "c"] and len(into.missing) == 1
 
 
 # --- names of necessary files ---------------------------------------------------------

@@ -157,7 +157,7 @@ def test_a_fork_bomb_ends_with_its_task_and_the_next_one_runs():
         time.sleep(1)
         assert len(processes_of(node.home)) < PROCESSES - 60  # there are some left
         with within(5, "a fork bomb: leoronic_nodes answers"):
-            assert node.ready()
+            assert node.ready() and node.add("true", NEVER, name="needs-a-thread")
         with within(10, "... all gone after leoronic_del_task", 10):
             node.call("leoronic_del_task", task)
             until("all are gone", lambda: len(processes_of(node.home)) <= before)

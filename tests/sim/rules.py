@@ -78,8 +78,8 @@ def begin_all(self, *args):
     LOOK(self, *args)
 
 
-def write_at_once(self, rows, then):
-    WRITE(self, rows, nothing)
+def write_at_once(self, rows, then, size):
+    WRITE(self, rows, nothing, size)
     then("")
 
 
