@@ -264,7 +264,7 @@ class Membership:
 
         Give the peers that don't promise what the others do.
         """
-        if self.links and self.is_due(self._beat_at):
+        while self.links and self.is_due(self._beat_at):  # Twice: that sets the next.
             self._beat_at = self.node.now + HEARTBEAT_S
             for peer in self.links:
                 self.send(peer, "HEARTBEAT", {"root": root(peer)})

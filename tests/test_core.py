@@ -134,6 +134,16 @@ def test_an_idle_comrade_sends_heartbeats_and_does_next_to_nothing_else_d5():
     assert costs[1] <= costs[0] + 20 and costs[0] < 500
 
 
+def test_a_comrade_whose_only_peer_falls_silent_does_not_think_that_it_slept():
+    lan = Lan(A, B)
+    lan.run(10)
+    core, due, said = lan.cores[A], lan.now, []
+    while due < lan.now + net.DEAD_S:
+        effects, due = core.tick(due)
+        said += [effect.kind for effect in effects]
+    assert said == ["HEARTBEAT"] * len(said) and len(said) >= 4
+
+
 def held(core):
     """Count the objects that a core holds, however deep."""
     found, seen = [core], {id(core)}
@@ -315,7 +325,7 @@ def test_a_list_that_was_refused_leaves_a_disk_that_takes_it_after_all():
 def test_a_disk_that_is_busy_with_a_long_list_does_not_hang():
     lan = Lan(A)
     lan.disks[A] = "hangs"
-    lan.add(count=20000, conditions=("worker:tag none",))
+    lan.add(count=2000, command="x" * 1000, conditions=("worker:tag none",))
     while not lan.writes:
         lan.run()
     lan.add()
