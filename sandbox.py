@@ -352,9 +352,13 @@ class Sandbox:
     def _see(self) -> tuple[int, int, list[int]]:
         """In a thread: try the disks; give what is free, and the kernel's kills."""
         os.chdir(self._config.directory)  # tasks begin there; it may be a new one
+        for folder in (self._config.directory, self._folder):
+            facts = os.statvfs(folder)  # The system would say that it is full.
+            if facts.f_files and facts.f_bavail and not facts.f_favail:
+                raise OSError("the disk of %s has no inodes left" % folder)
         with open(f"{self._folder}/probe-{os.getpid()}", "wb", 0) as probe:
             probe.write(bytes(4096))  # only this tells whether tasks can print
-        os.unlink(probe.name)  # Each look needs a free inode.
+        os.unlink(probe.name)
         return machine()[2], free_bytes("."), _numbers(*KILLS)
 
     def _on_seen(self, seen: Any, error: Any) -> None:

@@ -6,6 +6,7 @@ copied and empty disks in test_crash.py and test_cluster.py.
 
 import os
 import shutil
+import subprocess
 import time
 from contextlib import ExitStack
 from pathlib import Path
@@ -55,6 +56,22 @@ def test_full_disks_refuse_adds_and_end_tasks_and_lose_nothing_43_44(lab, count)
         rows = await_equal(lan.nodes, 30)
         assert sum(row["state"] == "done" for row in rows) == 6
         lan.ledger.check(tasks)
+
+
+@pytest.mark.parametrize("how", ["no inodes", "cleaned away"])
+def test_a_disk_that_fails_hands_its_tasks_back_and_says_why(lab, how):
+    """FIELD F23."""
+    lan = lab(2, is_up=False)
+    bad, good = lan.nodes
+    with small_disk(bad, "64m,nr_inodes=200") as disk:
+        lan.start()
+        script = "touch {1..200}" if how == "no inodes" else "rm -r ./*"
+        subprocess.run(["bash", "-c", script], cwd=str(disk), stderr=subprocess.DEVNULL)
+        tasks = good.add_all(["head -c 99999 /dev/zero; sleep 0.2"] * 20)
+        assert good.wait(*tasks) == 0, good.rows()
+        assert {row["node"] for row in good.rows()} == {good.name}
+        assert "this node takes no tasks: " in bad.printed()
+        assert b"old1: it takes no task: " in good.ask("doctor")[1]
 
 
 def test_a_healthy_network_starts_each_of_a_thousand_tasks_once_1(lab):

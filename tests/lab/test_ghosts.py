@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from figures import note, took, within
-from helpers import cpu_of
+from helpers import cpu_of, until
 
 LOST_S = 20.0  # from a ghost's silence until its tasks run elsewhere
 
@@ -83,6 +83,24 @@ def carried(machine):
     """Give the bytes that have passed a machine's cable, both ways."""
     (facts,) = json.loads(machine.ip("-j", "-s", "link", "show", "eth0"))
     return sum(facts["stats64"][way]["bytes"] for way in ("rx", "tx"))
+
+
+def test_a_comrade_and_a_ghost_of_one_machine_share_its_cores(lab):
+    """FIELD F16."""
+    lan = lab(1, is_up=False)
+    (comrade,), ghost = lan.nodes, lan.ghost()
+    ghost.prefix = comrade.prefix
+    for node in (comrade, ghost):
+        del node.env["LEORONIC_CORES"]
+        node.env["LEORONIC_RELAY_CORE"] = "off"
+        node.launch()
+        until("it is up", lambda node=node: " is ready" in node.printed())
+    cores = comrade.members()[comrade.address]["cores"]
+    tasks = lan.add(2 * cores, gated=True)
+    until("they run", lambda: len(lan.ledger.running()) >= cores)
+    time.sleep(1)
+    assert len(lan.ledger.running()) == cores
+    lan.finish(tasks)
 
 
 def test_an_idle_ghost_costs_next_to_nothing(lab):
