@@ -4,7 +4,7 @@
     Link    one connection: its socket, what waits to be sent, how it ended
 
 Rules. How frames are made and sealed is written here and nowhere else. Nothing here
-knows what a frame is for, but BYE. Nothing blocks.
+knows what a frame is for, but BYE and which ones may wait. Nothing blocks.
 
 A link gets the loop and an owner, and tells that what happens: `on_peer(link)` once the
 other end has proved itself, `on_frame(link, kind, fields)`, `on_ended(link)` once. The
@@ -49,6 +49,7 @@ FRAME_BYTES_MAX = 1 << 20  # a record with the longest command, escaped, fits
 PIECE_BYTES = 16 << 10  # on its way at once: 2 s at 64 kbit/s don't look like death
 SEND_BUFFER_BYTES = 64 << 10  # fills 100 Mbit/s at 5 ms
 WAITING_BYTES_MAX = 4 << 20  # a peer so far behind is closed; comparing makes it good
+SMALL_BYTES = 1000  # of a stream's answer that needn't wait behind files
 READ_BYTES = 120 << 10  # at a time; from 128 KiB on, malloc asks the kernel each time
 
 OPTIONS = (
@@ -264,8 +265,7 @@ class Link:
 
     `node` and `writer` say who is there once it has proved itself; `ended` is set once
     all is over. What `send` gets leaves at the next `flush`: heartbeats, then all else
-    in its order. When nothing of it waits, what is in `bulk` goes, a piece at a time
-    (to begin, call `watch`).
+    in its order, and last the bytes of streams, a piece at a time.
     """
 
     is_expendable = True  # a bug in handling what it says costs the link, no more
@@ -313,6 +313,9 @@ class Link:
         """Queue a frame, unless it is too long. A BYE ends the link."""
         if self.ended is not None or self._is_leaving:
             return
+        if kind in ("DATA", "END") and fields["at"] + len(fields["body"]) > SMALL_BYTES:
+            self.bulk.append((kind, fields))
+            return self.watch()
         try:
             payload = encode(fields)
         except ValueError as problem:  # the record of a peer, a little too long

@@ -131,14 +131,14 @@ class Core(Node):
             self.close(peer, "stubborn")
         self._look_around()
         self._go_on()
-        self.executor.look(self.replicas.is_shared)
+        self.executor.look()
         is_busy = self.is_waiting() or self.executor.is_stopping
         if not is_busy and self.members.may_grant():
             ballot = self.members.facts["ballot"]
             self.scheduler.decide(self.now, self.members.is_gone, ballot)
             if self.now >= self._forget_at:
                 self._forget()
-        self.executor.look(self.replicas.is_shared)
+        self.executor.look()
         if self.members.has_gap:
             self.members.has_gap = False
             self.replicas.close_gap()
@@ -156,8 +156,11 @@ class Core(Node):
 
     def _forget(self) -> None:
         """Purge finished tasks that are too many, but for those still needed."""
-        excess, packed = self.queue.excess(FORGET), self.queue.records.packed
-        if excess and all(box.differs == 0 for box in self.replicas.comrades):
+        packed, keep = self.queue.records.packed, self.queue.keep
+        count = len(packed) - keep
+        is_many = count > keep / 100  # A purge costs a frame to each peer.
+        if is_many and all(box.differs == 0 for box in self.replicas.comrades):
+            excess = list(islice(packed, min(count, FORGET)))
             records, may_forget = self.queue.records, self.scheduler.may_forget
             kept = (k for k in excess if records[k].is_away or not may_forget(k))
             needed = dict.fromkeys(kept)

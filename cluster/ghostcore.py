@@ -182,7 +182,7 @@ class GhostCore(Node):
         self.turn_by(self.choice.due)
         if self._wanted is not None:
             self.executor.check(self._wanted)
-        self.executor.look(lambda key: True)
+        self.executor.look()
         if self.peer:
             self._keep_ends()
         self._forget()

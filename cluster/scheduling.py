@@ -167,7 +167,7 @@ class Scheduler:
         self._held: set[str] = set()  # conditions that hold on some worker
         self.searches: dict[str, Search] = {}
         self.passed: dict[str, float] = {}  # task -> since when others pass it
-        self._open: deque[Record] = deque()  # the unfinished, by age
+        self.unfinished: deque[Record] = deque()  # by age
         self._purged = 0
         self._grants = 0  # counts run keys (D8)
 
@@ -181,7 +181,7 @@ class Scheduler:
             for text in record.needs.conditions:
                 self._want(text, record.key, new is State.WAITING)
             if (new in UNFINISHED) != (old in UNFINISHED):
-                _put(self._open, record, new in UNFINISHED)
+                _put(self.unfinished, record, new in UNFINISHED)
             for text in list(self.searches):
                 self._note(text, record, is_new=old is None)
         if new is State.WAITING:
@@ -293,7 +293,7 @@ class Scheduler:
         """Look again at tasks with a condition that stand in no line, or at some."""
         keys = self.wanted.get(text) or self._awaited.get(text, set())
         if text == conditions.IS_FIRST:
-            only = [record.key for record in islice(self._open, 1)]
+            only = [record.key for record in islice(self.unfinished, 1)]
         keys = keys if only is None else keys.intersection(only)
         found = [self.queue.records.live[key] for key in keys]
         found = [record for record in found if record.line is None]
@@ -309,7 +309,7 @@ class Scheduler:
         if conditions.is_worker(text):
             return text in self._held
         if text == conditions.IS_FIRST:
-            return self.first() is record
+            return bool(self.unfinished) and self.unfinished[0] is record
         search = self.search_of(text)
         if search is not None:
             return search.left is None and search.roots <= {record.root}
@@ -317,10 +317,6 @@ class Scheduler:
         other = self.queue.newest(root)
         is_known = other is not None or self.queue.purged.covers(root)
         return is_known and not waits_for(text, other)
-
-    def first(self) -> Record | None:
-        """Give the oldest task that isn't complete."""
-        return self._open[0] if self._open else None
 
     def search_of(self, text: str) -> Search | None:
         """Give the search of a condition on many tasks; None: it is on one."""

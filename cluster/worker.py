@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from collections import namedtuple
 from itertools import accumulate, takewhile
-from typing import Any, Callable, Iterable, NamedTuple, Sequence
+from typing import Any, Iterable, NamedTuple, Sequence
 
 from taskqueue import File, Phase, Queue, Record, State, canonical, run_order
 
@@ -46,8 +46,6 @@ STALE = "granted by a leader of an older term"
 ELSEWHERE = "granted by a leader that didn't know of another run"
 NO_ROOM = "granted by a leader that didn't see what runs there"
 NO_FILE = "a file that it needs isn't here yet"
-
-IsShared = Callable[[str], bool]  # does another comrade know of a task as it is?
 
 # --- effects: what the role of a node is to do, and -> what the core is told then -----
 
@@ -152,7 +150,7 @@ class Executor:
 
     # --- starting and stopping runs, as the records say -------------------------------
 
-    def look(self, is_shared: IsShared) -> None:
+    def look(self) -> None:
         """Act on all records that changed, and on what waits to start."""
         records, offer = self.queue.records, self.offer
         for digest in self.files.intersection(self._lacked):  # It has come.
@@ -165,7 +163,7 @@ class Executor:
                 if run_key in self.mine:
                     self._look_at_own(record, run_key)
                 elif run.worker == self.writer and run.phase is Phase.GRANTED:
-                    self._look_at_grant(record, run_key, is_shared)
+                    self._look_at_grant(record, run_key)
         for run_key, key in self.mine.items():
             if key not in records:
                 self.kill(run_key, SUPERFLUOUS, KILL_GRACE_S)
@@ -181,9 +179,10 @@ class Executor:
         if why:
             self.kill(run_key, why, KILL_GRACE_S)
 
-    def _look_at_grant(self, record: Record, run: str, is_shared: IsShared) -> None:
+    def _look_at_grant(self, record: Record, run: str) -> None:
         """Start a run, or hand its grant back, or look at it again in the next turn."""
         attempt, term, leader, _ = run_order(run)
+        is_shared = self.node.replicas.is_shared
         why = self.hindrance or self.offer["stuck"] or unwanted(record, run)
         if term < self.term:
             why = STALE

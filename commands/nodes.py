@@ -18,6 +18,7 @@ import re
 import stat
 import time
 from contextlib import closing
+from itertools import islice
 from typing import Any, Dict, Iterator, Tuple
 
 from cluster.membership import in_order
@@ -329,8 +330,8 @@ def known_nodes(call: Call) -> Steps:
 
 def health_of_core(core: Core) -> dict[str, Any]:
     """Give what a comrade answers about the queue and its workers."""
-    workers, open_ = core.scheduler.workers.values(), queue.unfinished(core)[:HOPELESS]
-    never = {one.shown: queue.impossible(core, one) for one in open_}
+    workers, open_ = core.scheduler.workers.values(), core.scheduler.unfinished
+    never = {r.shown: queue.impossible(core, r) for r in islice(open_, HOPELESS)}
     return {
         "failing_runs": [w.name for w in workers if core.scheduler.is_failing(w)],
         "never": {shown: why for shown, why in never.items() if why},

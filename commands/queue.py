@@ -20,7 +20,7 @@ from __future__ import annotations
 import json
 import time
 from functools import partial
-from itertools import chain
+from itertools import chain, islice
 from types import SimpleNamespace
 from typing import Any, Iterable, Iterator, Tuple
 
@@ -120,12 +120,6 @@ def newest_tries(call: Call, keys: Iterable[str]) -> Steps:
         found[record.root] = queue.newest(record.root)
         yield from call.turn()
     return list(found.values())
-
-
-def unfinished(core: Core) -> list[Record]:
-    """Give what waits or runs, oldest first."""
-    live = core.queue.records.live.values()
-    return sorted(record for record in live if record.state in UNFINISHED)
 
 
 def last_failed(core: Core, most: int) -> list[Record]:
@@ -352,8 +346,7 @@ def _condition(core: Core, record: Record, text: str) -> Why:
 def _awaited(core: Core, text: str, record: Record) -> list[Record]:
     """Give the newest tries of the tasks that a condition still waits for."""
     if text == conditions.IS_FIRST:
-        first = core.scheduler.first()
-        return [first] if first is not None and first is not record else []
+        return [r for r in islice(core.scheduler.unfinished, 1) if r is not record]
     search = core.scheduler.search_of(text)
     roots = search.roots if search is not None else {text.split()[1]}
     found = (core.queue.newest(root) for root in sorted(roots - {record.root}))
@@ -454,8 +447,9 @@ def wait(call: Call) -> Steps:
     deadline = core.now + seconds if options else NEVER
     if "all" in words or not words:
         told = set(call.control.added_by(call.shell))
-        waited = sorted((yield from newest_tries(call, told)))
-        waited = unfinished(core) + [r for r in waited if r.state is State.FAILED]
+        tries = sorted((yield from newest_tries(call, told)))
+        failed = [record for record in tries if record.state is State.FAILED]
+        waited = [*core.scheduler.unfinished, *failed]
     else:
         waited = yield from meant(call, words)
         told = {record.key for record in waited}
@@ -633,7 +627,7 @@ def del_task(call: Call) -> Steps:
     options, words = call.words(1, MANY, "yes")
     problems: list[str] = []
     if "all" in words:
-        chosen = unfinished(core)
+        chosen = list(core.scheduler.unfinished)
         running = sum(1 for record in chosen if record.state is State.RUNNING)
         if chosen and not options:
             what = f"that deletes {counted(len(chosen))}, {running} of them running. "

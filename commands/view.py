@@ -171,7 +171,7 @@ def waits(call: Call) -> Steps:
     """What waits for what: tasks with their states, and who waits for whom."""
     found: dict[str, list[Any]] = {}
     arrows = []
-    for record in queue.unfinished(call.core):
+    for record in list(call.core.scheduler.unfinished):
         for other in queue.waits_for(call.core, record)[:SHOWN_MAX]:
             arrows.append([record.shown, other.shown])
             for one in (record, other):

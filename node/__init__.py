@@ -41,7 +41,6 @@ def _start(module: str, arguments: "list[str]") -> int:
     for number in (_signal.SIGINT, _signal.SIGTERM, _signal.SIGHUP):
         if _signal.getsignal(number) != _signal.SIG_IGN:  # until the role hears them
             _signal.signal(number, lambda number, frame: os._exit(0))
-    sys.argv[1:] = arguments
     role = __import__(module, fromlist=["main"])
     from node.loop import Quit, say
 

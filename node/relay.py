@@ -57,7 +57,7 @@ class Relay:
         self._loop = loop
         self._reader, self._writer = loop.thread(), loop.thread()
         self._process: Any = None  # a Popen, while there is a relay
-        self._way: Any = None  # for sockets
+        self._way: Any = None  # its stdout: its port comes that way, and sockets go
         self._ghosts: Any = None  # a proxy
 
     def adopt(self, link: net.Link) -> None:
@@ -88,9 +88,8 @@ class Relay:
         import subprocess
 
         self._way, theirs = socket.socketpair()
-        words, pipe = command("node.relay"), subprocess.PIPE
-        words += [self._home, str(theirs.fileno())]
-        how: Any = dict(stdin=pipe, stdout=pipe, pass_fds=[theirs.fileno()], bufsize=0)
+        words = [*command("node.relay"), self._home]
+        how: Any = dict(stdin=subprocess.PIPE, stdout=theirs, bufsize=0)
         with theirs:  # a session of its own: Ctrl-C isn't for the relay
             self._process = subprocess.Popen(words, start_new_session=True, **how)
         self._writer.do(self._connect, self._on_told)
@@ -102,7 +101,7 @@ class Relay:
 
         key = os.urandom(KEY_BYTES)
         self._process.stdin.write(key)
-        port = int(self._process.stdout.readline())
+        port = int(self._way.recv(16))
         BaseManager.register("ghosts")
         manager: Any = BaseManager(("127.0.0.1", port), key)
         manager.connect()
@@ -155,13 +154,13 @@ class Relay:
 class Ghosts:
     """The relay's end: the links of all ghosts."""
 
-    def __init__(self, home: str, way: socket.socket) -> None:
+    def __init__(self, home: str) -> None:
         self.log = LogFile(os.path.join(home, "log"))
         self.loop = Loop(self.tick, self.log.write)
         self.links: dict[str, net.Link] = {}
         self.streams = Streams(RELAY, self.loop, self.links, self)
         Contents(self.loop, self.streams, Store(home, self.loop), self)
-        self._way = way
+        self._way = socket.socket(fileno=1)
         self._calls: SimpleQueue[Any] = SimpleQueue()  # that the comrade is to get
         self._heard_at = clock()  # the comrade
         self.loop.watch(0, self._end)
@@ -228,19 +227,18 @@ class Ghosts:
         """Send a frame to a ghost, if it is still there."""
         self._heard_at = clock()
         if peer in self.links:
-            self.streams.pass_on(peer, kind, fields)
+            self.send(peer, kind, fields)
 
 
 def main(arguments: list[str]) -> None:
-    """Be the relay of a comrade, whose key comes over stdin: HOME SOCKET."""
+    """Be the relay of a comrade, whose key comes over stdin: HOME."""
     from multiprocessing.managers import BaseManager
 
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # it ends with the comrade
-    home, way = arguments
-    key, ghosts = os.read(0, KEY_BYTES), Ghosts(home, socket.socket(fileno=int(way)))
+    key, ghosts = os.read(0, KEY_BYTES), Ghosts(*arguments)
     BaseManager.register("ghosts", lambda: ghosts)
     server: Any = BaseManager(("127.0.0.1", 0), key).get_server()
     Thread(target=server.serve_forever, daemon=True).start()
-    print(server.address[1], flush=True)
+    os.write(1, b"%d" % server.address[1])
     ghosts.loop.run()
     ghosts.log.close(CLOSE_S)

@@ -42,7 +42,6 @@ WINDOW_BYTES_MAX = 4 << 20  # fills 1 Gbit/s also where a busy node answers in 3
 QUICK_S = 0.2  # a window that took less grows
 SERVER_WAIT_S = 3600.0  # the opener says when it gives up, if it can
 LOOK_S = 1.0  # while there are streams, it is looked so often whether they go on
-SMALL_BYTES = 1000  # of an answer that needn't wait behind files
 
 UNREACHABLE = "it can't be reached"
 CUT = "the link to it broke"
@@ -252,7 +251,7 @@ class Streams:
         elif way == "":
             self._take(kind, fields)
         elif way is not None and way != peer:
-            self.pass_on(way, kind, fields)
+            self._owner.send(way, kind, fields)
         elif kind != "END":
             back = {"to": fields["by"], "by": fields["to"], "n": -fields["n"], "at": 0}
             self.on_frame("", "END", dict(back, error=UNREACHABLE, body=b""))
@@ -273,19 +272,6 @@ class Streams:
                 stream.end(net.encode(answer, NEVER))
         except (KeyError, OSError, TypeError, ValueError) as problem:
             stream.close(words(problem))
-
-    def pass_on(self, peer: str, kind: str, fields: Fields) -> None:
-        """Send a frame to a peer: bytes in the bulk lane, the rest at once.
-
-        Bytes that are few and the first ones count as the rest.
-        """
-        link = self._links.get(peer)  # None: of a ghost, the relay has it
-        is_first = fields.get("at") == 0 and len(fields["body"]) <= SMALL_BYTES
-        if link is None or "body" not in fields or is_first:
-            self._owner.send(peer, kind, fields)
-        else:
-            link.bulk.append((kind, fields))
-            link.watch()
 
     def way_to(self, node: str) -> tuple[str | None, net.Link | None]:
         """Give the peer that leads to a node, and the link to it."""

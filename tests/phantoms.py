@@ -104,7 +104,7 @@ class Phantoms:
         self.all = [Phantom(self, n) for n in range(count)]
         for phantom in self.all:
             phantom.core.begin(addresses, clock())
-            phantom.core.choice.find(addresses, clock())
+            any(map(phantom.core.choice.find, addresses))
 
     def tick(self) -> float:
         now = clock()
