@@ -269,8 +269,8 @@ class Run:
 class Sandbox:
     """All runs of one node.
 
-    `owner` is told of their ends (`on_run_ended`) and of a disk that fails
-    (`on_trouble`); it knows how users see this node (`shown_name`), and `user_umask`.
+    `owner` is told of their ends (`on_run_ended`); it knows how users see this node
+    (`shown_name`), and `user_umask`.
     """
 
     def __init__(self, loop: Loop, config: Any, executor: Any, files: Any, owner: Any):
@@ -296,6 +296,7 @@ class Sandbox:
         self._on_hang = partial(self._know, HANGS)
         self._memory = self._free = 0  # bytes that are free, in memory and on disk
         self._kills: list[int] = []
+        self._was_read_only: dict[str, int] = {}  # folders, at the first look
         os.makedirs(self._folder, 0o700, exist_ok=True)
         for fd in map(int, os.listdir("/proc/self/fd")):
             with contextlib.suppress(OSError):
@@ -356,6 +357,9 @@ class Sandbox:
             facts = os.statvfs(folder)  # The system would say that it is full.
             if facts.f_files and facts.f_bavail and not facts.f_favail:
                 raise OSError("the disk of %s has no inodes left" % folder)
+            is_read_only = facts.f_flag & os.ST_RDONLY
+            if is_read_only > self._was_read_only.setdefault(folder, is_read_only):
+                raise OSError("the disk of %s has become read-only" % folder)
         with open(f"{self._folder}/probe-{os.getpid()}", "wb", 0) as probe:
             probe.write(bytes(4096))  # only this tells whether tasks can print
         os.unlink(probe.name)
@@ -373,7 +377,7 @@ class Sandbox:
             self._loop.timers[self.look] = clock() + LOOK_S
         if trouble != self._trouble:
             self._trouble = trouble
-            self._owner.on_trouble(trouble, "work")
+            self._executor.on_disk(trouble, "work")
         for run in [run for run in self._runs.values() if trouble and not run.pid]:
             run.go_on(None, ValueError(trouble))
         waiting, self._waiting = self._waiting, []

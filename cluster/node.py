@@ -100,7 +100,6 @@ class Node:
 
     def on_stuck(self, is_stuck: bool) -> None:
         """The disk owes an answer for long, or has given it."""
-        self.emit(worker.Log(HANGS if is_stuck else "the disk answers"))
         self.executor.on_disk(HANGS * is_stuck, "queue")
         self.turn_by(self.now)
 

@@ -126,7 +126,7 @@ class Executor:
         self.offer["tags"] = clipped({*self.offer["tags"], *add} - {*remove})
         self.check_at = 0.0
 
-    def on_disk(self, trouble: str, which: str = "state") -> None:
+    def on_disk(self, trouble: str, which: str) -> None:
         """A disk of this node fails, in words, or works again ('')."""
         self._troubles[which] = trouble
         self.offer["stuck"] = max(self._troubles.values())

@@ -39,7 +39,8 @@ class Machine:
         self.config = config
         self.log = LogFile(os.path.join(config.home, "log"))
         self.loop = Loop(self.tick, self.log.write)
-        self.store = Store(config.home, self.loop, self.on_trouble)
+        self.store = Store(config.home, self.loop, self._on_trouble)
+        self._stuck = ""  # why this node takes no tasks, as its user knows
         for notice in filter(None, [settings.place_notice(config), *self.store.open()]):
             self.tell(notice)
         self.stop_by: float | None = None
@@ -84,9 +85,16 @@ class Machine:
         effects, _ = self.core.tick(clock())
         for effect in effects:
             PERFORM[type(effect).__name__](self, effect)
+        stuck = self.core.executor.offer["stuck"]
+        if stuck != self._stuck:
+            self._stuck, works = stuck, "the disk works again; this node takes tasks"
+            self.tell("this node takes no tasks: " + stuck if stuck else works)
         self.control.flush()
         net.flush(self._links.values())
         return float(self.core.next_at)  # It may have been answered at once.
+
+    def _on_trouble(self, why: str) -> None:
+        self.core.executor.on_disk(why, "state")
 
     def tell(self, text: str) -> None:
         """Say something to the user and to the log."""
@@ -175,16 +183,6 @@ class Machine:
         if how not in ("", None, HOME):
             self.tell("%s: %s" % (record.shown, how))
         self.core.on_brought(record.key, run_key, how)
-
-    def on_trouble(self, why: str, disk: str = "state") -> None:
-        """A disk fails, or works again ('')."""
-        executor = self.core.executor
-        former = executor.offer["stuck"]
-        executor.on_disk(why, disk)
-        stuck = executor.offer["stuck"]
-        if stuck != former:
-            works = "the disk works again; this node takes tasks"
-            self.tell("this node takes no tasks: " + stuck if stuck else works)
 
 
 # What is done for each effect of a core's (cluster/worker.py), by either role.

@@ -39,7 +39,7 @@ class Box(Told):
         self.offer = {"name": "me", "address": "127.0.0.1", "tags": ["gpu"]}
         self.ends, self.said, self.count, self.killed = {}, [], 0, {}
         self.small, self.user_umask = {"": b""}, 0o022
-        self.on_trouble = lambda why, disk: self.said.append(why)
+        self.on_disk = lambda why, disk: self.said.append(why)
         self.shown_name = lambda: "me@here"
         self.loop = Loop(lambda: None, self.said.append)
         facts = dict(home=str(self.home), directory=str(self.work), nice=0, memory=None)

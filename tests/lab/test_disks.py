@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from figures import took, within
 from helpers import memory_of, processes_of, until
-from netlab import NEVER, fill, small_disk
+from netlab import NEVER, fill, run, small_disk
 from nodes import await_component, await_equal, of_user
 
 LONG = "x" * 30000  # a command that takes room
@@ -72,6 +72,17 @@ def test_a_disk_that_fails_hands_its_tasks_back_and_says_why(lab, how):
         assert {row["node"] for row in good.rows()} == {good.name}
         assert "this node takes no tasks: " in bad.printed()
         assert b"old1: it takes no task: " in good.ask("doctor")[1]
+
+
+def test_a_working_directory_that_becomes_read_only_fails_no_task(lab, request):
+    lan = lab(2, is_up=False)
+    bad, good = lan.nodes
+    run("mount", "-t", "tmpfs", "none", str(bad.directory))
+    request.addfinalizer(lambda: run("umount", "-l", str(bad.directory)))
+    lan.start()
+    run("mount", "-o", "remount,ro", str(bad.directory))
+    assert good.wait(*good.add_all(["touch x && sleep 0.2"] * 20)) == 0
+    assert "has become read-only" in bad.printed()
 
 
 def test_a_healthy_network_starts_each_of_a_thousand_tasks_once_1(lab):
