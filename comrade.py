@@ -286,17 +286,18 @@ def detach(config: settings.Settings) -> int:
     os.close(ready_in)
     os.setsid()
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    log = os.path.join(config.home, "log")
+    comrade, log = Comrade(config), os.path.join(config.home, "log")
 
     def on_ready(line: str) -> None:
         show("%s\nleoronic: pid %d, log %s\n" % (line, os.getpid(), log))
         fd = open_log(log)
         os.dup2(fd, 1)
         os.dup2(fd, 2)
+        comrade.is_detached = True
         os.write(ready_out, b"1")
         os.close(ready_out)
 
-    Comrade(config).run(on_ready)
+    comrade.run(on_ready)
     return 0
 
 

@@ -6,8 +6,8 @@
     Folder     the working directory of this node, for whoever asks
     Copies     the necessary files of runs, in that directory
 
-Rules. What touches a disk is done in a thread. Each transfer has its own, for a
-directory of the user's may lie on a file server that hangs.
+Rules. What touches a disk is done in a thread. A transfer has its own, for a directory
+of the user's may lie on a file server that hangs; only results come home in turn.
 
 How it works. A content is asked of one node after another until its digest is right;
 where it breaks off it begins anew at the next. What a tar has no field for stands in

@@ -33,6 +33,7 @@ class Machine:
 
     core: Any
     control: Any
+    is_detached = False  # its stderr is the log
 
     def __init__(self, config: settings.Settings) -> None:
         self.user_umask = os.umask(0o077)
@@ -99,7 +100,8 @@ class Machine:
     def tell(self, text: str) -> None:
         """Say something to the user and to the log."""
         self.log.write(text)
-        say(text)
+        if not self.is_detached:
+            say(text)
 
     def send(self, peer: str, kind: str, fields: net.Fields) -> None:
         """Send a frame to a peer that is still there; BYE ends the link."""

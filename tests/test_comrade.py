@@ -164,9 +164,12 @@ def test_in_the_background_it_outlives_its_terminal(new):
     os.waitpid(pid, 0)
     assert new.run("echo alive") == b"alive\n"
     assert os.getsid(int(comrade)) == int(comrade)
+    with Member("127.0.0.2", new.port, [new.address]):
+        until("it is met", lambda: len(new.ready()) == 2)
     assert new.ask("stop") == (0, b"", b"")
     until("it has stopped", lambda: not is_alive(comrade))
-    assert "stopped" in (new.home / "log").read_text()
+    logged = (new.home / "log").read_text()
+    assert logged.endswith(" stopped\n") and logged.count("has joined") == 1
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
