@@ -31,7 +31,7 @@ from functools import partial
 from itertools import islice
 from typing import Any, Callable, Dict, Iterable, Mapping
 
-from taskqueue import NUMBER_MAX, Queue, Record, canonical, leaf_of
+from taskqueue import FAN, NUMBER_MAX, Queue, Record, canonical, leaf_of
 
 WINDOW = 8  # frames under way to a peer
 SOON_S = 0.05  # what nobody waits for gathers so long before it is sent or written
@@ -40,8 +40,7 @@ FRAME_RECORDS = 200  # in one frame, and no more than ...
 FRAME_BYTES = 32768  # ... about this many bytes: 5 ms of a 64 Mbit/s link
 INTERVALS = 200  # of PURGED, in one frame; but all of a writer
 FILES = 1000  # digests of a mark, in one frame
-FAN = 256  # hashes of a level
-FAN_A_FRAME = 16  # of them shown with all that is below: 70 KB of a long queue
+FAN_A_FRAME = 16  # branches shown with all that is below: 70 KB of a long queue
 DIFFERS = 3  # heartbeats in a row with another root, then copies are compared again
 FIRST_WRITES = 30  # of a lone node: till then it begins only what the disk knows of
 COPY_S = 3.0  # a grant waits so long for another comrade that knows of it
@@ -80,7 +79,7 @@ class Outbox:
         self.came: dict[str, None] = {}  # tasks that it told of since its last mark
         self.files: set[str] = set()  # that it names for its next mark
         self.asked: list[Mark] = []  # by it; their files aren't here
-        self.differing: set[int] = set()  # leaves of the queue's hashes
+        self.differing: set[tuple[int, int]] = set()  # leaves of the queue's hashes
         self.differs = 0  # heartbeats in a row that showed another root
         self.was_equal = False  # one has shown the same
 
@@ -348,11 +347,11 @@ class Replication:
             box.rest[COMPARE] = None
 
     def _below(self, i: int) -> dict[str, str]:
-        leaves = self.queue.leaves[i * FAN : (i + 1) * FAN]
+        leaves = self.queue.leaves.get(i, ())
         return {str(j): "%x" % leaf for j, leaf in enumerate(leaves) if leaf}
 
     def _top(self, i: int) -> str:
-        return "%x" % sum(self.queue.leaves[i * FAN : (i + 1) * FAN])
+        return "%x" % sum(self.queue.leaves.get(i, ()))
 
     def _on_tree(self, box: Outbox, fields: Fields) -> None:
         """Compare the upper hashes; answer what is below those that differ."""
@@ -364,9 +363,9 @@ class Replication:
     def _on_leaf(self, box: Outbox, fields: Fields) -> None:
         """Compare the lower ones; send what is here in those that differ."""
         for i, theirs in fields["k"].items():
-            ours = self._below(int(i)) if 0 <= int(i) < FAN else {}
-            differing = [int(j) for j, leaf in ours.items() if theirs.get(j) != leaf]
-            box.differing.update(int(i) * FAN + j for j in differing)
+            for j, leaf in self._below(int(i)).items():
+                if theirs.get(j) != leaf:
+                    box.differing.add((int(i), int(j)))
 
     # --- the disk ---------------------------------------------------------------------
 

@@ -15,7 +15,7 @@ import net
 from cluster import worker
 from cluster.core import Acked, Core
 from sandbox import Ended
-from taskqueue import File, Needs, NewTask, Phase, canonical, encode_needs
+from taskqueue import FAN, File, Needs, NewTask, Phase, canonical, encode_needs
 
 M = D  # a peer that the test plays
 NOTHING = [0, ""]  # that a run printed
@@ -160,6 +160,7 @@ def test_nothing_is_left_of_tasks_that_are_purged():
     lan, counts = Lan(A, B), []
     for core in lan.cores.values():
         core.queue.keep = 100
+        list(map(core.queue.leaves.__getitem__, range(FAN)))  # They come, and stay.
     lan.add(conditions=("worker:tag none",))
     for _ in range(4):
         lan.add(count=500, retries=1)
@@ -167,7 +168,7 @@ def test_nothing_is_left_of_tasks_that_are_purged():
         assert len(lan.states()) <= 102
         counts.append([held(core) for core in lan.cores.values()])
     for before, after in zip(counts[1], counts[3]):
-        assert after < before * 1.05, counts
+        assert after - FAN < (before - FAN) * 1.05, counts
 
 
 def test_of_two_tasks_that_get_one_id_at_once_one_is_refused():

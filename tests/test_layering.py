@@ -10,8 +10,8 @@ from helpers import CHECKOUT
 
 # What can neither do I/O, nor read a clock, nor draw at random (hashlib: only hashes).
 PURE_LIBRARY = set(
-    "__future__ _blake2 _json bisect collections enum functools itertools json "
-    "operator re struct typing zlib".split()
+    "__future__ _blake2 _json array bisect collections enum functools itertools "
+    "json operator re struct typing zlib".split()
 )
 IMPURE_CALLS = {"open", "print", "input", "exec", "eval", "compile", "__import__"}
 MIDDLE = {"cluster." + x for x in "membership replication scheduling worker".split()}
