@@ -213,7 +213,7 @@ class Cluster(Lan):
     def send(self, node, peer, kind, fields):
         if node == GHOST and kind == "HEARTBEAT":
             self.ghost.on_frame(peer, kind, fields)  # The relay answers.
-        elif kind == "BYE":  # It ends the link, before any core hears of it.
+        elif kind == "BYE" and peer in self.cores:  # No core takes it as a frame.
             self.cores[peer].on_lost(node, fields["why"])
         else:
             super().send(node, peer, kind, fields)
