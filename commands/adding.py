@@ -42,6 +42,7 @@ OPTIONS = ("keep-names", "timeout=", "retries=", "priority=")
 DISK_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS)
 ON_ONE = ("queue:done", "queue:after")  # conditions on one task
 NAMES = "Write up to 64 letters, digits, dots, dashes or underscores, not all or last"
+OPTION_WORDS_MAX = 4000  # more --send than a task can have files
 LINE_CHARS = 250000  # no task is longer
 WORD = re.compile(r"""'[^']*'|"[^"\\]*"|[^ \t\r\n'"\\]+""")
 EASY = re.compile(rf"[ \t\r]*(?:(?:{WORD.pattern})(?:[ \t\r]+|$))*")
@@ -259,7 +260,7 @@ def read(line: str | list[str]) -> NewTask:
     try:
         words = split(line) if isinstance(line, str) else line
         has_options = words and words[0][:2] == "--"  # -5 is a wrong MEMORY
-        options, fields = getopt(words, "", OPTIONS) if has_options else ([], words)
+        options, fields = _options(words, "", OPTIONS) if has_options else ([], words)
     except ValueError:
         raise Wrong("a quote is not closed, or a backslash ends the line") from None
     except GetoptError as problem:
@@ -274,6 +275,14 @@ def read(line: str | list[str]) -> NewTask:
         raise unfit("ID", name, NAMES)
     needs = read_needs(tuple(fields[:6]), tuple(options))
     return NewTask(fields[6], needs, name)
+
+
+def _options(words: list[str], short: str, long: Any) -> tuple[Any, list[str]]:
+    """Do getopt, which copies all the words that it gets for each option."""
+    found, rest = getopt(words[:OPTION_WORDS_MAX], short, long)
+    if not rest and len(words) > OPTION_WORDS_MAX:
+        raise GetoptError("there are too many options")
+    return found, rest + words[OPTION_WORDS_MAX:]
 
 
 def split(line: str) -> list[str]:
@@ -339,7 +348,7 @@ def _make(call: Call, has_values: bool = False) -> Steps:
     """
     own = ["ids"] * (call.name == "submit")  # Nobody types it; --id would mean it.
     try:
-        given, words = getopt(call.args, "c:m:d:", LONG_OPTIONS + own)
+        given, words = _options(call.args, "c:m:d:", LONG_OPTIONS + own)
     except GetoptError as problem:
         raise Wrong(f"{problem.msg}. See: leoronic_run --help") from None
     if not "".join(words[:1]).strip() or words[0] == "--":

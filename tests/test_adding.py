@@ -232,6 +232,7 @@ def test_what_is_missing_or_none_of_a_users_options_is_told(desk):
     for verb in ("run", "add", "map"):
         words = [verb, "--id", "build", "make", "--", "x"]
         assert "--id not recognized" in refused(desk, *words)
+    assert "too many options" in refused(desk, "add", *["--alone"] * 9000, "true")
 
 
 def test_what_is_being_added_when_its_caller_goes_is_stopped(desk):

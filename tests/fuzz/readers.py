@@ -292,6 +292,9 @@ def _tar(dice):
     data = b""
     for path in (b"d", b"d/x", b"../y", b"link/z"):
         path, comment = (dice.choice((x, mangled(x, dice))) for x in (path, COMMENT))
+        # Longer ones come from a liar alone, who may hold a node up: tarfile of before
+        # 2024 needs the square of a header's length (CVE-2024-6232).
+        path, comment = path[: files.PATH_CHARS_MAX + 1], comment[:1000]
         member = tarfile.TarInfo(os.fsdecode(path))
         member.type, member.size = bytes([dice.choice(b"00001256S")]), 512
         member.pax_headers = {"comment": os.fsdecode(comment)}
@@ -322,7 +325,7 @@ def condition(dice):
     good += (b"queue:done 12-abc;worker:has_file a b/c", b"worker:is old1;worker:x y")
     text = mangled(dice.choice(good), dice, good).decode("utf-8", "surrogateescape")
     for one in conditions.parse(text):
-        assert " ".join(conditions.split(one)).strip() == one
+        assert " ".join(conditions.split(one)).strip(" ") == one
 
 
 TASK = (b"--retries", b"2", b"1K", b"2", b"1M", b"true", b"queue:is_first")
