@@ -348,9 +348,10 @@ CALLS = (
     *((b"wait", b"--timeout", b"1s", b"1-aaaaaaaa"), (b"del_task", b"1-", b"x")),
     *((b"add_tag", b"gpu", b"big"), (b"drain", b"old1"), (b"retry", b"1-")),
     *((b"clean", b"1-"), (b"doctor",), (b"top",), (b"add_tasks", LINES)),
-    (b"map", b"-c", b"1", b"--name", b"x", b"sort {} > {.}", b"--", b"a", b"b"),
     (b"add", b"--after", b"1-", b"--results", b"*.png", b"--on", b"gpu", b"ls", b"a"),
 )
+# Not for `requests`, which would make 15,000 tasks of this, and they take 10 MiB.
+MAP = (b"map", b"-c", b"1", b"--name", b"x", b"sort {} > {.}", b"--", b"a", b"b")
 
 
 def requests(dice):
@@ -369,7 +370,7 @@ def utilities(dice):
     """Each utility's arguments: an answer and an exit code, never a bug of ours."""
     desk = Desk()
     desk.add()
-    name, *args = dice.choice(CALLS)
+    name, *args = dice.choice([*CALLS, MAP])
     client = desk.client(name.decode(), *words(dice, args))
     desk.settle()
     assert not desk.logged, desk.logged[0][-300:]
