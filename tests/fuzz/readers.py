@@ -11,6 +11,7 @@ import os
 import tarfile
 import tempfile
 import time
+from contextlib import closing
 from functools import wraps
 from types import SimpleNamespace
 from typing import Callable, NamedTuple, Tuple
@@ -348,10 +349,9 @@ CALLS = (
     *((b"wait", b"--timeout", b"1s", b"1-aaaaaaaa"), (b"del_task", b"1-", b"x")),
     *((b"add_tag", b"gpu", b"big"), (b"drain", b"old1"), (b"retry", b"1-")),
     *((b"clean", b"1-"), (b"doctor",), (b"top",), (b"add_tasks", LINES)),
+    (b"map", b"-c", b"1", b"--name", b"x", b"sort {} > {.}", b"--", b"a", b"b"),
     (b"add", b"--after", b"1-", b"--results", b"*.png", b"--on", b"gpu", b"ls", b"a"),
 )
-# Not for `requests`, which would make 15,000 tasks of this, and they take 10 MiB.
-MAP = (b"map", b"-c", b"1", b"--name", b"x", b"sort {} > {.}", b"--", b"a", b"b")
 
 
 def requests(dice):
@@ -360,17 +360,18 @@ def requests(dice):
     data = mangled(request(token, dice.choice(CALLS)), dice)
     if dice.random() < 0.5:
         data = token + b"\0" + data[len(token) + 1 :]
-    while data and not call.name:
-        size = dice.choice((1, 7, 1000, 100000))
-        call.feed(data[:size])
-        data = data[size:]
+    with closing(call):  # Else the desk keeps it, and the table of all calls grows.
+        while data and not call.name:
+            size = dice.choice((1, 7, 1000, 100000))
+            call.feed(data[:size])
+            data = data[size:]
 
 
 def utilities(dice):
     """Each utility's arguments: an answer and an exit code, never a bug of ours."""
     desk = Desk()
     desk.add()
-    name, *args = dice.choice([*CALLS, MAP])
+    name, *args = dice.choice(CALLS)
     client = desk.client(name.decode(), *words(dice, args))
     desk.settle()
     assert not desk.logged, desk.logged[0][-300:]
