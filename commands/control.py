@@ -191,10 +191,8 @@ class Call:
 
     def misused(self, what: str) -> Wrong:
         """Say what is wrong with the arguments, and how the utility is called."""
-        usage = (
-            help_of(self.control.verbs[self.name]).partition(":")[0].replace("\n", " ")
-        )
-        return Wrong(f"{what}. Type: {usage}")
+        usage = help_of(self.control.verbs[self.name]).partition(":")[0]
+        return Wrong(f"{what}. Type: " + usage.replace("\n", " "))
 
     def path(self, text: str) -> str:
         """Give a path as the caller means it, as this process opens it."""

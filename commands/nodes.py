@@ -82,7 +82,8 @@ def node_rows(core: Core) -> dict[str, dict[str, Any]]:
     for node_id in sorted(everyone, key=lambda i: order.index(everyone[i]["address"])):
         facts = everyone[node_id]
         worker = core.scheduler.workers.get(facts["writer"])
-        last = facts["cores"], facts["free_memory"] or 0, facts["free_disk"]
+        free = facts["memory"] if facts["free_memory"] is None else facts["free_memory"]
+        last = facts["cores"], min(free, facts["memory"]), facts["free_disk"]  # if lost
         cores, memory, disk = (max(n, 0) for n in (worker.free() if worker else last))
         is_ghost = members.is_ghost(node_id)
         place = members.place_of(node_id) if is_ghost and facts["at"] else ""

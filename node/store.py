@@ -9,7 +9,7 @@
 
 How it works. What the core wants written gathers while a transaction is under way, and
 is the next one: a hundred small changes cost one fsync. One thread has the database,
-another hashes and copies files; the loop waits for neither, even if a disk hangs.
+others hash and copy files; the loop waits for neither, even if a disk hangs.
 
 Invariants
 1. Written without error: it is fsynced. With an error: none of it counts.

@@ -5,6 +5,7 @@ from desk import GIB, Desk, file, task
 from test_membership import B, facts, process
 
 from cluster.scheduling import STREAK
+from commands.nodes import node_rows
 from commands.queue import reason
 from taskqueue import Phase
 
@@ -119,6 +120,7 @@ def test_a_refusal_and_nodes_that_are_gone_are_told(desk):
     assert "old2: it is suspect" in why(desk, text)
     desk.advance(16)
     assert "old2: it is lost" in why(desk, text)
+    assert node_rows(desk.core)[B]["memory_free"] == 8 * GIB  # what it said last
 
 
 def test_failed_tries_and_lost_nodes_are_told(desk):
