@@ -14,6 +14,7 @@ import socket
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import nodes
@@ -590,8 +591,10 @@ def test_an_idle_node_writes_nothing_and_does_not_wake(node):
 def test_the_ports_it_listens_on_are_the_clusters_and_a_loopback_one():
     address = "127.0.0.9"
     with Member(address, free_port([address])) as node:
-        fds = ["/proc/%d/fd/%s" % (node.pid, fd) for fd in range(40)]
-        inodes = [os.readlink(fd) for fd in fds if os.path.lexists(fd)]
+        inodes = []
+        for fd in range(40):
+            with suppress(FileNotFoundError):  # Its threads open and close files.
+                inodes.append(os.readlink("/proc/%d/fd/%d" % (node.pid, fd)))
         listening = set()
         for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
             fields = line.split()
