@@ -1,21 +1,20 @@
-"""A comrade: one process per machine that holds the queue and runs tasks.
+"""A comrade: the process that holds the queue on one machine and runs tasks.
 
-    bash leoronic -- comrade.py -+- core            what is decided (cluster/)
-                                 +- machine         disk, tasks, files (node/machine.py)
-    other comrades ------- TCP --+- links           (node/discovery.py)
-    ghosts -- relay process -----+- relay           (node/relay.py)
-    this machine's shells -------+- control         (commands/)
+    bash leoronic -- comrade.py -+- core       what is decided (cluster/)
+                                 +- machine    disk, tasks and files (roles/machine.py)
+    other comrades ------- TCP --+- links      (node/discovery.py)
+    ghosts -- relay process -----+- relay      (node/relay.py)
+    this machine's shells -------+- control    (commands/)
 
-Rules. This file makes the parts and performs what the core decides; it decides nothing
-about tasks. One thread owns the core. Nothing in the loop blocks.
+This file creates the parts and connects them. It makes no decision about tasks.
 
-The way of a task: a utility's call arrives at the control port, its verb checks it and
-asks the core; the core has it written (Persist) and copied (Send), acknowledges it
-(Acked) and grants it; Start goes to the sandbox, whose `on_ended` tells the core the
-end, which is written and copied like any other change.
+A task's path: a command arrives at the control port, and its verb checks it and calls
+`core.add`. The core has the task written (Persist) and copied to other comrades (Send),
+and then acknowledges it (Acked). The leader grants it to a worker, whose core tells the
+sandbox to Start it. The end of the run is written and copied like any other change.
 
-Invariants. D5: idle, the loop wakes for nothing but heartbeats. SIGINT, SIGTERM, SIGHUP
-hand back what runs here and end the process with 0 within STOP_S.
+When idle, the event loop wakes only for heartbeats (D5). SIGINT, SIGTERM and SIGHUP
+requeue the running tasks and end the process with exit code 0 within two seconds.
 """
 
 from __future__ import annotations
@@ -30,199 +29,231 @@ if __name__ == "__main__":
 import errno
 import json
 import time
-from typing import Any, Callable, Sequence
+from typing import Callable, Sequence
 
 import net
-import sandbox
-from cluster import worker
 from cluster.core import Core
-from commands import adding, control, nodes, queue, view
-from node import discovery, settings
-from node.loop import VERSION, Misuse, Quit, clock, open_log, search, show
-from node.machine import Machine
+from commands import doctor, nodes, verbs
+from commands.control import Control
+from commands.wording import counted
+from node import beacons, discovery, settings
+from node.cookie import COOKIE_NAME, find_cookie, make_cookie
+from node.errors import Misuse, Quit
+from node.files.cleaning import Sweeper
+from node.files.contents import DIGEST
+from node.homes import is_same_place, place_of
+from node.keyring import Keyring
+from node.log import open_log
+from node.loop import clock
+from node.patterns import Searcher
 from node.relay import Relay
+from node.running import resources
+from node.streams import Stream
+from node.terminal import show
+from node.units import format_size
+from node.version import VERSION
+from roles.machine import Machine
 
-JOIN_S = 0.4  # a start listens this long for others before it says that it is ready
-JOINING_S = 3.0  # ... and this long while one of them is being joined
-VERBS = control.verbs_of(adding, nodes, queue, view)
+JOIN_S = 0.4  # how long a start listens for other comrades before it is ready
+JOINING_S = 3.0  # ... and how long while it is joining one
 
 USAGE = """usage: bash leoronic [OPTION | VERB ...]
 
 Starts a comrade in this folder, which becomes its working directory.
-  --background  detached; prints the pid and the log's path once it is ready
-  --demo        a cluster on this machine's loopback, for some seconds
-  --help        this text, with the settings in force
-  --version     the version
-  VERB ...      the utility leoronic_VERB, as a program: bash leoronic get_queue
+  --background   detach; print the pid and the log's path once it is ready
+  --ghost [X]    start a ghost instead, as python3 ghost.py [X] does
+  --install [--yes] [--ghost [X]]
+                 start at boot, from this folder and with these settings
+  --uninstall    undo --install
+  --demo         run a small cluster on this machine for a few seconds
+  --help         print this text
+  --version      print the version
+  VERB ...       run leoronic_VERB, as in: bash leoronic get_queue
+  help [VERB]    list the commands, or explain one
 
-Settings (environment variables, with the value in force):
+Settings (environment variables, with their current values):
 """
 
 
-class Comrade(Machine):
-    """All parts of one comrade."""
-
-    core: Core
+class Comrade(Machine[Core]):
+    """The parts of one comrade."""
 
     def __init__(self, config: settings.Settings) -> None:
         super().__init__(config)
-        cookie = self._find_cookie()
+        self.keyring = Keyring(
+            self.loop, self, config, config.home, self._find_cookie()
+        )
+        self._searcher = Searcher()
         self.core = self._load()
-        self.links = self._listen(cookie)
+        self.links = self._listen()
         self.equip(self.links.links)
+        self.task_files.attach(self.core)
+        Sweeper(self.loop, self.streams, self.store, self._own_ghosts)
         self.relay = Relay(self.loop, self.core, self, config.home)
-        self.control = control.Control(self, VERBS)
+        self.control = Control(self, verbs.of_comrade())
         self.streams.verbs.update(call=self.control.serve, nodes=self._on_nodes)
-        self._seen = self._met = -1  # versions of queue and membership
-        self._company: dict[str, str] | None = None  # who is here, as the user knows
+        self.streams.verbs.update(hand_over=self._on_hand_over)
+        self._queue_version = self._members_version = -1  # at the last turn
+        # The other nodes by id, as the user was last told; None until this is ready.
+        self._announced: dict[str, str] | None = None
 
     # --- starting ---------------------------------------------------------------------
 
     def _find_cookie(self) -> bytes:
-        """Read the cluster's cookie, or make one.
+        """Read the cluster's cookie, or create one.
 
-        But if another cluster answers on the LAN, say how to join that. Without a
-        network nobody can answer: this node works alone, until its user copies it.
+        If a cluster already answers on the LAN, explain how to join it instead.
         """
         config = self.config
-        cookie = settings.find_cookie(config, self.tell)
+        cookie = find_cookie(config, self.tell)
         if cookie:
             return cookie
-        networks = config.discovery and discovery.networks()
-        found = discovery.find_cluster(config.port) if networks else ()
+        networks = config.discovery and beacons.networks()
+        found = beacons.find_cluster(config.port) if networks else ()
         if found:
-            where = os.path.join(config.program, settings.COOKIE_NAME)
-            text = "there is a cluster already, at %s. If it isn't yours, start once "
-            text += "with LEORONIC_DISCOVERY=off. To join it, copy its cookie here, "
-            text += "then start again: scp %s:%s %s"
-            raise Misuse(text % (", ".join(found), found[0], where, where))
-        cookie = settings.make_cookie(config, self.tell)
+            where = os.path.join(config.program, COOKIE_NAME)
+            raise Misuse(
+                f"there is a cluster already, at {', '.join(found)}. If it is not "
+                "yours, start once with LEORONIC_DISCOVERY=off. To join it, copy its "
+                f"cookie here, then start again: scp {found[0]}:{where} {where}"
+            )
+        cookie = make_cookie(config, self.tell)
         if config.discovery and not networks:
-            text = "there is no network now. If you have a cluster, copy its cookie "
-            self.tell(text + "over this one once there is, and start again")
+            self.tell(
+                "there is no network now. To join an existing cluster later, replace "
+                "this cookie with the cluster's and start again"
+            )
         return cookie
 
     def _load(self) -> Core:
-        """Make the core, with what the disk has."""
+        """Create the core, with the tasks and facts that are on disk."""
         config, store = self.config, self.store
-        facts, place = store.meta, settings.place_of(config.home)
-        if not settings.is_same_place(facts.get("place", place), place):
-            self.tell("this state directory is a copy of another node's: a new id")
+        facts, place = store.meta, place_of(config.home)
+        if not is_same_place(facts.get("place", place), place):
+            self.tell(
+                "this state directory is a copy of another node's; using a new id"
+            )
             facts = {"members": facts.get("members", "{}")}
         writer, former = os.urandom(8).hex(), facts.get("writers", "").split()
-        me = worker.Identity(
-            node_id=facts.get("node_id") or os.urandom(8).hex(),
-            writer=writer,
-            starts=int(facts.get("starts", "0")) + 1,
-            **self.offered(),
-        )
-        found = Core(me, search)
-        store.follow(found.queue, found.executor.files)
-        found.load(store.load(), store.meta)
+        node_id = facts.get("node_id") or os.urandom(8).hex()
+        me = self.identity(node_id, writer, int(facts.get("starts", "0")) + 1)
+        core = Core(me, self._searcher.search)
+        store.follow(core)
+        core.load(store.load(), store.meta)
         store.tidy()
-        self._known = self._former = json.loads(facts.get("members", "{}"))
-        found.begin(former, self._known, clock())
+        self._addresses = self._stored_addresses = json.loads(
+            facts.get("members", "{}")
+        )
+        core.begin(former, self._addresses, clock())
         store.remember(
             node_id=me.node_id,
             starts=str(me.starts),
             writers=" ".join([*former, writer]),
             place=place,
         )
-        return found
+        return core
 
-    def _listen(self, cookie: bytes) -> discovery.Links:
+    def _listen(self) -> discovery.Links:
         config = self.config
         try:
-            links = discovery.Links(self.loop, self.core, self, cookie, config)
-            links.know(self._known)
+            links = discovery.Links(self.loop, self.core, self, self.keyring, config)
+            links.know(self._addresses)
             return links
         except OSError as problem:
-            text = "can't listen at port %d: %s" % (config.port, problem.strerror)
+            text = f"cannot listen on port {config.port}: {problem.strerror}"
             if problem.errno == errno.EADDRNOTAVAIL:
-                text = "LEORONIC_ADDRESS is %s, which isn't one of this machine's. See "
-                raise Misuse(text % config.address + "them with: ip -4 addr") from None
+                raise Misuse(
+                    f"LEORONIC_ADDRESS is {config.address}, which is not an address of "
+                    "this machine. List them with: ip -4 addr"
+                ) from None
             if problem.errno == errno.EADDRINUSE:
-                text += ". Stop the program that does, or set LEORONIC_PORT to another "
+                text += (
+                    ". Stop the program that uses it, or set LEORONIC_PORT to another "
+                )
                 text += "number on every node"
             raise Quit(text) from None
 
     def run(self, on_ready: Callable[[str], object]) -> None:
-        """Serve until stopped; `on_ready` gets the ready line once all is up."""
+        """Serve until stopped; `on_ready` receives the line that says it is up."""
         self.begin()
         start = clock()
         while not self.loop.is_over and clock() < start + self._joining_s():
             self.loop.turn(start + self._joining_s())
         if not self.loop.is_over:
             on_ready(self._ready_line())
-            self._company = self._others()
+            self._announced = self._other_nodes()
             launcher = os.path.join(self.config.program, "leoronic")
-            self.sandbox.run_marked_lines(launcher)
+            self.sandbox.supervisor.run_marked_lines(launcher)
         self.loop.run()
         self.close()
 
     def _joining_s(self) -> float:
-        """Say how long a start waits for others before it is called ready."""
+        """Return how long this start waits for other comrades before it is ready."""
         core, links = self.core, self.core.members.links
-        if all(core.members.facts_of(i) and core.replicas.is_sent(i) for i in links):
+        if all(i in core.members.members and core.replicas.is_sent(i) for i in links):
             may_come = self.links.beacons is not None or self.links.targets
             return JOIN_S if may_come and not links else 0.0
         return JOINING_S
 
     def _ready_line(self) -> str:
-        me, offer, others = self.core.me, self.core.executor.offer, self._others()
-        cores, memory = control.counted(offer["cores"], "core"), offer["memory"]
+        me, offer, others = self.core.me, self.core.executor.offer, self._other_nodes()
+        cores, memory = counted(offer["cores"], "core"), offer["memory"]
         text = f"leoronic: {me.name} is ready at {me.address}:{self.config.port}, "
-        text += f"{cores}, {settings.format_size(memory)} of memory; "
+        text += f"{cores}, {format_size(memory)} of memory; "
         met = "joined " + ", ".join(others.values())
         return text + (met if others else "no other comrade was found yet")
 
     # --- the loop ---------------------------------------------------------------------
 
     def tick(self) -> float:
-        """Let utilities and user know what has changed, then do what is due."""
+        """Wake the verbs that wait for a change, then do what is due."""
+        self._searcher.begin_turn()
         queue, members = self.core.queue, self.core.members
-        if (self._seen, self._met) != (queue.version, members.version):
-            self._seen = queue.version
-            self.control.changed.set()  # Who awaits files may have gone with them.
-        if self._met != members.version:
-            self._met = members.version
-            self._look_who_is_here()
+        if (self._queue_version, self._members_version) != (
+            queue.version,
+            members.version,
+        ):
+            self._queue_version = queue.version
+            self.control.changed.set()  # Files may have left with a node, too.
+        if self._members_version != members.version:
+            self._members_version = members.version
+            self._follow_membership()
         return super().tick()
 
-    def _look_who_is_here(self) -> None:
-        """Dial the members that others told of; tell the user who comes and goes."""
+    def _follow_membership(self) -> None:
+        """Dial the comrades that others know, and tell the user who comes and goes."""
         members = self.core.members
         known = {
             node_id: str(facts["address"])
             for node_id, facts in members.members.items()
             if not members.is_ghost(node_id)
         }
-        if known and known != self._known:
-            self._known = known
-            self.links.know({**self._former, **known})  # some may not be met yet
+        if known and known != self._addresses:
+            self._addresses = known
+            self.links.know({**self._stored_addresses, **known})
             self.store.remember(members=json.dumps(known, sort_keys=True))
-        former = self._company
+        former = self._announced
         if former is None:
             return
-        self._company = self._others()
-        for node_id in sorted(self._company.keys() - former.keys()):
-            self.tell("%s has joined" % self._company[node_id])
-        for node_id in sorted(former.keys() - self._company.keys()):
-            has_stopped = members.facts_of(node_id).get("stopping")
-            what = "%s has stopped" if has_stopped else "%s is lost"
-            self.tell(what % former[node_id])
+        self._announced = self._other_nodes()
+        for node_id in sorted(self._announced.keys() - former.keys()):
+            self.tell("%s has joined" % self._announced[node_id])
+        for node_id in sorted(former.keys() - self._announced.keys()):
+            facts = members.members.get(node_id)
+            outcome = "has stopped" if facts and facts["stopping"] else "is lost"
+            self.tell(f"{former[node_id]} {outcome}")
 
-    def _others(self) -> dict[str, str]:
-        """Give the names of the other nodes that are here."""
+    def _other_nodes(self) -> dict[str, str]:
+        """Return the names of the other connected nodes, by id."""
         members = self.core.members
         others = set(members.present.values()) - {self.core.me.node_id}
         return {i: name for i, name in members.names().items() if i in others}
 
     def close(self) -> None:
-        """Say good-bye, and end all that runs."""
+        """Say goodbye to the other nodes, and end all tasks."""
         links = self.links.links.values()
         while links and clock() < (self.stop_by or 0.0):
-            net.flush(links)  # The good-bye leaves; nothing else is left to do.
+            net.flush(links)  # Only the goodbye is left to send.
             time.sleep(0.01)
         self.links.stop()
         self.relay.stop()
@@ -231,38 +262,59 @@ class Comrade(Machine):
     # --- other nodes ------------------------------------------------------------------
 
     def send(self, peer: str, kind: str, fields: net.Fields) -> None:
-        """Send a frame to a comrade, or a ghost of this one: each knows its own."""
+        """Send a frame to a comrade, or through the relay to a ghost."""
         super().send(peer, kind, fields)
         self.relay.send(peer, kind, fields)
 
+    def peers(self) -> list[str]:
+        """Return the names of all links, to comrades and to ghosts."""
+        return [*super().peers(), *self.relay.links]
+
     def holders(self, node: str) -> list[str]:
-        """Give the nodes that may have a content; this one, or writer, first."""
+        """Return the nodes that may have a content, the given node or writer first."""
         members = self.core.members
         first = members.present.get(node, node)
-        return [first, *sorted(members.component - {first, members.node_id})]
+        # Ghosts come last: one that has restarted has its old outputs under a new id.
+        others = [*sorted(members.component), *members.present.values()]
+        others = [other for other in others if other != members.node_id]
+        return list(dict.fromkeys([first, *others]))
+
+    def _own_ghosts(self) -> list[str]:
+        return [ghost.writer for ghost in self.core.ghosts.values()]
 
     def shown_name(self) -> str:
-        """Give this node's name as users see it."""
+        """Return this node's name as users see it."""
         return self.core.scheduler.workers[self.core.me.writer].name
 
     def on_ghost(self, link: net.Link) -> None:
-        """A ghost has proved itself: its link is the relay's."""
+        """Hand the link of an authenticated ghost to the relay."""
         self.relay.adopt(link)
 
     def on_relay(self, is_up: bool) -> None:
-        """The relay runs, or has ended: one of several cores is kept for it."""
+        """Keep one core for the relay while it runs, unless there is only one."""
         cores = self.core.me.cores
         if self.config.relay_core and cores > 1:
             self.core.executor.offer["cores"] = cores - is_up
 
     # --- what other nodes ask ---------------------------------------------------------
 
-    def health(self) -> dict[str, Any]:
-        """Give what leoronic_doctor asks of a comrade."""
-        more = nodes.health_of_core(self.core)
+    def health(self) -> dict[str, object]:
+        """Return this comrade's report for leoronic_doctor."""
+        more = doctor.health_of_core(self.core)
         return {**super().health(), **more, **self.links.health()}
 
-    def _on_nodes(self, stream: Any) -> net.Fields:
+    async def _on_hand_over(
+        self, stream: Stream, contents: list[tuple[int, str]]
+    ) -> net.Fields:
+        """Fetch large outputs from a borrowed node, which will not keep them."""
+        for size, digest in contents:
+            if not DIGEST.fullmatch(digest):
+                raise ValueError("that is not a digest")
+            if await self.files.find(digest, size, stream.to) is None:
+                raise OSError("it did not arrive")
+        return {"ok": True}
+
+    async def _on_nodes(self, stream: Stream) -> net.Fields:
         found = nodes.node_rows(self.core).items()
         return {"nodes": [dict(row, id=node_id) for node_id, row in found]}
 
@@ -271,9 +323,10 @@ class Comrade(Machine):
 
 
 def detach(config: settings.Settings) -> int:
-    """Be a comrade in the background: prints pid and log once that is ready.
+    """Start a comrade in the background, and return once it is ready.
 
-    Forks before there is any thread. Our own stdout stays the user's until then.
+    This forks before any thread exists. The child keeps the user's stdout until it has
+    printed its pid and the log's path.
     """
     ready_in, ready_out = os.pipe()
     pid = os.fork()
@@ -281,7 +334,7 @@ def detach(config: settings.Settings) -> int:
         os.close(ready_out)
         if os.read(ready_in, 1):
             return 0
-        # Without a code of its own it was killed, or stopped before it was ready.
+        # No exit code means that it was killed or stopped before it was ready.
         return os.WEXITSTATUS(os.waitpid(pid, 0)[1]) or Quit.code
     os.close(ready_in)
     os.setsid()
@@ -302,7 +355,7 @@ def detach(config: settings.Settings) -> int:
 
 
 def main(args: Sequence[str]) -> int:
-    """Be the program; give its exit code."""
+    """Run a comrade and return its exit code."""
     option = " ".join(args)
     if option not in ("", "--background", "--help", "--version"):
         raise Misuse("unknown argument: %s; see --help" % option)
@@ -311,7 +364,7 @@ def main(args: Sequence[str]) -> int:
     program = os.path.dirname(os.path.abspath(__file__))
     config = settings.read_settings(os.environ, program)
     if option == "--help":
-        return show(USAGE + settings.help_table(config, *sandbox.machine()[:2]))
+        return show(USAGE + settings.help_table(config, *resources.measure()[:2]))
     if option == "--background":
         return detach(config)
     Comrade(config).run(lambda line: show(line + "\n"))

@@ -1,36 +1,48 @@
-"""Conditions: what must hold before a task may start, as text and as meaning.
+"""Conditions: what must hold before a task may start. Pure (D6).
 
-Rules. Everything that knows what a condition looks like stands here. Pure (D6): whether
-a file is there or a command is on the PATH is asked of an object that is passed in.
-
-How it works. A condition is a verb and, after one blank, its argument. `parse` makes
-such texts of what a user wrote, once, when the task is added; records hold them:
+A condition is a verb and, after one blank, its argument. `parse` turns what a user
+wrote into such texts once, when the task is added, and records store them:
 
     "queue:is_first; worker:tag  gpu"  --parse-->  ["queue:is_first", "worker:tag gpu"]
 
-VERBS is the one table of verbs: what each takes, and its line of help. `holds` decides
-the `worker:` conditions, the scheduler the `queue:` ones (cluster/scheduling.py).
+VERBS lists each verb with its argument and its line of help. `holds` decides the
+`worker:` conditions, and cluster/backlog.py the `queue:` ones.
 
-D9  What `parse` refuses, `split` refuses too, if a peer tells of it. Only a regex isn't
-    judged again: another version of Python may judge otherwise.
+`split` refuses from a peer what `parse` refuses from a user (D9), except that it does
+not compile regular expressions: versions of Python disagree about which are valid.
 """
 
 from __future__ import annotations
 
 import re
-from collections import namedtuple
-from typing import Any, Callable, Mapping
+from typing import Callable, Mapping, NamedTuple
 
-BLANKS = " \t\r\n"  # what may stand around a piece; other white space may be in a name
-SHOWN_CHARS = 200  # of what is wrong, in a message
+from records.checks import sequence
+from records.compat import Protocol
+
+BLANKS = " \t\r\n"  # trimmed from list items; other white space may be part of a name
+SHOWN_CHARS = 200  # of an invalid condition, in a message
 IS_FIRST = "queue:is_first"
+DONE = "queue:done"
+AFTER = "queue:after"
 MAY_PLACE = "worker:may_place"  # made from --keep-names
 ON = "worker:on"  # made from --on NODE|TAG
+IS_NOT = "worker:is_not"  # made by a Python pool, for a node that lacks a module
 ON_DISK = ("worker:has_file", "worker:has_command", MAY_PLACE)
 
 
+class Disk(Protocol):
+    """Answers the conditions in ON_DISK for one node."""
+
+    def has_file(self, __path: str) -> bool: ...
+
+    def has_command(self, __name: str) -> bool: ...
+
+    def may_place(self, __digest_and_name: str) -> bool: ...
+
+
 class WrongCondition(ValueError):
-    """A text that is no condition; str() is the message for the user."""
+    """A text that is not a condition; str() is the message for the user."""
 
     def __init__(self, text: str, remedy: str, why: str = "") -> None:
         text = text if len(text) <= SHOWN_CHARS else text[:SHOWN_CHARS] + ".."
@@ -41,14 +53,14 @@ class WrongCondition(ValueError):
 def split_list(text: str) -> list[str]:
     """Split at ';', where '\\;' is a literal one; trim blanks, drop empty pieces.
 
-    Every other backslash stays what it is, so that regexes need no second escaping.
+    Other backslashes are kept, so that regular expressions need no extra escaping.
     """
     pieces = (piece.replace("\\;", ";") for piece in re.split(r"(?<!\\);", text))
     return [piece.strip(BLANKS) for piece in pieces if piece.strip(BLANKS)]
 
 
 def relative_inside(path: str) -> bool:
-    """Tell whether a relative path, by its text, stays inside its directory."""
+    """Return whether a relative path, by its text, stays inside its directory."""
     parts = path.split("/")
     named = any(part not in ("", ".") for part in parts)
     return named and not path.startswith("/") and ".." not in parts and "\0" not in path
@@ -66,7 +78,7 @@ def _is_placing(text: str) -> bool:
     return bool(re.match("[0-9a-f]{64} ", text)) and relative_inside(text[65:])
 
 
-# The name an argument has in the help -> is it sound, and what it must be.
+# An argument's name in the help -> its test, and a description for error messages.
 ARGUMENTS: Mapping[str, tuple[Callable[[str], bool], str]] = {
     "": (lambda text: not text, ""),
     "REGEX": (bool, "a Python regular expression"),
@@ -79,7 +91,13 @@ ARGUMENTS: Mapping[str, tuple[Callable[[str], bool], str]] = {
 }
 
 
-Verb = namedtuple("Verb", "takes help")  # without help: options make it
+class Verb(NamedTuple):
+    """What follows a verb, and what it means."""
+
+    takes: str  # a key of ARGUMENTS
+    help: str  # '' for a verb that only an option produces
+
+
 VERBS: Mapping[str, Verb] = {
     IS_FIRST: Verb("", "all older tasks are complete"),
     "queue:all_with_cmd_done": Verb(
@@ -88,8 +106,8 @@ VERBS: Mapping[str, Verb] = {
     "queue:all_with_cmd_ok": Verb(
         "REGEX", "all other tasks whose command matches REGEX are complete with exit 0"
     ),
-    "queue:done": Verb("ID", "the task ID is complete"),
-    "queue:after": Verb("ID", "the task ID is complete with exit 0"),
+    DONE: Verb("ID", "the task ID is complete"),
+    AFTER: Verb("ID", "the task ID is complete with exit 0"),
     "worker:tag": Verb("TAG", "the node has the tag TAG"),
     "worker:has_file": Verb(
         "PATH", "the node has the file PATH in its working directory"
@@ -97,6 +115,7 @@ VERBS: Mapping[str, Verb] = {
     "worker:has_command": Verb("NAME", "the node has the command NAME on its PATH"),
     "worker:is": Verb("NODE", "it is the node with the name or address NODE"),
     ON: Verb("NODE", ""),
+    IS_NOT: Verb("NODE", ""),
     MAY_PLACE: Verb("DIGEST NAME", ""),
 }
 
@@ -109,49 +128,55 @@ HELP = {
 def parse(text: str) -> list[str]:
     """Read a user's CONDITIONS; duplicates are dropped, the order is kept.
 
-    Raises WrongCondition for the first piece that is wrong.
+    Raises WrongCondition for the first invalid one.
     """
-    found: dict[str, None] = {}
+    parsed: dict[str, None] = {}
     for piece in split_list(text):
-        one = " ".join(piece.split(None, 1)) or piece
-        verb, argument = split(one)
-        try:
-            re.compile(argument if VERBS[verb].takes == "REGEX" else "")
-        # Any exception is a verdict: re.error is no ValueError, deep nesting is a
-        # RecursionError, a{99999999999} an OverflowError.
-        except Exception as why:
-            raise WrongCondition(one, ARGUMENTS["REGEX"][1], f": {why}") from why
-        found[one] = None
-    return list(found)
+        condition = " ".join(piece.split(None, 1)) or piece
+        verb, argument = split(condition)
+        if VERBS[verb].takes == "REGEX":
+            try:
+                re.compile(argument)
+            # re.error is not the only one: deep nesting raises RecursionError, and
+            # a{99999999999} raises OverflowError.
+            except Exception as why:
+                expected = ARGUMENTS["REGEX"][1]
+                raise WrongCondition(condition, expected, f": {why}") from why
+        parsed[condition] = None
+    return list(parsed)
 
 
 def split(text: str) -> tuple[str, str]:
-    """Give the verb and the argument of a condition; WrongCondition if it is none."""
+    """Return the verb and the argument of a condition, or raise WrongCondition."""
     verb, blank, argument = text.partition(" ")
     if verb not in VERBS:
         raise WrongCondition(text, "one of " + ", ".join(HELP))
     takes = VERBS[verb].takes
-    is_sound, expected = ARGUMENTS[takes]
-    if not is_sound(argument) or (blank and not argument):
-        how = f"{verb} {takes}; {takes} is {expected}" if takes else verb
-        raise WrongCondition(text, how)
+    is_valid, expected = ARGUMENTS[takes]
+    if not is_valid(argument) or (blank and not argument):
+        remedy = f"{verb} {takes}; {takes} is {expected}" if takes else verb
+        raise WrongCondition(text, remedy)
     return verb, argument
 
 
 def is_worker(text: str) -> bool:
-    """Tell whether each node decides a condition for itself."""
+    """Return whether each node decides this condition for itself."""
     return text.startswith("worker:")
 
 
-def holds(text: str, offer: Mapping[str, Any], disk: Any) -> bool:
-    """Tell whether a `worker:` condition holds on the node that makes this offer.
-
-    For the verbs of ON_DISK, `disk` has methods of their names.
-    """
+def holds(text: str, offer: Mapping[str, object], disk: Disk) -> bool:
+    """Return whether a `worker:` condition holds on the node with this offer."""
     verb, argument = split(text)
-    if verb in ON_DISK:
-        return bool(getattr(disk, verb.partition(":")[2])(argument))
-    # Nodes that share a name are shown as name@address, so that is an answer as well.
+    if verb == "worker:has_file":
+        return disk.has_file(argument)
+    if verb == "worker:has_command":
+        return disk.has_command(argument)
+    if verb == MAY_PLACE:
+        return disk.may_place(argument)
+    # Nodes that share a name are shown as name@address, so users may write that too.
     names = "{name} {address} {name}@{address}".format(**offer).lower().split()
+    if verb == IS_NOT:
+        return argument.lower() not in names
     is_named = verb in ("worker:is", ON) and argument.lower() in names
-    return is_named or (verb in ("worker:tag", ON) and argument in offer["tags"])
+    is_tagged = verb in ("worker:tag", ON) and argument in sequence(offer["tags"])
+    return is_named or is_tagged

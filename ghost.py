@@ -1,20 +1,19 @@
-"""A ghost: a light worker without a queue, that works through one comrade.
+"""A ghost: a light worker without a queue, which works through one comrade.
 
     python3 ghost.py [N | ADDRESS]
 
     ghost.py -+- core      what is decided (cluster/ghostcore.py)
-              +- machine   disk, tasks, files (node/machine.py)
+              +- machine   disk, tasks and files (roles/machine.py)
               +- a link to its clairvoyant
-              +- control   this machine's shells; most calls are passed on
+              +- control   this machine's shells; most commands are passed on
 
-Rules. This file performs what its core decides, and decides nothing about tasks. To
-comrades a ghost dials; it listens for this machine's utilities alone.
+This file creates the parts and connects them. It makes no decision about tasks. While a
+ghost has no clairvoyant, it asks on the LAN who is there and tries LEORONIC_PEERS. It
+dials comrades. It accepts connections only from this machine's shells, and for a moment
+from a ghost that is to fetch a large file from it (node/detours.py).
 
-How it works. As comrade.py, smaller. At the start, and whenever it is lonely, it asks
-on the LAN who is there (node/discovery.py), and tries LEORONIC_PEERS.
-
-Invariants. D5: attached and idle it wakes once a second, for its heartbeat. SIGINT,
-SIGTERM, SIGHUP hand back what runs here and end the process with 0 within STOP_S.
+Attached and idle, it wakes once a second for its heartbeat (D5). SIGINT, SIGTERM and
+SIGHUP requeue the running tasks and end the process with exit code 0 within 2 s.
 """
 
 from __future__ import annotations
@@ -26,167 +25,220 @@ from node import become
 if __name__ == "__main__":
     become("ghost")
 
-from _random import Random
+from random import Random
 from typing import Sequence
 
 import net
-import sandbox
-from cluster import ghostcore, worker
-from commands import control, nodes, view
-from node import discovery, settings
-from node.files import RELAY
-from node.loop import Misuse, clock, show
-from node.machine import Machine
+from cluster import effects, ghostcore
+from commands import verbs
+from commands.control import Control
+from commands.wording import counted
+from node import beacons, settings
+from node.cookie import cookie_places, find_cookie
+from node.detours import Detours
+from node.errors import Misuse
+from node.files.cleaning import serve_sweeps
+from node.files.serving import RELAY
+from node.futures import spawn
+from node.keyring import Keyring
+from node.loop import clock
+from node.peers import Peers
 from node.store import InUse
+from node.terminal import show
+from node.units import format_size
+from records.ended import Ended
+from records.record import Record
+from roles.machine import Machine
 
-LONELY_S = 5.0  # at the start without anybody: then the user is told
-FORMER_MAX = 20  # writers of former processes that are told, so that nobody waits
-VERBS = control.verbs_of(nodes, view)  # Its clairvoyant has the others.
+LONELY_S = 5.0  # without a comrade after the start; then the user is told
+FORMER_MAX = 20  # earlier processes that it reports as dead, so nothing waits for them
 
 USAGE = """usage: python3 ghost.py [N | ADDRESS]
 
-A ghost of the comrade with the lowest IP address; of the one at index N (modulo their
-number, counted from 0, sorted by address); or of the one at ADDRESS. Settings as for
-`bash leoronic --help`.
+Starts a ghost: a light worker that works through one comrade.
+  (nothing)   the comrade with the lowest IP address
+  N           number N of the comrades found, sorted by address and counted
+              from 0, modulo their number
+  ADDRESS     the comrade at that address
+The settings are those that `bash leoronic --help` lists.
 """
 
 
-class Ghost(Machine):
-    """All parts of one ghost."""
-
-    core: ghostcore.GhostCore
+class Ghost(Machine[ghostcore.GhostCore]):
+    """The parts of one ghost."""
 
     def __init__(self, config: settings.Settings, wanted: str) -> None:
         super().__init__(config)
-        self.cookie = settings.find_cookie(config, self.tell)
-        if not self.cookie:
-            where = settings.cookie_places(config)[0]
+        cookie = find_cookie(config, self.tell)
+        if not cookie:
+            where = cookie_places(config)[0]
             text = "there is no cookie at %s. Copy it from a comrade's folder"
             raise Misuse(text % where)
+        self.keyring = Keyring(self.loop, self, config, config.home, cookie)
         self.choice = ghostcore.Choice(wanted, Random().random)
         self.links: dict[str, net.Link] = {}
         self.core = self._load()
         self.equip(self.links)
-        self.control = control.Control(self, VERBS, is_ghosts=True)
-        self.beacons: discovery.Beacons | None = None
+        self.task_files.runs.expects_more = self._expects_more
+        serve_sweeps(self.loop, self.streams, self.store)
+        self.detours = Detours(
+            self.streams,
+            net.Hello(self.core.me.writer, self.core.me.writer),
+            self.keyring.codec,
+            config.address,
+            lambda: self.core.executor.offer["address"],
+        )
+        self.control = Control(self, verbs.of_ghost(), is_ghosts=True)
+        self._named = Peers(
+            self.loop, config.peers, lambda _: bool(self.core.peer), self._on_resolved
+        )
+        self.beacons: beacons.Beacons | None = None
         if config.discovery:
-            who = (net.fingerprint(self.cookie), self.core.me.node_id, config.port)
-            self.beacons = discovery.Beacons(self.loop, self, *who, discovery.WHO)
+            who = (self.keyring.fingerprints, self.core.me.node_id, config.port)
+            self.beacons = beacons.Beacons(self.loop, self.on_hint, *who, beacons.WHO)
             self._ask_around()
         self.loop.timers[self._tell_lonely] = clock() + LONELY_S
-        self._tried: dict[str, str] = {}  # addresses -> why nobody is there, until then
-        self._told = ""  # whose ghost it is
+        self._dial_errors: dict[str, str] = {}  # by address
+        self._announced = ""  # its clairvoyant, as the user was last told
 
     def _load(self) -> ghostcore.GhostCore:
-        """Make the core, with the ends that a former process couldn't tell."""
+        """Create the core, with the results that earlier processes did not report."""
         store = self.store
-        writer = os.urandom(8).hex()
+        writer = self.new_writer()
         former = store.meta.get("writers", "").split()[-FORMER_MAX:]
-        me = worker.Identity(writer, writer, **self.offered())
-        found = ghostcore.GhostCore(me, self.choice)
-        store.follow(found.queue, found.executor.files)
-        found.load(store.load(), former)
+        core = ghostcore.GhostCore(self.identity(writer, writer), self.choice)
+        store.follow(core, is_ghost=True)
+        core.load(store.load(), former)
         store.remember(writers=" ".join([*former, writer]))
-        records = found.queue.records.values()
+        records = core.queue.records.values()
         runs = [run for record in records for run in record.runs.values()]
         kept = {digest: store.find(digest) for run in runs for _, digest in run.outputs}
         self._printed = {d: data for d, data in kept.items() if data}
-        return found
+        return core
+
+    def _expects_more(self, record: Record) -> bool:
+        return bool(record.label) or self.core.are_tasks_waiting
+
+    def new_writer(self) -> str:
+        """Draw the random name of this process."""
+        return os.urandom(8).hex()
 
     # --- the loop ---------------------------------------------------------------------
 
     def run(self) -> None:
         """Serve until stopped."""
         self.begin()
-        self.core.begin(self.config.peers, clock())
+        self.core.begin(self._named.addresses, clock())
         self.loop.run()
         self.close()
 
     def tick(self) -> float:
-        """Do what is due; tell the user whose ghost this is, when that changes."""
+        """Do what is due, and tell the user when the clairvoyant changes."""
         due, core = super().tick(), self.core
         place = "%s at %s" % (core.clairvoyant, self.choice.at)
-        if core.clairvoyant and place != self._told:
-            cores = control.counted(core.executor.offer["cores"], "core")
-            memory = settings.format_size(core.executor.offer["memory"])
+        if core.clairvoyant and place != self._announced:
+            cores = counted(core.executor.offer["cores"], "core")
+            memory = format_size(core.executor.offer["memory"])
             what = (self.config.hostname, place, cores, memory)
-            if self._told:
+            if self._announced:
                 self.tell("now a ghost of " + place)
             else:
                 show("leoronic: ghost %s is ready, of %s; %s, %s of memory\n" % what)
-            self._told = place
+            self._announced = place
         return due
 
-    # --- whom to go to ----------------------------------------------------------------
+    # --- finding a clairvoyant --------------------------------------------------------
 
     def _ask_around(self) -> None:
         """While there is no clairvoyant, ask on the LAN who is there."""
         if self.beacons is not None and not self.core.peer:
             self.beacons.say()
-            self.loop.timers[self._ask_around] = clock() + discovery.LONELY_S
+            self.loop.timers[self._ask_around] = clock() + beacons.LONELY_S
+
+    def _on_resolved(self) -> None:
+        self.choice.known.update(self._named.addresses)
 
     def on_hint(self, address: str, node: str, is_ours: bool) -> None:
-        """Go to a comrade that says that it is there."""
+        """Try a comrade that has announced itself."""
         if is_ours and not self.core.peer:
             self.choice.find(address)
 
     def dial(self, address: str) -> None:
         """Connect to a comrade, to become its ghost."""
         me = net.Hello(self.core.me.writer, self.core.me.writer)
-        where = (address, self.config.port, net.Codec(self.cookie, me, True))
+        where = (address, self.config.port, self.keyring.codec(me, is_client=True))
         try:
             link = net.dial(self.loop, self, *where, self.config.address)
-        except OSError:  # no descriptor is free: it is tried again
+        except OSError:  # No descriptor is free. The core tries again.
             self.choice.on_failed(clock())
             return
         self.links[link.name] = link
 
-    # --- what links tell --------------------------------------------------------------
+    # --- what links report ------------------------------------------------------------
 
     def on_peer(self, link: net.Link) -> None:
-        """A comrade has proved itself: this is its ghost."""
+        """Attach to a comrade that has proved that it has the cookie."""
         if not self.config.address:
             self.core.executor.offer["address"] = link.here
         self.core.on_link(link.name, link.writer)
+        self.keyring.on_link(link.name)
 
     def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> None:
-        """Take a frame of the clairvoyant."""
+        """Handle a frame from the clairvoyant."""
         self.take(link.name, kind, fields)
 
     def on_ended(self, link: net.Link) -> None:
-        """A link, or a dial, is over."""
+        """Forget a link that has ended, or a dial that has failed."""
         del self.links[link.name]
         if link.node:
             self.core.on_lost(link.name, link.how)
             self._ask_around()
+            self._named.refresh()
         else:
-            self._tried[link.address] = link.why
+            self._dial_errors[link.address] = link.why
             self.choice.on_failed(clock())
 
     def _tell_lonely(self) -> None:
-        if not self._told:
+        if not self._announced:
             text = "no comrade answers yet. Start one with: bash leoronic"
-            tried = ["%s: %s" % one for one in self._tried.items()]
+            failures = {**self._named.failures, **self._dial_errors}
+            tried = ["%s: %s" % one for one in failures.items()]
             self.tell("\n  ".join([text, *tried[:3]]))
 
     # --- other nodes ------------------------------------------------------------------
 
-    def push(self, peer: str, digest: str) -> None:
-        """Send what a run printed, ahead of its end."""
-        if digest in self._printed:
-            body = self._printed[digest]
-            self.send(peer, "OUTPUT", {"digest": digest, "body": body})
+    def perform_as_ghost(self, effect: effects.Dial | effects.Push) -> None:
+        """Dial a comrade, or send a run's small output ahead of its record."""
+        if isinstance(effect, effects.Dial):
+            self.dial(effect.address)
+        elif effect.digest in self._printed:
+            output = {"digest": effect.digest, "body": self._printed[effect.digest]}
+            self.send(effect.peer, "OUTPUT", output)
 
     def holders(self, node: str) -> list[str]:
-        """Give the nodes that may have a content."""
+        """Return the nodes that may have a content."""
         return [node, RELAY]
 
+    def ways_to_files_of(self, node: str) -> list[str]:
+        """Ask the relay first for the clairvoyant's files: that spares the comrade."""
+        link = self.links.get(self.core.peer)
+        return [RELAY, node] if link is not None and link.node == node else [node]
+
+    def fetch(self, effect: effects.Fetch) -> None:
+        """Copy a content, directly from another ghost if the leader says so."""
+        digest, size, source, is_spare, is_direct = effect
+        if is_direct:
+            detour = self.detours.open(source)
+            spawn(self.files.fetch_over(detour, digest, size, source, is_spare))
+        else:
+            super().fetch(effect)
+
     def shown_name(self) -> str:
-        """Give this ghost's name."""
+        """Return this ghost's name."""
         return "%s@%s" % (self.config.hostname, self.core.executor.offer["address"])
 
-    def on_run_ended(self, ended: sandbox.Ended, small: dict[str, bytes]) -> None:
-        """A run is over: what it printed is to be told, too."""
+    def on_run_ended(self, ended: Ended, small: dict[str, bytes]) -> None:
+        """Keep a finished run's small contents until the clairvoyant has them."""
         if not self.core.untold:
             self._printed.clear()
         self._printed.update(small)
@@ -197,9 +249,9 @@ class Ghost(Machine):
 
 
 def main(args: Sequence[str]) -> int:
-    """Be the program; give its exit code."""
+    """Run a ghost and return its exit code."""
     wanted, program = " ".join(args), os.path.dirname(os.path.abspath(__file__))
-    if wanted == "--help":
+    if wanted in ("--help", "-h"):
         return show(USAGE)
     if wanted and not (wanted.isdecimal() or settings.is_unicast(wanted)):
         text = "%s is neither a number nor a comrade's address; see --help"
@@ -210,5 +262,5 @@ def main(args: Sequence[str]) -> int:
             Ghost(config, wanted).run()
             return 0
         except InUse:
-            if "HOME" in config.given:  # else another ghost was quicker: the next
+            if "HOME" in config.given:  # Otherwise, try the next default home.
                 raise

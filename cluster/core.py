@@ -1,196 +1,214 @@
-"""The core of a comrade: what it is told, what it decides, and in which order.
+"""The core of a comrade: its parts, and the order in which they act.
 
-Rules. Pure (D6), told and asked as node.py says.
+Pure (D6); node.py explains how a role drives it.
 
     queue       all tasks, and how copies of them merge        taskqueue.py
-    members     who is there, who leads, who is gone           membership.py
-    replicas    what each peer and the disk lack               replication.py
+    members     who is present, who leads, who is gone         membership.py
+    replicas    what each peer lacks                           replication.py
+    disk        what the disk lacks                            persistence.py
     scheduler   which task goes where                          scheduling.py
     executor    what this process offers, and what it runs     worker.py
+    stock       the contents in this node's store              stock.py
+    inventory   which node has which large content             inventory.py
+    placement   where large contents are copied                placement.py
+    safety      when a request is acknowledged                 safety.py
+    deliveries  which results are brought home                 delivery.py
+    ghosts      those that work through this comrade           clairvoyance.py
 
-How it works. Each change of a record goes through `_on_change`, which tells the parts.
-Then `tick` does what is due, in an order that matters: this node's runs are refuted or
-stopped, a leader decides, what it granted to this node starts, records leave
-(those with living runs first), then facts, and the disk is written.
-
-A ghost attached here is a peer that gets only what it runs. What it offers is told to
-all comrades, so it is a worker like any other.
+Every change of a record passes through `_on_change`, which tells the parts. `_turn`
+then acts in an order that matters: this node's runs are refuted or stopped, a leader
+decides, its grants to this node start, records are sent, then facts.
 """
 
 from __future__ import annotations
 
-from collections import namedtuple
-from functools import partial
 from itertools import islice
-from typing import Any, Callable, Iterable, Iterator
+from typing import Callable, Iterable, Mapping
 
-import taskqueue
-from cluster import worker
-from cluster.membership import ATTACH, Facts, Membership, check, in_order
+from cluster.adding import Adder
+from cluster.backlog import Matcher
+from cluster.chains import Result, parents_of
+from cluster.clairvoyance import Clairvoyance
+from cluster.delivery import Deliveries, Delivery
+from cluster.effects import Acked, Log, OnAcked, Want
+from cluster.frames import Fields, Order, first_facts, parse_order
+from cluster.inputs import is_large
+from cluster.membership import Membership
 from cluster.node import PAUSE_S, Node
+from cluster.pausing import Releases
+from cluster.placement import Placement
+from cluster.safety import Adding, Safety
 from cluster.scheduling import Scheduler
-from taskqueue import FINAL, UNFINISHED, NewTask, Phase, Record, State, run_order
+from cluster.worker import Identity
+from records.keys import NUMBER_MAX, run_order
+from records.record import FINAL, SMALL_BYTES, UNFINISHED, File, NewTask, Record, State
 
-START_S = 3.0  # after a start from disk known nodes are waited for so long
-MEET_S = 2.0  # a new peer has so long to tell what is done already
-LOOK_S = 1.0  # while tasks wait for a worker, it is looked for so often
-SLICE = 250  # tasks of a long list handled in one turn of the loop: some ms
-COMING_MAX = 4  # tasks whose files come home at once
-HOME_AGAIN_S = 5.0  # until files are brought again to a ghost that wasn't reached
-FORGET = 200  # finished tasks forgotten in one turn
-NEEDS_BYTES_MAX = 150000  # as JSON: with the longest command it fits into a frame
-TOO_LONG = "CONDITIONS and names in FILES are too long for one task; split it"
-SILENT = "this node's disk doesn't answer"
-ONLY_HERE = "it is kept on this node only so far; no other comrade %s; "
-ONLY_HERE += "it is copied once one is there"
-
-
-# An effect, as in worker.py: what a ticket asked for is kept, or `error` says why it
-# didn't happen. `note` is for the user all the same: that this is the only copy so far.
-Acked = namedtuple("Acked", "ticket keys error note", defaults=("",))
-
-# A ghost's link. `session` counts its links, and is 0 until it has offered; `former`:
-# its writers at earlier starts.
-Ghost = namedtuple("Ghost", "writer session former", defaults=((),))
+START_S = 3.0  # after a start, the comrades known from before are awaited this long
+MEET_S = 2.0  # a new peer has this long to report which tasks are done
+LOOK_S = 1.0  # while tasks wait for a worker, a turn comes this often
+FORGET = 200  # finished tasks purged in one turn
 
 
 class Core(Node):
     """One comrade's view of the cluster, and its decisions."""
 
-    def __init__(self, me: worker.Identity, search: Callable[[str, str], bool]) -> None:
-        super().__init__(me, self._on_change)
-        self.members = Membership(me.node_id, me.writer, me.starts, self)
-        self.members.tell(**self.executor.offer)
-        self.load, self.on_dial_refused = self.replicas.load, self.members.on_refused
+    def __init__(self, me: Identity, search: Matcher) -> None:
+        super().__init__(me)
+        queue, inventory = self.queue, self.inventory
+        facts = first_facts(self.executor.offer, me.node_id, me.writer, me.starts)
+        self.members = Membership(facts, self)
         self.replicas.hears = self.members.hears
         self.replicas.may_wait = self._may_wait
-        self.scheduler = Scheduler(self.queue, search)
-        self.ghosts: dict[str, Ghost] = {}  # by link
-        self._told: dict[str, Any] = {}  # ghosts
-        self._adds: list[Iterator[bool]] = []  # what is being added
-        self._names: dict[str, str] = {}  # users' own ids in that -> keys
-        # Nodes -> tasks that are over, and whose files aren't home on that node.
-        self.away: dict[str, dict[str, None]] = {}
-        self._coming: set[str] = set()  # tasks whose files are on their way
-        self._bring_at = self._forget_at = 0.0
-        self._tasks = 0  # counts keys (D8)
-        self._malformed = 0  # records set aside that the log tells of
-        # Who may yet tell what runs, or is done -> until when that is waited for.
-        self._awaited: dict[str, float] = {}
+        self.scheduler = Scheduler(queue, search, inventory)
+        self.chains, self.inputs = self.scheduler.chains, self.scheduler.inputs
+        self.inputs.unneeded_listeners.append(self._on_unneeded)
+        self.safety = Safety(
+            queue, self.replicas, self.members, self.inputs, inventory, self
+        )
+        self.stock.sent_listeners.append(self.safety.on_sent)
+        self.deliveries = Deliveries(queue, self.chains, self._local_node, self)
+        self.placement = Placement(self.scheduler, self._dispatch, self)
+        self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
+        self.ghosts = self._clairvoyance.ghosts
+        self._adder = Adder(queue, self.disk, me.writer, me.name, self)
+        self._releases = Releases(self.pausing, self)
+        self._awaited: dict[str, float] = {}  # a comrade's id -> until when
+        self._forget_at = 0.0
+        self._malformed = 0  # how many of Queue.malformed have been logged
         self._version = -1  # of the membership, as the scheduler knows it
 
-    # --- start and stop ---------------------------------------------------------------
+    # --- starting and stopping --------------------------------------------------------
+
+    def load(self, rows: Iterable[str], meta: Mapping[str, str]) -> None:
+        """Fill the queue from the disk: records as JSON texts, and the meta."""
+        self.disk.load(rows, meta)
 
     def begin(self, former: Iterable[str], known: Iterable[str], now: float) -> None:
-        """Start work. What this node's former processes ran is lost: they are dead.
+        """Start work. The runs of this node's `former` writers are lost.
 
-        `known` are the ids of the nodes known before. They are waited for, so that this
-        one doesn't grant what others run. So are those whose tasks are here, while word
-        of them isn't: they are never met, and so waited for as long as may be.
+        `known` are the ids of the comrades known from before. They are awaited, so that
+        this node does not grant what they are running. If none is known, but tasks of
+        other writers are here, it waits for the full time.
         """
         self.wake(now)
         for writer in former:
             self.scheduler.lose(writer)
-        self._wait(set(known) or self.queue.writers.keys() - set(former), START_S)
-        # 1- is one task, also after a restart. A mad peer may have said the highest.
-        self._tasks = min(self.queue.lamport, taskqueue.NUMBER_MAX // 2)
+        self._await(set(known) or self.queue.writers.keys() - set(former), START_S)
+        # Continuing the numbers keeps short prefixes of ids unique across restarts.
+        self._adder.count = min(self.queue.lamport, NUMBER_MAX // 2)
         self.refresh()
 
-    def _wait(self, others: Iterable[str], seconds: float) -> None:
+    def _await(self, others: Iterable[str], seconds: float) -> None:
         self._awaited.update(dict.fromkeys(others, self.now + seconds))
 
     def is_waiting(self) -> bool:
-        """Say whether somebody may yet tell what runs, or is done: nothing is granted.
+        """Return whether a comrade may yet report runs, so that nothing is granted.
 
-        Who is linked has told all once its copy was equal; others, once they are heard.
+        A linked one has reported once its copy was equal, any other once it is heard.
         """
         boxes, heard = self.replicas.boxes, self.members.component
-        for one, until in list(self._awaited.items()):
-            is_met = boxes[one].was_equal if one in boxes else one in heard
-            if is_met or self.is_due(until):
-                del self._awaited[one]
+        for node, until in list(self._awaited.items()):
+            has_reported = boxes[node].was_equal if node in boxes else node in heard
+            if has_reported or self.is_due(until):
+                del self._awaited[node]
         return bool(self._awaited)
 
     def stop(self) -> None:
+        """Hand back what runs here and send the ghosts away; Stopped follows."""
         super().stop()
         self.members.tell(stopping=True)
         for peer in self.ghosts:
             self.send(peer, "BYE", {"why": "stopping"})
 
-    # --- time -------------------------------------------------------------------------
+    # --- a turn -----------------------------------------------------------------------
 
     def wake(self, now: float) -> None:
+        """Set the time. After a suspension, the other comrades are awaited again."""
         gap, links = now - self.now, self.members.links
         others = {*self.members.component, *links} if gap > PAUSE_S and links else ()
         super().wake(now)
-        if gap > LOOK_S:  # It may have slept while they called.
-            self._wait({*self._awaited, *others}, START_S)
+        if gap > LOOK_S:
+            self._await({*self._awaited, *others}, START_S)
 
     def _turn(self) -> None:
         for peer in self.members.tick(self.replicas.root_for):
-            self.close(peer, "stubborn")
+            self.close(peer, "stubborn")  # It withholds its promise, blocking all.
         self._look_around()
-        self._go_on()
+        if self.scheduler.scan():
+            self.turn_by(self.now)
+        self._adder.step()
+        local = {ghost.writer: link for link, ghost in self.ghosts.items()}
+        local[self.me.writer] = ""
+        self._releases.step(local, self.scheduler.workers, self.members.facts_of)
         self.executor.look()
-        is_busy = self.is_waiting() or self.executor.is_stopping
-        if not is_busy and self.members.may_grant():
-            ballot = self.members.facts["ballot"]
-            self.scheduler.decide(self.now, self.members.is_gone, ballot)
-            if self.now >= self._forget_at:
-                self._forget()
+        is_held = self.is_waiting() or self.executor.is_stopping
+        if not is_held and self.members.may_grant():
+            self._lead()
+        elif not self.members.leads():
+            self.placement.reset()
         self.executor.look()
         if self.members.has_gap:
             self.members.has_gap = False
             self.replicas.close_gap()
-        # Who has our promise is to know what runs: so facts leave behind records (D2).
+        # Records go before facts: whoever has our promise must know what runs (D2).
         self.replicas.flush()
         self.members.gossip(self.replicas.may_gossip)
-        if self.ghosts:
-            self._tell_ghosts()
-        self._bring_home()
-        if self.scheduler.ready:  # refused, or passed: some time is up soon
+        self.reports.flush()
+        self._clairvoyance.send_news()
+        self.safety.flush()
+        self.deliveries.flush()
+        if self.scheduler.ready:  # A refusal or a task's patience may expire.
             self.turn_by(self.now + LOOK_S)
-        if self._awaited:  # else `wake` would think that it had slept
+        if self._awaited:  # Otherwise `wake` would take the gap for a suspension.
             self.turn_by(self.now + LOOK_S / 2)
-        self.turn_by(self.members.refresh_at)  # something may have changed meanwhile
+        self.turn_by(self.members.refresh_at)  # Facts may have changed in this turn.
 
-    def _forget(self) -> None:
-        """Purge finished tasks that are too many, but for those still needed."""
+    def _lead(self) -> None:
+        members = self.members
+        self.scheduler.decide(self.now, members.is_gone, members.facts["ballot"])
+        self.placement.plan(members.version)
+        if self.now >= self._forget_at:
+            self._purge_excess()
+
+    def _look_around(self) -> None:
+        """Gossip this node's offer, and tell the scheduler who is present."""
+        if self.scheduler.wanted or self.scheduler.ready:
+            self.executor.check(self.scheduler.wanted)
+        members = self.members
+        members.tell(**self.executor.offer)
+        if self._version == members.version:
+            return
+        self._version = members.version
+        self._clairvoyance.drop_moved()
+        self.executor.term = max(self.executor.term, members.facts["ballot"].term)
+        names, present = members.names(), members.present.items()
+        self.scheduler.know({w: (members.facts_of(i), names[i]) for w, i in present})
+        self.scheduler.share(members.component, members.apart())
+        self.inventory.forget_absent(members.present, self.now)
+        for peer in members.links:
+            self.reports.route(peer, members.relayed_to(peer))
+
+    def _purge_excess(self) -> None:
+        """Purge the oldest finished tasks beyond `keep`, unless they are needed."""
         packed, keep = self.queue.records.packed, self.queue.keep
         count = len(packed) - keep
-        is_many = count > keep / 100  # A purge costs a frame to each peer.
-        if is_many and all(box.differs == 0 for box in self.replicas.comrades):
-            excess = list(islice(packed, min(count, FORGET)))
-            records, may_forget = self.queue.records, self.scheduler.may_forget
-            kept = (k for k in excess if records[k].is_away or not may_forget(k))
-            needed = dict.fromkeys(kept)
-            for key in needed:  # Others have their turn before it.
-                packed[key] = packed.pop(key)
-            self._forget_at = self.now + len(needed) / FORGET  # some ms to look at
-            self.queue.purge(key for key in excess if key not in needed)
-
-    def _go_on(self) -> None:
-        """Do a part of what takes several turns."""
-        has_more = self.scheduler.scan()
-        for add in list(self._adds):
-            step = next(add, None)
-            has_more |= bool(step)
-            if step is None:
-                self._adds.remove(add)
-        if has_more:
-            self.turn_by(self.now)
+        is_worthwhile = count > keep / 100  # A purge costs a frame to each peer.
+        if not is_worthwhile or any(box.differs for box in self.replicas.comrades):
+            return
+        excess = list(islice(packed, min(count, FORGET)))
+        records, may_forget = self.queue.records, self.scheduler.may_forget
+        needed = {k: None for k in excess if records[k].is_away or not may_forget(k)}
+        for key in needed:  # Move it to the end, so that others have their turn.
+            packed[key] = packed.pop(key)
+        self._forget_at = self.now + len(needed) / FORGET  # Looking costs a few ms.
+        self.queue.purge(key for key in excess if key not in needed)
 
     # --- every change of a record -----------------------------------------------------
 
     def _on_change(self, record: Record, old: State | None, new: State | None) -> None:
         self.scheduler.on_change(record, old, new, self.now)
         self.replicas.on_change(record, is_gone=new is None)
-        if record.home:
-            away = self.away.setdefault(record.home.partition(":")[0], {})
-            if new is not None and record.is_away:
-                away[record.key] = None
-            else:
-                away.pop(record.key, None)
+        self.deliveries.on_change(record, is_gone=new is None)
         source = self.replicas.source
         for run_key, run in record.runs.items():
             _, term, leader, _ = run_order(run_key)
@@ -199,279 +217,213 @@ class Core(Node):
             if run.worker == self.me.writer and run.phase < FINAL:
                 self.executor.changed.add(record.key)
             elif source in self.members.links:
-                small = (o for o in run.outputs if o[0] <= worker.SMALL_OUTPUT_BYTES)
-                for size, digest in small:
-                    self.emit(worker.Want(digest, size, source, False))
-        for file in record.needs.files if new in UNFINISHED else ():
-            if file.digest not in self.executor.files:  # all comrades keep them
-                self.emit(worker.Want(file.digest, file.size, source, True))
+                for size, digest in run.outputs:
+                    if size <= SMALL_BYTES:
+                        self.emit(Want(digest, size, source, False))
+        if new in UNFINISHED and old not in UNFINISHED:
+            for file in record.needs.files:
+                if file.digest not in self.stock.files and not is_large(file):
+                    self.emit(Want(file.digest, file.size, source, True))
+
+    def _on_unneeded(self, digest: str) -> None:
+        self.executor.stop_awaiting(digest)
 
     def _may_wait(self, peer: str, record: Record) -> bool:
-        """Say whether a peer needn't know of a change at once: it neither leads nor
-        runs the task, nor is it the one that is to know of what starts here (D2)."""
-        links, (_, leader, _) = self.members.links, self.members.facts["ballot"]
-        if peer == leader or peer not in links:
+        """Return whether a peer can do without a change for a moment.
+
+        The leader and the task's workers cannot, nor can the witness: the one peer that
+        must know of a run before it starts here (D2).
+        """
+        links = self.members.links
+        if peer == self.members.facts["ballot"].leader or peer not in links:
             return False
         workers = {run.worker for run in record.runs.values()}
         is_witness = self.me.writer in workers and peer == min(links)
         return links[peer].writer not in workers and not is_witness
 
-    # --- files that tasks leave -------------------------------------------------------
+    # --- requests of users ------------------------------------------------------------
 
-    def _here(self, home: str) -> str | None:
-        """Give the node that files go to, if it is this one or a ghost of it."""
-        if home == self.me.node_id:
-            return home
-        ghosts = (ghost for ghost in self.ghosts.values() if ghost.session)
-        found = (g.writer for g in ghosts if home in (g.writer, *g.former))
-        return next(found, None)
+    def add(
+        self,
+        callback: OnAcked,
+        tasks: list[NewTask],
+        wall: float,
+        wait_for_files: bool = True,
+    ) -> Adding:
+        """Add tasks, all or none, and empty the list; `wall` is the time, for display.
 
-    def is_coming(self, record: Record) -> bool:
-        """Say whether files that a task has left are on their way to here."""
-        home = record.home.partition(":")[0]
-        return record.key in self.away.get(home, ()) and self._here(home) is not None
-
-    def _bring_home(self) -> None:
-        for home, keys in self.away.items() if self.is_due(self._bring_at) else ():
-            node = self._here(home) if keys else None
-            waiting = (key for key in keys if key not in self._coming)
-            room = COMING_MAX - len(self._coming) if node is not None else 0
-            for key in list(islice(waiting, room)):
-                record = self.queue.records[key]
-                self._coming.add(key)
-                self.emit(worker.Bring(record, record.telling_run() or "", str(node)))
-
-    def on_brought(self, key: str, run_key: str, how: str | None) -> None:
-        """The files of a task are home, or `how` says why they never will be.
-
-        '': they are lost, and it runs again. None: home isn't reached just now.
+        With `wait_for_files`, the acknowledgement waits while large inputs are moving
+        to a second comrade. The returned object shows how far they are.
         """
-        self._coming.discard(key)
-        record = self.queue.records.get(key)
-        if how is None:
-            self._bring_at = self.now + HOME_AGAIN_S
-            for home in [h for h, keys in self.away.items() if key in keys]:
-                self.away[home] = self.away.pop(home)  # Others have their turn before.
-        elif record is not None and how:
-            self.queue.change(key, "brought", how[: taskqueue.WORDS_CHARS])
-        elif record is not None:
-            self.queue.advance(key, run_key, Phase.VOID)
+        adding = Adding()
+        for file in {f for task in tasks if not task.origin for f in task.needs.files}:
+            self.stock.on_stored(file.digest, file.size)
 
-    # --- users, and this machine ------------------------------------------------------
+        def on_added(keys: list[str], are_all_new: bool, error: str) -> None:
+            if error:
+                self.emit(Acked(callback, [], error))
+            else:
+                tracker = adding if wait_for_files else None
+                self.safety.secure_added(callback, keys, are_all_new, tracker)
 
-    def add(self, ticket: Any, tasks: list[NewTask], wall: float) -> None:
-        """Add tasks, all or none; Acked follows. `wall` is the time for display.
+        self._adder.add(tasks, wall, on_added)
+        return adding
 
-        The list is used up: of 100,000 that saves 10 MiB.
-        """
-        self._adds.append(self._add(ticket, tasks, wall))
-
-    def _add(self, ticket: Any, tasks: list[NewTask], wall: float) -> Iterator[bool]:
-        """Do a part in each turn of the loop; False: it waits for the disk."""
-        keys: list[str] = []
-        new: dict[str, Record] = {}
-        label, size = "/%d-%s" % (self._tasks + 1, self.me.writer), 0
-        tasks.reverse()
-        try:
-            while tasks:
-                record = self._record(tasks.pop(), label, wall)
-                keys.append(record.key)
-                if record.key not in new and record.key not in self.queue.records:
-                    new[record.key], self._names[record.name] = record, record.key
-                    size += len(record.command + taskqueue.encode_needs(record.needs))
-                if len(keys) % SLICE == 0:
-                    yield True
-            yield from self._write(new, size)
-        except ValueError as problem:
-            self.emit(Acked(ticket, [], str(problem)))
-        else:
-            for number, record in enumerate(new.values(), 1):
-                self.queue.join(record)
-                if not record.name:  # Else a failed add of the same may drop its row.
-                    self.replicas.dirty.pop(record.key, None)
-                if number % SLICE == 0:
-                    yield True
-            then = partial(self._on_kept, ticket, keys)
-            self.replicas.keep(keys, then, len(new) == len(keys))
-        for record in new.values():
-            self._names.pop(record.name, None)
-
-    def _write(self, new: dict[str, Record], size: int) -> Iterator[bool]:
-        """Write tasks that nobody knows of yet, in one transaction; or ValueError."""
-        said: list[str] = []  # by the disk: what is wrong, or ''
-        began = self.now
-        self.replicas.write(new, said.append, size)
-        while not (said or self.replicas.is_late(began)):
-            yield False
-        if said != [""]:
-            self.replicas.save(new, bool)  # It may get them after all: drop them.
-            raise ValueError(said[0] if said else SILENT)
-
-    def _record(self, task: NewTask, label: str, wall: float) -> Record:
-        """Make the record of a new task; ValueError says why it can't be added."""
-        self.executor.files.update(file.digest for file in task.needs.files)
-        if len(taskqueue.encode_needs(task.needs)) > NEEDS_BYTES_MAX:
-            raise ValueError(TOO_LONG)
-        if task.label and "/" not in task.label:
-            task = task._replace(label=task.label + label)
-        if task.name:
-            key = self.queue.named_key(task)
-            coming = self._names.get(task.name, key)
-            if key not in (self.queue.names.get(task.name) or [coming]):
-                text = "ID is %s; it belongs to another task; choose another"
-                raise ValueError(text % task.name)
-        else:
-            self._tasks += 1
-            key = "%d-%s" % (self._tasks, self.me.writer)
-        taskqueue.split_key(key)  # A mad peer may have used up all numbers.
-        return self.queue.new(key, task, self.me.name, wall)
-
-    def _on_kept(self, ticket: Any, keys: Any, error: str, has_copy: bool) -> None:
-        """Answer a ticket: what it asked for is kept as D10 says, or can't be."""
-        note = ""
-        if error and has_copy:
-            error, note = "", "kept by other comrades, not on this disk: " + error
-        elif not error and not has_copy and self.members.links:
-            note = ONLY_HERE % "confirmed it in time"
-        elif not error and not has_copy and self.members.apart():
-            note = ONLY_HERE % "is reachable"
-        self.emit(Acked(ticket, [] if error else keys, error, note))
-
-    def delete(self, ticket: Any, keys: Iterable[str]) -> None:
-        """Take tasks out of the queue; running ones are stopped. Acked follows."""
+    def delete(self, keys: Iterable[str], callback: OnAcked | None = None) -> None:
+        """Delete tasks, which stops those that are running."""
         keys = [key for key in keys if key in self.queue.records]
         for key in keys:
             self.queue.change(key, "deleted", True)
-        self.replicas.keep(keys, partial(self._on_kept, ticket, keys))
+        self.safety.secure_changed(callback or (lambda acked: None), keys)
 
-    def sync(self, ticket: Any) -> None:
-        """Acked follows when all that is known now is on this disk."""
-        self.replicas.sync(lambda error: self.emit(Acked(ticket, (), error)))
+    def sync(self, callback: OnAcked) -> None:
+        """Call back once everything that is known now is on this disk."""
+        self.disk.sync(lambda error: self.emit(Acked(callback, (), error)))
 
     def refresh(self) -> None:
-        """Find out what is free here: somebody looks, and it may be long ago."""
+        """Measure what is free on this machine, because a user is looking."""
         self.executor.check_at = 0.0
         self.executor.check(self.scheduler.wanted)
 
-    def on_moved(self, address: str) -> None:
-        """This machine has another address now."""
-        self.me = self.me._replace(address=address)
-        self.executor.offer["address"] = address
-        self.refresh()
+    def is_safe(self, record: Record) -> bool:
+        """Return whether a task would survive the loss of this machine."""
+        return self.safety.is_safe(record)
+
+    def safe_count(self, records: Iterable[Record]) -> int:
+        """Return how many of these tasks would survive the loss of this machine."""
+        return sum(map(self.safety.is_safe, records))
+
+    # --- inputs and results -----------------------------------------------------------
+
+    def holders(self, digest: str) -> list[str]:
+        """Return the other nodes that have a large content; its origin comes last."""
+        present, copies = self.members.present, self.inventory.copies(digest)
+        others = set(self.inventory.holders(digest)) & present.keys() - {self.me.writer}
+        ranked = sorted(others, key=lambda writer: (not copies[writer].source, writer))
+        return [present[writer] for writer in ranked]
+
+    def missing_files(self, record: Record) -> list[File]:
+        """Return a task's inputs that neither this node nor a known holder has."""
+        files = dict.fromkeys(
+            [*record.needs.files, *self.inputs.bulky.get(record.key, ())]
+        )
+        elsewhere = (file for file in files if file.digest not in self.stock.files)
+        return [file for file in elsewhere if not self.holders(file.digest)]
+
+    def needed_contents(self) -> set[str]:
+        """Return the digests that this node's store must not evict. This is a scan.
+
+        They are the inputs of unfinished tasks, the results that are undelivered or
+        that an unfinished task receives, and the inputs that could remake them.
+        """
+        needed = set(self.inputs.users)
+        inherited = [
+            result.key for result in self.chains.ancestors().values() if result
+        ]
+        for key in {*self.deliveries.away, *inherited}:
+            record = self.queue.records[key]
+            run = record.runs[record.telling_run() or ""]
+            needed.update(content.digest for content in run.results)
+            if not record.delivery_error or record.root in self.chains.ancestors():
+                needed.update(file.digest for file in record.needs.files)
+        return needed
+
+    def handed_on(self, record: Record) -> list[Result]:
+        """Return the results of all tasks that a task runs after, oldest first."""
+        return list(self.chains.inheritance(parents_of(record)).results)
+
+    def is_coming(self, record: Record) -> bool:
+        """Return whether this comrade is going to deliver a finished task's results."""
+        return self.deliveries.is_coming(record)
+
+    def on_delivery(
+        self, key: str, run_key: str, outcome: Delivery, text: str = ""
+    ) -> None:
+        """Receive the outcome of a Bring, with a remark or a reason for the user."""
+        self.deliveries.on_outcome(key, run_key, outcome, text)
+
+    def on_result_lost(self, key: str, run_key: str) -> None:
+        """Run a finished task again, because no node has what that run produced."""
+        self.on_delivery(key, run_key, Delivery.LOST)
+
+    def _local_node(self, home: str) -> str | None:
+        """Return the node that a home means now, if it is this one or its ghost."""
+        if home == self.me.node_id:
+            return home
+        return self._clairvoyance.successor_of(home)
 
     # --- links ------------------------------------------------------------------------
 
     def on_link(self, peer: str, writer: str) -> None:
-        """A comrade has proved that it has the cookie: its node id and its writer."""
+        """Start working with a comrade; `peer` is its node id."""
         if self.members.is_held_off(peer):
-            return self.close(peer, "held off")
+            self.close(peer, "held off")
+            return
         self.replicas.on_link(peer)
         self.members.on_link(peer, writer)
-        self._wait([peer], MEET_S)
+        self._await([peer], MEET_S)
 
     def on_lost(self, peer: str, why: str) -> None:
-        """A link is gone: stopping | closing (it said so), eof | silent | broken.
-
-        Of a ghost's also relay: this side's relay has ended, the ghost hasn't.
-        """
+        """Forget the link of a comrade or of a ghost."""
         self.replicas.on_lost(peer)
+        self.reports.on_lost(peer)
         if peer in self.ghosts:
-            self._lose_ghost(peer, why)
+            self._clairvoyance.on_lost(peer, why)
         elif peer in self.members.links:
             self._awaited.pop(peer, None)
             self.members.on_lost(peer, why)
 
-    def _take(self, peer: str, kind: str, fields: Facts) -> None:
+    def on_dial_refused(self, peer: str) -> None:
+        """Learn that nothing listens at a comrade's address."""
+        self.members.on_refused(peer)
+
+    def on_moved(self, address: str) -> None:
+        """Learn that this machine has another address."""
+        self.me = self.me._replace(address=address)
+        self.executor.offer["address"] = address
+        self.refresh()
+
+    def _take(self, peer: str, kind: str, fields: Fields) -> None:
         if kind in (GHOST_FRAMES if peer in self.ghosts else FRAMES):
             FRAMES[kind](self, peer, fields)
         else:
             self.replicas.on_frame(peer, kind, fields)
         for why in self.queue.malformed[self._malformed :]:
-            self.emit(worker.Log("a record of %s is set aside: %.300s" % (peer, why)))
+            self.emit(Log("a record from %s is set aside: %.300s" % (peer, why)))
         self._malformed = len(self.queue.malformed)
 
-    # --- ghosts -----------------------------------------------------------------------
-
-    def on_ghost(self, peer: str, writer: str) -> None:
-        """A ghost has proved that it has the cookie; `peer` names this link alone."""
-        for old in [link for link, g in self.ghosts.items() if g.writer == writer]:
-            self.close(old, "replaced")
-        self.ghosts[peer] = Ghost(writer, 0)
-        self.replicas.on_link(peer, ghost=writer)
-        if self.executor.is_stopping:
-            self.send(peer, "BYE", {"why": "stopping"})
-
-    def _lose_ghost(self, peer: str, why: str) -> None:
-        writer, session, _ = self.ghosts.pop(peer)
-        self._told.pop(peer, None)
-        if not self.ghosts:
-            self.executor.tag(remove=[worker.CLAIRVOYANT])
-        if session:
-            offer = self.members.members[writer]
-            self.members.write_ghost(writer, "", offer, session)
-            if why in ("eof", "stopping"):
-                self.members.note_dead(writer, has_said=why == "stopping")
-
-    def _on_offer(self, peer: str, fields: Facts) -> None:
-        """A ghost tells what it offers; by the first of a link it is attached."""
-        writer, link = self.ghosts[peer].writer, check(fields, ATTACH)
-        if writer in self.members.comrades():
-            raise ValueError("a comrade is no ghost")
-        session = link["session"]
-        self.members.learn_term(link["term"], is_ghosts=True)
-        for former in link["former"]:  # What they ran died with them.
-            self.members.note_dead(former, has_said=True)
-        self.members.write_ghost(writer, self.me.writer, fields["offer"], session)
-        self.ghosts[peer] = Ghost(writer, session, link["former"])
-        self.executor.tag([worker.CLAIRVOYANT])
-
-    def _tell_ghosts(self) -> None:
-        """Tell ghosts what tasks wait for, where else to go, and the newest term."""
-        comrades, wanted = self.members.comrades().values(), self.scheduler.wanted
-        news = {
-            "name": self.me.name,
-            "addresses": in_order({str(facts["address"]) for facts in comrades}),
-            "term": self.members.facts["ballot"][0],
-            "conditions": worker.clipped(wanted),
-            "on": bool(wanted or self.scheduler.ready),
-        }
-        for peer, ghost in self.ghosts.items():
-            if ghost.session and self._told.get(peer) != news:
-                self._told[peer] = news
-                self.send(peer, "NEWS", news)
-
-    # --- who is there -----------------------------------------------------------------
-
-    def _look_around(self) -> None:
-        """Let the scheduler know the workers that are present, if that has changed."""
-        if self.scheduler.wanted or self.scheduler.ready:
-            self.executor.check(self.scheduler.wanted)
-        members = self.members
-        members.tell(**self.executor.offer)
-        if self._version == members.version:
-            return
-        self._version = members.version
-        for peer, ghost in list(self.ghosts.items()):
-            newest = members.members.get(ghost.writer, {"starts": 0})
-            if newest["starts"] > ghost.session > 0:
-                self.close(peer, "moved")  # it is attached elsewhere
-        self.executor.term = max(self.executor.term, members.facts["ballot"][0])
-        names, present = members.names(), members.present.items()
-        self.scheduler.know({w: (members.facts_of(i), names[i]) for w, i in present})
-        self.scheduler.share(members.component, members.apart())
+    def _dispatch(self, order: Order) -> None:
+        """Obey an order of the leader, or pass it on towards its node."""
+        way = self.way_to(order.to)
+        if order.to == self.me.writer:
+            self.stock.obey(order)
+        elif way and order.hops:
+            self.send(way, "FETCH", order._replace(hops=order.hops - 1)._asdict())
 
     def way_to(self, node_id: str) -> str | None:
-        """Give the link to a node, or a writer; '': it is this one; None: none is."""
+        """Return the link towards a node id or writer; '' for this node, or None."""
         node_id = self.members.present.get(node_id, node_id)
         if node_id in ("", self.me.node_id):
             return ""
-        own = [link for link, ghost in self.ghosts.items() if ghost.writer == node_id]
-        place = self.members.place_of(node_id)
-        return own[0] if own else self.members.ways().get(place)
+        link = self._clairvoyance.link_of(node_id)
+        if link is not None:
+            return link
+        return self.members.ways().get(self.members.place_of(node_id))
+
+    def on_ghost(self, peer: str, writer: str) -> None:
+        """Start working with a ghost; `peer` names this one link."""
+        self._clairvoyance.on_link(peer, writer)
+
+    def _on_offer(self, peer: str, fields: Fields) -> None:
+        if self._clairvoyance.on_offer(peer, fields):
+            self.deliveries.on_ghost_attached()
 
 
-FRAMES: dict[str, Callable[[Core, str, Facts], None]] = {  # others are replication's
+# The frames that replication.py does not handle, and those that a ghost may send.
+FRAMES: dict[str, Callable[[Core, str, Fields], None]] = {
+    "FETCH": lambda core, peer, fields: core._dispatch(parse_order(fields)),
+    "HOLDS": lambda core, peer, fields: core.reports.on_holds(peer, fields),
     "MEMBER": lambda core, peer, fields: core.members.on_member(peer, fields),
     "OFFER": Core._on_offer,
 }
-GHOST_FRAMES = frozenset(["OFFER"])  # the only one of them that a ghost may send
+GHOST_FRAMES = frozenset(["HOLDS", "OFFER"])

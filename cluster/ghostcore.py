@@ -1,180 +1,84 @@
-"""The core of a ghost: a worker without a queue, that works through one comrade.
+"""The core of a ghost: a worker without a queue, which works through one comrade.
 
-Rules. Pure (D6), told and asked as node.py says. It keeps only the records of what
-it runs and ran, and uses the parts of a comrade: Executor for its runs, and Replication
-with its *clairvoyant* as the only peer.
+Pure (D6); node.py explains how a role drives it. A ghost keeps only the records of the
+tasks that it runs or ran. It uses a comrade's parts: Executor for its runs, and
+Replication with its *clairvoyant* as the only peer.
 
-How it works. At a new link the ghost first sends what it holds, then OFFER. So whoever
-becomes its clairvoyant knows what goes on here before it tells anybody of this ghost. A
-run's end stays on this disk until the clairvoyant has answered the mark behind it: a
-ghost that is killed tells its ends when it is started again.
+On a new link the ghost sends its records first and OFFER after them, so its clairvoyant
+knows what runs here before it announces this ghost. The end of a run stays on this disk
+until the clairvoyant confirms it, so a killed ghost reports it at its next start.
 
-D2   A run that is over stays over, also when an older copy of its task comes.
-D4   Nothing that runs is stopped because a clairvoyant is gone.
-D12  A clairvoyant that is silent for SILENT_S is left, and the next one has its turn.
+D2   A run that has ended stays ended, even if an older copy of its task arrives.
+D4   No run is stopped because a clairvoyant is gone.
+D12  A clairvoyant that is silent for SILENT_S is left for the next one.
 """
 
 from __future__ import annotations
 
-from collections import namedtuple
-from typing import Any, Callable, Iterable
+from typing import Iterable, Mapping, Sequence
 
-from cluster import worker
-from cluster.membership import HEARTBEAT_S, in_order
+from cluster.choice import Choice
+from cluster.effects import Dial, Log, Push, Rows
+from cluster.frames import (
+    Fields,
+    GhostOffer,
+    Offer,
+    parse_news,
+    parse_number,
+    parse_order,
+)
+from cluster.membership import HEARTBEAT_S
 from cluster.node import Node
-from cluster.replication import NEVER
-from taskqueue import Phase, Record, Run, State
+from cluster.owner import NEVER
+from cluster.worker import Identity
+from records.record import SMALL_BYTES, UNFINISHED, Phase, Record, Run, State
 
-SILENT_S = 4.0  # before the link ends by itself: a ghost that goes says so, or is dead
-AGAIN_S = 2.0  # an end that couldn't be kept is told again
-RECORDS_MAX = 2000  # of tasks that ran here: an older copy of one may still come
-FIND_S = 1.0  # to look around: answers on the LAN take 0.2 s
-SPREAD_S = 0.8  # ghosts of a lost clairvoyant come to the next within this
-ROUND_S = 2.0  # from the last dial of a round to the first of the next
-RETURN_S = 30.0  # a ghost that was given an address looks there so often
+__all__ = ["Choice", "GhostCore"]
 
-
-# Effects, as in worker.py.
-Dial = namedtuple("Dial", "address")  # connect there -> on_link, or choice.on_failed
-Push = namedtuple("Push", "peer digest")  # send a small output
-
-
-class Choice:
-    """Whom a ghost goes to. `wanted` is what the user gave: nothing, index or address.
-
-    It looks around for FIND_S, and goes to the one at that index of those it has found,
-    by address. That one names all comrades; if the index then means another, it goes
-    there. When a link breaks: that clairvoyant once more, then the others, round after
-    round, for ever. One that was given an address tries it first, and comes back to it.
-    """
-
-    def __init__(self, wanted: str, luck: Callable[[], float]) -> None:
-        self.index: int | None = int(wanted or 0) if "." not in wanted else None
-        self.home = wanted if "." in wanted else ""
-        self.luck = luck  # 0..1, so that 200 ghosts don't all arrive at once
-        self.known = {self.home} - {""}  # addresses that a user or a comrade has named
-        self.at = ""  # the one that the ghost is attached to
-        self.dialling = ""
-        self.due = NEVER  # the time of the next dial
-        self._line: list[str] = []  # whose turn is next
-
-    def begin(self, addresses: Iterable[str], now: float) -> None:
-        """Begin to look around; these are known from before."""
-        self.known.update(addresses)
-        self.due = now + FIND_S
-        if self.home:
-            self._line, self.due = [self.home], now
-
-    def find(self, address: str) -> None:
-        """Learn where somebody is just now: that is next."""
-        if address not in self._line:
-            self._line.insert(0, address)
-
-    def next(self, now: float) -> str:
-        """Give whom to dial now, or ''."""
-        if now < self.due:
-            return ""
-        # Attached, but not where it belongs; or whose turn it is; or a new round.
-        line = [self.home] if self.at else self._line or in_order(self.known)
-        self._line = line if self.index is None else in_order(line)
-        self.due = NEVER if line else now + ROUND_S
-        self.dialling = self._line.pop((self.index or 0) % len(line)) if line else ""
-        return self.dialling
-
-    def on_up(self, now: float) -> None:
-        """The dial succeeded: attached there."""
-        self.at, self.dialling, self._line = self.dialling, "", []
-        self.due = now + RETURN_S if self.home not in ("", self.at) else NEVER
-
-    def is_meant(self, addresses: list[str]) -> bool:
-        """Say whether the user meant this comrade, now that all are known.
-
-        If not, that one is next. Only the first clairvoyant is chosen so.
-        """
-        self.known.update(addresses)
-        index, self.index = self.index, None
-        if index is None or not addresses:
-            return True
-        meant = in_order(addresses)[index % len(addresses)]
-        self._line = [meant] * (meant != self.at)
-        return not self._line
-
-    def on_failed(self, now: float) -> None:
-        """The dial came to nothing: the next one's turn, or a new round."""
-        self.dialling = ""
-        round_s = 0.0 if self._line else ROUND_S * (1 + self.luck()) / 2
-        self.due = now + (RETURN_S if self.at else round_s)
-
-    def on_lost(self, now: float, may_be_there: bool) -> None:
-        """The clairvoyant is lost, or left for another: find the next."""
-        lost, self.at = self.at, ""
-        line = dict.fromkeys([*self._line, self.home, lost, *in_order(self.known)])
-        self._line = [a for a in line if a and (a != lost or may_be_there)]
-        if not self.dialling:
-            self.due = now + SPREAD_S * (1 + self.luck()) / 2
+SILENT_S = 4.0  # shorter than the link's own timeout, so that the ghost can say BYE
+AGAIN_S = 2.0  # until an end that could not be stored is reported again
+RECORDS_MAX = 2000  # of tasks that ran here, in case an older copy of one arrives
 
 
 class GhostCore(Node):
     """One ghost's decisions."""
 
-    def __init__(self, me: worker.Identity, choice: Choice) -> None:
-        super().__init__(me, self._on_change)
+    def __init__(self, me: Identity, choice: Choice) -> None:
+        super().__init__(me)
         self.choice = choice
         self.peer = ""  # the link to its clairvoyant
         self.clairvoyant = ""  # its name, once it has answered
-        # Tasks whose ends aren't kept elsewhere yet -> when that is asked for.
+        # Tasks whose ends no comrade has confirmed -> when to ask; NEVER: it has asked.
         self.untold: dict[str, float] = {}
-        self.former: list[str] = []  # told, so that nobody waits for what they ran
+        self.former: list[str] = []  # the writers of its earlier processes
         self._session = 0
-        self._wanted: list[str] | None = None  # conditions; None: no task waits
-        self._told: dict[str, Any] = {}  # what was offered last
+        self._wanted: Sequence[str] | None = None  # conditions; None: no task waits
+        self._offered: Offer | None = None  # on this link
         self._heard_at = self._beat_at = 0.0
 
-    def send(self, peer: str, kind: str, fields: dict[str, Any]) -> None:
-        """Send a frame with the effects of this turn; outputs ahead of their ends."""
-        is_told = kind == "RECORDS"
-        for key in self.replicas.boxes[peer].flying[fields["n"]] if is_told else ():
-            for run in self._ends(self.queue.records[key]):
-                for size, digest in run.outputs:
-                    if size <= worker.SMALL_OUTPUT_BYTES:
-                        self.emit(Push(peer, digest))
-        super().send(peer, kind, fields)
-
-    def _ends(self, record: Record) -> list[Run]:
-        ours, runs = (self.me.writer, *self.former), record.runs.values()
-        return [run for run in runs if run.phase is Phase.ENDED and run.worker in ours]
-
-    def _on_change(self, record: Record, old: State | None, new: State | None) -> None:
-        self.executor.changed.add(record.key)
-        self.replicas.on_change(record, is_gone=new is None)
-        if new is not None and self._ends(record):
-            self.untold[record.key] = 0.0
-        elif new is not None:
-            del self.replicas.dirty[record.key]  # no end, no row
-
-    def persist(self, number: int, rows: Any, meta: Any) -> None:
-        """Write the ends that nobody else keeps yet; drop the others."""
-        kept = {key: row if key in self.untold else "" for key, row in rows.items()}
-        self.emit(worker.Persist(number, kept, {}))
-
-    # --- start and stop ---------------------------------------------------------------
+    # --- starting ---------------------------------------------------------------------
 
     def load(self, rows: Iterable[str], former: Iterable[str]) -> None:
-        """Take the ends that former processes couldn't tell anybody."""
+        """Take the ends that earlier processes could not report."""
         self.former = list(former)
-        self.replicas.load(rows, {})
+        self.disk.load(rows, {})
 
     def begin(self, addresses: Iterable[str], now: float) -> None:
-        """Start work: look for comrades, also where they were before."""
+        """Start looking for comrades, at these addresses too."""
         self.wake(now)
         self.choice.begin(addresses, now)
         self.executor.check(())
 
-    # --- time -------------------------------------------------------------------------
+    @property
+    def are_tasks_waiting(self) -> bool:
+        """Whether its clairvoyant last said that tasks wait for a worker."""
+        return self._wanted is not None
+
+    # --- a turn -----------------------------------------------------------------------
 
     def _turn(self) -> None:
         if self.peer and self.is_due(self._heard_at + SILENT_S):
-            self.emit(worker.Log("no answer of the clairvoyant; on to the next"))
+            self.emit(Log("the clairvoyant does not answer; trying the next comrade"))
             self.close(self.peer, "silent")
         address = "" if self.executor.is_stopping else self.choice.next(self.now)
         if address:
@@ -188,81 +92,142 @@ class GhostCore(Node):
         self._forget()
         self.replicas.flush()
         if self.peer:
-            self._tell()
+            self._report()
 
-    def _tell(self) -> None:
-        """Send a heartbeat when it is due, and what is offered, behind what is held."""
-        while self.is_due(self._beat_at):
+    def _report(self) -> None:
+        """Send a heartbeat when it is due, and the offer after all live runs."""
+        if self.is_due(self._beat_at):
             self._beat_at = self.now + HEARTBEAT_S
+            self.turn_by(self._beat_at)
             self.send(self.peer, "HEARTBEAT", {"root": ""})
-        offer = dict(self.executor.offer)
-        if offer != self._told and self.replicas.may_gossip(self.peer):
-            self._told = offer
-            fields = {"offer": offer, "session": self._session, "former": self.former}
-            self.send(self.peer, "OFFER", dict(fields, term=self.executor.term))
+        offer = self.executor.offer
+        if offer != self._offered and self.replicas.may_gossip(self.peer):
+            self._offered = offer.copy()
+            frame = GhostOffer(
+                offer=self._offered,
+                session=self._session,
+                term=self.executor.term,
+                former=self.former,
+            )
+            self.send(self.peer, "OFFER", frame)
+            self.reports.route(self.peer, [self.me.writer])
+        self.reports.flush()
 
     # --- records ----------------------------------------------------------------------
 
+    def _on_change(self, record: Record, old: State | None, new: State | None) -> None:
+        self.executor.changed.add(record.key)
+        self.replicas.on_change(record, is_gone=new is None)
+        if new is not None and self._ends(record):
+            self.untold[record.key] = 0.0
+        elif new is not None:
+            del self.disk.dirty[record.key]  # Only ends are written.
+
+    def _ends(self, record: Record) -> list[Run]:
+        """Return the runs of a task that ended on this ghost."""
+        ours, runs = (self.me.writer, *self.former), record.runs.values()
+        return [run for run in runs if run.phase is Phase.ENDED and run.worker in ours]
+
+    def send(self, peer: str, kind: str, fields: Mapping[str, object]) -> None:
+        """Send a frame. Small outputs go ahead of the records that name them."""
+        if kind == "RECORDS":
+            for key in self.replicas.boxes[peer].flying[parse_number(fields)]:
+                for run in self._ends(self.queue.records[key]):
+                    for size, digest in run.outputs:
+                        if size <= SMALL_BYTES:
+                            self.emit(Push(peer, digest))
+        super().send(peer, kind, fields)
+
+    def persist(self, number: int, rows: Rows, meta: Mapping[str, str]) -> None:
+        """Write the ends that no comrade has confirmed, and drop the other rows."""
+        kept = {key: row if key in self.untold else "" for key, row in rows.items()}
+        super().persist(number, kept, {})
+
     def _keep_ends(self) -> None:
-        """Have ends kept elsewhere; as long as they aren't, they stay on this disk."""
+        """Ask the clairvoyant to store the ends that only this ghost has."""
         keys = [key for key, at in self.untold.items() if self.is_due(at)]
 
-        def then(error: str, has_copy: bool) -> None:
-            for key in [key for key in keys if self.untold.get(key) == NEVER]:
-                self.untold[key] = self.now + AGAIN_S
+        def on_kept(error: str, has_copy: bool) -> None:
+            for key in keys:
+                if self.untold.get(key) != NEVER:
+                    continue  # It has changed since, and is asked about again.
                 if has_copy:
                     del self.untold[key]
-                    self.replicas.dirty[key] = None  # its row may go
+                    self.disk.dirty[key] = None  # Its row may go.
+                else:
+                    self.untold[key] = self.now + AGAIN_S
 
         if keys:
             self.untold.update(dict.fromkeys(keys, NEVER))
-            self.replicas.keep(keys, then)
+            self.replicas.keep(keys, on_kept)
 
     def _forget(self) -> None:
-        """Drop the oldest records of what ran here, if they are many."""
+        """Drop the oldest records if there are too many."""
         records, executor = self.queue.records, self.executor
         if len(records) > RECORDS_MAX:
             needed = {*executor.mine.values(), *executor.changed, *self.untold}
-            old = list(records)[: RECORDS_MAX // 10]
-            self.queue.forget(key for key in old if key not in needed)
+            oldest = list(records)[: RECORDS_MAX // 10]
+            self.queue.forget(key for key in oldest if key not in needed)
+
+    def needed_contents(self) -> set[str]:
+        """Return the digests that this node's store must not evict. This is a scan.
+
+        They are the inputs of its runs, the outputs of ends that it has not reported,
+        and the results that have not been delivered.
+        """
+        needed: set[str] = set()
+        for record in self.queue.records.values():
+            if record.state in UNFINISHED:
+                needed.update(file.digest for file in record.needs.files)
+            for run in self._ends(record):
+                if record.key in self.untold:
+                    needed.update(content.digest for content in run.outputs)
+                elif record.is_away:
+                    needed.update(content.digest for content in run.results)
+        return needed
 
     # --- the link ---------------------------------------------------------------------
 
     def on_link(self, peer: str, writer: str) -> None:
-        """Attach to a comrade: what is held goes first, then OFFER."""
+        """Attach to a comrade."""
         if self.peer:
             self.close(self.peer, "closing")
         self.choice.on_up(self.now)
-        self.peer, self.clairvoyant, self._told = peer, "", {}
+        self.peer, self.clairvoyant, self._offered = peer, "", None
         self._heard_at = self._beat_at = self.now
         self._session += 1
         self.replicas.on_link(peer)
 
     def on_lost(self, peer: str, why: str) -> None:
-        """The link is gone, as of a comrade's (core.py)."""
+        """Forget the link, and look for the next clairvoyant."""
         if peer == self.peer:
             self.replicas.on_lost(peer)
+            self.reports.on_lost(peer)
             self.peer = self.clairvoyant = ""
             self._wanted = None
             self.choice.on_lost(self.now, why not in ("silent", "stopping"))
 
-    def way_to(self, node: str) -> str | None:
-        """Give the link that leads to a node; '': it is this one; None: none does."""
-        if node == self.me.node_id:
+    def way_to(self, node_id: str) -> str | None:
+        """Return the link towards a node; '' for this node, or None."""
+        if node_id == self.me.node_id:
             return ""
         return self.peer if self.clairvoyant else None
 
-    def _take(self, peer: str, kind: str, fields: dict[str, Any]) -> None:
+    def _take(self, peer: str, kind: str, fields: Fields) -> None:
         self._heard_at = self.now
         if kind == "NEWS":
             self._on_news(fields)
+        elif kind == "FETCH":
+            self.stock.obey(parse_order(fields))
+        elif kind == "RELEASE":
+            self.pausing.on_release(fields)
         else:
             self.replicas.on_frame(peer, kind, fields)
 
-    def _on_news(self, fields: dict[str, Any]) -> None:
-        self.executor.term = max(self.executor.term, int(fields["term"]))
-        self.clairvoyant = str(fields["name"])
-        wanted = [str(text) for text in fields["conditions"]]
-        self._wanted = wanted if fields["on"] else None
-        if not self.choice.is_meant([str(address) for address in fields["addresses"]]):
+    def _on_news(self, fields: Fields) -> None:
+        news = parse_news(fields)
+        self.executor.term = max(self.executor.term, news["term"])
+        self.clairvoyant = news["name"]
+        self._wanted = news["conditions"] if news["on"] else None
+        if not self.choice.is_meant(news["addresses"]):
             self.close(self.peer, "closing")

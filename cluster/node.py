@@ -1,119 +1,181 @@
-"""What a comrade and a ghost have in common: a queue, runs, copies, time, and an end.
+"""What the cores of a comrade and of a ghost have in common.
 
-Rules. Pure (D6). First `wake(now)` says what time it is: CLOCK_BOOTTIME in seconds.
-What happens is told by method calls that return nothing. Then `tick(now)` gives
-effects, values that the role performs (comrade.py, ghost.py), and the time of the next
-call. Times of the wall clock only pass through, for display (D4).
+Pure (D6). A role drives a core in three steps:
 
-How it works. Each part looks at all that is due in each turn, and asks `is_due`. What
-isn't due yet makes the next turn come in time: so no time-out is written down twice.
+1. `wake(now)` sets the time: CLOCK_BOOTTIME, in seconds.
+2. Method calls report what happened. They return nothing.
+3. `tick(now)` returns the effects to perform, and the time of the next call.
+
+In each turn every part looks at everything that may be due, and asks `is_due`. A time
+that has not come yet schedules the next turn, so there is no separate list of timers.
+Wall-clock times only pass through, for display (D4).
 """
 
 from __future__ import annotations
 
-from typing import Any, Callable
+from typing import Mapping
 
-from cluster import worker
+from cluster.effects import Effect, Log, Persist, Rows, Send, Stopped
+from cluster.frames import Fields
+from cluster.inventory import Inventory
+from cluster.pausing import Pausing
+from cluster.persistence import Persistence
 from cluster.replication import Replication
+from cluster.reports import Reports
+from cluster.stock import Stock
+from cluster.worker import SUSPENDED, Executor, Identity
+from records.record import Record, State
 from taskqueue import Queue
 
-PAUSE_S = 2.5  # woken so much later than a heartbeat is due: this process was stopped
-BYE_WAIT_S = 0.5  # all is handed back and on disk: a slow peer gets it so long
-IDLE_S = 3600.0  # a turn comes at least so often
-HANGS = "its disk doesn't answer"
+PAUSE_S = 2.5  # a gap this long between turns means that the process was suspended
+BYE_WAIT_S = 0.5  # a stopping node waits this long for a slow peer
+IDLE_S = 3600.0  # the longest time between turns
+HANGS = "its disk does not answer"
 
 
 class Node:
-    """One process. `Core` and `GhostCore` decide when its parts act."""
+    """One process's parts. Core and GhostCore decide in which order they act."""
 
-    _turn: Callable[[], None]  # do what is due
-    _take: Callable[[str, str, dict[str, Any]], None]  # a frame of a peer
-    on_lost: Callable[[str, str], None]  # a peer's link is gone, and why
-
-    def __init__(self, me: worker.Identity, on_change: Callable[..., None]) -> None:
+    def __init__(self, me: Identity) -> None:
         self.me = me
         self.now = self.next_at = 0.0
-        self._effects: list[worker.Effect] = []
-        self.emit: Callable[[worker.Effect], None] = self._effects.append
-        self.queue = Queue(on_change)
-        self.executor = worker.Executor(self.queue, me, self)
-        self.replicas = Replication(self.queue, self.executor.files, self)
-        self.on_written = self.replicas.on_written
+        self._effects: list[Effect] = []
+        self.queue = Queue(self._on_change)
+        self.inventory = Inventory()
+        self.stock = Stock(me.writer, self.inventory, self)
+        self.disk = Persistence(self.queue, self)
+        files = self.stock.files
+        self.replicas = Replication(self.queue, self.disk, files, self)
+        self.executor = Executor(self.queue, me, files, self.replicas.is_shared, self)
+        self.reports = Reports(me.writer, self.inventory, self.replicas, self)
+        self.pausing = Pausing(self.executor, self)
         self._bye_at: float | None = None
 
-    def wake(self, now: float) -> None:
-        """Say what time it is.
+    # --- what a comrade and a ghost do differently ------------------------------------
 
-        If this process was stopped meanwhile (SIGSTOP, a suspended machine), what its
-        links still hold is as old as what it knows: it accuses nobody and begins anew.
+    def _turn(self) -> None:
+        """Do what is due."""
+        raise NotImplementedError
+
+    def _on_change(self, record: Record, old: State | None, new: State | None) -> None:
+        """Tell the parts that a record has changed."""
+        raise NotImplementedError
+
+    def _take(self, peer: str, kind: str, fields: Fields) -> None:
+        """Handle a frame from a linked peer."""
+        raise NotImplementedError
+
+    def on_link(self, peer: str, writer: str) -> None:
+        """Start working with a comrade that has proved that it has the cookie."""
+        raise NotImplementedError
+
+    def on_lost(self, peer: str, why: str) -> None:
+        """Forget a link that has ended.
+
+        `why` is "stopping" or "closing" if the peer said so, "eof", "silent" or
+        "broken" if it did not, and "relay" if a comrade's relay ended under a ghost.
+        """
+        raise NotImplementedError
+
+    def way_to(self, node_id: str) -> str | None:
+        """Return the link towards a node id or writer; '' for this node, or None."""
+        raise NotImplementedError
+
+    def needed_contents(self) -> set[str]:
+        """Return the digests that this node's store must not evict. This is a scan."""
+        raise NotImplementedError
+
+    def holders(self, digest: str) -> list[str]:
+        """Return the ids of the other nodes known to have a large content."""
+        return []
+
+    # --- time -------------------------------------------------------------------------
+
+    def wake(self, now: float) -> None:
+        """Set the time.
+
+        If the process was suspended (SIGSTOP, a sleeping machine), everything that it
+        knows or is about to read is stale. It closes its links and starts afresh.
         """
         gap, self.now = now - self.now, now
         if gap > PAUSE_S and self.replicas.comrades:
-            self.emit(worker.Log("this process was stopped; it begins anew"))
-            self.executor.hindrance = worker.PAUSED
+            self.emit(Log("this process was suspended; it is reconnecting"))
+            self.executor.hindrance = SUSPENDED
             for box in self.replicas.comrades:
                 self.close(box.peer, "closing")
 
     def is_due(self, at: float) -> bool:
-        """Say whether a time has come; if it hasn't, there is a turn then."""
+        """Return whether a time has come; if it has not, schedule a turn for it."""
         if at > self.now:
             self.turn_by(at)
         return at <= self.now
 
     def turn_by(self, at: float) -> None:
-        """Have the next turn at that time, or earlier."""
+        """Schedule the next turn for that time, or earlier."""
         self.next_at = min(self.next_at, at)
 
-    def tick(self, now: float) -> tuple[list[worker.Effect], float]:
-        """Do what is due; give it, and the time of the next call."""
+    def tick(self, now: float) -> tuple[list[Effect], float]:
+        """Do what is due; return the effects and the time of the next call."""
         self.next_at = now + IDLE_S
         self.wake(now)
+        self.pausing.update()
         self._turn()
         if self.executor.is_stopping and not self.executor.mine:
-            self._end_stop()
-        effects = list(self._effects)
-        self._effects.clear()
+            self._finish_stopping()
+        effects, self._effects = self._effects, []
         return effects, self.next_at
 
-    def on_frame(self, peer: str, kind: str, fields: dict[str, Any]) -> None:
-        """Take a frame; one that isn't what it must be ends its link (D9)."""
+    # --- peers and the disk -----------------------------------------------------------
+
+    def emit(self, effect: Effect) -> None:
+        """Add an effect to those of this turn."""
+        self._effects.append(effect)
+
+    def on_frame(self, peer: str, kind: str, fields: Fields) -> None:
+        """Handle a frame; a malformed one ends its link (D9)."""
         try:
             if peer in self.replicas.boxes:
                 self._take(peer, kind, fields)
-        # A peer may send anything: each way to stumble over it is a verdict.
+        # A peer can send anything, so each of these errors means a bad frame.
         except (ValueError, TypeError, LookupError, AttributeError) as problem:
-            self.emit(worker.Log("%s of %s: %r" % (kind, peer, problem)))
+            self.emit(Log("%s from %s: %r" % (kind, peer, problem)))
             self.close(peer, "bad frame")
 
-    def send(self, peer: str, kind: str, fields: dict[str, Any]) -> None:
+    def send(self, peer: str, kind: str, fields: Mapping[str, object]) -> None:
         """Send a frame with the effects of this turn."""
-        self.emit(worker.Send(peer, kind, fields))
+        self.emit(Send(peer, kind, dict(fields)))
 
     def close(self, peer: str, why: str) -> None:
         """End a peer's link, and forget it at once."""
         self.send(peer, "BYE", {"why": "closing"})
         self.on_lost(peer, why)
 
-    def persist(self, number: int, rows: Any, meta: Any) -> None:
-        """Have something written, as Persist says; `on_written` is told."""
-        self.emit(worker.Persist(number, rows, meta))
+    def persist(self, number: int, rows: Rows, meta: Mapping[str, str]) -> None:
+        """Have rows written; the outcome goes to `on_written`."""
+        self.emit(Persist(number, rows, meta))
+
+    def on_written(self, number: int, error: str) -> None:
+        """Receive the outcome of a Persist: an error, or ''."""
+        self.disk.on_written(number, error)
 
     def on_stuck(self, is_stuck: bool) -> None:
-        """The disk owes an answer for long, or has given it."""
-        self.executor.on_disk(HANGS * is_stuck, "queue")
+        """Learn that the disk has begun to hang, or has answered."""
+        self.executor.on_disk(HANGS if is_stuck else "", "queue")
         self.turn_by(self.now)
+
+    # --- stopping ---------------------------------------------------------------------
 
     def stop(self) -> None:
         """Hand back what runs here; Stopped follows."""
         self.executor.stop()
 
-    def _end_stop(self) -> None:
-        """Say good-bye once all is handed back, on disk and sent."""
-        if not self.replicas.is_clean():
+    def _finish_stopping(self) -> None:
+        """Say goodbye once everything is on disk and sent."""
+        if not self.disk.is_clean():
             return
         self._bye_at = self._bye_at or self.now + BYE_WAIT_S
         peers = [box.peer for box in self.replicas.comrades]
         if self.is_due(self._bye_at) or all(map(self.replicas.is_sent, peers)):
             for peer in peers:
                 self.send(peer, "BYE", {"why": "stopping"})
-            self.emit(worker.Stopped())
+            self.emit(Stopped())

@@ -1,76 +1,59 @@
 """What one process, a comrade or a ghost, offers to tasks, and what it runs.
 
-Rules. Pure (D6). The only author of STARTED, RETURNED and ENDED, and of nobody's runs
-but its own. What is to be done about it leaves as effects: values that the role
-performs.
+Pure (D6). Only this module writes STARTED, RETURNED and ENDED, and only for the runs of
+its own process.
 
-How it works. `look` compares what the records say of this process's runs with what runs
-here. A run that is GRANTED is started once its files are here, or handed back; one that
-somebody called LOST is refuted (its incarnation is raised, as in SWIM: Das, Gupta and
-Motivala, 2002); one that isn't wanted any more is killed. What the sandbox tells
-becomes the next step of the run.
+`look` compares what the records say about this process's runs with what runs here. A
+GRANTED run is started once its files are here, or handed back. A run that was declared
+LOST is refuted by raising its incarnation, as in SWIM (Das, Gupta and Motivala, 2002).
+A run that is no longer wanted is killed. What the sandbox reports becomes the run's
+next phase.
 
-D2   A run starts from GRANTED, once, at the worker that it was granted to. One that
-     this process granted itself starts when another comrade knows of it.
-D3   Who sees a smaller run of its task STARTED stops its own. So the smallest lives on.
-D4   A grant of an older term is handed back; so is one of a task that runs elsewhere,
-     and one for which no core is free: its leader didn't know what we know.
-D13  RETURNED and ENDED are written when the run is gone, not when it is told to go.
+D2   A run starts once, from GRANTED, on the worker that it was granted to. If this
+     process granted it, it starts when another comrade knows of it.
+D3   A worker that sees a smaller run of its task STARTED stops its own.
+D4   A grant is handed back if its term is old, if the task runs elsewhere, or if no
+     core is free: its leader did not know what this node knows.
+D13  RETURNED and ENDED are written when the run is gone, not when it is told to stop.
 """
 
 from __future__ import annotations
 
-from collections import namedtuple
-from itertools import accumulate, takewhile
-from typing import Any, Iterable, NamedTuple, Sequence
+from typing import Callable, Iterable, NamedTuple, Sequence
 
-from taskqueue import File, Phase, Queue, Record, State, canonical, run_order
+from cluster.effects import Check, Kill, Start, Want
+from cluster.frames import Offer
+from cluster.owner import Owner
+from records.checks import canonical
+from records.ended import Ended
+from records.keys import run_order
+from records.record import File, Phase, Record, State
+from taskqueue import Queue
 
 KILL_GRACE_S = 5.0  # between TERM and KILL (D13)
-STOP_GRACE_S = 1.0  # the same when the node stops: all is over within 2 s
-FILE_S = 5.0  # grants wait for a file so long, all in all: 150 MiB on a LAN
-AWAITED_MAX = 100  # files that take longer, and that the leader is told of
-FOUND_S = 1.0  # what was seen free here is believed this long, while tasks wait
-MUCH = 64 << 20  # bytes of memory: whoever leaves as much is noticed at once
-STEP = 1 << 20  # bytes: what is free is told in steps, for it changes all the time
-TEXTS_BYTES_MAX = 190 << 10  # of tags, or of conditions; others take a little more
-SMALL_OUTPUT_BYTES = 65536  # outputs up to here are kept by every comrade
+STOP_GRACE_S = 1.0  # the same when the node stops, which may take 2 s in all
+FILE_S = 5.0  # grants wait this long in all for an input that is not here
+AWAITED_MAX = 100  # inputs that take longer, and that the leader is told about
+FOUND_S = 1.0  # while tasks wait, this machine is measured this often
+MUCH_MEMORY = 64 << 20  # a task that frees this much causes a measurement at once
+SIZE_STEP = 1 << 20  # free space is rounded to this, or it would change all the time
+TEXTS_BYTES_MAX = 190 << 10  # of tags, or of conditions; peers accept a little more
 CLAIRVOYANT = "clairvoyant"  # the tag of a comrade that has ghosts
 
+# Why a run was stopped or handed back.
 HANDED_BACK = "handed back"
 DELETED = "deleted"
-DUPLICATE = "a duplicate: the same task runs elsewhere, and began earlier"
-SUPERFLUOUS = "the task is finished already"
-PAUSED = "this process was stopped for a while"
+DUPLICATE = "a duplicate: the same task started earlier on another node"
+SUPERFLUOUS = "the task has already finished"
+SUSPENDED = "this process was suspended for a while"
 STALE = "granted by a leader of an older term"
-ELSEWHERE = "granted by a leader that didn't know of another run"
-NO_ROOM = "granted by a leader that didn't see what runs there"
-NO_FILE = "a file that it needs isn't here yet"
-
-# --- effects: what the role of a node is to do, and -> what the core is told then -----
-
-Effect = Any  # one of these; core.py and ghostcore.py have some of their own
-Send = namedtuple("Send", "peer kind fields")  # a frame; BYE ends its link
-# Write rows and meta as one transaction -> on_written. Of a row its `str` is written:
-# it is a text ('' drops it), or a record that stays as it is meanwhile.
-Persist = namedtuple("Persist", "number rows meta")
-# Find out which conditions hold here, and what is free -> on_found.
-Check = namedtuple("Check", "conditions")
-# Run a task here -> on_started, on_refused, on_ended.
-Start = namedtuple("Start", "run record attempt")
-# Stop a run: TERM, and after the grace KILL -> on_ended with this cause.
-Kill = namedtuple("Kill", "run cause grace_s")
-# Get a content, from this peer first: a necessary file, which is in `files` once it is
-# here, or a small output of a run that ended elsewhere.
-Want = namedtuple("Want", "digest size peer is_file")
-# Bring the files that a run has left to this node, or a ghost of it -> on_brought.
-Bring = namedtuple("Bring", "record run node")
-Log = namedtuple("Log", "text")  # a line
-Stopped = namedtuple("Stopped", "")  # all is handed back and on disk: end the process
+ELSEWHERE = "granted by a leader that did not know of another run"
+NO_ROOM = "granted by a leader that did not know what runs there"
+NO_FILE = "an input file has not arrived yet"
 
 
 class Identity(NamedTuple):
-    """Who a process is. `node_id` lasts, `writer` is drawn anew at every start."""
+    """Who a process is. `node_id` lasts; `writer` is drawn at every start."""
 
     node_id: str
     writer: str
@@ -80,83 +63,106 @@ class Identity(NamedTuple):
     cores: int = 1  # that it offers
     memory: int = 0  # bytes
     tags: Sequence[str] = ()
-    is_whole: bool = False  # all that the machine has: nodes at one address share it
+    is_whole: bool = False  # it offers the whole machine
+    version: str = ""  # of the program
 
 
 def clipped(texts: Iterable[str]) -> list[str]:
-    """Give texts in order, about as many as may be told.
+    """Return the first texts, in sorted order, that fit into a frame.
 
-    Of conditions the rest doesn't hold for now: its turn comes when the tasks that
-    wanted those before it have ended.
+    A condition that is left out counts as false until earlier ones are not needed.
     """
-    told = sorted(texts)
-    sizes = accumulate(len(canonical(text)) + 1 for text in told)
-    return told[: sum(1 for _ in takewhile(TEXTS_BYTES_MAX.__gt__, sizes))]
+    kept, size = [], 0
+    for text in sorted(texts):
+        size += len(canonical(text)) + 1
+        if size >= TEXTS_BYTES_MAX:
+            break
+        kept.append(text)
+    return kept
 
 
 class Executor:
-    """What one process offers to tasks, and its runs."""
+    """One process's offer and its runs.
 
-    def __init__(self, queue: Queue, me: Identity, node: Any) -> None:
-        self.queue = queue
-        self.writer = me.writer
-        self.node = node  # node.Node: what time it is
-        self.emit, self.is_due = node.emit, node.is_due
-        self.offer: dict[str, Any] = dict(name=me.name, address=me.address)
-        self.offer.update(cores=me.cores, memory=me.memory, tags=clipped(me.tags))
-        self.offer.update(free_memory=None, free_disk=0, holds=[], draining=False)
-        self.offer.update(stuck="", whole=me.is_whole, awaits=[])
-        self.files: set[str] = set()  # digests in this node's store
-        self.mine: dict[str, str] = {}  # run key -> task: what runs here
-        self.killed: dict[str, str] = {}  # run key -> why, on its way out
+    `files` holds the digests in this node's store. `is_shared` says whether another
+    comrade knows of a task's newest grant.
+    """
+
+    def __init__(
+        self,
+        queue: Queue,
+        me: Identity,
+        files: set[str],
+        is_shared: Callable[[str], bool],
+        owner: Owner,
+    ) -> None:
+        self._queue, self._is_shared, self._owner = queue, is_shared, owner
+        self.writer, self.files = me.writer, files
+        self.offer = Offer(
+            name=me.name,
+            address=me.address,
+            version=me.version,
+            cores=me.cores,
+            memory=me.memory,
+            free_memory=None,
+            free_disk=0,
+            holds=[],
+            tags=clipped(me.tags),
+            awaits=[],
+            draining=False,
+            paused="",
+            lease=0,
+            stuck="",
+            whole=me.is_whole,
+        )
+        self.mine: dict[str, str] = {}  # what runs here: run key -> task key
+        self.killed: dict[str, str] = {}  # runs that are being stopped -> why
         self.term = 0  # grants of lower terms are stale
         self.is_stopping = False
-        self.hindrance = ""  # why no grant begins that is here by now
-        self._troubles: dict[str, str] = {}  # disks that fail -> how
-        self.changed: set[str] = set()  # tasks to look at, also what waits to start
+        self.hindrance = ""  # why the grants received so far must not start
+        self.changed: set[str] = set()  # tasks for the next `look`
+        self.check_at = 0.0  # when the last measurement of this machine expires
+        self._troubles: dict[str, str] = {}  # a disk -> how it fails, or ''
         self._lacked: dict[str, float] = {}  # digest -> when a grant first needed it
-        self._asked: frozenset[str] | None = None  # conditions, while Check is out
-        self._checked: frozenset[str] = frozenset()
-        self.check_at = 0.0  # then what is known of this machine is old
+        self._asked: frozenset[str] | None = None  # the conditions of a pending Check
+        self._checked: frozenset[str] = frozenset()  # those of the last one
 
     # --- this machine -----------------------------------------------------------------
 
     def tag(self, add: Iterable[str] = (), remove: Iterable[str] = ()) -> None:
-        """Give this node tags, and take others away; as many as may be told."""
+        """Add and remove tags of this node."""
         self.offer["tags"] = clipped({*self.offer["tags"], *add} - {*remove})
         self.check_at = 0.0
 
     def on_disk(self, trouble: str, which: str) -> None:
-        """A disk of this node fails, in words, or works again ('')."""
+        """Learn how one of this node's disks fails, or that it works again ('')."""
         self._troubles[which] = trouble
         self.offer["stuck"] = max(self._troubles.values())
         self.check_at = 0.0
 
     def check(self, wanted: Iterable[str]) -> None:
-        """Look at this machine, if what is known is old or isn't enough."""
+        """Measure this machine if the last result is old or lacks a condition."""
         wanted = frozenset(wanted)
-        is_old = wanted - self._checked or self.is_due(self.check_at)
+        is_old = not wanted <= self._checked or self._owner.is_due(self.check_at)
         if self._asked is None and is_old:
-            self._asked, self.check_at = wanted, self.node.now + FOUND_S
-            self.emit(Check(clipped(wanted)))
+            self._asked, self.check_at = wanted, self._owner.now + FOUND_S
+            self._owner.emit(Check(clipped(wanted)))
 
     def on_found(self, holds: Iterable[str], memory: int | None, disk: int) -> None:
         """Learn which conditions hold here, and what is free (None: all memory)."""
         self._checked, self._asked = self._asked or frozenset(), None
-        self.node.turn_by(self.node.now)
-        free = None if memory is None else memory // STEP * STEP
-        self.offer.update(holds=clipped(holds), free_memory=free)
-        self.offer["free_disk"] = disk // STEP * STEP
+        self._owner.turn_by(self._owner.now)
+        self.offer["holds"] = clipped(holds)
+        self.offer["free_memory"] = None if memory is None else _rounded(memory)
+        self.offer["free_disk"] = _rounded(disk)
 
     # --- starting and stopping runs, as the records say -------------------------------
 
     def look(self) -> None:
-        """Act on all records that changed, and on what waits to start."""
-        records, offer = self.queue.records, self.offer
-        for digest in self.files.intersection(self._lacked):  # It has come.
-            del self._lacked[digest]
-            offer["awaits"] = [other for other in offer["awaits"] if other != digest]
-            self.node.turn_by(self.node.now)
+        """Act on the records that changed, and on the grants that wait to start."""
+        records = self._queue.records
+        for digest in self.files.intersection(self._lacked):
+            self.stop_awaiting(digest)
         keys, self.changed = sorted(self.changed), set()
         for record in filter(None, map(records.get, keys)):
             for run_key, run in sorted(record.runs.items()):
@@ -167,7 +173,13 @@ class Executor:
         for run_key, key in self.mine.items():
             if key not in records:
                 self.kill(run_key, SUPERFLUOUS, KILL_GRACE_S)
-        self.hindrance = HANDED_BACK * self.is_stopping
+        self.hindrance = HANDED_BACK if self.is_stopping else ""
+
+    def stop_awaiting(self, digest: str) -> None:
+        """Forget that an input was missing: it has arrived, or is not needed."""
+        if self._lacked.pop(digest, None) is not None:
+            self.offer["awaits"] = [d for d in self.offer["awaits"] if d != digest]
+            self._owner.turn_by(self._owner.now)
 
     def _look_at_own(self, record: Record, run_key: str) -> None:
         if record.runs[run_key].phase is Phase.LOST:
@@ -179,103 +191,107 @@ class Executor:
         if why:
             self.kill(run_key, why, KILL_GRACE_S)
 
-    def _look_at_grant(self, record: Record, run: str) -> None:
-        """Start a run, or hand its grant back, or look at it again in the next turn."""
-        attempt, term, leader, _ = run_order(run)
-        is_shared = self.node.replicas.is_shared
-        why = self.hindrance or self.offer["stuck"] or unwanted(record, run)
+    def _look_at_grant(self, record: Record, run_key: str) -> None:
+        """Start a run, hand its grant back, or leave it for the next turn."""
+        attempt, term, leader, _ = run_order(run_key)
         if term < self.term:
             why = STALE
-        elif _runs_elsewhere(record, run):
+        elif _runs_elsewhere(record, run_key):
             why = ELSEWHERE
         elif not self._has_room(record):
             why = NO_ROOM
+        else:
+            why = self.hindrance or self.offer["stuck"] or self.offer["paused"]
+            why = why or unwanted(record, run_key)
         lacked = [file for file in record.needs.files if file.digest not in self.files]
-        if lacked and self._is_late(lacked):
-            why = why or NO_FILE
+        if lacked and not why and self._await_files(lacked):
+            why = NO_FILE
         if why:
-            self._advance(record.key, run, Phase.RETURNED, why=why)
-        elif lacked or (leader == self.writer and not is_shared(record.key)):
+            self._advance(record.key, run_key, Phase.RETURNED, why=why)
+        elif lacked or (leader == self.writer and not self._is_shared(record.key)):
             self.changed.add(record.key)
         else:
-            self.mine[run] = record.key
-            self.emit(Start(run, record, attempt))
+            self.mine[run_key] = record.key
+            self._owner.emit(Start(run_key, record, attempt))
 
-    def _is_late(self, lacked: list[File]) -> bool:
-        """Ask for files; if they take long, the leader is told which one is awaited."""
+    def _await_files(self, lacked: list[File]) -> bool:
+        """Ask for inputs; return whether they are late, and tell the leader if so."""
         for file in lacked:
             if file.digest not in self._lacked:
-                self._lacked[file.digest] = self.node.now
-                self.emit(Want(file.digest, file.size, "", True))
-        late = [f for f in lacked if self.is_due(self._lacked[f.digest] + FILE_S)]
+                self._lacked[file.digest] = self._owner.now
+                self._owner.emit(Want(file.digest, file.size, "", True))
+        is_due = self._owner.is_due
+        late = [file for file in lacked if is_due(self._lacked[file.digest] + FILE_S)]
         if late:
-            last = max(reversed(late), key=lambda file: file.size).digest  # to come
-            self.offer["awaits"] = [last, *self.offer["awaits"]][:AWAITED_MAX]
+            slowest = max(reversed(late), key=lambda file: file.size)
+            self.offer["awaits"] = [slowest.digest, *self.offer["awaits"]][:AWAITED_MAX]
         return bool(late)
 
     def _has_room(self, record: Record) -> bool:
-        records, keys = self.queue.records, self.mine.values()
-        here = [records[key] for key in keys if key in records]
-        if len(here) < len(keys):
-            return False  # purged: on its way out, and nobody knows its size
-        every = [record, *here]
-        has_cores = sum(one.needs.cores for one in every) <= self.offer["cores"]
-        return has_cores and (not here or not any(one.is_alone() for one in every))
+        records, keys = self._queue.records, self.mine.values()
+        running = [records[key] for key in keys if key in records]
+        if len(running) < len(keys):
+            return False  # A purged task is still stopping, and its size is unknown.
+        together = [record, *running]
+        if running and any(task.is_alone() for task in together):
+            return False
+        return sum(task.needs.cores for task in together) <= self.offer["cores"]
 
     def kill(self, run_key: str, why: str, grace_s: float) -> None:
-        """Stop a run of this process; a second reason only hurries it."""
-        known = self.killed.get(run_key)
-        if known is None or why == HANDED_BACK != known:
-            self.killed[run_key] = known or why
-            self.emit(Kill(run_key, why, grace_s))
+        """Stop a run. It keeps its first reason, but a stopping node hurries it."""
+        earlier = self.killed.get(run_key)
+        if earlier is None or (why == HANDED_BACK and earlier != HANDED_BACK):
+            self.killed[run_key] = earlier or why
+            self._owner.emit(Kill(run_key, why, grace_s))
 
     def stop(self) -> None:
-        """Hand everything back."""
+        """Hand back all runs, and take no more."""
         self.is_stopping = self.offer["draining"] = True
         self.hindrance = HANDED_BACK
         for run_key in list(self.mine):
             self.kill(run_key, HANDED_BACK, STOP_GRACE_S)
 
-    # --- what the sandbox tells -------------------------------------------------------
+    # --- what the sandbox reports -----------------------------------------------------
 
     def on_started(self, run_key: str, at: float) -> None:
-        """A run runs since that time of the wall clock."""
+        """Learn that a run started, at that wall-clock time."""
         self._advance(self.mine[run_key], run_key, Phase.STARTED, at=at)
 
     def on_refused(self, run_key: str, why: str) -> None:
-        """A run can't start here: conditions, room or files fail."""
+        """Learn that a run cannot start here, for want of conditions, room or files."""
         self.check_at = 0.0
         why = self.killed.pop(run_key, why)
         self._advance(self.mine.pop(run_key), run_key, Phase.RETURNED, why=why)
 
-    def on_ended(self, end: Any) -> None:
-        """Take the end of a run (sandbox.Ended).
-
-        It is ENDED, or RETURNED if it was stopped through no fault of its own.
-        """
+    def on_ended(self, end: Ended) -> None:
+        """Learn that a run is over: ENDED, or RETURNED if this node stopped it."""
         key = self.mine.pop(end.run)
-        record = self.queue.records.get(key)
-        if self._checked or record is None or record.needs.memory >= MUCH:
-            self.check_at = 0.0  # it may have made what another waits for, or left room
+        record = self._queue.records.get(key)
+        if self._checked or record is None or record.needs.memory >= MUCH_MEMORY:
+            self.check_at = 0.0  # It may have made a condition true, or freed memory.
         why = self.killed.pop(end.run, "")
-        is_good = end.exit == 0 and not end.cause  # it was quicker than TERM
-        if why and why != DELETED and not is_good:
+        has_succeeded = end.exit == 0 and not end.cause  # before TERM reached it
+        if why and why != DELETED and not has_succeeded:
             self._advance(key, end.run, Phase.RETURNED, why=why)
         else:
             detail = {k: v for k, v in end._asdict().items() if v is not None}
             del detail["run"]
             self._advance(key, end.run, Phase.ENDED, **detail)
 
-    def _advance(self, key: str, run_key: str, phase: Phase, **detail: Any) -> None:
-        """Write what happened to a run of ours, unless its task is purged."""
-        self.node.turn_by(self.node.now)
-        record = self.queue.records.get(key)
+    def _advance(self, key: str, run_key: str, phase: Phase, **detail: object) -> None:
+        """Record the next phase of one of our runs, unless its task is purged."""
+        self._owner.turn_by(self._owner.now)
+        record = self._queue.records.get(key)
         if record is not None and run_key in record.runs:
-            self.queue.advance(key, run_key, phase, **detail)
+            self._queue.advance(key, run_key, phase, **detail)
+
+
+def _rounded(size: int) -> int:
+    return size // SIZE_STEP * SIZE_STEP
 
 
 def unwanted(record: Record, run_key: str) -> str:
-    """Say why a run of this task should stop, or not begin; '': it is wanted."""
+    """Return why a run of this task should stop or not start; '' if it is wanted."""
     if record.state is State.DELETED:
         return DELETED
     is_done = record.state is State.DONE and record.telling_run() != run_key
@@ -284,7 +300,7 @@ def unwanted(record: Record, run_key: str) -> str:
 
 
 def _runs_elsewhere(record: Record, run_key: str) -> bool:
-    """Say whether another run of this task has begun, or may before this one."""
-    living = record.living()  # the smallest first
+    """Return whether another run of this task has started, or may start first."""
+    living = record.living()
     others = (record.runs[key].phase for key in living if key != run_key)
     return Phase.STARTED in others or living[0] != run_key

@@ -1,519 +1,299 @@
-"""The control port: a utility's call comes in, its verb answers, whatever it waits for.
+"""The control port, through which everything on this machine talks to its node.
 
-    leoronic_why 1-  --TCP on loopback-->  Call  -->  why(call)
+    leoronic_why 1-  --- TCP on loopback --->  Connection  --->  why(call)
 
-A request is token, argc, cwd, columns and caller, then argc words: the verb and its
-arguments; each ended by a NUL. `caller` is the digits of 0, 1, 2 that are terminals,
-what tells one shell from another, and its lines. The answer is lines:
+The file `control` in the state directory names the port, a secret token and the node's
+pid. A request is a series of fields, each ended by a NUL: the token, argc, the caller's
+directory, its terminal's columns, its description (caller.py), and then argc words,
+which are the verb and its arguments. The answer is a series of lines:
 
-    E text          a line for stderr
-    L text          a line for stdout (no fork needed in the shell)
-    P text          progress, to be redrawn on stderr; an empty one clears it
-    O n             n raw bytes for stdout follow (at the cost of a fork)
-    R n             the same for stderr
-    X code          the end. An answer without it was cut short: exit 3
+    L text      a line for stdout
+    E text      a line for stderr
+    O n, R n    n raw bytes follow, for stdout or stderr
+    P text      the progress line, redrawn on stderr; an empty one clears it
+    N text      a note to print if the user interrupts the call
+    I F V Q K   a question, which the client replies to (caller.py)
+    X code      the exit code. An answer without it was cut short
 
-A *verb* is a generator; its docstring is its --help. It yields what it waits for: a
-function that is given `then`, and calls that with the answer, now or later.
-
-    acked = yield core.sync                         the core: `then` is the ticket
-    data = yield call.aside(job)                    what may block: a user's directory
-    yield call.change(deadline)                     the queue has changed, or it is time
-    yield call.room                                 others have a turn; the client reads
-    yield from call.turn()                          the same, if it has worked for long
-
-Invariants. No verb holds up the loop: long work yields `call.turn()`. A client that
-doesn't read costs a bounded buffer; one that goes away ends its verb, and what was
-asked of the core goes on. Who has no token is dropped before anything is parsed.
-
-Where only a ghost is, it passes what it can't answer itself on to its clairvoyant: the
-call and its answer are the two directions of a stream (`pass_on`, `Control.serve`).
+A client without the token is dropped before anything is parsed. A ghost answers the
+verbs that concern its own machine, and passes the others to its clairvoyant through a
+stream that carries the same bytes in both directions.
 """
 
 from __future__ import annotations
 
 import os
-import re
 import socket
-from _operator import _compare_digest  # hmac's, without OpenSSL's 3.5 MiB
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, Any, Callable, Generator, Iterable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, cast
 
-from node.loop import NEVER, Event, Start, Then, follow, printable, traced
-from node.settings import format_size, parse_duration
+from commands import old_shells, usage, verbs
+from commands.call import Call, Context, Verb
+from commands.channel import Channel, Detach, Outbox, WholeParts
+from commands.connection import Connection
+from commands.errors import NO_COMRADE, Unreachable, UsageError
+from commands.role import Role
+from commands.short import service
+from commands.wording import quoted
+from node.futures import NEVER, Future, spawn
 from node.streams import UNREACHABLE, Stream
 
 if TYPE_CHECKING:
-    from cluster.core import Core as Core
-else:
-    Core = Any  # A ghost has no memory for what only a comrade needs.
+    from cluster.ghostcore import GhostCore
 
-REQUEST_BYTES_MAX = 256 << 20  # a list of a million long lines
-STRANGERS_MAX = 256  # that have shown no token yet; a process may open 1024 files
-HEAD_FIELDS = 4  # argc, cwd, columns, caller
-RECEIVED_BYTES = 65536  # read from or written to a client at once
-OUT_BYTES_MAX = 1 << 20  # then the verb waits until the client has read half of it
-PIECE_BYTES = 1 << 20  # of a long answer: each costs the shell a fork
-TURN_S = 0.02  # a verb works for so long before others have a turn
-SHELLS_MAX, ADDED_MAX = 100, 100000  # that are known to have added tasks; tasks of each
-ANSWER_S = 0.05  # a new clairvoyant's
-SAID_CHARS, QUOTED_CHARS = 1000, 200  # of a message; of what a user wrote, in one
-DURATION = parse_duration, "Write seconds, or 90s, 10m, 1h30m"  # for `checked`
-# Up to some hundred bytes a shell reads one by one sooner than it forks; only what any
-# bash prints as it is, in whole lines.
-SHORT_TEXT = re.compile(rb"(?=.{1,600}\Z)(?:[\t -~]*\n)+", re.DOTALL)
-# What concerns this very machine, or begins at it: a ghost answers it. The last three
-# also concern others.
-OWN = "add_tag del_tag get_tags get_all_files send_file doctor web".split()
-OWN_ALONE = ("drain", "undrain", "stop")
-NOBODY = "no comrade is reachable from here. Start one with: bash leoronic"
-
-Steps = Generator[Start, Any, Any]  # `then` gets the answer, or None and an error
-Verb = Callable[["Call"], Steps]
+# Tells leoronic_utilities which protocol this node speaks. It is part of the token
+# because released clients expect exactly three lines in the control file.
+TOKEN_PREFIX = "v3"
+STRANGERS_MAX = 256  # clients that have shown no token yet; a process has 1024 files
+LISTEN_BACKLOG = 128
+CHUNK_BYTES = 256 << 10  # read from or written to a socket at once
+ATTACH_POLL_S = 0.05  # while a ghost waits for a new clairvoyant's first answer
 
 
-class Wrong(Exception):
-    """The arguments are wrong; the text says what is wrong, and what to type."""
+class Control(Context):
+    """Accepts calls from this machine and from ghosts, and finds their verbs."""
 
-    code = 2
+    def __init__(
+        self, role: Role, verbs: dict[str, Verb], is_ghosts: bool = False
+    ) -> None:
+        super().__init__(role, verbs)
+        self.token = (TOKEN_PREFIX + os.urandom(16).hex()).encode("ascii")
+        self.clients: dict[SocketClient | GhostClient, None] = {}  # oldest first
+        self._is_ghosts = is_ghosts
+        self._path = ""
+        self._listener: socket.socket | None = None
 
+    def open(self, home: str) -> None:
+        """Listen, and write the control file through which clients find this node."""
+        service.install(self.role)
+        listener = self._listener = socket.socket()
+        listener.bind(("127.0.0.1", 0))
+        listener.listen(LISTEN_BACKLOG)
+        listener.setblocking(False)
+        self.role.loop.watch(listener.fileno(), partial(self._accept, listener))
+        lines = (listener.getsockname()[1], self.token.decode(), os.getpid())
+        self._path = os.path.join(home, "control")
+        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
+        with open(os.open(self._path + ".new", flags, 0o600), "w") as file:
+            file.writelines(f"{line}\n" for line in lines)
+        os.replace(self._path + ".new", self._path)
 
-class No(Wrong):
-    """The answer is no."""
-
-    code = 1
-
-
-class NoComrade(Wrong):
-    """This is a ghost, and no comrade has it."""
-
-    code = 3
-
-
-class Call:
-    """A client: its request as it arrives, its verb, its answer as it is made."""
-
-    is_expendable = True  # a bug of ours costs this connection, not the node
-
-    def __init__(self, control: Control, sock: socket.socket | None) -> None:
-        """Without a socket, whoever made it feeds it, and takes what is in `out`."""
-        self.control, self.sock = control, sock
-        self.role = control.role  # comrade.py's or ghost.py's
-        self.core: Core = self.role.core
-        self.aside, self.change = self.role.loop.aside, control.changed.wait
-        self.name = ""  # of the verb; '': the request isn't whole yet
-        self.args: list[str] = []
-        self.cwd = self.tty = self.shell = ""
-        self.columns, self.lines = 80, 24  # of the terminal
-        self.width = 0  # its columns if stdout is one
-        self.out = bytearray()
-        self.has_token = self.is_over = False
-        self._is_drawn = False  # a progress line
-        self._is_within = False  # a line that a task prints
-        self.ghost = ""  # where the caller and FILES are, if they aren't here
-        self.stream: Stream | None = None  # to there
-        self._request = bytearray()
-        self._verb: Steps | None = None
-        self._when_read: Then | None = None
-        control.calls[self] = None
-
-    def on_readable(self) -> None:
-        """Read the request; later, notice that the client is gone."""
-        if self.sock is None:
-            return  # It was closed since the selector told of it.
+    def _accept(self, listener: socket.socket) -> None:
         try:
-            data = self.sock.recv(RECEIVED_BYTES)
-            if data and not self.name:
-                self.feed(data)
-        except BlockingIOError:
+            sock, _ = listener.accept()
+        except OSError:
             return
-        except (OSError, ValueError):
-            data = b""
-        if not data:
-            self.close()
+        client = SocketClient(self, sock)
+        client.on_readable()  # The request has usually arrived, which saves a turn.
+        strangers = [each for each in self.clients if not each.connection.has_token]
+        if len(strangers) > STRANGERS_MAX:
+            strangers[0].close()
 
-    def feed(self, data: bytes) -> None:
-        """Take bytes; the verb begins once all are here. ValueError: none of ours."""
-        self._request += data
-        token = self.control.token + b"\0"
-        if len(self._request) < len(token):
-            return  # To refuse a wrong first byte would tell the right one.
-        self.has_token = _compare_digest(bytes(self._request[: len(token)]), token)
-        if not self.has_token or len(self._request) > REQUEST_BYTES_MAX:
-            raise ValueError("no request of ours")
-        if data[-1:] != b"\0":
-            return  # Within a word: a long one isn't looked through each time.
-        request = bytes(self._request[len(token) :])
-        *fields, _ = os.fsdecode(request).split("\0")
-        if len(fields) < HEAD_FIELDS or len(fields) < HEAD_FIELDS + int(fields[0]):
-            return
-        self._request.clear()
-        _, self.cwd, columns, caller, self.name, *self.args = fields
-        self.tty, self.shell, lines = (caller + "  ").split(" ")[:3]
-        is_size = re.compile("[1-9][0-9]{0,5}").fullmatch
-        self.columns = int(columns) if is_size(columns) else 80
-        self.lines = int(lines) if is_size(lines) else 24
-        self.width = self.columns if "1" in self.tty else 0
-        is_own = self.name in OWN or (self.name in OWN_ALONE and not self.args)
-        verb = self.control.verbs.get(self.name)
-        if self.control.is_ghosts and not is_own:
-            steps = pass_on(self, request)
-        elif verb is None:
-            self.err("this node's Leoronic is too old for that. Start it again")
-            return self.end(2)
-        else:
-            is_help = self.args == ["--help"]
-            steps = self.pour([help_of(verb)]) if is_help else verb(self)
-        self._verb = self._serve(steps)
-        follow(self._verb)
+    async def serve(self, stream: Stream) -> None:
+        """Answer a call that a ghost has passed on."""
+        with closing(GhostClient(self, stream)) as client:
+            await client.receive()
 
-    def words(self, least: int, most: int, *options: str) -> tuple[Any, list[str]]:
-        """Split the arguments into options, as getopt names them, and the others."""
-        words: list[str] = []
-        found, left = {}, iter(self.args)  # getopt copies them for each option.
-        for word in left:
-            name, equals, value = word[2:].partition("=")
-            if word == "--":
-                words += left
-            elif word[:1] != "-" or word == "-":
-                words.append(word)
-            elif word[:2] == "--" and name + "=" in options:
-                found[name] = value if equals else next(left, "")
-            elif word[:2] == "--" and word[2:] in options:
-                found[name] = ""
-            else:
-                raise self.misused(f"option {word} not recognized")
-        if len(words) < least:
-            raise self.misused("something is missing")
-        if len(words) > most:
-            raise self.misused(f"{quoted(words[most])} is one word too many")
-        return found, words
+    def connect(self, ghost: str = "", detach: Detach | None = None) -> Connection:
+        """Return a new connection, which waits for a request."""
+        channel = Channel(Outbox(self.role.loop.call_soon), ghost, detach)
+        return Connection(self, self.token, self._dispatch, channel)
 
-    def misused(self, what: str) -> Wrong:
-        """Say what is wrong with the arguments, and how the utility is called."""
-        usage = help_of(self.control.verbs[self.name]).partition(":")[0]
-        return Wrong(f"{what}. Type: " + usage.replace("\n", " "))
-
-    def path(self, text: str) -> str:
-        """Give a path as the caller means it, as this process opens it."""
-        if not self.cwd and not text.startswith("/"):
-            raise Wrong("the directory that you are in is gone. cd to another one")
-        return os.path.join(self.cwd, text)
-
-    def _serve(self, steps: Steps) -> Steps:
-        """Carry a verb out, and end the answer."""
-        try:
-            code = (yield from steps) or 0
-        except Wrong as problem:
-            self.err(str(problem))
-            code = problem.code
-        except Exception:  # Our bug must cost one call, not the node.
-            self.role.log.write(traced())
-            self.err("this is a bug of Leoronic. See its log, and leoronic_get_queue")
-            code = 1
-        self.end(code)
-
-    def room(self, then: Then) -> None:
-        """Go on in the next turn of the loop, once the client has read enough."""
-        if len(self.out) < OUT_BYTES_MAX:
-            self.role.loop.call_soon(then)
-        else:
-            self._when_read = then
-
-    def turn(self) -> Steps:
-        """Let others have a turn, if the loop has waited for long."""
-        if self.role.loop.clock() - self.core.now > TURN_S:
-            yield self.room
-
-    def tell(self, kind: str, text: str) -> None:
-        """Add a line to the answer, as it is."""
-        self.out += os.fsencode(f"{kind} {text}\n")
-
-    def line(self, text: str) -> None:
-        """Print a line on stdout, without what would disturb a terminal."""
-        self.progress("")
-        self.tell("L", printable(text))
-
-    def err(self, text: str) -> None:
-        """Print a message on stderr."""
-        self.progress("")
-        self.tell("E", "leoronic: " + cut(printable(text), SAID_CHARS))
-
-    def progress(self, text: str) -> None:
-        """Redraw the progress line, where stderr is a terminal and is read."""
-        is_room = self._is_drawn if not text else not (self.out or self._is_within)
-        if "2" in self.tty and is_room:
-            self.tell("P", cut(printable(text), self.columns - 1))
-            self._is_drawn = bool(text)
-
-    def raw(self, data: bytes, kind: str = "O") -> None:
-        """Print bytes on stdout, or stderr ("R")."""
-        if not data:
-            return
-        self.progress("")
-        self._is_within = data[-1:] != b"\n"
-        if SHORT_TEXT.fullmatch(data):
-            for line in data.decode("ascii").split("\n")[:-1]:
-                self.tell("L" if kind == "O" else "E", line)
-        else:
-            self.tell(kind, str(len(data)))
-            self.out += data
-
-    def pour(self, texts: Iterable[str]) -> Steps:
-        """Print many texts, no further ahead than the client reads."""
-        held = bytearray()
-        for text in texts:
-            held += os.fsencode(text)
-            if len(held) >= PIECE_BYTES:
-                self.raw(bytes(held))
-                held.clear()
-                yield self.room
-            yield from self.turn()
-        self.raw(bytes(held))
-
-    def end(self, code: int) -> None:
-        """End the answer; what follows is ignored."""
-        if not self.is_over:
-            self.progress("")
-            self.tell("X", str(code))
-            self.is_over = True
+    async def _dispatch(self, connection: Connection, call: Call) -> int | None:
+        if (
+            not call.ghost
+        ):  # Otherwise the ghost has done this, near the caller's files.
+            await old_shells.translate(call)
+        if self._is_ghosts and not verbs.is_local(call.name, call.args):
+            await _pass_on(connection, call)
+            return None
+        if call.name not in self.verbs:
+            raise UsageError(
+                f"the running node is too old to know {quoted(call.name)}. "
+                "Restart it: leoronic_stop; bash leoronic"
+            )
+        verb = self.verbs[call.name]
+        if call.args in (["--help"], ["-h"]):
+            await call.print_all([usage.text_of(verb)])
+            return None
+        return await verb(call)
 
     def flush(self) -> None:
-        """Send what can be sent; close behind the end."""
+        """Send what verbs have printed during this turn of the event loop."""
+        for client in list(self.clients):
+            outbox = client.connection.outbox
+            if len(outbox) or outbox.is_ended:
+                client.flush()
+
+    def close(self) -> None:
+        """Stop listening, answer those who wait for the stop, and drop all clients."""
+        # The file goes first: a client that hears of the stop may call again at once.
+        with suppress(OSError):
+            os.unlink(self._path)
+        if self._listener is not None:
+            self._listener.close()
+        self.stopped.set()
+        self.flush()
+        for client in list(self.clients):
+            client.close()
+
+
+class SocketClient:
+    """Moves a connection's bytes through a socket on this machine."""
+
+    is_expendable = True  # After a bug, the event loop closes this and carries on.
+
+    def __init__(self, control: Control, sock: socket.socket) -> None:
+        self.connection = control.connect(detach=self._detach)
+        self.connection.inbox.on_room = self._watch
+        self._control, self._sock = control, sock
+        control.clients[self] = None
+        sock.setblocking(False)
+        # A question and its reply are small writes, which must not wait for an ACK.
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._watch()
+
+    @property
+    def _is_open(self) -> bool:
+        return self in self._control.clients
+
+    def _watch(self) -> None:
+        if not self._is_open:
+            return
+        loop, descriptor = self._control.role.loop, self._sock.fileno()
+        if self.connection.inbox.is_full:
+            loop.unwatch(descriptor)
+        else:
+            on_writable = self.flush if len(self.connection.outbox) else None
+            loop.watch(descriptor, self.on_readable, on_writable)
+
+    def on_readable(self) -> None:
+        """Read the request or a reply, or notice that the client has gone."""
+        if not self._is_open:
+            return
         try:
-            while self.sock is not None and self.out:
-                del self.out[: self.sock.send(self.out[:RECEIVED_BYTES])]
+            data = self._sock.recv(CHUNK_BYTES)
+            if data:
+                self.connection.feed(data)
+                self._watch()
+            else:
+                self.close()
+        except BlockingIOError:
+            pass
+        except (OSError, ValueError):
+            self.close()
+
+    def flush(self) -> None:
+        """Send as much as the socket takes, and close it after the answer's end."""
+        outbox = self.connection.outbox
+        try:
+            while len(outbox):
+                outbox.consume(self._sock.send(outbox.peek(CHUNK_BYTES)))
         except BlockingIOError:
             pass
         except OSError:
             self.close()
-        if self.stream is not None and not self.stream.out:
-            data = bytes(self.out)
-            self.out.clear()
-            if self.is_over:
-                self.stream.end(data)
-            elif data:
-                self.stream.write(data, self.flush)
-        if self._when_read is not None and len(self.out) <= OUT_BYTES_MAX // 2:
-            then, self._when_read = self._when_read, None
-            self.role.loop.call_soon(then)
-        if self.sock is not None and self.is_over and not self.out:
+        if outbox.is_ended and not len(outbox):
             self.close()
-        elif self.sock is not None:
-            write = self.flush if self.out else None
-            self.role.loop.watch(self.sock.fileno(), self.on_readable, write)
+        self._watch()
+
+    def _detach(self) -> socket.socket:
+        sock = self._sock.dup()
+        self.close()
+        return sock
 
     def close(self) -> None:
-        """Forget the client; its verb ends, what was asked of the core goes on."""
-        self.is_over = True
-        self.out.clear()
-        if self.sock is not None:
-            self.role.loop.unwatch(self.sock.fileno())
-            self.sock.close()
-            self.sock = None
-        self.control.calls.pop(self, None)
-        if self._verb is not None:
-            self._verb.close()
+        """Drop the client and cancel its verb."""
+        if self._is_open:
+            del self._control.clients[self]
+            self._control.role.loop.unwatch(self._sock.fileno())
+            self._sock.close()
+            self.connection.close()
 
 
-class Control:
-    """Listens on loopback for this machine's utilities; has what verbs wait for."""
+class GhostClient:
+    """Moves a connection's bytes through a stream from the caller's ghost."""
 
-    def __init__(self, role: Any, verbs: Any, is_ghosts: bool = False) -> None:
-        self.role, self.is_ghosts = role, is_ghosts
-        self.verbs: Mapping[str, Verb] = verbs
-        self.token = os.urandom(16).hex().encode("ascii")
-        self.calls: dict[Call, None] = {}  # oldest first
-        self.changed = Event(role.loop.timers)  # the queue has
-        self.stopped = Event(role.loop.timers)  # this node has
-        self.added: dict[str, set[str]] = {}  # shell -> tasks not waited for yet
-        self._path = ""
-        self._listener = socket.socket()
+    def __init__(self, control: Control, stream: Stream) -> None:
+        self.connection = control.connect(ghost=stream.to)
+        self.connection.inbox.on_room = self._resume
+        self.connection.feed(control.token + b"\0")  # The link has proved the cookie.
+        self._control, self._stream = control, stream
+        self._room: Future[None] = Future()
+        self._is_sending = self._is_sent = False
+        stream.patience = NEVER
+        control.clients[self] = None
 
-    def open(self, home: str) -> None:
-        """Listen, and write the control file: from now on the utilities find us."""
-        self._listener.bind(("127.0.0.1", 0))
-        self._listener.listen(128)
-        self._listener.setblocking(False)
-        self.role.loop.watch(self._listener.fileno(), self._on_client)
-        words = (self._listener.getsockname()[1], self.token.decode(), os.getpid())
-        self._path = os.path.join(home, "control")
-        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
-        with open(os.open(self._path + ".new", flags, 0o600), "w") as file:
-            file.write("%d\n%s\n%d\n" % words)
-        os.replace(self._path + ".new", self._path)
+    async def receive(self) -> None:
+        """Pass on what the caller sends, until the answer ends or the caller goes."""
+        while True:
+            data = await self._stream.read()
+            if not data:
+                return
+            if not self.connection.outbox.is_ended:
+                self.connection.feed(data)
+            if self.connection.inbox.is_full and not self.connection.outbox.is_ended:
+                self._room = Future()
+                await self._room
 
-    def _on_client(self) -> None:
-        try:
-            sock, _ = self._listener.accept()
-        except OSError:
-            return
-        sock.setblocking(False)
-        call = Call(self, sock)
-        self.role.loop.watch(sock.fileno(), call.on_readable)
-        call.on_readable()  # most have asked by now: that saves a turn
-        strangers = [one for one in self.calls if not one.has_token]
-        if len(strangers) > STRANGERS_MAX:
-            strangers[0].close()
-
-    def serve(self, stream: Stream) -> Steps:
-        """Answer a call that a ghost has passed on."""
-        call = Call(self, None)
-        call.ghost, call.stream, stream.patience = stream.to, stream, NEVER
-        call.feed(self.token + b"\0")  # the link has proved itself
-        try:
-            yield from stream.receive(call.feed)
-        finally:  # it is over, or whoever called has gone
-            call.close()
+    def _resume(self) -> None:
+        self._control.role.loop.call_soon(self._room.settle)
 
     def flush(self) -> None:
-        """Send what verbs have said in this turn of the loop."""
-        for call in [call for call in self.calls if call.out or call.is_over]:
-            call.flush()
+        """Send the next part of the answer, unless the last one is still waiting."""
+        outbox = self.connection.outbox
+        if self._is_sending or self._is_sent:
+            return
+        if outbox.is_ended:
+            self._is_sent = True
+            self._stream.end(outbox.take())
+            self._resume()
+        elif len(outbox):
+            self._is_sending = True
+            self._stream.write(outbox.take(), self._on_sent)
+
+    def _on_sent(self) -> None:
+        self._is_sending = False
+        self.flush()
 
     def close(self) -> None:
-        """Take all away; tell those who wait for it that this node has stopped."""
-        with suppress(OSError):  # first: who hears that may call another node at once
-            os.unlink(self._path)
-        self._listener.close()
-        self.stopped.set()
-        self.flush()
-        for call in list(self.calls):
-            call.close()
-
-    def added_by(self, shell: str) -> set[str]:
-        """Give the tasks that a shell has added, and not waited for."""
-        if len(self.added) >= SHELLS_MAX and shell not in self.added:
-            del self.added[next(iter(self.added))]
-        found = self.added.setdefault(shell, set())
-        if len(found) > ADDED_MAX:  # Most of them are forgotten since.
-            found.intersection_update(self.role.core.queue.records)
-        return found
-
-    def forget(self, shell: str, keys: Iterable[str]) -> None:
-        """Know that a shell has waited for tasks."""
-        found = self.added_by(shell)
-        found.difference_update(keys)
-        if not found:
-            found.clear()  # Only this gives its memory back.
+        """Drop the client and cancel its verb."""
+        self._control.clients.pop(self, None)
+        self.connection.close()
 
 
-# --- calls where only a ghost is ------------------------------------------------------
-
-
-def pass_on(call: Call, request: bytes) -> Steps:
+async def _pass_on(connection: Connection, call: Call) -> None:
     """Let this ghost's clairvoyant answer a call."""
-    core: Any = call.core
-    while core.peer and not core.clairvoyant:  # It hasn't answered yet.
-        yield call.change(core.now + ANSWER_S)
+    core = cast("GhostCore", call.role.core)
+    while (core.peer or core.choice.is_moving) and not core.clairvoyant:
+        await call.sleep(ATTACH_POLL_S)
     with closing(call.role.streams.open("", "call", NEVER)) as stream:
-        stream.write(request)
-        data = yield stream.read
-        while data:
-            call.out += data
-            yield call.room
-            data = yield stream.read
+        upload = spawn(_upload(connection, connection.encode_request(call), stream))
+        parts = WholeParts()
+        try:
+            data = await stream.read()
+            while data:
+                connection.outbox.put_encoded(parts.feed(data))
+                await call.wait_for_room()
+                data = await stream.read()
+        finally:
+            upload.cancel()
+    if stream.error == UNREACHABLE:
+        raise Unreachable(NO_COMRADE)
     if stream.error:
-        broke = "the link to the comrade broke. See later: leoronic_get_queue"
-        raise NoComrade(NOBODY if stream.error == UNREACHABLE else broke)
-    call.is_over = True
-    return 0
+        raise Unreachable(
+            "the link to the comrade broke, so the command may or may not have taken "
+            "effect. Check with: leoronic_get_queue"
+        )
+    connection.outbox.is_ended = True  # The clairvoyant has sent the exit code.
 
 
-def help_of(verb: Verb) -> str:
-    """Give the docstring of a verb, as a user is shown it."""
-    return str(verb.__doc__).replace("\n    ", "\n").strip() + "\n"
-
-
-def verbs_of(*modules: Any) -> dict[str, Verb]:
-    """Give the verbs of some files: what has a docstring that begins with leoronic_."""
-    found = (item for module in modules for item in vars(module).items())
-    found = ((name, item) for name, item in found if callable(item))
-    return {n.strip("_"): f for n, f in found if str(f.__doc__)[:9] == "leoronic_"}
-
-
-# --- words ----------------------------------------------------------------------------
-
-
-def quoted(text: str) -> str:
-    """Show what a user wrote, within a message."""
-    shown = cut(printable(text[: QUOTED_CHARS + 1]), QUOTED_CHARS)
-    return shown if shown and shown == shown.strip() else f'"{shown}"'
-
-
-def unfit(name: str, text: str, remedy: str) -> Wrong:
-    """Word what is wrong with what a user wrote, and what to write."""
-    return Wrong(f"{name} can't be {quoted(text)}. {remedy}")
-
-
-def checked(name: str, text: str, read: Callable[[str], Any], remedy: str) -> Any:
-    """Read what a user wrote; name it if it is wrong, and say what to write."""
-    try:
-        return read(text)
-    except (KeyError, ValueError):
-        raise unfit(name, text, remedy) from None
-
-
-def counted(n: int, what: str = "task") -> str:
-    """Count things in words."""
-    return f"{n} {what}" + "s" * (n != 1)
-
-
-def listed(texts: Sequence[str], most: int = 5) -> str:
-    """Name some things, and count the others."""
-    more = f" and {len(texts) - most} more" * (len(texts) > most)
-    return ", ".join(texts[:most]) + more
-
-
-def amount(size: int) -> str:
-    """Word a number of bytes."""
-    return format_size(size) if size >= 1024 else counted(size, "byte")
-
-
-def width_of(text: str) -> int:
-    """Give the columns that a text takes on a terminal."""
-    if text.isascii():
-        return len(text)
-    from unicodedata import combining, east_asian_width  # 1 MiB that few need
-
-    return sum(0 if combining(c) else 1 + (east_asian_width(c) in "WF") for c in text)
-
-
-def cut(text: str, width: int) -> str:
-    """Cut a text to so many columns, between words if one is near; a > shows where."""
-    if width_of(text) <= width:
-        return text
-    text = text[: max(width - 1, 0)]
-    while text and width_of(text) > width - 1:
-        text = text[:-1]
-    words = text.rpartition(" ")[0]
-    return ((words if len(words) > len(text) * 0.7 else text) + ">")[: max(width, 0)]
-
-
-def layout(
-    heads: Sequence[str], rows: Sequence[Sequence[str]], width: int
-) -> Callable[[Sequence[str]], str]:
-    """Give what makes a line of a row's cells, where such rows are to be shown.
-
-    Piped (width is 0) there is each column, and nothing is cut. On a terminal lines end
-    at its width, and COMMAND gives way to what stands behind it, or has its room.
-    """
-    dull = ("TRY", "EXIT") if 0 < width < 100 else ()  # REASON tells more
-    shown = [i for i, head in enumerate(heads) if head not in dull]
-    sizes = {i: max(width_of(row[i]) for row in [heads, *rows]) for i in shown}
-    last = shown[-1]
-    if "COMMAND" in heads:
-        command = heads.index("COMMAND")
-        room = width - sum(size + 2 for i, size in sizes.items() if i != command)
-        # Piped, longer ones don't widen the column.
-        most = max(room, (room + sizes[last]) // 3) if width else 40
-        sizes[command] = min(sizes[command], most)
-
-    def line(cells: Sequence[str]) -> str:
-        texts = [cells[i] for i in shown if cells[i] or i != last]
-        fit = [cut(t, sizes[i]) if width else t for i, t in zip(shown, texts[:-1])]
-        fit = [t + " " * (sizes[i] - width_of(t)) for i, t in zip(shown, fit)]
-        text = "  ".join([*fit, texts[-1]])
-        return cut(text, width) if width else text
-
-    return line
+async def _upload(connection: Connection, request: bytes, stream: Stream) -> None:
+    """Send the request to the clairvoyant, and then the caller's replies."""
+    data = request
+    while True:
+        sent: Future[None] = Future()
+        stream.write(data, sent.settle)
+        await sent
+        data = await connection.inbox.read()

@@ -1,32 +1,33 @@
-"""What every node has; and how each of our processes starts, by this very file:
+"""The parts that every node has. This file is also how each of our processes starts:
 
-    python3 -ES -W ignore -X utf8 node/__init__.py comrade ARGUMENT...
+    python3 -ES -W ignore -X utf8 node/__init__.py MODULE ARGUMENT...
 
-It calls `main` of comrade.py, ghost.py or a module of the relay's. They are imported,
-not run as scripts: Python keeps what it made of a module, but compiles a script at each
-start, and the memory for that (1.8 MiB for comrade.py) stays with the process.
+That calls `main` in MODULE, such as comrade or ghost. The module is imported rather
+than run, because Python caches the bytecode of a module but compiles a script at every
+start, and the compiler's memory stays with the process.
 
-Rule. Imports only what each start of Python has loaded: any other import could be taken
-from the working directory.
+At the top level, import only modules that Python has already loaded at startup. Until
+`_start` has fixed the import path, any other name could resolve to a task's file.
 """
 
-import _signal  # type: ignore[import-not-found]
 import os
 import sys
 
-# -ES: PYTHONPATH and packages are for tasks. -W: a user's regex may give rise to
-# warnings. utf8: file names are the same bytes on all nodes, whatever their locale.
+# -ES: PYTHONPATH and site packages are for tasks. -W: a user's regex may cause
+# warnings. utf8: a file name means the same bytes on all nodes, whatever their locale.
 OPTIONS = ("-ES", "-W", "ignore", "-X", "utf8")
+
+_successor: "list[str]" = []
 
 
 def command(module: str) -> "list[str]":
-    """Give the words of a command that starts a role; its arguments may follow."""
+    """Return the command that runs a module's `main`; append its arguments."""
     return [sys.executable, *OPTIONS, os.path.abspath(__file__), module]
 
 
 def become(module: str) -> None:
-    """Start a role in the place of this process, the script that a user has called."""
-    for fd in range(3):  # Else the next file that is opened would be stdin, or stdout.
+    """Replace this process, a script that the user ran directly, with `command`."""
+    for fd in range(3):  # If one is closed, the next open file would take its place.
         try:
             os.fstat(fd)
         except OSError:
@@ -34,24 +35,43 @@ def become(module: str) -> None:
     os.execv(sys.executable, command(module) + sys.argv[1:])
 
 
-def _start(module: str, arguments: "list[str]") -> int:
-    # The library first: a task may write `re.py` into the program's folder.
-    own = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-    sys.path[:] = [*sys.path[1:], own]  # the first one is the folder of this file
-    for number in (_signal.SIGINT, _signal.SIGTERM, _signal.SIGHUP):
-        if _signal.getsignal(number) != _signal.SIG_IGN:  # until the role hears them
-            _signal.signal(number, lambda number, frame: os._exit(0))
-    role = __import__(module, fromlist=["main"])
-    from node.loop import Quit, say
+def run_after_exit(successor: "list[str]") -> None:
+    """Have this process exec a command once `main` returns, instead of exiting.
 
+    The module's name and its arguments are appended to the command.
+    """
+    _successor[:] = successor
+
+
+def _start(module: str, arguments: "list[str]") -> int:
+    # The standard library comes first: a task may write `re.py` into our folder.
+    program = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+    sys.path[:] = [*sys.path[1:], program]  # the first entry was this file's folder
+    import signal
+
+    # Exit quietly until the module installs its own handlers.
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, lambda number, frame: os._exit(0))
+    main = __import__(module, fromlist=["main"]).main
+    import node  # This file again: here it is __main__, and `node` is another copy.
+    from node.errors import Quit
+    from node.terminal import say
+
+    umask = os.umask(0)  # Nodes change it.
+    os.umask(umask)
     try:
-        return int(role.main(arguments) or 0)
-    except (Quit, OSError) as problem:
-        say(str(problem))
-        return getattr(problem, "code", Quit.code)
+        code = int(main(arguments) or 0)
+        if node._successor:
+            os.umask(umask)
+            os.execv(node._successor[0], [*node._successor, module, *arguments])
+        return code
+    except (Quit, OSError) as error:
+        say(str(error))
+        return getattr(error, "code", Quit.code)
 
 
 if __name__ == "__main__":
     code = _start(sys.argv[1], sys.argv[2:])
     sys.stdout.flush()
-    os._exit(code)  # at once: a thread may hang in a disk, a proxy in its relay
+    os._exit(code)  # without joining threads, which may hang on a disk or the relay

@@ -1,288 +1,232 @@
-"""Whom a comrade is linked with: who is found, who is dialled, which link stays.
+"""A comrade's links: whom it dials, whom it accepts, and which of two links stays.
 
-    Beacons      says on each network that a comrade is here, and hears others
-    Links        all links of a comrade, between net.py and the core
+Nothing is decided here about tasks or members; the core is only told what happens. With
+discovery off, nothing is sent to an address that no user and no peer has named.
 
-Rules. Nothing is decided here about tasks or members: the core is told what happens
-(`on_link`, `on_lost`, `on_dial_refused`, `on_moved`), and what it wants is sent. With
-discovery off nothing is sent to an address that no user and no peer named.
+A comrade listens on all its addresses unless the user chose one. It dials the sender of
+a beacon once. It dials LEORONIC_PEERS and known members until there is a link, and soon
+after a link breaks; a refusal then proves that the process is dead. The address that it
+announces is the one at which most of its peers reach it.
 
-How it works. A comrade listens at all its addresses and dials from any, unless its user
-gave one. It dials whom a beacon names, once; LEORONIC_PEERS and the members that others
-tell of, until there is a link, and soon when one broke. A refusal then proves that the
-process is dead. What it tells others as its address is where most of them reach it.
+Of two links to one process, the end that dialled chooses. It hangs up if it already has
+a link; otherwise its first frame says that it uses this one, so an older one must be
+dead. If both ends dial at once, the link of the lower node id stays. Of two processes
+with one node id, the earlier one stays until its link ends.
 
-Of two links to one process one stays. Who has dialled decides: he hangs up if he has
-another by now, and the first frame that he sends says that he uses this one, so that an
-old one must be dead. If both dial at once, the one of the lower node id stays. Of two
-processes with one node id, the former stays until its link ends.
-
-Invariants. The core sees at most one link to a node, and its end before the next. What
-strangers can do is bounded: sockets, dials, addresses, lines told. Of too many that
-connect the first goes, not the newcomer: so a thousand silent connections keep no good
-peer out.
+Invariants
+1. The core sees at most one link to a node, and its end before the next one.
+2. What strangers can cause is bounded: sockets, dials, addresses and messages.
+3. When too many strangers connect, the oldest is dropped. So a thousand silent
+   connections do not keep a real peer out.
 """
 
 from __future__ import annotations
 
 import socket
-import struct
 from contextlib import suppress
-from types import SimpleNamespace
-from typing import Any
+from typing import NamedTuple
 
 import net
 from net import End
+from node.beacons import (
+    ADDRESSES_MAX,
+    HERE,
+    LONELY_S,
+    SETTLED_S,
+    Beacons,
+    bound,
+    networks,
+)
+from node.keyring import Keyring
 from node.loop import Loop
+from node.peers import Peers
+from node.settings import Settings
+from records.compat import Protocol, TypedDict
 
-LONELY_S, SETTLED_S = 2.0, 60.0  # between two beacons
-ANSWER_S = 0.2  # from a question to the answer, which is for all who ask meanwhile
-BEACONS_A_TURN, REST_S = 32, 0.1  # so a flood costs 320 datagrams a second
-HINT_AGAIN_S = 10.0  # an address is told, and dialled, so often
-ASK_S = 1.0  # before a cookie is made: is there a cluster that has one?
+STRANGERS_MAX = 64  # connections that have not authenticated yet
+BACKLOG = 512  # connections waiting to be accepted; beyond it a dial loses a second
+REDIAL_S = 2.0  # from a failed dial to the next; this bounds a takeover (D12)
+BROKEN_S = 0.5  # from a broken link to the next dial
+UNMET_S = 150.0  # a failed dial is shown this long
+REPORTED = ("wrong_cookie", "wrong_version", "copy")  # ends that the user is told about
 
-STRANGERS_MAX = 64  # sockets not yet authenticated, beyond which one goes
-BACKLOG = 512  # wait to be accepted; where that is full a dial is lost for a second
-ADDRESSES_MAX = 300  # that are heard; and so many strangers are told of
-REDIAL_S = 2.0  # from a dial that failed to the next; bounds D12's take-over
-BROKEN_S = 0.5  # ... from a link that broke
-STRANGERS = ("wrong_cookie", "wrong_version", "copy")  # that the user is told of
-ALONE_S = 30.0  # then the user is told why that may be
+ALONE_S = 30.0  # without company; then the user is told the likely reasons
 ALONE = """no other comrade is found. If there is one, both firewalls must let
   port %d through, TCP and UDP, and both machines need the same .leoronic_cookie.
   Where broadcasts don't pass, name it: LEORONIC_PEERS=ADDRESS bash leoronic"""
-UNMET_S = 150.0  # who isn't met is shown so long
 
-assert net.DIAL_S + REDIAL_S < net.DEAD_S  # one more try before a peer is dead
-
-BEACON = struct.Struct("!8sB16s8sH")  # magic says cluster node port
-HERE, WHO = 1, 2  # what it says: a comrade is here; who else is?
-NO_CLUSTER = bytes(16)  # of one who has no cookie yet
-CARDS = ("en", "eth", "wl")  # names of real ones; others are of tunnels and containers
+assert net.DIAL_S + REDIAL_S < net.DEAD_S  # one more attempt before a peer is dead
 
 
-def networks(table: str = "/proc/net/route") -> list[tuple[str, str]]:
-    """Give where this machine is now, the likeliest LAN first; nothing is sent.
+class Identity(Protocol):
+    """Who this process is."""
 
-    Of each network: this machine's own address there, and that of all.
-    """
-    with open(table, encoding="ascii") as file:
-        rows = [line.split() for line in file][1:]
-    ways_out = {row[0] for row in rows if row[1] == row[7] == "00000000"}
-    rows.sort(key=lambda row: (not row[0].startswith(CARDS), row[0] not in ways_out))
-    found = []
-    for _, target, gateway, *_, mask, _, _, _ in rows:
-        # A VPN may take all ways out by two halves: no LAN is larger than a /8.
-        if gateway == "00000000" and 8 <= bin(int(mask, 16)).count("1") < 32:
-            everybody = int(target, 16) | ~int(mask, 16) & 0xFFFFFFFF
-            broadcast = socket.inet_ntoa(struct.pack("=I", everybody))
-            with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as unused:
-                unused.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
-                unused.connect((broadcast, 9))
-                found.append((str(unused.getsockname()[0]), broadcast))
-    return found
+    @property
+    def node_id(self) -> str: ...
+    @property
+    def writer(self) -> str: ...
+    @property
+    def address(self) -> str: ...
 
 
-def bound(kind: int, address: str, port: int) -> socket.socket:
-    """Make a socket that has a port, and never blocks. OSError: it can't be had."""
-    sock = socket.socket(socket.AF_INET, kind)
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    sock.bind((address, port))
-    sock.setblocking(False)
-    return sock
+class Core(Protocol):
+    """What the core is told about links (cluster/core.py)."""
+
+    @property
+    def me(self) -> Identity: ...
+
+    def on_link(self, peer: str, writer: str) -> None: ...
+    def on_lost(self, peer: str, why: str) -> None: ...
+    def on_dial_refused(self, node_id: str) -> None: ...
+    def on_moved(self, address: str) -> None: ...
 
 
-class Beacons:
-    """Says on each network that a comrade is here, or asks who is; hears others.
+class Owner(Protocol):
+    """The comrade that has these links."""
 
-    With discovery off make none. The owner is told `on_hint(address, node, is_ours)` of
-    a comrade that says that it is there. Datagrams have one size, and only all are
-    answered, together: so nothing is amplified.
-    """
+    def take(self, peer: str, kind: str, fields: net.Fields) -> None:
+        """Handle a frame from another comrade."""
 
-    def __init__(
-        self, loop: Any, owner: Any, cluster: bytes, node: str, port: int, says: int
-    ) -> None:
-        """`cluster` is the cookie's fingerprint. OSError: the port is taken."""
-        self._loop, self._owner = loop, owner
-        self._cluster, self._node, self._port = cluster, bytes.fromhex(node), port
-        self._says = says
-        self.heard: dict[str, float] = {}  # addresses -> when the owner was told
-        # Ghosts have the same port: a firewall may open this one only.
-        self._sock = bound(socket.SOCK_DGRAM, "", port)
-        self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
-        self.listen()
+    def on_ghost(self, link: net.Link) -> None:
+        """Take over the link of a ghost that has authenticated."""
 
-    def listen(self) -> None:
-        """Hear what others say."""
-        self._loop.watch(self._sock.fileno(), self.on_readable)
-
-    def close(self) -> None:
-        """Hear nothing any more."""
-        self._loop.unwatch(self._sock.fileno())
-        self._sock.close()
-
-    def say(self) -> None:
-        """Tell all networks, as they are now, that we are here, or ask who is."""
-        what = (net.MAGIC, self._says, self._cluster, self._node, self._port)
-        for _, broadcast in networks():
-            with suppress(OSError):  # That network is down just now.
-                self._sock.sendto(BEACON.pack(*what), (broadcast, self._port))
-
-    def on_readable(self) -> None:
-        """Take some datagrams in."""
-        for _ in range(BEACONS_A_TURN):
-            try:
-                datagram, (address, _) = self._sock.recvfrom(BEACON.size + 1)
-            except OSError:
-                return
-            self.take(datagram, address)
-        self._loop.unwatch(self._sock.fileno())
-        self._loop.timers[self.listen] = self._loop.clock() + REST_S
-
-    def take(self, datagram: bytes, address: str) -> None:
-        """Take a datagram of anybody."""
-        if len(datagram) != BEACON.size:
-            return
-        magic, says, cluster, node, port = BEACON.unpack(datagram)
-        # One port for a cluster: so nobody can aim our dials at other services.
-        if (magic, port) != (net.MAGIC, self._port) or node == self._node:
-            return
-        is_ours = cluster == self._cluster or self._cluster == NO_CLUSTER
-        now = self._loop.clock()
-        if says == WHO:
-            if self._says == HERE and (is_ours or cluster == NO_CLUSTER):
-                self._loop.timers.setdefault(self.say, now + ANSWER_S)
-            return
-        if len(self.heard) >= ADDRESSES_MAX:
-            new = {a: at for a, at in self.heard.items() if now - at < HINT_AGAIN_S}
-            self.heard = new
-        is_known = address in self.heard or len(self.heard) < ADDRESSES_MAX
-        if is_known and now - self.heard.get(address, -HINT_AGAIN_S) >= HINT_AGAIN_S:
-            self.heard[address] = now
-            self._owner.on_hint(address, node.hex(), is_ours)
+    def tell(self, text: str) -> None:
+        """Tell the user."""
 
 
-def find_cluster(port: int) -> list[str]:
-    """Ask for a second who is here, whatever the cookie; give addresses. It blocks."""
-    owner = SimpleNamespace(on_hint=lambda *hint: None)
-    loop = Loop(lambda: None, lambda text: None)
-    beacons = Beacons(loop, owner, NO_CLUSTER, "00" * 8, port, WHO)
-    beacons.say()
-    until = loop.clock() + ASK_S
-    loop.timers[beacons.say] = until - ASK_S / 2  # once more: datagrams get lost
-    while loop.clock() < until:
-        loop.turn(until)
-    beacons.close()
-    return sorted(beacons.heard, key=socket.inet_aton)
+class Unmet(NamedTuple):
+    """Why there is no link to an address."""
+
+    at: float
+    how: str  # as Link.how
+    why: str  # as Link.why
+
+
+class Health(TypedDict):
+    """What leoronic_doctor learns about a comrade's links."""
+
+    strange: dict[str, str]  # addresses of nodes that cannot join, and why
+    hears: list[str]  # node ids
+    failing: list[tuple[str, str]]  # addresses, and how dialling them ends
+    port: int
 
 
 class Links:
-    """All links of one comrade.
-
-    `owner` takes the frames, `take(peer, kind, fields)`, and ghosts that have proved
-    themselves, `on_ghost(link)`. `tell(text)` is for the user.
-    """
+    """All links of one comrade."""
 
     def __init__(
-        self, loop: Any, core: Any, owner: Any, cookie: bytes, config: Any
+        self, loop: Loop, core: Core, owner: Owner, keyring: Keyring, config: Settings
     ) -> None:
-        """`config` has address ('': all), port, peers, discovery. OSError: no port."""
-        self.links: dict[str, net.Link] = {}  # node id -> the link that the core knows
-        # Addresses that a user or a member has named -> who is there, if that is known.
-        self.targets: dict[str, str] = {}
-        self.loop, self._core, self._owner = loop, core, owner
-        self._cookie, self._config = cookie, config
+        """Start to listen, or raise OSError."""
+        self.links: dict[str, net.Link] = {}  # those that the core knows, by node id
+        self.targets: dict[str, str] = {}  # addresses to dial, and their node if known
+        self._loop, self._core, self._owner = loop, core, owner
+        self._keyring, self._config = keyring, config
         self._me = net.Hello(core.me.node_id, core.me.writer)
-        self._all: dict[net.Link, None] = {}  # that haven't ended, the oldest first
-        # Addresses that there is no link to -> when that was seen last, how and why.
-        self._unmet: dict[str, tuple[float, str, str]] = {}
+        self._open: dict[net.Link, None] = {}  # every connection, the oldest first
+        self._unmet: dict[str, Unmet] = {}  # by address
+        self._members: dict[str, str] = {}
+        self._peers = Peers(loop, config.peers, self._is_linked, self._update_targets)
         loop.timers[self._tell_why_alone] = loop.clock() + ALONE_S
-        self._port = bound(socket.SOCK_STREAM, config.address, config.port)
-        self._port.listen(BACKLOG)
-        loop.watch(self._port.fileno(), self._accept)
+        self._listener = bound(socket.SOCK_STREAM, config.address, config.port)
+        self._listener.listen(BACKLOG)
+        loop.watch(self._listener.fileno(), self._accept)
         self.beacons: Beacons | None = None
         if config.discovery:
-            who = (net.fingerprint(cookie), core.me.node_id, config.port, HERE)
-            self.beacons = Beacons(loop, self, *who)
-            self._call_out()
-        self.know({})
+            names, node_id = keyring.fingerprints, core.me.node_id
+            self.beacons = Beacons(
+                loop, self.on_hint, names, node_id, config.port, HERE
+            )
+            self._announce()
+        self._update_targets()
 
     def know(self, members: dict[str, str]) -> None:
-        """Take the addresses that members tell, by node id; former ones are dropped."""
-        self.targets = dict.fromkeys(self._config.peers, "")
-        self.targets.update((address, node) for node, address in members.items())
+        """Replace the addresses of the known members, which are given by node id."""
+        self._members = members
+        self._update_targets()
+
+    def _update_targets(self) -> None:
+        self.targets = dict.fromkeys(self._peers.addresses, "")
+        self.targets.update((address, node) for node, address in self._members.items())
         self._dial_missing()
 
-    def _call_out(self) -> None:
+    def _is_linked(self, address: str) -> bool:
+        """Return whether an address leads to a linked node, or to this one."""
+        return address not in self.targets or self.targets[address] in self.links
+
+    def _announce(self) -> None:
         """Say on each network, now and then, that this comrade is here."""
         if self.beacons is not None:
             self.beacons.say()
-            pause = SETTLED_S if self.links else LONELY_S
-            self.loop.timers[self._call_out] = self.loop.clock() + pause
+            pause_s = SETTLED_S if self.links else LONELY_S
+            self._loop.timers[self._announce] = self._loop.clock() + pause_s
         self._choose_address()
 
     def _choose_address(self) -> None:
-        """Tell others the address at which most of them reach this node."""
-        here = [link.here for link in self.links.values()]
-        here = here or list(dict(networks()))
-        if here and not self._config.address:
-            best = max(here, key=here.count)
-            if here.count(best) > here.count(self._core.me.address):
+        """Announce the address at which most peers reach this node."""
+        candidates = [link.here for link in self.links.values()] or list(
+            dict(networks())
+        )
+        if candidates and not self._config.address:
+            best = max(candidates, key=candidates.count)
+            if candidates.count(best) > candidates.count(self._core.me.address):
                 self._core.on_moved(best)
 
     def stop(self) -> None:
-        """Listen no more and close everything."""
-        self.loop.unwatch(self._port.fileno())
-        self._port.close()
-        for link in self._all:
-            link.give()[0].close()  # The core is told nothing any more.
+        """Stop listening and close everything, without telling the core."""
+        self._loop.unwatch(self._listener.fileno())
+        self._listener.close()
+        for link in self._open:
+            link.detach().close()
 
-    # --- dialling, and who dials us ---------------------------------------------------
+    # --- dialling and accepting -------------------------------------------------------
 
     def on_hint(self, address: str, node: str, is_ours: bool) -> None:
-        """Dial whoever says that he is there."""
+        """Dial a comrade whose beacon was heard."""
         if not is_ours:
             self._note(address, "wrong_cookie", End.WRONG_COOKIE.value)
         elif node not in self.links:
             self.dial(address)
 
     def _dial_missing(self) -> None:
-        """Dial those that there is no link to, until there is none of them."""
-        missing = [a for a, node in self.targets.items() if node not in self.links]
-        dialled = {x.address for x in self._all if x.is_dialled and not x.node}
+        """Dial the targets without a link, again and again until each has one."""
+        missing = [address for address in self.targets if not self._is_linked(address)]
+        dialling = {x.address for x in self._open if x.is_dialled and not x.node}
         for address in missing:
-            if address not in dialled:
+            if address not in dialling:
                 self.dial(address)
         if missing:
-            self.loop.timers[self._dial_missing] = self.loop.clock() + REDIAL_S
+            self._loop.timers[self._dial_missing] = self._loop.clock() + REDIAL_S
+            self._peers.refresh()
 
     def dial(self, address: str) -> None:
-        """Connect to whoever is there."""
-        codec = net.Codec(self._cookie, self._me, is_client=True)
-        where = (address, self._config.port, codec, self._config.address)
+        """Connect to an address."""
+        codec, config = self._keyring.codec(self._me, is_client=True), self._config
         with suppress(OSError):  # No descriptor is free.
-            self._all[net.dial(self.loop, self, *where)] = None
+            link = net.dial(
+                self._loop, self, address, config.port, codec, config.address
+            )
+            self._open[link] = None
 
     def _accept(self) -> None:
-        """Take in who connects; of too many strangers the first one goes."""
         try:
-            sock, (address, _) = self._port.accept()
+            sock, (address, _) = self._listener.accept()
         except OSError:
             return
-        codec = net.Codec(self._cookie, self._me, is_client=False)
-        self._all[net.Link(self.loop, self, sock, address, codec)] = None
-        strangers = [one for one in self._all if not (one.is_dialled or one.node)]
+        codec = self._keyring.codec(self._me, is_client=False)
+        self._open[net.Link(self._loop, self, sock, address, codec)] = None
+        strangers = [link for link in self._open if not (link.is_dialled or link.node)]
         if len(strangers) > STRANGERS_MAX:
             strangers[0].close()
 
-    # --- what links tell --------------------------------------------------------------
+    # --- what links report ------------------------------------------------------------
 
     def on_peer(self, link: net.Link) -> None:
-        """Somebody has proved himself; who has dialled decides what becomes of it."""
+        """A peer has authenticated. The end that dialled decides about the link."""
         if link.node == link.writer:  # a ghost
-            del self._all[link]
+            del self._open[link]
             self._owner.on_ghost(link)
+            self._keyring.on_link(link.name)
             return
         self._unmet.pop(link.address, None)
         if link.address in self.targets:
@@ -293,12 +237,13 @@ class Links:
             self._use(link)
 
     def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> None:
-        """Pass a frame on. The first one of who has dialled begins a link's use."""
+        """Pass a frame on. On an accepted link, the first one puts it in use."""
         old = self.links.get(link.node)
         if old is not None and old is not link:
-            is_race = old.is_dialled and self._me.node < link.node
-            if is_race or old.writer != link.writer:
-                return link.bye()
+            is_race_won = old.is_dialled and self._me.node < link.node
+            if is_race_won or old.writer != link.writer:
+                link.bye()
+                return
             old.close()
         if old is not link:
             self._use(link)
@@ -308,49 +253,54 @@ class Links:
         self.links[link.node] = link
         self._choose_address()
         self._core.on_link(link.node, link.writer)
+        self._keyring.on_link(link.node)
 
     def on_ended(self, link: net.Link) -> None:
-        """A link, or a dial, is over."""
-        self._all.pop(link, None)
+        """A link or a dial has ended."""
+        self._open.pop(link, None)
         if self.links.get(link.node) is link:
             del self.links[link.node]
-            soon = self.loop.clock() + BROKEN_S
-            self.loop.timers.update({self._dial_missing: soon, self._call_out: soon})
+            soon = self._loop.clock() + BROKEN_S
+            self._loop.timers.update({self._dial_missing: soon, self._announce: soon})
             self._core.on_lost(link.node, link.how)
         elif link.ended is End.SELF:
             self.targets.pop(link.address, None)
-        elif link.how in STRANGERS or (link.is_dialled and not link.node):
+        elif link.how in REPORTED or (link.is_dialled and not link.node):
             self._note(link.address, link.how, link.why)
             if link.ended is End.REFUSED:
                 self._core.on_dial_refused(self.targets.get(link.address, ""))
 
-    # --- words for the user -----------------------------------------------------------
+    # --- messages for the user --------------------------------------------------------
 
     def _note(self, address: str, how: str, why: str) -> None:
-        """Know why there is no link to an address; tell the user of a stranger once."""
+        """Remember why an address has no link. Report a node that cannot join, once."""
         former = self._unmet.get(address)
         if former or len(self._unmet) < ADDRESSES_MAX:
-            self._unmet[address] = self.loop.clock(), how, why
-            if how in STRANGERS and (former is None or former[1] not in STRANGERS):
+            self._unmet[address] = Unmet(self._loop.clock(), how, why)
+            if how in REPORTED and (former is None or former.how not in REPORTED):
                 self._owner.tell("%s: %s" % (address, why))
 
     def _tell_why_alone(self) -> None:
-        """Say why no other comrade may be found, unless one is, or none is expected."""
+        """Explain why no other comrade may have been found, if one is expected."""
         if self.links:
             return
-        failed = ["%s: %s" % (a, why) for a, (_, _, why) in self._unmet.items()]
+        reasons = {address: unmet.why for address, unmet in self._unmet.items()}
+        failed = [
+            "%s: %s" % each for each in {**self._peers.failures, **reasons}.items()
+        ]
         if self.beacons is not None and not networks():
             self._owner.tell("this machine has no network yet; others are met then")
-        elif self.beacons or self.targets:
+        elif self.beacons or self.targets or failed:
             self._owner.tell("\n  ".join([ALONE % self._config.port, *failed[:3]]))
 
-    def health(self) -> dict[str, Any]:
-        """Give what leoronic_doctor asks: who is heard, who is strange, what fails."""
-        since = self.loop.clock() - UNMET_S
-        unmet = [(a, *one) for a, one in self._unmet.items() if one[0] >= since]
-        return {
-            "strange": {a: why for a, _, how, why in unmet if how in STRANGERS},
-            "hears": sorted(self.links),
-            "failing": [(a, how) for a, _, how, _ in unmet],
-            "port": self._config.port,
-        }
+    def health(self) -> Health:
+        """Return who is linked, who cannot join, and which dials fail."""
+        since = self._loop.clock() - UNMET_S
+        recent = {a: unmet for a, unmet in self._unmet.items() if unmet.at >= since}
+        strange = {a: unmet.why for a, unmet in recent.items() if unmet.how in REPORTED}
+        return Health(
+            strange={**self._peers.failures, **strange},
+            hears=sorted(self.links),
+            failing=[(address, unmet.how) for address, unmet in recent.items()],
+            port=self._config.port,
+        )

@@ -1,24 +1,24 @@
 """The relay: a process that holds the sockets of a comrade's ghosts.
 
-What concerns the queue goes on to the comrade. Heartbeats, and files that ghosts need,
-end here: so a hundred ghosts cost the comrade next to nothing.
+Frames about the queue go on to the comrade. Heartbeats, and requests for files, end at
+the relay, so a hundred ghosts cost the comrade almost nothing.
 
     ghosts --- TCP --- Ghosts ===== a manager ===== Relay --- comrade.py
                   the relay's process             the comrade's
 
-Rules. Knows frames, not what they mean; no queue, no cookie: a ghost is handed over
-once it has proved that it has the cookie (D14).
+The relay knows frames, but not what they mean. It has no queue and checks no cookie: a
+ghost is handed over only after it has authenticated (D14).
 
-How it works. The comrade calls `Ghosts.do` by a proxy (multiprocessing.managers); what
-the relay has to tell is the answer to `told`, a call that waits. Both are made in
-threads, so that the comrade's loop never waits. The relay ends when its stdin does: the
-comrade has ended, or its last ghost has gone. A comrade loads all this, 4 MiB, when its
-first ghost comes.
+The comrade calls `Ghosts` through a proxy of multiprocessing.managers. The relay
+reports by answering `events`, a call that waits. Calls are made in threads, so that the
+comrade's loop never waits. The relay ends when its standard input does, because the
+comrade has ended or its last ghost has gone. A comrade imports multiprocessing, which
+costs 4 MiB, only when its first ghost arrives.
 
 Invariants
-1. A comrade that is stuck isn't masked: once it has been silent for FRESH_S, it must
-   answer the next heartbeat of a ghost itself. When it ends, the relay does at once.
-2. A relay that ends loses no run: its ghosts come back, and the first starts another.
+1. A stuck comrade is not masked: after FRESH_S of silence it must answer a ghost's next
+   heartbeat itself. When it ends, the relay ends at once.
+2. A relay that ends loses no run: its ghosts return, and the first starts another.
 3. What a task printed reaches the comrade before the record that names it.
 """
 
@@ -27,128 +27,241 @@ from __future__ import annotations
 import os
 import signal
 import socket
-from _queue import SimpleQueue
+import struct
+from collections import deque
 from functools import partial
+from queue import SimpleQueue
 from threading import Thread
-from typing import Any
+from typing import TYPE_CHECKING, NamedTuple, Union, cast
 
 import net
-from node import command
-from node.files import RELAY, Contents
-from node.loop import CLOSE_S, LogFile, Loop, clock
+from node import command, wire
+from node.files.serving import RELAY, ContentServer
+from node.futures import spawn
+from node.log import LogFile
+from node.loop import CLOSE_S, Loop, clock
 from node.store import Store
 from node.streams import Streams
+from records.compat import Protocol
 
-FRESH_S = 3.0  # since the comrade's last word; so long the relay answers heartbeats
-REST_S = 5.0  # after its last ghost: another may be on its way
-KEY_BYTES = 32  # with which a manager and its proxies prove themselves
+if TYPE_CHECKING:
+    from subprocess import Popen
+
+FRESH_S = 3.0  # the relay answers heartbeats this long after the comrade's last frame
+REST_S = 5.0  # it stays this long after its last ghost, in case another is on its way
+KEY_BYTES = 32  # the secret between the manager and its proxies
+DESCRIPTOR = struct.Struct("i")
 
 
-class Relay:
-    """The comrade's end: it starts the process when the first ghost comes.
+class Received(NamedTuple):
+    """A ghost has sent a frame."""
 
-    `owner` takes the frames of ghosts, `take(peer, kind, fields)`, and is told by
-    `on_relay(is_up)`.
-    """
+    peer: str
+    kind: str
+    fields: net.Fields
 
-    def __init__(self, loop: Loop, core: Any, owner: Any, home: str) -> None:
-        self.links: set[str] = set()  # of ghosts, by the names that the core knows
-        self._core, self._owner, self._home = core, owner, home
-        self._loop = loop
-        self._reader, self._writer = loop.thread(), loop.thread()
-        self._process: Any = None  # a Popen, while there is a relay
-        self._way: Any = None  # its stdout: its port comes that way, and sockets go
-        self._ghosts: Any = None  # a proxy
 
-    def adopt(self, link: net.Link) -> None:
-        """Take over the link of a ghost that has just proved itself."""
-        if self._process is None:
-            self._start()
-        self.links.add(link.name)
-        self._writer.do(partial(self._hand_over, *link.give()))
-        self._core.on_ghost(link.name, link.writer)
+class Lost(NamedTuple):
+    """A ghost's link has ended."""
 
-    def _hand_over(self, sock: socket.socket, ticket: Any) -> None:
-        from multiprocessing.reduction import sendfds
+    peer: str
+    how: str
 
-        sendfds(self._way, [sock.fileno()])
-        sock.close()
-        self._ghosts.do("adopt", ticket)
 
-    def send(self, peer: str, kind: str, fields: net.Fields) -> None:
-        """Send a frame to a ghost."""
-        if peer in self.links:
-            self._writer.do(lambda: self._ghosts.do("deliver", peer, kind, fields))
+Event = Union[Received, Lost]
 
-    def stop(self) -> None:
-        """Let the last words leave; the relay ends when this process does."""
-        self._writer.close(CLOSE_S)
 
-    def _start(self) -> None:
+class Outgoing(NamedTuple):
+    """A frame for a ghost."""
+
+    peer: str
+    kind: str
+    fields: net.Fields
+
+
+class Core(Protocol):
+    """What the core is told about ghosts (cluster/core.py)."""
+
+    def on_ghost(self, peer: str, writer: str) -> None: ...
+    def on_lost(self, peer: str, why: str) -> None: ...
+
+
+class Owner(Protocol):
+    """The comrade that has this relay."""
+
+    def take(self, peer: str, kind: str, fields: net.Fields) -> None:
+        """Handle a frame from a ghost."""
+
+    def on_relay(self, is_up: bool) -> None:
+        """The relay's process has started, or has ended."""
+
+
+class Manager(Protocol):
+    """A BaseManager, after "ghosts" has been registered."""
+
+    def ghosts(self) -> Ghosts: ...
+
+
+class Connection:
+    """The comrade's connection to one relay process."""
+
+    _ghosts: Ghosts  # a proxy, once `_connect` has run
+
+    def __init__(self, loop: Loop, home: str) -> None:
         import subprocess
 
-        self._way, theirs = socket.socketpair()
-        words = [*command("node.relay"), self._home]
-        how: Any = dict(stdin=subprocess.PIPE, stdout=theirs, bufsize=0)
-        with theirs:  # a session of its own: Ctrl-C isn't for the relay
-            self._process = subprocess.Popen(words, start_new_session=True, **how)
-        self._writer.do(self._connect, self._on_told)
-        self._owner.on_relay(True)
+        self._reader, self._writer = loop.thread(), loop.thread()
+        # The relay's stdout: its port arrives this way, and ghosts' sockets leave.
+        self._socket, theirs = socket.socketpair()
+        stdin, self._lifeline = os.pipe()
+        self._is_ending = False
+        self._outgoing: deque[Outgoing] = deque()
+        argv = [*command("node.relay"), home]
+        try:  # In a session of its own, so that Ctrl-C does not reach it.
+            self._process: Popen[bytes] = subprocess.Popen(
+                argv, stdin=stdin, stdout=theirs.fileno(), start_new_session=True
+            )
+        finally:
+            theirs.close()
+            os.close(stdin)
+        self.connected = self._writer.submit(self._connect)
 
-    def _connect(self) -> list[Any]:
-        """In a thread: wait for the relay, and become its manager's client."""
+    def _connect(self) -> None:
+        """In a thread: wait for the relay, and become a client of its manager."""
         from multiprocessing.managers import BaseManager
 
         key = os.urandom(KEY_BYTES)
-        self._process.stdin.write(key)
-        port = int(self._way.recv(16))
+        os.write(self._lifeline, key)
+        port = int(self._socket.recv(16))
         BaseManager.register("ghosts")
-        manager: Any = BaseManager(("127.0.0.1", port), key)
+        manager = BaseManager(("127.0.0.1", port), key)
         manager.connect()
-        self._ghosts = manager.ghosts()
-        return []
+        self._ghosts = cast(Manager, manager).ghosts()
 
-    def _on_told(self, calls: Any, error: Exception | None) -> None:
-        """Take what the relay tells, and wait for more."""
-        if error is not None:
-            return self._on_end()
-        self._reader.do(self._ghosts.told, self._on_told)
-        for method, args in calls:
-            getattr(self, method)(*args)
+    async def events(self) -> list[Event]:
+        """Wait for the relay's next events. There are none once it has ended."""
+        return await self._reader.submit(self._wait_for_events)
 
-    def _on_end(self) -> None:
-        self._process.stdin.close()
-        self._process.kill()  # likely it has ended
+    def _wait_for_events(self) -> list[Event]:
+        try:
+            return self._ghosts.events()
+        except (EOFError, OSError):  # Its traceback would keep a socket open.
+            return []
+
+    def hand_over(self, link: net.Link) -> None:
+        """Move a link to the relay."""
+        self._outgoing = deque()  # Its frames must not go with earlier ones, before it.
+        self._writer.do(partial(self._hand_over, link.handover(), link.detach()))
+
+    def _hand_over(self, handover: net.Handover, sock: socket.socket) -> None:
+        # Not multiprocessing's sendfds, which waits for an answer since Python 3.14.
+        with sock:
+            rights = (
+                socket.SOL_SOCKET,
+                socket.SCM_RIGHTS,
+                DESCRIPTOR.pack(sock.fileno()),
+            )
+            self._socket.sendmsg([b"."], [rights])
+        self._ghosts.adopt(handover)
+
+    def send(self, peer: str, kind: str, fields: net.Fields) -> None:
+        """Send a frame to a ghost."""
+        self._outgoing.append(Outgoing(peer, kind, fields))
+        self._writer.do(partial(self._deliver, self._outgoing))
+
+    def _deliver(self, outgoing: deque[Outgoing]) -> None:
+        """In a thread: send all waiting frames in one call.
+
+        Each call waits for the interpreter's lock several times, so a busy comrade
+        makes only about a hundred in a second.
+        """
+        frames = [outgoing.popleft() for _ in range(len(outgoing))]
+        if frames:
+            self._ghosts.deliver(frames)
+
+    def flush(self, wait_s: float) -> None:
+        """Wait at most this long for the last frames to leave."""
+        self._writer.close(wait_s)
+
+    def end(self) -> None:
+        """Ask the relay to end."""
+        if not self._is_ending:
+            self._is_ending = True
+            os.close(self._lifeline)
+
+    def close(self) -> None:
+        """Clean up after a relay that has ended, or has failed."""
+        self.end()
+        self._process.kill()
         self._writer.do(self._process.wait)
-        self._reader.close(0)  # with a thread goes its connection to the manager
+        self._reader.close(0)  # A thread's connection to the manager ends with it.
         self._writer.close(0)
-        self._reader, self._writer = self._loop.thread(), self._loop.thread()
-        self._process = None
-        self._way.close()
-        self._owner.on_relay(False)
-        links, self.links = self.links, set()
-        for peer in links:
-            self._core.on_lost(peer, "relay")
+        self._socket.close()
 
-    # --- what the relay tells ---------------------------------------------------------
 
-    def on_frame(self, peer: str, kind: str, fields: net.Fields) -> None:
-        """Take a frame of a ghost."""
-        if peer in self.links:
-            self._owner.take(peer, kind, fields)
+class Relay:
+    """The comrade's end. It starts the process when the first ghost arrives."""
 
-    def on_lost(self, peer: str, why: str) -> None:
-        """Tell the core that a ghost's link has ended; the last one ends the relay."""
-        if peer in self.links:
-            self.links.discard(peer)
-            self._core.on_lost(peer, why)
-        if not self.links:
-            self._loop.timers[self._rest] = clock() + REST_S
+    def __init__(self, loop: Loop, core: Core, owner: Owner, home: str) -> None:
+        self.links: set[str] = set()  # of ghosts, by the names that the core knows
+        self._loop, self._core, self._owner, self._home = loop, core, owner, home
+        self._connection: Connection | None = None
 
-    def _rest(self) -> None:
-        """End the relay, unless a ghost has come meanwhile."""
-        if self._process is not None and not self.links:
-            self._process.stdin.close()
+    def adopt(self, link: net.Link) -> None:
+        """Take over the link of a ghost that has just authenticated."""
+        connection = self._connection
+        if connection is None:
+            connection = self._connection = Connection(self._loop, self._home)
+            self._owner.on_relay(True)
+            spawn(self._listen(connection))
+        self.links.add(link.name)
+        connection.hand_over(link)
+        self._core.on_ghost(link.name, link.writer)
+
+    def send(self, peer: str, kind: str, fields: net.Fields) -> None:
+        """Send a frame, if the peer is one of our ghosts."""
+        if peer in self.links and self._connection is not None:
+            self._connection.send(peer, kind, fields)
+
+    def stop(self) -> None:
+        """Let the last frames leave. The relay ends when this process does."""
+        if self._connection is not None:
+            self._connection.flush(CLOSE_S)
+
+    async def _listen(self, connection: Connection) -> None:
+        """Handle the relay's events until it ends."""
+        try:
+            await connection.connected
+            events = await connection.events()
+            while events:
+                for event in events:
+                    self._handle(event)
+                events = await connection.events()
+        except (EOFError, OSError, ValueError) as error:
+            self._loop.log("the relay failed: %r" % error)
+        finally:
+            connection.close()
+            self._connection = None
+            self._owner.on_relay(False)
+            links, self.links = self.links, set()
+            for peer in links:
+                self._core.on_lost(peer, "relay")
+
+    def _handle(self, event: Event) -> None:
+        if event.peer not in self.links:
+            return
+        if isinstance(event, Lost):
+            self.links.discard(event.peer)
+            self._core.on_lost(event.peer, event.how)
+            self._loop.timers[self._end_if_unused] = clock() + REST_S
+        elif event.kind == "HEARTBEAT":  # The relay wants to know that we still answer.
+            self.send(*event)
+        else:
+            self._owner.take(*event)
+
+    def _end_if_unused(self) -> None:
+        if self._connection is not None and not self.links:
+            self._connection.end()
 
 
 class Ghosts:
@@ -156,89 +269,91 @@ class Ghosts:
 
     def __init__(self, home: str) -> None:
         self.log = LogFile(os.path.join(home, "log"))
-        self.loop = Loop(self.tick, self.log.write)
+        self.loop = Loop(self._flush, self.log.write)
         self.links: dict[str, net.Link] = {}
         self.streams = Streams(RELAY, self.loop, self.links, self)
-        Contents(self.loop, self.streams, Store(home, self.loop), self)
-        self._way = socket.socket(fileno=1)
-        self._calls: SimpleQueue[Any] = SimpleQueue()  # that the comrade is to get
-        self._heard_at = clock()  # the comrade
+        ContentServer(self.loop, self.streams, Store(home, self.loop))
+        self._socket = socket.socket(fileno=1)
+        self._events: SimpleQueue[Event] = SimpleQueue()
+        self._comrade_heard_at = clock()
         self.loop.watch(0, self._end)
 
-    def tick(self) -> None:
-        """Send what waits."""
+    def _flush(self) -> None:
         net.flush(self.links.values())
 
     def _end(self) -> None:
         self.loop.is_over = True
 
-    def _tell(self, method: str, *args: Any) -> None:
-        self._calls.put((method, args))
+    # --- for links and streams --------------------------------------------------------
 
-    # --- what links and streams tell --------------------------------------------------
+    def on_peer(self, link: net.Link) -> None:
+        """Never called: links arrive here authenticated."""
 
     def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> None:
-        """Answer it, or pass it on to the comrade."""
-        if kind == "HEARTBEAT" and clock() < self._heard_at + FRESH_S:
+        """Answer a ghost's frame, or pass it on to the comrade."""
+        if kind == "HEARTBEAT" and clock() < self._comrade_heard_at + FRESH_S:
             link.send(kind, fields)
-        elif kind == "HEARTBEAT":
-            self._tell("send", link.name, kind, fields)
-        elif kind in net.STREAMS and fields["to"] == RELAY:
+        elif kind in wire.STREAMS and fields["to"] == RELAY:
             self.streams.on_frame(link.name, kind, fields)
         else:
-            self._tell("on_frame", link.name, kind, fields)
+            self._events.put(Received(link.name, kind, fields))
 
     def on_ended(self, link: net.Link) -> None:
-        """A ghost's link is over."""
+        """A ghost's link has ended."""
         del self.links[link.name]
-        self._tell("on_lost", link.name, link.how)
+        self._events.put(Lost(link.name, link.how))
 
     def way_to(self, node: str) -> str | None:
-        """Give the link to a ghost; '' is this process."""
-        ghosts = (n for n, link in self.links.items() if link.node == node)
-        return "" if node == RELAY else next(ghosts, None)
+        """Return the link to a ghost, "" for this process, or None."""
+        if node == RELAY:
+            return ""
+        return next(
+            (link.name for link in self.links.values() if link.node == node), None
+        )
 
     def send(self, peer: str, kind: str, fields: net.Fields) -> None:
         """Send a frame to a ghost."""
         self.links[peer].send(kind, fields)
 
-    # --- what the comrade calls, in threads -------------------------------------------
+    # --- what the comrade calls, in the manager's threads -----------------------------
 
-    def told(self) -> list[Any]:
-        """Wait until there is something to tell; give the calls to be made."""
-        calls = [self._calls.get()]
-        while not self._calls.empty():
-            calls.append(self._calls.get())
-        return calls
+    def events(self) -> list[Event]:
+        """Wait until something has happened, and return all that has."""
+        events = [self._events.get()]
+        while not self._events.empty():
+            events.append(self._events.get())
+        return events
 
-    def do(self, method: str, *args: Any) -> None:
-        """Have a method called in the loop."""
-        self.loop.call_soon(partial(getattr(self, method), *args))
+    def adopt(self, handover: net.Handover) -> None:
+        """Continue a ghost's link, whose socket has just been sent."""
+        self.loop.call_soon(partial(self._adopt, handover))
 
-    def adopt(self, ticket: Any) -> None:
-        """Go on with a ghost; its socket has been sent just before."""
-        from multiprocessing.reduction import recvfds
+    def deliver(self, frames: list[Outgoing]) -> None:
+        """Send frames to ghosts, as far as those are still there."""
+        self.loop.call_soon(partial(self._deliver, frames))
 
-        (fd,) = recvfds(self._way, 1)
-        link = net.adopt(self.loop, self, socket.socket(fileno=fd), ticket)
+    def _adopt(self, handover: net.Handover) -> None:
+        _, rights, _, _ = self._socket.recvmsg(1, socket.CMSG_SPACE(DESCRIPTOR.size))
+        (fd,) = DESCRIPTOR.unpack(rights[0][2])
+        link = net.adopt(self.loop, self, socket.socket(fileno=fd), handover)
         self.links[link.name] = link
 
-    def deliver(self, peer: str, kind: str, fields: net.Fields) -> None:
-        """Send a frame to a ghost, if it is still there."""
-        self._heard_at = clock()
-        if peer in self.links:
-            self.send(peer, kind, fields)
+    def _deliver(self, frames: list[Outgoing]) -> None:
+        self._comrade_heard_at = clock()
+        for frame in frames:
+            if frame.peer in self.links:
+                self.send(*frame)
 
 
 def main(arguments: list[str]) -> None:
-    """Be the relay of a comrade, whose key comes over stdin: HOME."""
+    """Be a comrade's relay. The argument is its state directory; stdin has the key."""
     from multiprocessing.managers import BaseManager
 
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # it ends with the comrade
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # It ends with the comrade.
     key, ghosts = os.read(0, KEY_BYTES), Ghosts(*arguments)
     BaseManager.register("ghosts", lambda: ghosts)
-    server: Any = BaseManager(("127.0.0.1", 0), key).get_server()
+    server = BaseManager(("127.0.0.1", 0), key).get_server()
     Thread(target=server.serve_forever, daemon=True).start()
-    os.write(1, b"%d" % server.address[1])
+    os.write(1, b"%d" % cast("tuple[str, int]", server.address)[1])
     ghosts.loop.run()
     ghosts.log.close(CLOSE_S)

@@ -1,114 +1,152 @@
-"""Streams: bytes both ways between any two nodes, beside everything else.
+"""Streams: bytes in both directions between any two nodes, beside all other traffic.
 
     opener                               server
       OPEN verb args  -----------------> verbs[verb](stream, **args)
       DATA ... END  -------------------> read
-      read  <--------------------------- DATA ... END: that was all, or why it isn't
-      MORE: so much is read  <---------> MORE
+      read  <--------------------------- DATA ... END, with an error if it failed
+      MORE: so much was read  <--------> MORE
 
-Whatever is large, or concerns two nodes alone, goes this way: files, outputs, working
-directories, the calls of utilities on a ghost's machine. Nodes between the two pass the
-frames on: a ghost's clairvoyant, a comrade that has links to both.
+Whatever is large or concerns only two nodes goes this way: files, outputs, working
+directories, and calls made on a ghost's machine. Nodes in between forward the frames.
+This module knows no verb's meaning. A frame names both ends (`to` and `by`; '' is the
+nearest comrade) and carries the opener's number, which the server negates.
 
-Rules. Knows no verb's meaning. A frame names both ends (`to`, `by`; '' is the comrade
-that one is, or goes through) and the opener's number, which the server turns negative.
-
-How it works. An end sends what its window allows beyond what the other end has read.
-The window is one small piece at first, and grows while all of it is read in a moment;
-pieces grow with it. So a slow line, wherever it is on the way, carries heartbeats
-between two pieces. In each link pieces wait behind everything else. A thread that
-moves a file waits for the stream as it does for its disk: `pieces` and `send`.
+Flow control: an end sends at most one *window* beyond what the other end has read. The
+window starts at one small piece and doubles whenever all of it is read within QUICK_S,
+and pieces grow with it. A slow link anywhere on the way therefore still carries
+heartbeats between two pieces. The next stream to the same node starts with the window
+that the last one reached. A thread that moves a file waits for the stream as it does
+for its disk, through `pieces` and `send`.
 
 Invariants
-1. Memory holds two windows of a stream: who reads slowly is sent no more.
-2. All bytes come, once and in order, or both ends are told that it broke off. It does
-   when the link at either end is lost, or nothing is heard for the stream's patience.
+1. A stream holds at most two windows in memory: a slow reader is sent no more.
+2. All bytes arrive once and in order, or both ends learn that the stream broke. It
+   breaks when the link at either end is lost, or after `patience` seconds of silence.
 """
 
 from __future__ import annotations
 
 import os
 from functools import partial
-from typing import Any, Callable, Iterator
+from typing import Awaitable, Callable, Iterator, Mapping, NamedTuple, Optional
 
 import net
 from net import Fields
-from node.loop import NEVER, Loop, Steps, Then, clock, follow, words
+from node import wire
+from node.errors import words
+from node.futures import NEVER, Future, from_callback, spawn
+from node.loop import Loop, clock
+from records.compat import Protocol
 
-PIECE_BYTES = 16 << 10  # 2 s at 64 kbit/s: a silence that makes nobody suspect
-PIECE_BYTES_MAX = 256 << 10  # on a line that has shown 20 Mbit/s
-AHEAD_BYTES = 1 << 20  # of small pieces, gathered for one trip to the loop
-WINDOW_BYTES_MAX = 4 << 20  # fills 1 Gbit/s also where a busy node answers in 30 ms
-QUICK_S = 0.2  # a window that took less grows
+PIECE_BYTES = 16 << 10  # 2 s at 64 kbit/s: a silence that makes no node suspect
+PIECE_BYTES_MAX = 256 << 10  # on a link that has shown 20 Mbit/s
+AHEAD_BYTES = 1 << 20  # of small pieces, gathered for one trip to the event loop
+WINDOW_BYTES_MAX = 4 << 20  # fills 1 Gbit/s even if a busy node answers after 30 ms
+QUICK_S = 0.2  # a window that was read in less time grows
+WINDOW_MEMORY_S = 10.0  # how long a window that was reached is trusted
 SERVER_WAIT_S = 3600.0  # the opener says when it gives up, if it can
-LOOK_S = 1.0  # while there are streams, it is looked so often whether they go on
+WATCH_S = 1.0  # how often an open stream checks its link and its patience
 
-UNREACHABLE = "it can't be reached"
+UNREACHABLE = "it can't be reached"  # The other end never heard of the stream.
 CUT = "the link to it broke"
 GAP = "some of it was lost on the way"
+SILENT = "it doesn't answer"
+
+# A coroutine function that takes the stream and the opener's arguments. If it returns
+# fields, they are the answer to `ask`.
+Verb = Callable[..., Awaitable[Optional[Fields]]]
+
+
+class Router(Protocol):
+    """What streams need from the node that they belong to."""
+
+    def way_to(self, node: str) -> str | None:
+        """Return the peer that leads to a node; '' for this node, None if none does."""
+
+    def send(self, peer: str, kind: str, fields: Fields) -> None:
+        """Send a frame to a peer."""
+
+
+class Mark(NamedTuple):
+    """A number of bytes, and when it was reached."""
+
+    size: int
+    at: float
 
 
 class Stream:
-    """One end. `error` is None while more may come, then '' or why it broke off."""
+    """One end of a stream. `error` is None while more may come, then '' or a reason."""
 
     def __init__(self, streams: Streams, to: str, me: str, n: int, patience: float):
         self.to, self.me, self.n = to, me, n
         self.error: str | None = None
         self.patience = patience
-        self.heard = clock()
-        self._way = streams.way_to(to)
+        self.out = memoryview(b"")  # written, and waiting for the window
+        self.window_max = WINDOW_BYTES_MAX
+        # Called with the number of bytes that the other end has newly read.
+        self.on_progress: Callable[[int], object] = lambda size: None
         self._streams, self._loop = streams, streams.loop
-        self._came: list[bytes] = []  # and isn't read yet
-        self._reader: Then | None = None
-        self.out = memoryview(b"")  # waits for the window
-        self._writer: Then | None = None
-        self._got = self._sent = self._taken = 0  # bytes; taken: by the other end
+        self._way = streams.way_to(to)
+        self._heard_at = clock()
+        self._unread: list[bytes] = []
+        self._reader: Callable[[bytes], object] | None = None
+        self._writer: Callable[[], object] | None = None
+        self._received = self._sent = self._acknowledged = 0  # bytes
         self._is_open = True
         self._is_ending = False  # END follows `out`
-        self._window = PIECE_BYTES
-        self._full: tuple[int, float] | None = None  # where and when the window was
-        self._look()
+        self._window = streams.first_window(to)
+        self._full: Mark | None = None  # what had been sent when the window filled
+        self._watch()
 
-    # --- for whoever has it -------------------------------------------------------
+    # --- reading ----------------------------------------------------------------------
 
-    def read(self, then: Then) -> None:
-        """Give `then` what comes next; b'' at the end: `error` says how that was."""
+    def read(self) -> Future[bytes]:
+        """Wait for the next bytes; b'' at the end, when `error` says how it ended."""
+        return from_callback(self.read_to)
+
+    def read_to(self, then: Callable[[bytes], object]) -> None:
+        """Like `read`, with a callback."""
         self._reader = then
-        self._hand_over()
+        self._deliver()
 
-    def receive(self, take: Callable[[bytes], object]) -> Steps[None]:
-        """Hand all that comes to `take`; OSError: it broke off."""
-        data = yield self.read
+    async def receive(self, take: Callable[[bytes], object]) -> None:
+        """Pass all that arrives to `take`; raise OSError if the stream breaks."""
+        data = await self.read()
         while data:
             take(data)
-            data = yield self.read
+            data = await self.read()
         if self.error:
             raise OSError(self.error)
 
-    def read_all(self) -> Steps[bytes]:
-        """Give all that comes, once it has; OSError: it broke off."""
-        came: list[bytes] = []
-        yield from self.receive(came.append)
-        return b"".join(came)
+    async def read_all(self) -> bytes:
+        """Return everything that arrives; raise OSError if the stream breaks."""
+        pieces: list[bytes] = []
+        await self.receive(pieces.append)
+        return b"".join(pieces)
 
     def pieces(self) -> Iterator[bytes]:
-        """In a thread: give all that comes; OSError: it broke off."""
-        yield from iter(partial(self._loop.wait, self.read), b"")
+        """In a thread: yield what arrives; raise OSError if the stream breaks."""
+        yield from iter(partial(self._loop.wait, self.read_to), b"")
         if self.error:
             raise OSError(self.error)
 
-    def write(self, data: bytes, then: Then | None = None) -> None:
-        """Send bytes. The next may follow once `then` is called: `out` is empty."""
+    # --- writing ----------------------------------------------------------------------
+
+    def write(self, data: bytes, then: Callable[[], object] | None = None) -> None:
+        """Send bytes. More may follow once `then` is called, when `out` is empty."""
         self.out, self._writer = memoryview(data), then
         self._flush()
 
     def send(self, pieces: Iterator[bytes]) -> None:
-        """In a thread: send these pieces, and the end."""
-        for data in iter(partial(_some, pieces), b""):
-            self._loop.wait(partial(self.write, data))
+        """In a thread: send these pieces, then the end."""
+        for data in iter(partial(_gather, pieces), b""):
+            self._loop.wait(partial(self._write_from_thread, data))
             if not self._is_open:
                 break
         self._loop.call_soon(self.end)
+
+    def _write_from_thread(self, data: bytes, then: Callable[[None], object]) -> None:
+        self.write(data, partial(then, None))
 
     def end(self, data: bytes = b"") -> None:
         """Send the last bytes."""
@@ -116,164 +154,195 @@ class Stream:
         self.write(data)
 
     def close(self, error: str = CUT) -> None:
-        """Break it off, and tell the other end why; no harm once it is over."""
+        """Break the stream and tell the other end why. Harmless once it has ended."""
         if self._is_open:
-            self._tell("END", at=self._sent, error=error, body=b"")
+            self._send_frame("END", at=self._sent, error=error, body=b"")
             self._finish(error)
 
-    # --- for Streams --------------------------------------------------------------
+    # --- the protocol -----------------------------------------------------------------
 
-    def _finish(self, error: str) -> None:
-        """Know that nothing more comes or goes."""
-        self._is_open = False
-        self._streams.ends.pop((self.to, self.n), None)
-        self.error = self.error or error
-        self._flush()  # It lets the writer go on.
-        self._hand_over()
-
-    def _look(self) -> None:
-        """End it if it doesn't go on."""
-        if self._streams.way_to(self.to) != self._way:
-            self.close()
-        elif clock() >= self.heard + self.patience:
-            self.close("it doesn't answer")
-        elif self._is_open:
-            self._loop.timers[self._look] = clock() + LOOK_S
+    def open(self, verb: str, args: Mapping[str, object]) -> None:
+        """Send the first frame."""
+        self._send_frame("OPEN", verb=verb, args=args)
 
     def on_frame(self, kind: str, fields: Fields) -> None:
-        """Take a frame of the other end."""
-        self.heard = clock()
+        """Handle a frame from the other end."""
+        self._heard_at = clock()
         if kind == "MORE":
-            self._taken = fields["taken"]
-            if self._full is not None and self._taken >= self._full[0]:
-                if clock() < self._full[1] + QUICK_S:
-                    self._window = min(2 * self._window, WINDOW_BYTES_MAX)
-                self._full = None
-            self._flush()
+            self._on_acknowledged(fields["taken"])
         elif fields.get("error"):
             self._finish(str(fields["error"]))
-        elif fields["at"] != self._got:
+        elif fields["at"] != self._received:
             self.close(GAP)
         else:
-            self._got += len(fields["body"])
-            self._came += filter(None, [fields["body"]])
-            self.error = "" if kind == "END" else None
-            if kind == "END" and self.n > 0:
-                self._finish("")
-            else:
-                self._hand_over()
+            self._on_data(fields["body"], is_last=kind == "END")
 
-    def _hand_over(self) -> None:
-        if self._reader is not None and (self._came or self.error is not None):
-            data = b"".join(self._came)
-            self._came.clear()
-            if self.error is None:
-                self._tell("MORE", taken=self._got)
-            reader, self._reader = self._reader, None
-            reader(data)
+    def _on_acknowledged(self, total: int) -> None:
+        self.on_progress(total - self._acknowledged)
+        self._acknowledged = total
+        if self._full is not None and total >= self._full.size:
+            if clock() < self._full.at + QUICK_S:
+                self._window = min(2 * self._window, WINDOW_BYTES_MAX)
+                self._streams.remember_window(self.to, self._window)
+            self._full = None
+        self._flush()
+
+    def _on_data(self, body: bytes, is_last: bool) -> None:
+        self._received += len(body)
+        if body:
+            self._unread.append(body)
+        if is_last:
+            self.error = ""
+        if is_last and self.n > 0:  # The server's end closes both directions.
+            self._finish("")
+        else:
+            self._deliver()
+
+    def _deliver(self) -> None:
+        """Give a waiting reader what has arrived, or the end."""
+        if self._reader is None or (not self._unread and self.error is None):
+            return
+        data = b"".join(self._unread)
+        self._unread.clear()
+        if self.error is None:
+            self._send_frame("MORE", taken=self._received)
+        reader, self._reader = self._reader, None
+        reader(data)
 
     def _flush(self) -> None:
-        size = min(max(self._window // 4, PIECE_BYTES), PIECE_BYTES_MAX)
+        """Send as much of `out` as the window allows."""
+        window = min(self._window, self.window_max)
+        size = min(max(window // 4, PIECE_BYTES), PIECE_BYTES_MAX)
         while self._is_open and (self.out or self._is_ending):
-            if self._sent >= self._taken + self._window:
-                self._full = self._full or (self._sent, clock())
+            if self._sent >= self._acknowledged + window:
+                if self._full is None and window == self._window:
+                    self._full = Mark(self._sent, clock())
                 break
             body, self.out = bytes(self.out[:size]), self.out[size:]
             if self.out or not self._is_ending:
-                self._tell("DATA", at=self._sent, body=body)
+                self._send_frame("DATA", at=self._sent, body=body)
                 self._sent += len(body)
-                continue
-            self._is_ending = False
-            self._tell("END", at=self._sent, error="", body=body)
-            if self.n < 0:
-                self._finish("")
+            else:
+                self._is_ending = False
+                self._send_frame("END", at=self._sent, error="", body=body)
+                if self.n < 0:
+                    self._finish("")
         if self._writer is not None and not (self.out and self._is_open):
             writer, self._writer = self._writer, None
             writer()
 
-    def _tell(self, kind: str, **fields: Any) -> None:
+    def _finish(self, error: str) -> None:
+        """Note that nothing more comes or goes, and wake the reader and the writer."""
+        self._is_open = False
+        self._streams.ends.pop((self.to, self.n), None)
+        self._loop.timers.pop(self._watch, None)
+        self.error = self.error or error
+        self._flush()
+        self._deliver()
+
+    def _watch(self) -> None:
+        if self._streams.way_to(self.to) != self._way:
+            self.close()
+        elif clock() >= self._heard_at + self.patience:
+            self.close(SILENT)
+        elif self._is_open:
+            self._loop.timers[self._watch] = clock() + WATCH_S
+
+    def _send_frame(self, kind: str, **fields: object) -> None:
         self._streams.on_frame("", kind, dict(fields, to=self.to, by=self.me, n=self.n))
 
 
-def _some(pieces: Iterator[bytes]) -> bytes:
-    """Give the next pieces as one, if they are small: each trip to the loop costs."""
-    some: list[bytes] = []
+def _gather(pieces: Iterator[bytes]) -> bytes:
+    """Return the next pieces as one, since each trip to the event loop has a cost.
+
+    An empty piece means that the next one may take a while, so it ends the gathering.
+    """
+    gathered: list[bytes] = []
     size, until = 0, clock() + QUICK_S
     for piece in pieces:
-        some.append(piece)
+        gathered.append(piece)
         size += len(piece)
-        if size >= AHEAD_BYTES or (size and clock() >= until):
+        if size >= AHEAD_BYTES or (size and (not piece or clock() >= until)):
             break
-    return b"".join(some)
+    return b"".join(gathered)
 
 
 class Streams:
-    """All streams of a node, and those that pass through it.
-
-    Its owner has `way_to(node)`, which gives the peer that leads there, '' for this
-    node, or None; `send(peer, kind, fields)`, `links` are its links, by peer.
-    """
+    """All streams of a node, and those that pass through it."""
 
     def __init__(
-        self, me: str, loop: Loop, links: dict[str, net.Link], owner: Any
+        self, me: str, loop: Loop, links: Mapping[str, net.Link], router: Router
     ) -> None:
-        # Each gives an answer to `ask`, or steps; these may end with one, too.
-        self.verbs: dict[str, Callable[..., Fields | Steps[Any]]] = {}
+        self.verbs: dict[str, Verb] = {}
         self.loop = loop
-        self._me, self._links, self._owner = me, links, owner
-        self.ends: dict[tuple[str, int], Stream] = {}  # that are open
-        # Random, since answers to a former process may still come.
+        self.ends: dict[tuple[str, int], Stream] = {}  # open ones, by node and number
+        self._me, self._links, self._router = me, links, router
+        self._windows: dict[str, Mark] = {}  # the latest reached, by node
+        # Random, because answers to a previous process may still arrive.
         self._count = int.from_bytes(os.urandom(4), "big")
 
-    def open(self, to: str, verb: str, wait_s: float, **args: Any) -> Stream:
-        """Ask a node for something, which may be silent for so long."""
-        n = self._count = self._count + 1
-        stream = self.ends[to, n] = Stream(self, to, self._me, n, wait_s)
-        stream._tell("OPEN", verb=verb, args=args)
+    def open(self, to: str, verb: str, wait_s: float, **args: object) -> Stream:
+        """Open a stream to a node, which may be silent for `wait_s` at a time."""
+        self._count += 1
+        stream = Stream(self, to, self._me, self._count, wait_s)
+        self.ends[to, self._count] = stream
+        stream.open(verb, args)
         return stream
 
-    def ask(self, to: str, verb: str, wait_s: float, **args: Any) -> Steps[Fields]:
-        """Ask a node something small; give its answer, or {}: there is none."""
+    async def ask(self, to: str, verb: str, wait_s: float, **args: object) -> Fields:
+        """Ask a node a small question; return its answer, or {} if there is none."""
         try:
-            answer = yield from self.open(to, verb, wait_s, **args).read_all()
-            return net.decode(answer)
-        except (OSError, net.Closed):
+            return wire.decode(await self.open(to, verb, wait_s, **args).read_all())
+        except (OSError, wire.Closed):
             return {}
 
     def on_frame(self, peer: str, kind: str, fields: Fields) -> None:
-        """Take a frame of a peer, or of this node (''), or pass it on.
+        """Handle or forward a frame from a peer, or from this node ('').
 
-        KeyError, TypeError, ValueError: it is none.
+        A malformed frame raises KeyError, TypeError or ValueError.
         """
-        way = self._owner.way_to(fields["to"])
+        way = self._router.way_to(fields["to"])
         if way == "" and peer == "":
-            self.loop.call_soon(partial(self._take, kind, fields))
+            self.loop.call_soon(partial(self._handle, kind, fields))
         elif way == "":
-            self._take(kind, fields)
+            self._handle(kind, fields)
         elif way is not None and way != peer:
-            self._owner.send(way, kind, fields)
+            self._router.send(way, kind, fields)
         elif kind != "END":
             back = {"to": fields["by"], "by": fields["to"], "n": -fields["n"], "at": 0}
-            self.on_frame("", "END", dict(back, error=UNREACHABLE, body=b""))
+            error = UNREACHABLE if kind == "OPEN" else CUT
+            self.on_frame("", "END", dict(back, error=error, body=b""))
 
-    def _take(self, kind: str, fields: Fields) -> None:
-        ends = by, n = fields["by"], -fields["n"]
+    def _handle(self, kind: str, fields: Fields) -> None:
+        sender, number = fields["by"], -fields["n"]
         if kind == "OPEN":
-            stream = self.ends[ends] = Stream(self, by, fields["to"], n, SERVER_WAIT_S)
-            follow(self._serve(stream, fields["verb"], fields["args"]))
-        elif ends in self.ends:
-            self.ends[ends].on_frame(kind, fields)
+            stream = Stream(self, sender, fields["to"], number, SERVER_WAIT_S)
+            self.ends[sender, number] = stream
+            spawn(self._serve(stream, fields["verb"], fields["args"]))
+        elif (sender, number) in self.ends:
+            self.ends[sender, number].on_frame(kind, fields)
 
-    def _serve(self, stream: Stream, verb: str, args: Fields) -> Steps[None]:
+    async def _serve(self, stream: Stream, verb: str, args: Fields) -> None:
         try:
-            found = self.verbs[verb](stream, **args)
-            answer = found if isinstance(found, dict) else (yield from found)
+            answer = await self.verbs[verb](stream, **args)
             if answer is not None:
-                stream.end(net.encode(answer, NEVER))
+                stream.end(wire.encode(answer, NEVER))
         except (KeyError, OSError, TypeError, ValueError) as problem:
             stream.close(words(problem))
 
     def way_to(self, node: str) -> tuple[str | None, net.Link | None]:
-        """Give the peer that leads to a node, and the link to it."""
-        peer = self._owner.way_to(node)
-        return peer, self._links.get(peer)
+        """Return the peer that leads to a node, and the link to that peer."""
+        peer = self._router.way_to(node)
+        return peer, self._links.get(peer or "")
+
+    def first_window(self, node: str) -> int:
+        """Return the window that a new stream to a node starts with."""
+        reached = self._windows.get(node)
+        if reached is None or clock() > reached.at + WINDOW_MEMORY_S:
+            self._windows.pop(node, None)
+            return PIECE_BYTES
+        return max(reached.size // 2, PIECE_BYTES)  # the last that was read quickly
+
+    def remember_window(self, node: str, size: int) -> None:
+        """Note that a stream to a node has grown its window to this size."""
+        self._windows[node] = Mark(size, clock())

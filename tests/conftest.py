@@ -25,9 +25,11 @@ clear()
 os.environ.update(LC_ALL="C.UTF-8", TZ="UTC")
 os.environ.setdefault("LEORONIC_PYTHON", sys.executable)
 os.umask(0o022)
-# A shell makes what runs beside it deaf to Ctrl-C; what tests start would inherit that.
+# Background jobs and nohup ignore these signals; what tests start would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGQUIT, signal.SIG_DFL)
+if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda *_: None)  # Handlers are not inherited.
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 

@@ -7,15 +7,20 @@ so. The clock is a number. `Client` is what leoronic_utilities would see.
 
 import os
 import re
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from time import perf_counter
 from types import SimpleNamespace
 from typing import List, NamedTuple, Optional
 
-from cluster.core import Acked, Core
-from cluster.worker import Check, Identity, Kill, Persist, Start, Stopped
-from commands import adding, nodes, queue, view
-from commands.control import Call, Control, verbs_of
-from sandbox import Ended
+from cluster.core import Core
+from cluster.effects import Acked, Check, Kill, Persist, Start, Stopped
+from cluster.worker import Identity
+from commands.control import Control
+from commands.verbs import of_comrade
+from node.files.contents import ContentStore
+from node.futures import Future
+from records.ended import Ended
 
 GIB = 1 << 30
 PIECE_BYTES = 4  # of an output in one letter
@@ -34,9 +39,9 @@ class Answer(NamedTuple):
         return self.out.decode("utf-8", "surrogateescape").splitlines()
 
 
-def request(token, args, cwd="/", columns="80", tty=""):
+def request(token, args, cwd="/", columns="80", tty="", caller=" shell 24 3 none"):
     """Give the bytes that a utility sends."""
-    words = [token, str(len(args)), cwd, columns, tty + " shell 24", *args]
+    words = [token, str(len(args)), cwd, columns, tty + caller, *args]
     return b"".join(os.fsencode(word) + b"\0" for word in words)
 
 
@@ -54,7 +59,10 @@ def parse(data):
             out += rest + b"\n"
         elif kind == b"X":
             code = int(rest)
-        else:
+        elif kind == b"R":
+            text, data = data[: int(rest)], data[int(rest) :]
+            said[b"E"] += text.decode("utf-8", "surrogateescape").splitlines()
+        elif kind in said:
             said[kind].append(rest.decode("utf-8", "surrogateescape"))
     return Answer(code, out, said[b"E"], said[b"P"])
 
@@ -63,15 +71,14 @@ class Client:
     """One call of a utility; `reads` is False for one that doesn't read."""
 
     def __init__(self, desk, data):
-        self.call, self.got, self.reads = Call(desk.control, None), bytearray(), True
+        self.connection, self.got = desk.control.connect(), bytearray()
+        self.close, self.reads = self.connection.close, True
         desk.clients.append(self)
-        self.call.feed(data)
+        self.connection.feed(data)
 
     def read(self):
         if self.reads:
-            self.got += self.call.out
-            self.call.out.clear()
-            self.call.flush()
+            self.got += self.connection.outbox.take()
 
     @property
     def answer(self):
@@ -87,7 +94,9 @@ class Desk:
         self.disk = "at once"  # or "later", or the text of an error
         self.pending, self.started, self.kills = [], {}, []  # effects of the core
         self.holds = lambda text: False
-        self.here = {}  # path -> what the store says, or OSError
+        self._state = TemporaryDirectory()
+        self.directory = Path(self._state.name)  # for the user's files, too
+        (self.directory / "files").mkdir()
         self.outputs = {}  # digest -> bytes, a path, or None
         self.live = {}  # run and out or err -> so far
         self.asked = []  # of nodes: whom, verb, arguments
@@ -100,10 +109,13 @@ class Desk:
         self.stop, self.loop, self.timers = self.core.stop, self, {}
         self.log = SimpleNamespace(write=self.logged.append)
         self.streams = SimpleNamespace(ask=self.ask_node)
-        self.files = SimpleNamespace(keep=self.keep, find=self.find)
-        self.store = SimpleNamespace(disk=self)
+        self.files = SimpleNamespace(find=self.find)
+        self.store = SimpleNamespace(disk=self, contents=ContentStore(self._state.name))
+        self.config = SimpleNamespace(
+            program="/none", home="/none", cookie_file="/none"
+        )
         self.health = lambda: {"strange": {}}
-        modules = verbs_of(adding, nodes, queue, view)
+        modules = of_comrade()
         self.control, self._version = Control(self, verbs or modules), -1
 
     def clock(self):
@@ -113,22 +125,26 @@ class Desk:
     def call_soon(self, then):
         self._soon.append(then)
 
-    def aside(self, job, *args):
-        return lambda then: self.call_soon(lambda: then(job(*args)))
+    def in_thread(self, job, *args):
+        def work():
+            try:
+                result = job(*args)
+            except Exception as error:
+                future.fail(error)
+            else:
+                future.resolve(result)
 
-    def keep(self, ghost, path, name, is_any):
-        found = self.here.get(path, OSError(2, "cannot read %s: No such file" % path))
-        if isinstance(found, Exception):
-            raise found
-        return found
-        yield  # as a generator
+        future = Future()
+        self.call_soon(work)
+        return future
 
-    def find(self, digest, size, node):
+    submit = in_thread
+
+    async def find(self, digest, size, node):
         return self.outputs.get(digest[0])
-        yield
 
-    def ask_node(self, to, verb, patience=0.0, **args):
-        """Answer as node/machine.py does where a run goes on."""
+    async def ask_node(self, to, verb, patience=0.0, **args):
+        """Answer as roles/machine.py does where a run goes on."""
         self.asked.append((to, verb, args))
         if verb == "drain":
             self.core.executor.offer["draining"] = args["is_on"]
@@ -136,7 +152,6 @@ class Desk:
         at = args.get("offset")
         piece = {"size": len(data), "body": data[at:][:PIECE_BYTES]} if data else {}
         return {"ok": True} if verb == "drain" else piece
-        yield  # as a generator
 
     def perform(self, effects):
         for effect in effects:
@@ -246,8 +261,3 @@ def task(**fields):
     names = "MEMORY CORES STORAGE CONCURRENCY CONDITIONS FILES COMMANDS ID".split()
     sound = dict(zip(names, ["1K", "1", "1K", "true", "", "", "true", ""]))
     return list(dict(sound, **fields).values())
-
-
-def file(path, content="0", size=10):
-    """Give what the store says of a file that it keeps."""
-    return {"file": [(content * 64)[:64], size, 0o644], "bytes": size}

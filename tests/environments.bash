@@ -48,6 +48,16 @@ find_version() { # 3.7: prints an interpreter of just that version
 	return 1
 }
 
+install_version() { # 3.14: prints an interpreter of that version, installed from conda-forge
+	local folder
+	folder=$(cache_folder)/python-$1
+	if ! real_python "$folder/bin/python" "$1"; then
+		type -P micromamba >/dev/null || return 1
+		micromamba create -q -y -p "$folder" -c conda-forge "python=$1" >&2 </dev/null
+		real_python "$folder/bin/python" "$1"
+	fi
+}
+
 environment() { # PYTHON NAME REQUIREMENT...: prints the python of an environment that has them
 	local python=$1 name=$2 folder key new
 	shift 2

@@ -2,7 +2,7 @@
 
 Noted here, printed by the test that noted them (`-rP` shows it) and, as a table, at the
 end of a run of the laboratory. Several notes of one thing, from several rounds, are one
-row that shows the worst. The numbers at the end of a test's name are cases of FAULTS.
+row that shows the worst. The numbers that end a test's name label its rows.
 """
 
 import os
@@ -24,8 +24,14 @@ def note(what, expected, measured):
 
 
 def took(what, seconds, most_s, slack_s=SLACK_S):
-    """Note how long something took; fail if that was longer than promised."""
+    """Note how long something took; fail if that was longer than promised.
+
+    With other test files running beside this one (--jobs), the time would measure them,
+    so it is only noted.
+    """
     note(what, "%g s" % most_s, "%.2f s" % seconds)
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        return
     assert seconds < most_s + slack_s, "%s: %.2f s, not %g" % (what, seconds, most_s)
 
 

@@ -11,10 +11,8 @@ import subprocess
 from pathlib import Path
 from typing import Any, Dict, List, Optional, Sequence
 
-from helpers import CHECKOUT, processes_of
+from helpers import CHECKOUT, PATIENCE_S, children_of, processes_of
 from nodes import Cluster, Member, until
-
-STOP_TIMEOUT_S = 10.0
 
 
 class Ghost:
@@ -58,14 +56,14 @@ class Ghost:
         """End it by a signal; give its exit code."""
         assert self.process
         self.process.send_signal(number)
-        return self.process.wait(STOP_TIMEOUT_S)
+        return self.process.wait(PATIENCE_S)
 
     def close(self) -> None:
         """Stop it; fail if a process of it was left behind."""
         if self.process:
             self.process.send_signal(signal.SIGCONT)
             self.stop()
-            until("nothing is left", lambda: not processes_of(self.home), 5)
+            until("nothing is left", lambda: not processes_of(self.home))
 
 
 class Haunted(Cluster):
@@ -87,7 +85,7 @@ class Haunted(Cluster):
             return str(row.get("clairvoyant")).rpartition("@")[2] == node.address
 
         what = "%s is a ghost of %s\n%s"
-        until(what % (ghost.address, node.address, ghost.printed()), is_its, 25)
+        until(what % (ghost.address, node.address, ghost.printed()), is_its)
 
     def begin(self, count: int) -> List[str]:
         """Let gated tasks run on the ghosts; give their names in the ledger."""
@@ -132,5 +130,4 @@ class Haunted(Cluster):
 
 def relays_of(node: Member) -> List[int]:
     """Give the relay processes of a comrade."""
-    words = ["pgrep", "-P", str(node.pid), "-f", "node.relay"]
-    return [int(pid) for pid in subprocess.run(words, stdout=-1).stdout.split()]
+    return children_of(node.pid, b"node.relay")

@@ -2,14 +2,16 @@
 
 import gc
 import os
+import random
 import shutil
 import socket
 import time
+from contextlib import suppress
 from pathlib import Path
 
 CHECKOUT = Path(__file__).resolve().parent.parent
 COOKIE = "00112233445566778899aabbccddeeff" * 2 + "\n"
-PATIENCE_S = 20.0  # for what takes a moment, on a busy machine; not a measure
+PATIENCE_S = 60.0  # until a test concludes that something hangs; not a measure
 
 
 def until(what, holds, seconds=PATIENCE_S):
@@ -42,11 +44,13 @@ def copy_program(to):
 
 
 def free_port(addresses=("127.0.0.1",)):
-    """Give a port that is free, for TCP and UDP, at all of these addresses."""
+    """Give a port that is free, for TCP and UDP, at all of these addresses.
+
+    It lies below the ports that the kernel gives to outgoing connections, one of which
+    could take it, or the page's port after it, while a node restarts.
+    """
     for _ in range(100):
-        with socket.socket() as first:
-            first.bind((addresses[0], 0))
-            port = first.getsockname()[1]
+        port = random.SystemRandom().randrange(10000, 32000, 3)
         if all(is_free(address, port) for address in addresses):
             return port
     raise AssertionError("no port is free at all of %s" % (addresses,))
@@ -107,6 +111,17 @@ def stat_of(pid):
 
 def is_alive(pid):
     return stat_of(pid)[0] not in "ZX"
+
+
+def children_of(parent, word=b""):
+    """Give the children of a process whose command line contains a word."""
+    children = []
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with suppress(OSError):  # It has ended.
+            is_child = stat_of(pid)[1:2] == [str(parent)]
+            if is_child and word in Path("/proc", str(pid), "cmdline").read_bytes():
+                children.append(pid)
+    return sorted(children)
 
 
 def cpu_of(*pids):

@@ -40,8 +40,6 @@ from helpers import (
 )
 
 ARGUMENT_BYTES = 30000  # Linux takes 128 KiB in one argument, quoted
-STOP_TIMEOUT_S = 10.0  # CONTRACT says 2 s; a test of that measures it
-GONE_TIMEOUT_S = 5.0  # until no process of the node is left (D13: 1 s)
 
 
 class Member:
@@ -157,7 +155,7 @@ class Member:
     def end(self, number):
         """Send it a signal, unless it has ended; give its exit code."""
         self.process.send_signal(number)
-        return self.process.wait(STOP_TIMEOUT_S)
+        return self.process.wait(PATIENCE_S)
 
     def kill9(self):
         """Kill the comrade's own process; its watcher does the rest, as in a crash."""
@@ -179,14 +177,14 @@ class Member:
             if self.process:
                 self.stop()
         finally:
-            deadline = time.monotonic() + GONE_TIMEOUT_S
+            deadline = time.monotonic() + PATIENCE_S
             while processes_of(self.home) and time.monotonic() < deadline:
                 time.sleep(0.02)
             for pid in processes_of(self.home):
                 left.append(Path("/proc", str(pid), "cmdline").read_bytes())
                 os.kill(pid, signal.SIGKILL)
             if self.process:
-                self.process.wait(STOP_TIMEOUT_S)
+                self.process.wait(PATIENCE_S)
             shutil.rmtree(str(self.top), ignore_errors=True)
         assert not left, "left behind: %s" % left
         assert not self.top.exists(), "%s can't be removed" % self.top
@@ -346,7 +344,9 @@ def of_user(user, prefix):
     check = ["bash", "-c", 'exec "$(type -P "$0")" -c "import sqlite3"']
     for python in (os.environ["LEORONIC_PYTHON"], "/usr/bin/python3"):
         with suppress(OSError):
-            if not subprocess.call([*prefix, *check, python], stderr=-3, timeout=20):
+            if not subprocess.call(
+                [*prefix, *check, python], stderr=-3, timeout=PATIENCE_S
+            ):
                 node = Member(python=python, prefix=prefix)
                 node.program = copy_program(node.top / "a copy of leoronic")
                 for path in [node.top, *node.top.rglob("*")]:

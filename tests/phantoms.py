@@ -16,10 +16,11 @@ from typing import Any, Callable, List, Optional
 from helpers import COOKIE
 
 import net
-from cluster import worker
-from cluster.ghostcore import Choice, Dial, GhostCore
+from cluster import effects, worker
+from cluster.effects import Dial
+from cluster.ghostcore import Choice, GhostCore
 from node.loop import Loop, clock
-from sandbox import Ended
+from records.ended import Ended
 
 TICK_S = 0.05  # the loop looks at all deadlines so often
 
@@ -27,9 +28,9 @@ TICK_S = 0.05  # the loop looks at all deadlines so often
 class Phantom:
     """One ghost."""
 
-    def __init__(self, many: "Phantoms", number: int) -> None:
+    def __init__(self, many: "Phantoms", number: int, writer: str = "") -> None:
         self.many = many
-        self.writer = os.urandom(8).hex()
+        self.writer = writer or os.urandom(8).hex()
         who = (self.writer, self.writer, "phantom%d" % number, "127.0.1.1")
         me = worker.Identity(*who, cores=1, memory=1 << 30, tags=["phantom"])
         self.core = GhostCore(me, Choice("", random.Random(number).random))
@@ -49,18 +50,18 @@ class Phantom:
 
     def perform(self, effect: Any) -> None:
         executor = self.core.executor
-        if isinstance(effect, worker.Check):
+        if isinstance(effect, effects.Check):
             executor.on_found((), None, 1 << 34)
         elif isinstance(effect, Dial):
             self.dial(effect.address)
-        elif isinstance(effect, worker.Persist):
+        elif isinstance(effect, effects.Persist):
             self.core.on_written(effect.number, "")
-        elif isinstance(effect, worker.Send) and self.link and self.peer:
+        elif isinstance(effect, effects.Send) and self.link and self.peer:
             if effect.kind == "BYE":
                 self.link.bye()
             else:
                 self.link.send(effect.kind, effect.fields)
-        elif isinstance(effect, worker.Start):
+        elif isinstance(effect, effects.Start):
             self.many.started.append(effect.run)
             executor.on_started(effect.run, 1.0)
             nothing = [0, ""]
@@ -69,7 +70,7 @@ class Phantom:
 
     def dial(self, address: str) -> None:
         hello = net.Hello(self.writer, self.writer)
-        codec = net.Codec(COOKIE.strip().encode("ascii"), hello, True)
+        codec = net.Codec(self.many.cookie, hello, True)
         former, self.link, self.peer = self.link, None, ""
         if former is not None:
             former.close()
@@ -97,14 +98,19 @@ class Phantom:
 class Phantoms:
     """All of them, in one loop."""
 
+    cookie = COOKIE.strip().encode("ascii")
+
     def __init__(self, count: int, addresses: List[str], port: int) -> None:
         self.port = port
         self.started: List[str] = []
         self.loop = Loop(self.tick, print)
-        self.all = [Phantom(self, n) for n in range(count)]
+        self.all = [self.make(n) for n in range(count)]
         for phantom in self.all:
             phantom.core.begin(addresses, clock())
             any(map(phantom.core.choice.find, addresses))
+
+    def make(self, number: int) -> Phantom:
+        return Phantom(self, number)
 
     def tick(self) -> float:
         now = clock()

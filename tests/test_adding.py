@@ -1,15 +1,18 @@
 """What a user writes to add tasks: each field, lists, sweeps, and running again."""
 
+import os
 import random
 import re
 import shlex
 
 import pytest
-from desk import Desk, file, task
+from desk import Desk, task
 from helpers import cpu_s
 
 import conditions
-from taskqueue import Needs
+from commands.adding import fields, lists
+from node.files.names import renames
+from records.record import Needs
 
 
 @pytest.fixture
@@ -27,15 +30,27 @@ def refused(desk, *args, code=2, **head):
     return answer.err[0][len("leoronic: ") :]
 
 
+def write(desk, *names):
+    """Make files for the user; return the arguments for calling from there."""
+    for name in names:
+        (desk.directory / name).parent.mkdir(exist_ok=True)
+        (desk.directory / name).write_text(name)
+    return {"cwd": str(desk.directory)}
+
+
+def stored(desk):
+    return os.listdir(desk.store.contents.folder)
+
+
 def line(command="x", name="", needed=""):
     return f'1K 1 1K true "{needed}" "" "{command}" {name}\n'
 
 
 def test_a_sound_task_is_read_field_by_field(desk):
-    desk.here = {"/x": file("x"), "/y;z": file("y", "1")}
+    here = write(desk, "x", "y;z")
     options = ["--retries=3", "--timeout", "1h30m", "--priority", "-5"]
     words = ["64K", "2", "1G", "false", "worker:tag a; queue:is_first", "x; y\\;z"]
-    answer = desk.ask("add_task", *options, *words, "cat x 'y;z'", "me-1")
+    answer = desk.ask("add_task", *options, *words, "cat x 'y;z'", "me-1", **here)
     assert answer == (0, b"me-1\n", [], [])
     (record,) = desk.records()
     wanted = (65536, 2, 1 << 30, False, ("worker:tag a", "queue:is_first"), ())
@@ -44,10 +59,10 @@ def test_a_sound_task_is_read_field_by_field(desk):
 
 
 WRONG = {
-    "MEMORY": ["-1", "", "abc", "5X", "1e9", "9999999999T", "1\n"],
+    "MEMORY": ["-1", "", "abc", "5X", "1e9", "9999999999T"],
     "CORES": ["0", "-1", "1.5", "", "two", "9999999"],
-    "STORAGE": ["1 K", ""],
-    "CONCURRENCY": ["maybe", "True", ""],
+    "STORAGE": ["1 X", ""],
+    "CONCURRENCY": ["maybe", "2", ""],
     "CONDITIONS": ["nonsense", "queue:all_with_cmd_ok *", "worker:tag", "x" * 10**6]
     + ["worker:has_file ../x", "queue:done no", "worker:tag " + "x" * 10001],
     "FILES": ["no/such.csv", "x" * 5001],
@@ -85,20 +100,25 @@ def test_forgotten_quotes_are_noticed(desk, tmp_path):
     said = refused(desk, "add_task", *args, cwd=str(tmp_path))
     assert said.endswith("Quote all of COMMANDS: 'python3 train.py'")
     assert refused(desk, "add_task", *args, "--lr").endswith("and COMMANDS in quotes")
-    assert desk.ask("add_task", *args, cwd="/").code == 0
+    two_words = task(COMMANDS="python3 train.py", ID="train.py")
+    assert desk.ask("add_task", *two_words, cwd=str(tmp_path)).code == 0
+    assert Desk().ask("add_task", *args, cwd="/").code == 0
 
 
 def test_the_format_shows_examples_that_are_taken(desk):
     text = desk.ask("task_format").out.decode()
     examples = re.findall(r"^ *leoronic_add_task (.*)$", text, re.MULTILINE)
-    desk.here = {"/a.csv": file("a")}
-    assert [desk.ask("add_task", *shlex.split(one)).code for one in examples] == [0, 0]
+    here = write(desk, "a.csv")
+    answers = [desk.ask("add_task", *shlex.split(each), **here) for each in examples]
+    assert [answer.code for answer in answers] == [0, 0]
     assert all(usage in text for usage in conditions.HELP)
 
 
 def test_the_same_task_under_the_same_id_is_one_task_and_another_one_is_refused(desk):
     assert desk.add(ID="mine") == desk.add(ID="mine") == "mine"
-    assert "mine" in refused(desk, "add_task", *task(CORES="2", ID="mine"), code=1)
+    assert "mine" in refused(desk, "add_task", *task(CORES="2", ID="mine"))
+    twice = line("a", "x") + line("a", "x") + line("b", "x")
+    assert refused(desk, "add_tasks", twice).startswith("line 3: the ID x belongs")
     desk.end("mine", 3, cause="oh")
     answer = desk.ask("add_task", *task(ID="mine"))
     again = "To repeat it: leoronic_retry mine"
@@ -130,40 +150,56 @@ def test_conditions_name_tasks_by_prefixes_and_earlier_lines(desk):
 
 
 def test_files_are_read_once_from_the_callers_directory(desk):
-    desk.here = {"/u/a.csv": file("a"), "/full": OSError(28, "No space left")}
+    here = write(desk, "a.csv")
     text = '1K 1 1K true "" a.csv "cat a.csv"\n' * 3
-    assert desk.ask("add_tasks", text, cwd="/u").code == 0
+    assert desk.ask("add_tasks", text, **here).code == 0
     assert [r.needs.files[0].name for r in desk.records()] == ["a.csv"] * 3
-    assert "that you are in is gone" in refused(desk, "add_tasks", text, cwd="")
-    assert "No space" in refused(desk, "add_task", *task(FILES="full"), code=1)
+    assert "no longer exists" in refused(desk, "add_tasks", text, cwd="")
+
+
+def test_a_full_disk_refuses_the_add(desk, monkeypatch):
+    monkeypatch.setattr("node.files.contents.free_bytes", lambda folder: 0)
+    here = write(desk, "a")
+    assert "No space" in refused(desk, "add_task", *task(FILES="a"), code=1, **here)
+
+
+def test_nothing_is_copied_for_a_list_that_is_refused(desk):
+    here = write(desk, "a")
+    good = '1K 1 1K true "" a "cat a"\n'
+    said = refused(desk, "add_tasks", good + good.replace(" a ", " 'a;b' "), **here)
+    assert said.startswith("line 2: FILES cannot include b: No such file")
+    many = ";".join(["a", *(f"f{n}" for n in range(10_000))])
+    assert "is about 6,000" in refused(desk, "add_task", *task(FILES=many), **here)
+    assert not stored(desk)
 
 
 @pytest.mark.parametrize(
     "command, warning",
     [
         ("wc -l < 'my file.txt'", ""),
-        ("wc -l < my\\ file.txt", "COMMANDS doesn't say my file.txt as FILES does"),
+        ("wc -l < my\\ file.txt", "COMMANDS does not spell my file.txt as FILES does"),
         ("cat 'my file.txts'", "my file.txt is also replaced inside"),
     ],
 )
 def test_a_name_that_is_not_replaced_as_meant_is_told(desk, command, warning):
-    desk.here = {"/my file.txt": file("a")}
-    fields = task(FILES="my file.txt", COMMANDS=command)
-    answer = desk.ask("add_task", *fields)
+    here = write(desk, "my file.txt")
+    words = task(FILES="my file.txt", COMMANDS=command)
+    answer = desk.ask("add_task", *words, **here)
     assert answer.code == 0 and len(answer.err) == bool(warning)
     assert warning in "".join(answer.err)
-    assert desk.ask("add_task", "--keep-names", *fields).err == []
+    assert desk.ask("add_task", "--keep-names", *words, **here).err == []
 
 
 def test_keep_names_asks_for_room_for_the_name_but_tells_no_digest(desk):
-    desk.here = {"/./a": file("a", "c"), "/b/a": file("b")}
-    text = desk.add("cat a", "--keep-names", FILES="./a")
+    here = write(desk, "a", "b/a")
+    keep = ["add_task", "--keep-names"]
+    (text,) = desk.ask(*keep, *task(FILES="./a"), **here).lines
     shown = desk.ask("why", text).out + desk.ask("get_queue", "--json").out
-    assert b"cccc" not in shown and b"a is free or has the same content" in shown
-    two = refused(desk, "add_task", "--keep-names", *task(FILES="./a;/b/a"))
+    digest = desk.records()[0].needs.files[0].digest.encode()
+    assert digest not in shown and b"a is free or has the same content" in shown
+    two = refused(desk, *keep, *task(FILES=f"./a;{desk.directory}/b/a"), **here)
     assert "two FILES have the same name" in two
-    nameless = refused(desk, "add_task", "--keep-names", *task(FILES="/"))
-    assert "FILES can't have /: " in nameless
+    assert "FILES cannot include /: " in refused(desk, *keep, *task(FILES="/"))
 
 
 def test_a_list_gives_the_tasks_that_its_lines_give_one_by_one():
@@ -172,8 +208,8 @@ def test_a_list_gives_the_tasks_that_its_lines_give_one_by_one():
     choices = ["1K", "--retries 2 '1K'", "2K"], ["1"], ["1K"], ["true", '"false"']
     choices += ["''", "'worker:tag x'"], ['""'], ["'a \"b\"'", '"a\\"b"', "it\\'s", "c"]
     for n in range(400):
-        fields = [*map(dice.choice, choices), dice.choice(["", f"n{n}"])]
-        lines.append(dice.choice([" ", "\t "]).join(fields))
+        words = [*map(dice.choice, choices), dice.choice(["", f"n{n}"])]
+        lines.append(dice.choice([" ", "\t "]).join(words))
     together, alone = Desk(), Desk()
     text = "# c\n\n\t\r\n" + "\n".join(lines)
     assert len(together.ask("add_tasks", text).lines) == len(lines)
@@ -191,12 +227,109 @@ def test_one_wrong_line_of_many_adds_nothing_and_is_named(desk):
     assert said.startswith("line 10000: a quote is not closed")
 
 
-def test_long_words_hold_up_nobody(desk):
-    script = "\\x\n" * 30000
-    assert cpu_s(lambda: desk.add(f": '{script}'")) < 1
-    long = "1K 1 1K true '' '' '" + "\\x" * 55000
-    assert cpu_s(lambda: desk.ask("add_tasks", long + "'")) < 0.2
-    assert cpu_s(lambda: refused(desk, "add_tasks", long * 50)) < 5
+CLEAN = '2G 1 1K true "" "" "echo a b" one\n1K 1 1K false "queue:done one" "" date\n'
+ROWS = "2G|1|1K|true|||echo a b|one\n1K|1|1K|false|queue:done one||date|\n"
+HEADER = "Memory|Cores|Storage|Concurrency|Conditions|Files|Commands|ID\n"
+SAVED = {
+    "UTF-16": CLEAN.replace("\n", "\r\n").encode("utf-16"),
+    "UTF-16 without a mark": CLEAN.encode("utf-16-le"),
+    "UTF-8 with a mark": CLEAN.encode("utf-8-sig"),
+    "CR alone": ("# tasks\n" + CLEAN).replace("\n", "\r").encode(),
+    "a header": (HEADER.replace("|", " ").upper() + CLEAN).encode(),
+    "a title": ("My tasks\n\n" + HEADER + ROWS).replace("|", "\t").encode(),
+    "tabs": (ROWS + "|||||||\n").replace("|", "\t").encode(),
+    "tabs between words": CLEAN.replace(" 1", "\t\t1").encode(),
+    "commas": (HEADER + ROWS).replace("|", ",").encode(),
+    "other columns": b"ID,Note,Command,Memory,Cores,Storage,Concurrency,Conditions\n"
+    b"one,x,echo a b,2G,1,1K,true,\n,y,date,1K,1,1K,false,queue:done one\n",
+    "semicolons": ROWS.replace("|", ";").replace("2G", "2,0G").encode(),
+    "comments": CLEAN.replace("\n", "  # it's so \\\n").encode(),
+    "continued lines": CLEAN.replace(' "" ', ' \\\n\t"" ').encode(),
+    "other spellings": CLEAN.replace("true", "TRUE")
+    .replace("false", "no")
+    .replace("2G", "2GiB")
+    .replace("1K", "1kb")
+    .encode(),
+    "curly quotes": re.sub('"(.*?)"', "\u201c\\1\u201d", CLEAN).encode("cp1252"),
+    "no-break spaces": CLEAN.replace("K ", "K\u00a0").encode(),
+}
+
+
+def tasks_of(data):
+    return [fields.parse_task(words) for _, words in lists.read_list(data, len)]
+
+
+@pytest.mark.parametrize("form", SAVED)
+def test_a_task_file_means_the_same_however_it_was_saved(form):
+    assert tasks_of(SAVED[form]) == tasks_of(CLEAN.encode())
+
+
+def test_a_spreadsheet_without_commands_is_refused(desk):
+    text = (HEADER.replace("Commands|", "") + "1K|1|1K|true|||id\n").replace("|", ",")
+    assert "no column named COMMANDS" in refused(desk, "add_tasks", text)
+
+
+def test_typography_inside_quotes_is_kept_and_named(desk):
+    answer = desk.ask("add_tasks", line("echo l\u2019\u00e9t\u00e9"))
+    assert desk.records()[0].command == "echo l\u2019\u00e9t\u00e9"
+    assert "line 1 has a curly quote (U+2019)" in answer.err[0]
+    assert tasks_of(line("echo \u00e9").encode("latin-1"))[0].command == "echo \u00e9"
+
+
+def test_words_are_split_as_a_shell_would():
+    random_ = random.Random(3)
+    for _ in range(3000):
+        text = "".join(random_.choices("ab \t'\"\\$", k=random_.randint(0, 12)))
+        try:
+            expected = shlex.split(text)
+        except ValueError:
+            expected = None
+        assert lists.split_words(text) == expected, text
+
+
+def test_a_line_past_the_limit_is_refused_and_not_cut(desk):
+    said = refused(desk, "add_tasks", line() + line()[:-1] + " " * 10**6 + "id")
+    assert said == "line 2 is too long: the limit is 1,000,000 characters"
+
+
+@pytest.mark.parametrize(
+    "piece", ["\\x", "'a'", "a ", '"', "\\\n", "\t", ",", "\u201c"]
+)
+def test_the_time_for_a_line_grows_no_faster_than_its_length(piece):
+    def cost(count):
+        text = "1K 1 1K true '' '' " + piece * count
+        return cpu_s(lambda: Desk().ask("add_tasks", text))
+
+    assert cost(30_000) < 30 * cost(3000)
+
+
+def commands_of(desk):
+    return [record.command for record in desk.records()]
+
+
+def test_a_sweep_adds_a_task_for_each_value(desk):
+    words = task(COMMANDS='echo "{}" {.}', ID="t-{#}")
+    answer = desk.ask("add_sweep", "--retries=2", *words, "--", "$(id)", ".rc")
+    assert answer.lines == ["t-1", "t-2"]
+    assert commands_of(desk) == ["echo \"\"'$(id)'\"\" '$(id)'", "echo \".rc\" ''"]
+    assert {(r.needs.retries, r.needs.results) for r in desk.records()} == {(2, None)}
+    assert "every task" in refused(desk, "add_sweep", *task(ID="x"), "--", "a", "b")
+    said = refused(desk, "add_sweep", *task(ID="x{}"), "--", "a", "b c")
+    assert said.startswith("value 2: ID")
+
+
+def test_a_sweep_can_send_each_value(desk):
+    here = write(desk, "d/a b.txt", "common")
+    words = [*task(FILES="common", COMMANDS="cat common {} >{/.}"), "--", "d/a b.txt"]
+    assert desk.ask("add_sweep", "--send", *words, **here).err == []
+    assert desk.ask("add_sweep", "--send", "--keep-names", *words, **here).err == []
+    renamed, kept = desk.records()
+    names = [file.name for file in renamed.needs.files]
+    assert renames(renamed.command, names, str)[0] == "cat 0 1 >'a b'"
+    assert kept.command == "cat common 'd/a b.txt' >'a b'"
+    assert [file.name for file in kept.needs.files] == ["common", "d/a b.txt"]
+    missing = refused(desk, "add_sweep", "--send", *words, "none", **here)
+    assert missing.startswith("value 2: FILES cannot include none")
 
 
 def test_an_add_is_answered_once_it_is_on_disk_or_refused(desk):
@@ -228,7 +361,7 @@ def test_each_placeholder_becomes_one_quoted_word(desk):
 
 
 def test_what_is_missing_or_none_of_a_users_options_is_told(desk):
-    assert "there are no values" in refused(desk, "map", "--", "a", "b")
+    assert "the command is missing" in refused(desk, "map", "--", "--", "b")
     for verb in ("run", "add", "map"):
         words = [verb, "--id", "build", "make", "--", "x"]
         assert "--id not recognized" in refused(desk, *words)
@@ -241,9 +374,9 @@ def test_what_is_being_added_when_its_caller_goes_is_stopped(desk):
     desk.disk = "later"
     words = ["--name", "pool-1", "--no-send", "--ids", "f {}", "--", "pool-1-a-1"]
     clients = [desk.client("submit", *words), desk.client("run", "--no-send", "x")]
-    desk.tick()
+    desk.settle()
     for client in [*clients, pool]:
-        client.call.close()
+        client.close()
     desk.disk = "at once"
     desk.written()
     desk.settle()
@@ -254,26 +387,34 @@ def test_a_retry_is_another_task_and_what_waits_waits_for_it(desk):
     desk.end(desk.add("p", ID="p"), 3)
     second = desk.add("q", CONDITIONS="queue:done p")
     desk.end(second, 4)
-    assert desk.ask("retry", "all").lines == ["p.r1", "2-aaaaaaaa"]
+    assert desk.ask("retry", "all").lines == ["p.r1", second + ".r1"]
     assert desk.states() == ["failed", "failed", "running", "waiting"]
     desk.end("p.r1", 5)
     assert desk.states()[2:] == ["failed", "running"]
     assert desk.ask("retry", "p").lines == ["p.r2"]  # its newest try counts
     assert "p.r2 is running already" in refused(desk, "retry", "p", code=1)
-    assert desk.ask("why", "p").lines[-1] == "  run again as p.r2, which is running"
+    assert desk.ask("why", "p").lines[-1] == "  retried as p.r2, which is running"
 
 
-def test_of_several_those_that_failed_are_run_again_once(desk):
+def test_ids_are_all_run_again_and_of_a_job_or_of_all_those_that_failed(desk):
     for name, code in (("bad", 1), ("good", 0), ("gone", 1)):
         desk.end(desk.add(ID=name), code)
-    assert desk.ask("retry", "good", "bad").lines == ["bad.r1"]
-    assert desk.ask("retry", "good").lines == ["good.r1"]
-    assert desk.ask("retry", "all").lines == ["gone.r1"]
+    assert desk.ask("retry", "good", "bad", "good").lines == ["good.r1", "bad.r1"]
+    desk.end("bad.r1", 1)
+    assert desk.ask("retry", "all").lines == ["gone.r1", "bad.r2"]
     nothing = (0, b"", ["leoronic: there is nothing to add"], [])
     assert desk.ask("retry", "all") == nothing
-    assert "there is no task no" in refused(desk, "retry", "bad", "no", code=1)
+    assert "there is no task" in refused(desk, "retry", "bad", "no", code=1)
 
-    desk.here = {"/a": file("a", "c")}
-    desk.end(desk.add("cat a", FILES="a", ID="f"), 1)
+    desk = Desk()
+    desk.ask("map", "--no-wait", "--no-send", "--name", "job", "x", "--", "a", "b")
+    desk.end("1-"), desk.end("2-", 1)
+    assert desk.ask("retry", "job").lines == ["2-aaaaaaaa.r1"]
+    assert [record.value for record in desk.records()] == ["a", "b", "b"]
+
+
+def test_a_task_whose_files_are_gone_is_not_run_again(desk):
+    write(desk, "a")
+    desk.end(desk.add("cat a", FILES=f"{desk.directory}/a", ID="f"), 1)
     desk.core.executor.files.clear()
-    assert "a, which f needs, isn't kept" in refused(desk, "retry", "f", code=1)
+    assert "a, which f needs, is no longer" in refused(desk, "retry", "f", code=1)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from figures import took, within
-from helpers import is_alive, until
+from helpers import PATIENCE_S, is_alive, until
 from nodes import Cluster, at_once, await_component, await_equal, others
 
 PYTHONS = ("3.7", "3.13", "3.11")
@@ -121,7 +121,7 @@ def test_a_task_that_runs_elsewhere_is_really_stopped_when_deleted(three, tmp_pa
         until("its processes are gone", lambda: not any(map(is_alive, running)))
     assert [node.state(task) for node in three.nodes] == ["deleted"] * 3
     code, _, err = three.nodes[2].ask("del_task", task)
-    assert code == 1 and b"deleted already" in err
+    assert code == 1 and b"already deleted" in err
 
 
 def test_why_has_a_line_for_each_node_wherever_it_is_asked(three):
@@ -237,7 +237,7 @@ def test_a_deletion_that_was_acknowledged_survives_its_node_and_disk(cluster):
     for node in cluster.nodes:
         task = node.add("echo", "worker:tag never")
         script = "leoronic_del_task %s && kill -9 %d" % (task, node.pid)
-        assert node.sh(script) == (0, b"", b"") and node.process.wait(5) == -9
+        assert node.sh(script) == (0, b"", b"") and node.process.wait(PATIENCE_S) == -9
         shutil.rmtree(str(node.home))
         assert others(cluster.nodes, node)[0].state(task) == "deleted"
         node.start()
@@ -354,4 +354,4 @@ def test_a_node_that_fails_all_it_gets_doesnt_eat_the_queue():
         # In doubt after the fourth; some more may be with it then.
         assert 4 <= len(failed) <= 14
         code, out, _ = good.ask("doctor")
-        assert code == 1 and b"its last runs failed, and others' don't" in out
+        assert code == 1 and b"its recent runs failed while other nodes' succeed" in out

@@ -1,8 +1,7 @@
 """One real node, whole: what a stranger with one old computer sees of it.
 
 A comrade started by `bash leoronic`, asked through leoronic_utilities in a real bash.
-What its parts do in every corner, their own tests say; here is what CONTRACT.md
-promises, from end to end.
+Its parts have their own tests; these check what users are promised, from end to end.
 """
 
 import os
@@ -19,10 +18,12 @@ from pathlib import Path
 
 import nodes
 import pytest
+import requires
+from figures import took
 from helpers import PATIENCE_S, copy_program, free_port, is_alive, processes_of, until
 from nodes import Member, of_user
 
-STOP_S = 2.0  # CONTRACT: exit within this
+STOP_S = 2.0  # A node exits within this time
 SLACK_S = 2.0  # what a busy machine may add to that
 KILLED_S = 1.0  # D13: a killed comrade's tasks are gone by then
 MARKED_PLACE = "# leoronic_add_tag has_gpu\n"
@@ -110,7 +111,7 @@ def test_what_stdout_does_not_take_is_told(new):
     for option in ("--help", "--version"):
         start = 'bash "%s/leoronic" %s >/dev/full' % (new.program, option)
         code, _, err = new.sh(start)
-        full = b"leoronic: can't write to stdout: No space left on device"
+        full = b"leoronic: cannot write to stdout: No space left on device"
         assert code == 111 and full in err and b"ignored" not in err
 
 
@@ -141,7 +142,7 @@ def test_beside_a_running_one_it_names_the_process_or_the_port(node, words):
     code, out, err = program(node, *words)
     assert (code, out) == (100, b"") and b"in use by process %d;" % node.pid in err
     code, out, err = program(node, *words, LEORONIC_HOME=str(node.top / "other"))
-    port = b"can't listen at port %d" % node.port
+    port = b"cannot listen on port %d" % node.port
     assert (code, out) == (111, b"") and port in err
     assert b"LEORONIC_PORT" in err and b"Errno" not in err
     assert [path.read_bytes() for path in kept] == before
@@ -181,7 +182,7 @@ def test_a_signal_hands_its_tasks_back_and_exits_0_in_time(node, number):
     until("it runs", lambda: node.state(gentle) == "running")
     began = time.monotonic()
     assert node.end(number) == 0
-    assert time.monotonic() - began < STOP_S + SLACK_S
+    took("a stop", time.monotonic() - began, STOP_S, SLACK_S)
     assert not is_alive(int(pid)) and processes_of(node.home) == []
     assert node.ask("nodes")[0] == 3
     node.start()
@@ -194,8 +195,8 @@ def test_leoronic_stop_stops_it_as_a_signal_does(node):
     task = node.add("sleep 600")
     until("it runs", lambda: node.state(task) == "running")
     began = time.monotonic()
-    assert node.ask("stop") == (0, b"", b"") and node.process.wait(5) == 0
-    assert time.monotonic() - began < STOP_S  # a task that obeys TERM holds up nobody
+    assert node.ask("stop") == (0, b"", b"") and node.process.wait(PATIENCE_S) == 0
+    took("a stop, with a task that obeys TERM", time.monotonic() - began, STOP_S, 0)
     assert not (node.home / "control").exists()
     code, out, err = node.ask("get_queue")
     assert (code, out) == (3, b"") and b"bash leoronic" in err
@@ -276,6 +277,7 @@ def test_a_renamed_host_finds_its_queue_and_the_utilities_find_it(new):
 
 @needs_root
 def test_no_network_is_needed(new):
+    requires.programs("ip")
     if subprocess.call(["unshare", "-n", "ip", "link", "set", "lo", "up"]):
         pytest.skip("no network namespaces here")
     del new.env["LEORONIC_ADDRESS"]
@@ -377,7 +379,7 @@ def test_a_catastrophic_regex_freezes_nothing(node):
     for _ in range(5):
         began = time.monotonic()
         assert node.ask("get_tags")[0] == 0
-        assert time.monotonic() - began < SLACK_S
+        took("an answer", time.monotonic() - began, SLACK_S, 0)
         node.add("true # %s!" % ("a" * 4000))
     assert node.state(evil) == "waiting"
     open_gate(node)
@@ -514,7 +516,7 @@ def test_deleting_ends_a_task_wherever_it_is(node):
     until("its process is gone", lambda: not is_alive(int(pid)))
     assert [node.state(task) for task in (waiting, running)] == ["deleted"] * 2
     code, _, err = node.ask("del_task", waiting)
-    assert code == 1 and b"is deleted already" in err and node.wait(waiting) == 1
+    assert code == 1 and b"is already deleted" in err and node.wait(waiting) == 1
 
 
 def test_a_killed_comrade_takes_its_tasks_with_it_and_keeps_what_was_added(node):
@@ -526,7 +528,12 @@ def test_a_killed_comrade_takes_its_tasks_with_it_and_keeps_what_was_added(node)
     node.kill9()
     began = time.monotonic()
     until("its tasks are gone", lambda: not any(map(is_alive, pids)))
-    assert time.monotonic() - began < KILLED_S + SLACK_S
+    took(
+        "the end of a task that ignores TERM",
+        time.monotonic() - began,
+        KILLED_S,
+        SLACK_S,
+    )
     until("all that it started is gone", lambda: processes_of(node.home) == [])
     assert node.ask("nodes")[0] == 3
     node.start()
@@ -607,11 +614,13 @@ def test_the_ports_it_listens_on_are_the_clusters_and_a_loopback_one():
 
 
 def test_a_process_that_is_left_behind_fails_its_test_and_is_killed(monkeypatch):
-    monkeypatch.setattr(nodes, "GONE_TIMEOUT_S", 0.2)
     with pytest.raises(AssertionError, match="left behind: .*sleep.*60"):
         with Member() as node:
             left = subprocess.Popen(["sleep", "60"], env=node.env)
-    assert left.wait(5) and processes_of(node.home) == [] and not node.top.exists()
+            node.stop()
+            monkeypatch.setattr(nodes, "PATIENCE_S", 0.2)
+    assert left.wait(PATIENCE_S) == -signal.SIGKILL
+    assert processes_of(node.home) == [] and not node.top.exists()
 
 
 @pytest.fixture()

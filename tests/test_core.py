@@ -13,9 +13,15 @@ from test_scheduling import calls_of, matches
 
 import net
 from cluster import worker
-from cluster.core import Acked, Core
-from sandbox import Ended
-from taskqueue import FAN, File, Needs, NewTask, Phase, canonical, encode_needs
+from cluster.core import Core
+from cluster.delivery import Delivery
+from cluster.effects import Acked, Bring, Check, Persist, Send, Start
+from node import wire
+from records.checks import canonical
+from records.encoding import encode_needs
+from records.ended import Ended
+from records.hashtree import FAN
+from records.record import File, Needs, NewTask, Phase
 
 M = D  # a peer that the test plays
 NOTHING = [0, ""]  # that a run printed
@@ -82,7 +88,7 @@ class Lan:
                     self.cores[node].on_written(write.number, "")
 
     def send(self, node, peer, kind, fields):
-        fields = net.decode(net.encode(fields))
+        fields = wire.decode(wire.encode(fields))
         self.came.append((node, peer, kind, fields))
         if peer in self.cores:
             self.cores[peer].on_frame(node, kind, fields)
@@ -90,15 +96,15 @@ class Lan:
             self.cores[node].on_frame(peer, kind, fields)
 
     def perform(self, node, core, effect):
-        if isinstance(effect, worker.Send):
+        if isinstance(effect, Send):
             self.send(node, effect.peer, effect.kind, effect.fields)
-        elif isinstance(effect, worker.Persist):
+        elif isinstance(effect, Persist):
             self.writes.append((node, effect))
-        elif isinstance(effect, worker.Check):
+        elif isinstance(effect, Check):
             core.executor.on_found([], None, 1 << 40)
         elif isinstance(effect, Acked):
             self.acked.append(effect)
-        elif isinstance(effect, worker.Start):  # it takes no time
+        elif isinstance(effect, Start):  # it takes no time
             self.started.append(node)
             core.executor.on_started(effect.run, 1.0)
             end = Ended(effect.run, 0, "", 1.0, 2.0, 1.0, NOTHING, NOTHING)
@@ -160,7 +166,8 @@ def test_nothing_is_left_of_tasks_that_are_purged():
     lan, counts = Lan(A, B), []
     for core in lan.cores.values():
         core.queue.keep = 100
-        list(map(core.queue.leaves.__getitem__, range(FAN)))  # They come, and stay.
+        for n in range(20 * FAN):  # Branches are made on first use, and stay.
+            core.queue.hashes.replace(str(n), 0, 0)
     lan.add(conditions=("worker:tag none",))
     for _ in range(4):
         lan.add(count=500, retries=1)
@@ -229,8 +236,10 @@ def test_what_is_purged_is_told_in_frames_that_fit():
         purged.add("%016x" % writer, [[2 * i, 2 * i] for i in range(1000)])
     lan.run(3)
     assert lan.cores[B].queue.purged.intervals == purged.intervals
-    sizes = [len(net.encode(told)) for _, _, kind, told in lan.came if kind == "PURGED"]
-    assert max(sizes) < net.FRAME_BYTES_MAX / 10
+    sizes = [
+        len(wire.encode(told)) for _, _, kind, told in lan.came if kind == "PURGED"
+    ]
+    assert max(sizes) < wire.FRAME_BYTES_MAX / 10
 
 
 def test_tasks_that_others_wait_for_keep_no_others_from_being_forgotten():
@@ -272,10 +281,10 @@ def test_a_ghost_that_isnt_reached_keeps_no_others_files_from_coming_home():
         core.queue.merge([canonical(dict(task, home=home + ":/"))])
     homes = []
     for _ in range(3):
-        found = [e for e in core.tick(lan.now)[0] if isinstance(e, worker.Bring)]
+        found = [e for e in core.tick(lan.now)[0] if isinstance(e, Bring)]
         homes += [one.node for one in found]
         for one in found:
-            core.on_brought(one.record.key, one.run, None)
+            core.on_delivery(one.record.key, one.run, Delivery.UNREACHABLE)
         lan.now += 6
     assert A in homes
 
@@ -352,7 +361,7 @@ def test_the_cost_of_comparing_follows_the_difference_and_not_the_length():
     assert lan.cores[A].queue.root == lan.cores[B].queue.root
     told = [fields for _, _, kind, fields in lan.came if kind != "MEMBER"]
     assert sum(len(fields.get("r", ())) for fields in told) < 10
-    assert sum(len(net.encode(fields)) for fields in told) < 30000
+    assert sum(len(wire.encode(fields)) for fields in told) < 30000
 
 
 FILES = tuple(File("in-%d" % n, "%064x" % n, 9, 0o644) for n in range(100))
@@ -377,7 +386,7 @@ def test_a_frame_stays_small_whatever_is_in_it(task):
     lan.run(5)
     a, b = lan.cores[A].queue, lan.cores[B].queue
     assert (a.root, a.purged.intervals) == (b.root, b.purged.intervals)
-    frames = [len(net.encode(fields)) for _, _, _, fields in lan.came]
+    frames = [len(wire.encode(fields)) for _, _, _, fields in lan.came]
     assert max(frames) < max(map(len, lan.rows.values())) + (128 << 10)
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 import figures
 import pytest
 from crashes import NEVER, Plan, ask, damage, gone, run
-from helpers import until
+from helpers import PATIENCE_S, until
 from killpoints import CALLS
 from nodes import Cluster, await_component, await_equal
 from trials import destroyed, knows, power_cuts
@@ -116,7 +116,7 @@ def bad(way, node):
         yield
     finally:
         tracer.kill()  # The kernel lets go of what it held up.
-        tracer.wait(10)
+        tracer.wait(PATIENCE_S)
 
 
 def tracers(pid):
@@ -130,8 +130,8 @@ def add_in_time(node, case, expected, code=0):
     began = time.monotonic()
     answer = ask(node, "add_task", "1K", "1", "1K", "true", NEVER, "", "true")
     took = time.monotonic() - began
-    figures.note(case + ": add answered", expected, "%.3f s" % took)
-    assert answer[0] == code and took < ACK_S + SLACK_S, (took, answer)
+    figures.took(f"{case}: add answered ({expected})", took, ACK_S, SLACK_S)
+    assert answer[0] == code, answer
     return answer[1].decode().strip(), answer[2]
 
 
@@ -184,8 +184,7 @@ def test_a_store_that_cannot_be_read_is_kept_and_filled_again_from_the_peers(thr
     (kept,) = node.home.glob("damaged-*")
     assert (kept / "db").read_bytes() == lost
     assert "was damaged" in node.printed() and str(kept) in node.printed()
-    figures.note("a database of rubbish: filled again", "10 s", "%.2f s" % took)
-    assert took < 10
+    figures.took("a database of rubbish: filled again", took, 10, 0)
     assert [node.output(task) for task in tasks[:3]] == [b"0\n", b"1\n", b"2\n"]
 
 

@@ -41,7 +41,7 @@ class Demo:
         """Check its exit code, and that no process and no file is left."""
         self.process.stdout.close()
         assert self.process.wait(PATIENCE_S) == code, self.printed
-        until("nothing runs", lambda: not processes_of(self.top, b"DEMO_OF"), 3)
+        until("nothing runs", lambda: not processes_of(self.top, b"DEMO_OF"))
         assert os.listdir(str(self.top / "tmp")) == []
 
 
@@ -61,7 +61,7 @@ def test_the_demo_shows_a_cluster_at_work_and_leaves_nothing(tmp_path):
     "seen, number, code",
     [
         ("Three comrades", signal.SIGINT, 130),
-        ("Tasks with", signal.SIGINT, 130),
+        ("field by field", signal.SIGINT, 130),
         ("Two ghosts", signal.SIGHUP, 143),
         ("Three comrades", 0, 143),  # nobody reads on, as with `| head`
     ],

@@ -3,6 +3,7 @@
 What needs several networks is in test_lan.py, with real comrades.
 """
 
+import os
 import socket
 import time
 from socket import SOCK_STREAM
@@ -14,8 +15,10 @@ from test_net import SECRET, Loop
 
 import net
 from cluster.worker import Identity
-from node import discovery
-from node.discovery import HERE, WHO, Beacons, Links, bound
+from node import beacons, discovery, peers, wire
+from node.beacons import ALSO_HERE, HERE, WHO, Beacons, bound
+from node.discovery import Links
+from node.keyring import Keyring
 
 PORT = 7117
 REAL_S = 20.0  # for a test to come to its end
@@ -44,8 +47,9 @@ class Peer:
         self.id = self.heard.me.node_id
         self.tell, self.take = self.said.append, self.heard.on_frame
         config = SimpleNamespace(address=self.address, port=lan.port, discovery=False)
-        config.peers = ["127.0.0.%d" % peer for peer in peers]
-        self.links = Links(lan.loop, self.heard, self, SECRET, config)
+        config.peers = [p if isinstance(p, str) else "127.0.0.%d" % p for p in peers]
+        keyring = Keyring(lan.loop, self, config, os.devnull, SECRET)
+        self.links = Links(lan.loop, self.heard, self, keyring, config)
         self.heard.links = self.links
 
     @property
@@ -129,11 +133,11 @@ def assert_one_link(a, b):
     """Both ends know one link, the same one, and no other is open."""
     one, other = a.links.links[b.id], b.links.links[a.id]
     assert one._sock.getsockname() == other._sock.getpeername()
-    assert [x for x in a.links._all if x.node == b.id] == [one]
-    assert [x for x in b.links._all if x.node == a.id] == [other]
+    assert [x for x in a.links._open if x.node == b.id] == [one]
+    assert [x for x in b.links._open if x.node == a.id] == [other]
 
 
-def test_of_a_mutual_dial_one_link_stays_and_both_ends_agree_71(lan):
+def test_of_a_mutual_dial_one_link_stays_and_both_ends_agree(lan):
     for round_ in range(20):
         a = lan.peer(1, "ab"[round_ % 2], peers=(2,))
         b = lan.peer(2, "ba"[round_ % 2], peers=(1,))
@@ -147,13 +151,13 @@ def test_of_a_mutual_dial_one_link_stays_and_both_ends_agree_71(lan):
 
 def test_a_node_known_under_two_addresses_has_one_link(lan):
     a, b = lan.peer(1, "a", peers=(2, 3)), lan.peer(2, "b")
-    first, second = b.links._port, bound(SOCK_STREAM, "127.0.0.3", lan.port)
+    first, second = b.links._listener, bound(SOCK_STREAM, "127.0.0.3", lan.port)
     second.listen(5)
 
     def accept():
-        b.links._port = second
+        b.links._listener = second
         b.links._accept()
-        b.links._port = first
+        b.links._listener = first
 
     lan.loop.watch(second.fileno(), accept)
     lan.until(lambda: a.links.targets["127.0.0.3"] == b.id)
@@ -175,7 +179,7 @@ def test_a_bug_costs_the_link_and_a_frame_that_is_too_long_costs_nothing(lan):
     a, b = lan.peer(1, "a", peers=(2,)), lan.peer(2, "b")
     lan.until(lambda: are_joined(a, b))
     lan.loop.log = a.said.append
-    a.links.links[b.id].send("RECORDS", {"r": "x" * net.FRAME_BYTES_MAX})
+    a.links.links[b.id].send("RECORDS", {"r": "x" * wire.FRAME_BYTES_MAX})
     a.links.links[b.id].send("GOT", {"n": 1})
     lan.until(lambda: (a.id, "GOT", {"n": 1}) in b.heard.of("on_frame"))
     assert len(a.said) == 1 and "RECORDS" in a.said[0]
@@ -203,7 +207,7 @@ def test_a_stranger_is_told_once_whatever_he_says(lan):
     a = lan.peer(1, "a")
     for version in range(20):
         with socket.create_connection(("127.0.0.1", lan.port)) as stranger:
-            magic = net.MAGIC + bytes([0, 100 + version])
+            magic = wire.MAGIC + bytes([0, 100 + version])
             stranger.sendall(magic + bytes(200))
             lan.pass_by(1.0)
     assert len(a.said) == 1
@@ -238,7 +242,7 @@ def test_many_that_come_at_once_are_dialled_once_each(lan, monkeypatch):
         members["%016x" % n] = "127.0.0.%d" % n
         a.links.know(members)
     assert dialled == list(members.values())
-    a.links._all.clear()
+    a.links._open.clear()
 
 
 class Dial:
@@ -270,17 +274,18 @@ class Hints:
     def __init__(self, monkeypatch, says=HERE):
         self.told = []
         self.loop = Loop()
-        monkeypatch.setattr(discovery, "networks", lambda: [("10.0.0.7", "127.0.0.1")])
-        cluster = net.fingerprint(SECRET)
-        self.beacons = Beacons(self.loop, self, cluster, "a" * 16, PORT, says)
+        monkeypatch.setattr(beacons, "networks", lambda: [("10.0.0.7", "127.0.0.1")])
+        self.ours = [wire.fingerprint(SECRET)]
+        ours = self.ours.copy
+        self.beacons = Beacons(self.loop, self.on_hint, ours, "a" * 16, PORT, says)
 
     def on_hint(self, *hint):
         self.told.append(hint)
 
     def take(self, address="10.0.0.2", **changed):
-        said = dict(magic=net.MAGIC, says=HERE)
-        said.update(cluster=net.fingerprint(SECRET), node=b"n" * 8, port=PORT)
-        self.beacons.take(discovery.BEACON.pack(*{**said, **changed}.values()), address)
+        said = dict(magic=wire.MAGIC, says=HERE)
+        said.update(cluster=wire.fingerprint(SECRET), node=b"n" * 8, port=PORT)
+        self.beacons.take(beacons.BEACON.pack(*{**said, **changed}.values()), address)
 
 
 @pytest.fixture
@@ -304,7 +309,7 @@ def test_a_beacon_is_a_hint_once_in_ten_seconds_and_what_is_odd_is_none(hints):
     assert len(hints.told) == 2
     for n in range(1000):
         hints.take("10.1.%d.%d" % (n >> 8, n & 255))
-    assert len(hints.told) <= 2 + discovery.ADDRESSES_MAX
+    assert len(hints.told) <= 2 + beacons.ADDRESSES_MAX
     hints.loop.now += 10
     hints.take("10.0.0.9")
     assert hints.told[-1][0] == "10.0.0.9"  # not deaf for good
@@ -318,6 +323,42 @@ def test_all_who_ask_at_once_are_answered_by_one_broadcast_to_all(hints, monkeyp
     for n in range(3):
         hints.take("10.0.0.%d" % n, says=WHO)
     for _ in range(5):
-        hints.loop.now += discovery.ANSWER_S
+        hints.loop.now += beacons.ANSWER_S
         hints.loop.turn()
     assert len(said) == 1 and not hints.loop.timers
+
+
+def test_a_comrade_is_recognized_by_any_cookie_that_both_still_accept(hints):
+    hints.take(says=ALSO_HERE)  # it has a newer cookie, and still accepts ours
+    hints.take(cluster=b"n" * 16)
+    hints.take("10.0.0.3", says=ALSO_HERE, cluster=b"o" * 16)  # one that we never had
+    hints.take("10.0.0.3")
+    hints.ours.append(b"o" * 16)
+    hints.take("10.0.0.4", cluster=b"o" * 16)  # it has only our former one
+    assert [is_ours for _, _, is_ours in hints.told] == [True] * 3
+
+
+def test_a_named_peer_is_found_late_and_followed_to_a_new_address(lan, monkeypatch):
+    hosts, asked = {}, []
+
+    def resolve(name):
+        asked.append(name)
+        if name not in hosts:
+            raise socket.gaierror(-2, "Name or service not known")
+        return [hosts[name]]
+
+    monkeypatch.setattr(peers, "resolve", resolve)
+    a, b = lan.peer(1, "a", peers=("old2",)), lan.peer(2, "b")
+    lan.until(lambda: a.said)
+    assert "old2: this name can't be resolved (Name or service not" in a.said[0]
+    hosts["old2"] = b.address
+    lan.until(lambda: are_joined(a, b))
+    assert not a.links.health()["strange"]
+    lan.pass_by(2 * peers.RETRY_MOST_S)
+    asked.clear()
+    lan.pass_by(4 * peers.RETRY_MOST_S)
+    assert not asked
+    b.die()
+    moved = lan.peer(3, "b", "c")
+    hosts["old2"] = moved.address
+    lan.until(lambda: are_joined(a, moved))

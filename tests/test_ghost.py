@@ -8,10 +8,10 @@ import time
 import pytest
 from figures import took, within
 from haunts import Ghost, Haunted, relays_of
-from helpers import CHECKOUT, until
+from helpers import CHECKOUT, PATIENCE_S, until
 from nodes import Cluster
 
-from node import settings
+from node.homes import machine_id
 
 
 def test_a_ghost_takes_tasks_with_files_and_gives_their_outputs_back():
@@ -110,8 +110,8 @@ def test_what_ended_while_all_comrades_were_gone_is_told_to_the_first_that_is_ba
         first.kill9()
         second.kill9()
         haunted.ledger.open_gate()
-        until("it has ended", lambda: haunted.ledger.lines("end"))
-        time.sleep(1)  # the end is on the ghost's disk
+        log = ghost.home / "queue" / "db-wal"
+        until("the end is on the ghost's disk", lambda: b"said\n" in log.read_bytes())
         ghost.kill9()
         ghost.start()
         second.start()
@@ -146,7 +146,7 @@ def test_a_relay_that_is_killed_alone_costs_nothing():
         until("nothing is left of it", lambda: len(os.listdir(files)) <= before)
         (relay,) = relays_of(first)
         first.kill9()
-        until("it goes with main", lambda: not os.path.exists("/proc/%d" % relay), 3)
+        until("it goes with main", lambda: not os.path.exists("/proc/%d" % relay))
 
 
 def test_tasks_of_a_killed_ghost_and_of_a_stopped_one_run_elsewhere_14_70():
@@ -181,12 +181,12 @@ def test_a_ghost_can_be_drained_and_its_task_deleted_from_anywhere():
         second.call("leoronic_del_task", task)
         until("it is stopped", lambda: second.members()[address]["running"] == 0)
         assert second.state(late) == "waiting"
-        assert "it is draining" in second.call("leoronic_why", late)
+        assert "the node is draining" in second.call("leoronic_why", late)
         second.call("leoronic_undrain", name)
         assert second.wait(late) == 0
         first, env = haunted.nodes[0], {"LEORONIC_HOME": str(haunted.ghosts[0].home)}
         assert second.ask("stop", first.address, env=env)[0] == 0  # its clairvoyant
-        assert first.process.wait(5) == 0
+        assert first.process.wait(PATIENCE_S) == 0
 
 
 @pytest.mark.parametrize("setting", ["auto", "off"])
@@ -213,9 +213,7 @@ def test_ghosts_of_one_machine_take_a_home_each_whatever_their_stdin_and_stdout_
                 task = node.add("echo hi; echo ho >&2", "worker:tag ghost%d" % number)
                 assert node.wait(task) == 0 and node.output(task) == b"hi\n"
             homes = sorted(path.name for path in (node.top / ".leoronic").iterdir())
-            assert homes == [
-                "%s-ghost%d" % (settings._machine_id(), n) for n in range(1, 5)
-            ]
+            assert homes == ["%s-ghost%d" % (machine_id(), n) for n in range(1, 5)]
             # Without the comrade's home, the utilities there find the first ghost.
             code, out, _ = node.sh("leoronic_get_tags", env={"LEORONIC_HOME": ""})
             assert (code, out.split()) == (0, [b"ghost1", b"spooky"])
@@ -232,4 +230,4 @@ def test_a_wait_ends_when_the_ghost_that_the_files_belong_to_is_lost():
         node.ask("add", *words, cwd=ghost.directory, env=env)
         ghost.process.send_signal(signal.SIGSTOP)
         wait = "(sleep 3; kill -9 %d) & leoronic_wait" % ghost.process.pid
-        assert node.sh(wait, timeout=12)[0] == 0
+        assert node.sh(wait)[0] == 0

@@ -1,8 +1,8 @@
-"""Which comrade a ghost goes to (the seed's words), and how soon (D12)."""
+"""Which comrade a ghost goes to, and how soon (D12)."""
 
 import pytest
 
-from cluster.ghostcore import FIND_S, ROUND_S, Choice
+from cluster.choice import FIND_S, ROUND_S, Choice
 
 FOUND = ["10.0.0.10", "10.0.0.9", "10.0.0.2"]
 LOWEST, SECOND, _ = ALL = ["10.0.0.2", "10.0.0.9", "10.0.0.10"]

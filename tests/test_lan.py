@@ -11,6 +11,7 @@ from pathlib import Path
 import netlab
 import pytest
 from figures import within
+from helpers import PATIENCE_S
 from netlab import lab
 from nodes import await_component, until
 
@@ -40,7 +41,7 @@ def test_a_start_without_a_cookie_says_where_to_copy_it_from_or_makes_one(lab):
     newcomer = lan.machine("")
     with within(3, "a start without a cookie: exit 100"):
         newcomer.launch()
-        assert newcomer.process.wait(10) == 100, newcomer.printed()
+        assert newcomer.process.wait(PATIENCE_S) == 100, newcomer.printed()
     place = newcomer.program / cookie.name
     assert "scp 10.77.0.11:" in newcomer.printed() and str(place) in newcomer.printed()
     assert not place.exists()
@@ -99,7 +100,7 @@ def test_behind_a_firewall_a_node_says_why_it_is_alone_and_what_it_says_helps(la
     assert shut.address + ": it doesn't answer: is it on, and" in other.printed()
     code, out, _ = other.ask("doctor")
     assert code == 1 and shut.address.encode() in out
-    assert b"is port 7117 open" in shut.ask("doctor")[1]
+    assert b"check that port 7117 is open" in shut.ask("doctor")[1]
     shut.env["LEORONIC_PEERS"] = other.address
     shut.restart()
     await_component(lan.nodes)
@@ -140,7 +141,7 @@ def test_halves_of_a_parted_network_go_on_and_are_equal_soon_after_it_heals_20(l
     lan.finish(tasks)
 
 
-# Cases of FAULTS without a test that has their number. The simulator shows those of the
+# Numbered fault cases without a test of that number. The simulator shows those of the
 # first row; test_comrade, test_crash, test_store, test_net and test_sandbox the others;
 # 32 and 55 are void, 58 (a million tasks) isn't promised.
 ELSEWHERE = {10, 13, 18, 19, 22, 23, 28, 29, 36, 75}

@@ -1,8 +1,4 @@
-"""The launcher, `bash leoronic`: mostly with a stub in the place of comrade.py.
-
-No test here may reach a package index: discovery is off but where the interpreter is a
-fake that only writes down what it is asked for.
-"""
+"""The launcher, `bash leoronic`: mostly with a stub in place of comrade.py."""
 
 import os
 import pty
@@ -14,11 +10,12 @@ import time
 from pathlib import Path
 
 import pytest
-from helpers import CHECKOUT, copy_program, processes_of
+import requires
+from helpers import CHECKOUT, copy_program
 from nodes import Member
 
 BASH = shutil.which(os.environ.get("BASH_UNDER_TEST", "bash")) or "bash"
-PYTHON = sys.executable  # new enough, and with all that is asked for
+PYTHON = sys.executable  # suitable for a node
 STUB = """
 import os, sys
 def main(arguments):
@@ -67,7 +64,7 @@ def launch(program, *arguments, **more):
 
 
 def fake(folder, name, *answer, text=FAKE):
-    """Make an interpreter with that answer to whether it will do."""
+    """Create a fake interpreter that gives this answer to the launcher's probe."""
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / name
     path.write_text(text.replace("ANSWER", "".join(line + "\\n" for line in answer)))
@@ -115,24 +112,68 @@ def test_it_starts_through_links_and_from_a_folder_that_cant_be_written(
     program.chmod(0o755)
 
 
-def test_a_wrong_call_or_an_incomplete_copy_is_told(program):
+def test_a_wrong_call_or_an_incomplete_copy_is_reported(program):
     for arguments in (["--foo"], ["--help", "--demo"], [""]):
         code, out, err = launch(program, *arguments)
         assert (code, out) == (100, b"") and b"\nusage: bash leoronic" in err
     (program / "comrade.py").unlink()
     code, _, err = launch(program)
-    assert code == 111 and b"comrade.py can't be read; copy the whole folder" in err
+    assert code == 111 and b"comrade.py; copy the whole folder" in err
 
 
 def test_a_verb_is_the_utility_of_that_name(program):
     with open(str(program / "leoronic_utilities"), "a") as file:
         file.write('leoronic_say() { printf "%s|" "$-" "$@"; cat; return 7; }\n')
     assert launch(program, "say", "a b", "") == (7, b"hB|a b||", b"")
-    path = os.environ["PATH"]
-    for wrong, near in (("quee", b"get_queue"), ("add-task", b"add_task")):
-        code, out, err = launch(program, wrong, PATH=path)
-        assert (code, out) == (100, b"")
-        assert err.endswith(b"did you mean: leoronic %s\n" % near)
+
+
+def test_a_mistyped_verb_gets_a_suggestion(tmp_path):
+    env = {"PATH": os.environ["PATH"], "LEORONIC_HOME": str(tmp_path)}
+    for wrong, meant in (("quee", b"get_queue"), ("add-task", b"add_task")):
+        code, out, err = launch(CHECKOUT, wrong, **env)
+        assert (code, out) == (100, b"") and meant in err
+
+
+def test_help_needs_no_node(tmp_path):
+    env = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "LEORONIC_HOME": ""}
+    code, text, err = launch(CHECKOUT, "help", "run", **env)
+    assert (code, err) == (0, b"") and b"--send" in text
+    for option in ("--help", "-h"):
+        assert launch(CHECKOUT, "run", option, **env) == (0, text, b"")
+        assert b"LEORONIC_PORT" in launch(CHECKOUT, option, **env)[1]
+    script = "source ./leoronic_utilities; cd /; leoronic_run --help; leoronic_help run"
+    both = subprocess.check_output([BASH, "-c", script], cwd=str(CHECKOUT), env=env)
+    assert both == text * 2
+    assert b"get_queue" in launch(CHECKOUT, "help", **env)[1]
+    assert os.listdir(str(tmp_path)) == []
+
+
+def test_a_copy_with_windows_line_ends_works(tmp_path):
+    program = copy_program(tmp_path / "program")
+    for path in program.rglob("*"):
+        if path.is_file() and path.suffix in ("", ".py", ".bash"):
+            path.write_bytes(path.read_bytes().replace(b"\n", b"\r\n"))
+    with Member(program=program) as node:
+        script = 'leoronic_run echo a; bash "${0%_*}" run "echo b; exit 7"'
+        assert node.sh(script)[:2] == (7, b"a\nb\n")
+        assert "command not found" not in node.printed()
+
+
+def test_git_never_writes_windows_line_ends(tmp_path):
+    requires.programs("git")
+    for name in (".gitattributes", "leoronic"):
+        shutil.copy(str(CHECKOUT / name), str(tmp_path))
+    git = "git init -q; git add .; rm leoronic; git -c core.autocrlf=true checkout -q ."
+    subprocess.run(git, shell=True, cwd=str(tmp_path), check=True)
+    assert b"\r" not in (tmp_path / "leoronic").read_bytes()
+
+
+def test_without_psutil_nothing_is_said_or_fetched(program, tmp_path):
+    venv = tmp_path / "venv"
+    subprocess.run([PYTHON, "-m", "venv", "--without-pip", str(venv)], check=True)
+    code, _, err = launch(program, LEORONIC_PYTHON=str(venv / "bin/python"))
+    assert (code, err) == (0, b"")
+    assert not (tmp_path / "state dir").exists()
 
 
 def test_a_signal_that_was_ignored_stays_ignored():
@@ -171,24 +212,19 @@ def test_in_the_background_it_keeps_no_descriptor_of_its_caller():
         node.close()
 
 
-def test_the_first_python_that_will_do_is_taken(program, tmp_path):
+def test_the_first_suitable_python_is_used(program, tmp_path):
     bin_ = tmp_path / "b in"
     path = "%s:/usr/bin:/bin" % bin_
-    fake(bin_, "python3", "is Python 3.5", "yes", "")
+    fake(bin_, "python3", "is Python 3.5", "")
     fake(bin_, "python3.13", text="#!/bin/sh\necho not installed >&2; exit 127\n")
-    fake(bin_, "python3.11", "ok", "yes", str(fake(tmp_path, "real python")))
+    fake(bin_, "python3.11", "ok", str(fake(tmp_path, "real python")))
     start = "%s -ES -W ignore -X utf8 %s/node/__init__.py comrade\n"
     code, out, err = launch(program, PATH=path)
     assert (code, err) == (0, b"")
     assert out.decode() == start % (tmp_path / "real python", program)
-    # That of the private environment goes first, if it is whole.
-    venv = fake(tmp_path / "state dir/venv/bin", "python", "ok", "yes", "")
-    assert launch(program, PATH=path)[1].startswith(bytes(venv))
-    fake(venv.parent, "python", "ok", "", "")
-    assert launch(program, PATH=path)[1].startswith(bytes(tmp_path / "real python"))
 
 
-def test_every_python_around_is_judged_by_its_version(program):
+def test_every_installed_python_is_judged_by_its_version(program):
     pyenv = (Path.home() / ".pyenv/versions").glob("*/bin/python")
     for python in [*map(str, pyenv), "/usr/bin/python2", "/nowhere"]:
         ask = [python, "-c", "import sys; print(sys.version_info >= (3, 7))"]
@@ -207,19 +243,19 @@ def test_where_python_is_missing_the_package_manager_is_offered(
     text = launcher.read_text().replace("/usr/bin/python3", "/no/python3")
     launcher.write_text(text.replace("EUID", user))
     bin_ = tmp_path / "bin"
-    fake(bin_, "get", "ok", "yes", "")
+    fake(bin_, "get", "ok", "")
     install = '#!/bin/sh\n[ "$1" = update ] || cp "${0%/*}/get" "${0%/*}/python3"\n'
     fake(bin_, "apt-get", text=install)
     fake(bin_, "sudo", text='#!/bin/sh\nexec "$@"\n')
     for name in ("readlink", "cp", "sh"):
         (bin_ / name).symlink_to(shutil.which(name) or "/")
-    line = b"apt-get update; apt-get install -y python3 python3-psutil"
+    line = b"apt-get update; apt-get install -y python3"
     code, out, err = launch(program, PATH=str(bin_))  # without a terminal
     assert b"Python 3.7 or newer is needed, with sqlite3; found none\n" in err
     if user == "0":  # at once
         assert (code, out.startswith(bytes(bin_ / "python3"))) == (0, True)
         return
-    assert (code, out) == (111, b"") and err.endswith(b"by: sudo sh -c '%s'\n" % line)
+    assert (code, out) == (111, b"") and err.endswith(b"with: sudo sh -c '%s'\n" % line)
     for answer, expected in ((b"n\n", 111), (b"\n", 0)):
         ours, theirs = pty.openpty()
         os.write(ours, answer)
@@ -228,44 +264,5 @@ def test_where_python_is_missing_the_package_manager_is_offered(
         code = subprocess.call(command, env=env, stdin=theirs, stderr=theirs)
         assert code == expected
         told = b""
-        while b"install it now, by: sudo" not in told:
+        while b"install it now with: sudo" not in told:
             told += os.read(ours, 10000)
-
-
-FETCHER = r"""#!/bin/sh
-# Has no psutil; writes down what it is asked to do and does it as if it were Python
-case "$*" in
-*import*) printf 'ok\n\n\n'; exit ;;
-*comrade*) mkdir -p "$LEORONIC_HOME"; echo up; exit ;;
-esac
-echo "$*" >>"$NOTES"
-for last; do :; done
-case "$*" in
-*"-m venv"*) mkdir -p "$last/lib/python3.9/site-packages" ;;
-*) $THEN ;;
-esac
-"""
-
-
-@pytest.mark.parametrize("then", ["true", "false", "sleep 60"])
-def test_psutil_is_fetched_once_beside_the_comrade_and_for_10_s_at_most(
-    then, program, tmp_path
-):
-    state, notes = tmp_path / "state dir", tmp_path / "notes"
-    python = fake(tmp_path, "python3", text=FETCHER)
-    env = {"PATH": os.environ["PATH"], "NOTES": str(notes), "THEN": then}
-    env["LEORONIC_PYTHON"] = str(python)
-    code, out, err = launch(program, **env)  # with discovery off: never
-    assert (code, out, err.count(b"\n")) == (0, b"up\n", 1)
-    assert b"psutil is not installed; starting without it" in err
-    assert os.listdir(str(state)) == []
-    for _ in range(2):
-        began = time.monotonic()
-        assert launch(program, LEORONIC_DISCOVERY="on", **env)[:2] == (0, b"up\n")
-        assert time.monotonic() - began < 5  # not held up
-        while processes_of(state):
-            assert time.monotonic() - began < 10.5
-            time.sleep(0.05)
-        left = ["venv", "venv-tried"] if then == "true" else ["venv-tried"]
-        assert sorted(os.listdir(str(state))) == left
-        assert notes.read_text().count("\n") == 2

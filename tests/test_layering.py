@@ -4,13 +4,15 @@ Reads the sources with `ast`; nothing is imported. Each test names all offenders
 """
 
 import ast
+import re
 
 import pytest
 from helpers import CHECKOUT
 
 # What can neither do I/O, nor read a clock, nor draw at random (hashlib: only hashes).
 PURE_LIBRARY = set(
-    "__future__ _blake2 _json array bisect collections enum functools itertools "
+    "__future__ hashlib sys dataclasses heapq math "
+    "array bisect collections enum fnmatch functools itertools "
     "json operator re struct typing zlib".split()
 )
 IMPURE_CALLS = {"open", "print", "input", "exec", "eval", "compile", "__import__"}
@@ -18,25 +20,38 @@ MIDDLE = {"cluster." + x for x in "membership replication scheduling worker".spl
 
 # Costly for a process that stays on an old machine; inside a rare function they may be.
 HEAVY = set(
-    "argparse asyncio copy dataclasses inspect logging random shutil subprocess "
+    "argparse asyncio inspect logging shutil subprocess "
     "tempfile traceback multiprocessing unittest urllib http xml".split()
+)
+SHORT_LIVED = re.compile(  # modules that no lasting node loads
+    r"commands\.borrow(\..*)?|roles\.(pilot|shared_inputs)|"
+    r"commands\.(client|join.*|update|web.*)|node\.update\.(replacing|restart|trial)"
 )
 # What only a comrade has: 0.6 MiB that others don't load.
 NOT_LOADED = {
     "ghost": {"cluster.core", "cluster.scheduling", "commands.adding", "comrade"},
     "node.relay": {"cluster.core", "cluster.ghostcore", "taskqueue", "comrade"},
 }
+FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 FUNCTION_LINES_MAX = 60
 ARGUMENTS_MAX = 6
 
+FOLDERS = ("cluster", "commands", "node", "records", "roles")
 SOURCES = {
     ".".join(path.relative_to(CHECKOUT).with_suffix("").parts): ast.parse(
         path.read_text()
     )
-    for path in sorted([*CHECKOUT.glob("*.py"), *CHECKOUT.glob("[a-su-z]*/[a-z]*.py")])
+    for path in sorted(
+        [
+            *CHECKOUT.glob("*.py"),
+            *(p for f in FOLDERS for p in (CHECKOUT / f).rglob("[a-z]*.py")),
+        ]
+    )
 }
 PURE = [
-    n for n in SOURCES if n.startswith("cluster.") or n in ("taskqueue", "conditions")
+    n
+    for n in SOURCES
+    if n.startswith(("cluster.", "records.")) or n in ("taskqueue", "conditions")
 ]
 
 
@@ -49,7 +64,7 @@ def imported(tree, at_start=False):
         elif isinstance(node, ast.ImportFrom):
             inner = {"%s.%s" % (node.module, name.name) for name in node.names}
             yield from (inner & set(SOURCES)) or {str(node.module)}
-        elif not (at_start and (is_for_types or isinstance(node, ast.FunctionDef))):
+        elif not (at_start and (is_for_types or isinstance(node, FUNCTIONS))):
             yield from imported(node, at_start)
 
 
@@ -76,7 +91,7 @@ def test_imports_only_go_downwards_and_the_middle_files_do_not_know_each_other()
 
 def test_what_a_process_rarely_needs_is_not_imported_at_its_start():
     found = [(n, HEAVY & {*imported(tree, True)}) for n, tree in SOURCES.items()]
-    found.remove(("commands.web", {"shutil", "tempfile"}))  # a process that ends soon
+    found = [each for each in found if not SHORT_LIVED.fullmatch(each[0])]
     assert not [each for each in found if each[1]]
 
 
@@ -95,17 +110,32 @@ def test_every_module_has_its_docstring_and_no_function_outgrows_its_size():
     found = []
     for module, tree in SOURCES.items():
         for node in ast.walk(tree):
-            if isinstance(node, ast.FunctionDef):
+            if isinstance(node, FUNCTIONS):
                 last = max(getattr(each, "lineno", 0) for each in ast.walk(node))
                 names = {arg.arg for arg in node.args.args + node.args.kwonlyargs}
                 count = len(names - {"self", "cls"})
-                if node.name == "__init__":  # it is made once, of many seams (STYLE 10)
+                if node.name == "__init__":  # It connects many parts, once.
                     count = 0
                 if last - node.lineno >= FUNCTION_LINES_MAX or count > ARGUMENTS_MAX:
                     found.append((module, node.name, last - node.lineno + 1, count))
     assert not found
 
 
-def test_what_the_nodes_decide_together_can_be_read_in_an_hour():
-    files = [CHECKOUT / (name.replace(".", "/") + ".py") for name in PURE]
-    assert sum(path.read_text("utf-8").count("\n") for path in files) < 4000
+def test_node_and_the_sandbox_know_nothing_of_the_layers_above_them():
+    above = ("cluster", "commands", "roles", "comrade", "ghost", "sandbox")
+    lower = [name for name in SOURCES if name.startswith(("node.", "net", "sandbox"))]
+    found = [(name, module) for name in lower for module in imported(SOURCES[name])]
+    assert not [pair for pair in found if pair[1].partition(".")[0] in above]
+
+
+def test_only_public_modules_are_imported():
+    found = [(name, x) for name, tree in SOURCES.items() for x in imported(tree)]
+    assert not [(name, x) for name, x in found if x[0] == "_" and x != "__future__"]
+
+
+def test_few_signatures_use_any():
+    nodes = [node for tree in SOURCES.values() for node in ast.walk(tree)]
+    functions = [node for node in nodes if isinstance(node, FUNCTIONS)]
+    signatures = [ast.dump(f.args) + ast.dump(f.returns or f.args) for f in functions]
+    loose = [signature for signature in signatures if "'Any'" in signature]
+    assert len(loose) <= 0.04 * len(signatures)

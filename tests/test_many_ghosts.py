@@ -35,5 +35,5 @@ def test_two_hundred_ghosts_run_each_task_once_and_move_when_their_clairvoyant_d
             took("their clairvoyant dies: all moved", seconds, 10)
             many.go_on(2)
             states = second.states().values()
-            until("all done", lambda: set(states) == {"done"}, 20)
+            until("all done", lambda: set(states) == {"done"})
             assert len(many.started) == len(set(many.started)) == TASKS

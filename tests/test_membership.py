@@ -3,7 +3,8 @@
 import pytest
 
 from cluster import membership
-from cluster.membership import PROMISE_S, TERM_MAX, Membership
+from cluster.frames import MEMBERS_MAX, TERM_MAX, first_facts
+from cluster.membership import PROMISE_S, Membership
 
 A, B, C, D = (letter * 16 for letter in "abcd")
 GHOST, F = "e" * 16, "f" * 16
@@ -11,7 +12,7 @@ OFFER = dict(
     name="old9", address="10.0.0.9", cores=2, memory=1 << 30, tags=[], holds=[]
 )
 OFFER.update(free_memory=None, free_disk=1 << 30, draining=False, stuck="", whole=False)
-OFFER.update(awaits=[])
+OFFER.update(awaits=[], paused="", lease=0, version="1.2")
 
 
 def process(node, n=1):
@@ -21,8 +22,7 @@ def process(node, n=1):
 
 def facts(node, **more):
     """Make what a comrade tells of itself."""
-    told = dict(OFFER, id=node, writer=process(node), starts=1, **membership.ALONE)
-    return dict(told, **more)
+    return {**first_facts(OFFER, node, process(node), 1), **more}
 
 
 def led(term, node):
@@ -37,8 +37,7 @@ class View(Membership):
         """Let c be linked with it, others be behind c, and all promise."""
         self.now = 100.0
         self.sent = []
-        super().__init__(node, process(node), 1, self)
-        self.tell(**OFFER)
+        super().__init__(first_facts(OFFER, node, process(node), 1), self)
         self.refresh()
         self.said = {}  # what each node told last
         ids = dict(zip("abcdf", (A, B, C, D, F)))
@@ -54,6 +53,9 @@ class View(Membership):
 
     def is_due(self, at):
         return at <= self.now
+
+    def turn_by(self, at):
+        pass
 
     def link(self, peer, n=1):
         self.on_link(peer, process(peer, n))
@@ -200,7 +202,7 @@ def test_who_promises_nothing_is_cut_off():
 
 def test_nodes_that_somebody_makes_up_are_bounded():
     view = View(c="a")
-    for n in range(membership.MEMBERS_MAX - 1):
+    for n in range(MEMBERS_MAX - 1):
         view.members["%016x" % n] = facts("%016x" % n)
     view.hear(B)
     assert B not in view.members

@@ -15,23 +15,31 @@ from contextlib import suppress
 import figures
 import pytest
 from desk import Desk
-from helpers import COOKIE, free_port, memory_of, until
+from figures import took
+from helpers import COOKIE, PATIENCE_S, free_port, memory_of, until
 from nodes import Member, await_component, await_equal
 from test_membership import facts
 from test_taskqueue import MALFORMED
 
 import net
-from cluster.membership import TERM_MAX
-from net import KINDS, Closed, Codec, End, Hello, Link
-from node import loop
-from node.discovery import STRANGERS_MAX, bound
-from taskqueue import NUMBER_MAX, Needs, canonical, encode_needs
+from cluster.frames import TERM_MAX
+from net import Link
+from node import loop, wire
+from node.beacons import bound
+from node.discovery import STRANGERS_MAX
+from node.wire import KINDS, Closed, Codec, End, Hello
+from records.checks import canonical
+from records.encoding import encode_needs
+from records.keys import NUMBER_MAX
+from records.record import Needs
 
 SECRET = COOKIE.strip().encode("ascii")
 ALICE = Hello("00000000000000aa", "aaaaaaaaaaaaaaaa")
 BOB = Hello("00000000000000bb", "bbbbbbbbbbbbbbbb")
 GHOST = Hello("cccccccccccccccc", "cccccccccccccccc")
-HANDSHAKE = 2 * (net.HELLO.size + net.PROOF_BYTES)
+ANSWER = wire.HELLO.size + wire.ACCEPTED_BYTES
+CHOICE = wire.FINGERPRINT_BYTES + wire.PROOF_BYTES
+HANDSHAKE = wire.HELLO.size + ANSWER + CHOICE + wire.PROOF_BYTES
 
 
 # --- the codec ------------------------------------------------------------------------
@@ -47,11 +55,16 @@ class Pair:
             message, one.out = one.out, b""
             self.said.append(message)
             try:
-                for byte in change(message)[: other.needs]:
+                for byte in change(message) if 1 - n % 2 not in self.closed else b"":
                     assert other.peer is None
                     other.feed(bytes([byte]))
             except Closed as closed:
                 (self.closed[1 - n % 2],) = closed.args
+
+
+def feed(end, data):
+    for byte in data:
+        end.feed(bytes([byte]))
 
 
 def client(cookie=SECRET, me=ALICE):
@@ -72,7 +85,7 @@ def test_frames_cut_anywhere_come_out_as_they_went_in():
             said = {"n": n, "text": "é\0" * luck.randrange(900)}
             frames.append((luck.choice(KINDS), said))
         frames[0][1]["body"] = os.urandom(luck.randrange(70000))
-        data = b"".join(alice.seal(kind, net.encode(said)) for kind, said in frames)
+        data = b"".join(alice.seal(kind, wire.encode(said)) for kind, said in frames)
         heard = []
         while data:
             size = luck.choice((1, 7, 1000, 100000))
@@ -92,11 +105,11 @@ def test_frames_not_in_order_once_and_whole_end_the_link(how):
 
 
 def test_what_is_too_long_or_no_object_is_refused_at_both_ends():
-    for length in (net.FRAME_BYTES_MAX + 1, 0xFFFFFFFF):
+    for length in (wire.FRAME_BYTES_MAX + 1, 0xFFFFFFFF):
         with pytest.raises(Closed):
-            Pair(client(), server()).ends[1].feed(net.HEAD.pack(length, 3))
+            Pair(client(), server()).ends[1].feed(wire.HEAD.pack(length, 3))
     with pytest.raises(ValueError):
-        net.encode({"text": "x" * net.FRAME_BYTES_MAX})
+        wire.encode({"text": "x" * wire.FRAME_BYTES_MAX})
     junk = [b"", b"[]", b"{", b"\xff", b'"x"', b"[" * 100000, b'{"a":' * 100000, b"1 2"]
     for payload in junk:
         alice, bob = Pair(client(), server()).ends
@@ -112,8 +125,7 @@ def test_only_equal_cookies_authenticate_and_both_ends_know_why_not():
         assert not (pair.ends[0].peer or pair.ends[1].peer)
         assert SECRET not in b"".join(pair.said)
     impostor = client(b"another")  # has read the fingerprint on the LAN
-    impostor._cluster, impostor._hello = client()._cluster, client()._hello
-    impostor.out = impostor._hello
+    impostor._cookies = {wire.fingerprint(SECRET): b"another"}
     pair = Pair(impostor, server())
     assert pair.closed[1] is End.WRONG_COOKIE and pair.said[3] == b""
 
@@ -133,13 +145,14 @@ def test_whatever_is_changed_or_replayed_in_a_handshake_opens_nothing():
 
         one, other = Pair(client(), server(), change).ends
         # At last only the server may know the client.
-        assert not one.peer and (at >= HANDSHAKE - net.PROOF_BYTES or not other.peer)
+        assert not one.peer and (at >= HANDSHAKE - wire.PROOF_BYTES or not other.peer)
     for end, said in ((server(), good.said[::2]), (client(), good.said[1::2])):
         with pytest.raises(Closed):  # overheard; and its own words, reflected
-            end.feed(said[0]), end.feed(said[1])
+            feed(end, b"".join(said))
     mirrored = client()
     with pytest.raises(Closed, match="WRONG_COOKIE"):
-        mirrored.feed(mirrored.out), mirrored.feed(mirrored.out)
+        feed(mirrored, mirrored.out + good.said[1][wire.HELLO.size :])
+        feed(mirrored, mirrored.out[-wire.PROOF_BYTES :])
 
 
 def test_who_is_no_peer_is_told_apart():
@@ -151,7 +164,7 @@ def test_who_is_no_peer_is_told_apart():
     assert Pair(client(me=GHOST), server()).ends[1].peer == GHOST
     for junk in (b"GET / HTTP/1.1\r\n", b"\0", b"leoronic\0\5"):
         with pytest.raises(Closed, match="NOT_OURS"):
-            server().feed((junk * net.HELLO.size)[: net.HELLO.size])
+            server().feed((junk * wire.HELLO.size)[: wire.HELLO.size])
 
 
 # --- links ----------------------------------------------------------------------------
@@ -277,7 +290,7 @@ def test_a_peer_that_reads_nothing_costs_a_bounded_queue(ends):
 
 def heard_until_closed(sock):
     """Give what the other end says until it closes."""
-    sock.settimeout(5)
+    sock.settimeout(PATIENCE_S)
     heard = b""
     with suppress(ConnectionError):
         for data in iter(lambda: sock.recv(4096), b""):
@@ -357,7 +370,7 @@ def connect(port, own):
 
 
 @pytest.mark.parametrize("sources", [1, 250], ids=["of one", "of 250"])
-def test_silent_connections_and_drips_keep_no_good_peer_out_62(pair, sources):
+def test_silent_connections_and_drips_keep_no_good_peer_out(pair, sources):
     port, pid = pair[0].port, pair[0].pid
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(limits[1], 2500), limits[1]))
@@ -369,7 +382,7 @@ def test_silent_connections_and_drips_keep_no_good_peer_out_62(pair, sources):
         socks.append(connect(port, "127.13.1.1"))
         for sock in socks:
             with suppress(OSError):
-                sock.send(net.MAGIC[:1])
+                sock.send(wire.MAGIC[:1])
 
     try:
         for n in range(3):
@@ -388,13 +401,13 @@ def test_silent_connections_and_drips_keep_no_good_peer_out_62(pair, sources):
 
 def test_strangers_learn_nothing_and_are_let_go_in_three_seconds(pair):
     began, hello = time.monotonic(), client().out
-    said = [b"", b"GET / HTTP/1.1\r\n\r\n", hello[:20], hello, hello + bytes(32)]
+    said = [b"", b"GET / HTTP/1.1\r\n\r\n", hello[:20], hello, hello + bytes(CHOICE)]
     socks = [socket.create_connection((ONE, pair[0].port)) for _ in said]
     for sock, data in zip(socks, said):
         sock.sendall(data)
     heard = [len(heard_until_closed(sock)) for sock in socks]
-    assert heard == [0, 0, 0, net.HELLO.size, net.HELLO.size]
-    assert time.monotonic() - began < net.HANDSHAKE_S + 2
+    assert heard == [0, 0, 0, ANSWER, ANSWER]
+    took("strangers are let go", time.monotonic() - began, net.HANDSHAKE_S)
 
 
 @pytest.fixture
@@ -414,7 +427,7 @@ def task(**changed):
 def test_poison_records_are_set_aside_and_the_others_of_their_frame_taken(pair, mad):
     lost = {f"99.{TERM_MAX}.{W}.{NUMBER_MAX}": [W, NUMBER_MAX, 2, {"at": 1e12}]}
     high = [task(o=NUMBER_MAX, c="echo high"), task(runs=lost, c="echo lost", at=-1e12)]
-    records = [task(c="echo sound"), *MALFORMED[:-6], None, *high]
+    records = [task(c="echo sound"), *MALFORMED[:-6], *high]
     mad.say("RECORDS", {"n": 1, "r": records})
     mad.say("PURGED", {"n": 2, "w": {W: [[1, NUMBER_MAX]]}})
 

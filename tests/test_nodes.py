@@ -6,11 +6,12 @@ import socket
 import pytest
 from desk import Desk
 from haunts import Haunted
-from helpers import until
+from helpers import PATIENCE_S, until
 from nodes import Cluster
 
-from commands.control import width_of
-from commands.nodes import NODE_HEADS, findings
+from commands.doctor import findings
+from commands.layout import width_of
+from commands.nodes import HEADINGS
 
 
 @pytest.fixture
@@ -24,12 +25,12 @@ def test_nodes_are_a_table_or_json(desk):
     clients = desk.client("nodes"), desk.client("nodes", "--json")
     desk.advance(1)
     (head, line), whole = (client.answer.lines for client in clients)
-    assert head.split() == NODE_HEADS
+    assert head.split() == HEADINGS
     assert line.split()[:5] == ["127.0.0.2", "old1", "comrade", "ready", "3/4"]
     assert line.split()[7:] == ["1", "big", "gpu"]
     (node,) = json.loads("".join(whole))
     names = "address name role state cores cores_free memory_free disk_free running "
-    assert list(node) == (names + "tags clairvoyant").split()
+    assert list(node) == (names + "tags clairvoyant version paused").split()
     assert (node["cores_free"], node["disk_free"] >> 20) == (3, 100 * 1024 - 1)
 
 
@@ -46,9 +47,41 @@ def test_tags_are_added_and_taken_away_and_a_wrong_one_changes_nothing(desk):
 def test_a_drained_node_takes_no_new_task_until_it_is_undrained(desk, name):
     assert desk.ask("drain", *name).code == 0
     text = desk.add()
-    assert not desk.started and "it is draining" in desk.ask("why", text).lines[1]
+    assert not desk.started and "the node is draining" in desk.ask("why", text).lines[1]
     assert desk.ask("undrain", *name).code == 0 and desk.started
     assert "there is no node x. See: leoronic_nodes" in desk.ask("drain", "x").err[0]
+
+
+def test_a_paused_node_says_why_in_nodes_top_and_why(desk):
+    desk.core.pausing.pause(None)
+    desk.settle()
+    why = desk.core.executor.offer["paused"]
+    task = desk.add()
+    shown = [desk.client(verb, tty="1") for verb in ("nodes", "top")]
+    piped = desk.client("nodes")
+    desk.advance(0.5)
+    assert why and all(f"  paused: {why}" in x.answer.out.decode() for x in shown)
+    assert len(piped.answer.lines) == 2 and piped.answer.lines[1].split()[3] == "paused"
+    assert piped.answer.err == [f"leoronic: old1 is paused: {why}"]
+    assert f"old1: it is paused ({why})" in desk.ask("why", task).lines[1]
+
+
+def test_drain_waits_for_running_tasks_or_returns_124_and_keeps_draining(desk):
+    task = desk.add()
+    hasty, patient = (desk.client("drain", "--timeout", t) for t in ("10", "1h"))
+    desk.advance(9.9)
+    assert hasty.answer.code is None
+    desk.advance(0.2)
+    assert hasty.answer.code == 124 and "1 task still running" in hasty.answer.err[0]
+    assert patient.answer.code is None and desk.core.executor.offer["draining"]
+    desk.end(task)
+    desk.advance(2)
+    assert patient.answer == (0, b"", [], [])
+
+
+def test_a_wrong_timeout_drains_nothing(desk):
+    assert desk.ask("drain", "--timeout", "soon").code == 2
+    assert not desk.core.executor.offer["draining"]
 
 
 def test_the_live_view_fits_the_screen_and_is_drawn_each_second(desk):
@@ -63,7 +96,7 @@ def test_the_live_view_fits_the_screen_and_is_drawn_each_second(desk):
     assert lines[0] == "40 tasks: 36 waiting, 4 running"
     assert [lines[n].split()[0] for n in (2, 3, 5)] == ["ADDRESS", "127.0.0.2", "ID"]
     assert lines[6].split()[:2] == ["1-aaaaaaaa", "running"]
-    assert len(desk.ask("top").lines) == 6 + 28
+    assert len(desk.ask("top").lines) == 6 + 28 + 1
 
 
 def node(number):
@@ -78,15 +111,27 @@ def node(number):
 @pytest.mark.parametrize(
     "name, value, text, remedy",
     [
-        ("wall", ..., "it doesn't answer", "ping -c 3 10.0.0.1"),
+        ("wall", ..., "it does not answer", "ping -c 3 10.0.0.1"),
         ("hears", ["id2"], "no link with old3", "on old1: nc -vz 10.0.0.3 7117"),
-        ("version", "0.9", "its Leoronic is 0.9, others have 1.0", "copy the newer"),
+        ("version", "0.9", "Leoronic 0.9 is behind old2's 1.0", "copy the newer"),
         ("ahead", 7200.0, "its clock is 2h00m ahead of old3's", "on old1: sudo date"),
+        ("problems", [["a database was set aside", "ls"]], "was set aside", "ls"),
+        (
+            "undelivered",
+            {"t": "t: full"},
+            "1 task were not delivered",
+            "leoronic_get t",
+        ),
         ("stuck", "it is read-only", "takes no task: it is read-only", "dmesg"),
-        ("failing_runs", ["old1"], "its last runs failed", "leoronic_drain old1"),
+        ("failing_runs", ["old1"], "its recent runs failed", "leoronic_drain old1"),
         ("never", {"t": "p failed"}, "1 task can't start, such as t: p", "why t"),
-        ("failing", [["10.0.0.9", "refused"]], "9: nothing listens", "bash leo"),
-        ("strange", {"10.0.0.9": "it is old; update"}, "no node of this", "update"),
+        (
+            "failing",
+            [["10.0.0.9", "refused"]],
+            "9: Leoronic is not running",
+            "bash leo",
+        ),
+        ("strange", {"10.0.0.9": "it is old; update"}, "not a node of this", "update"),
     ],
 )
 def test_each_problem_is_told_once_with_what_mends_it(name, value, text, remedy):
@@ -97,6 +142,11 @@ def test_each_problem_is_told_once_with_what_mends_it(name, value, text, remedy)
     assert not list(findings(nodes[1], nodes))
     ((said, typed),) = findings(nodes[0], nodes)
     assert text in said and remedy in typed
+
+
+def test_versions_are_compared_as_numbers():
+    old, new = dict(node(1), version="1.9"), dict(node(2), version="1.10")
+    assert len(findings(old, [old, new])) == 1 and not findings(new, [old, new])
 
 
 def test_the_one_wrong_clock_is_told_of_whoever_asks_and_of_two_neither():
@@ -116,7 +166,7 @@ def test_a_real_cluster_is_well_until_one_is_killed_and_can_be_stopped_at_once()
             told = first.sh("leoronic_doctor", env=env)
             assert told == (0, b"3 nodes, all is well\n", b"")
         assert first.sh(f"leoronic_stop {ghost.address}") == (0, b"", b"")
-        assert ghost.process.wait(5) == 0
+        assert ghost.process.wait(PATIENCE_S) == 0
         second.kill9()
         until("lost", lambda: first.members()[second.address]["state"] == "lost")
         code, out, err = first.sh("leoronic_doctor")
@@ -124,7 +174,7 @@ def test_a_real_cluster_is_well_until_one_is_killed_and_can_be_stopped_at_once()
         second.start()
         until("ready", lambda: first.members()[second.address]["state"] == "ready")
         assert first.sh("leoronic_stop all") == (0, b"", b"")
-        assert second.process.wait(5) == first.process.wait(5) == 0
+        assert second.process.wait(PATIENCE_S) == first.process.wait(PATIENCE_S) == 0
 
 
 def test_an_address_that_a_comrade_has_left_is_not_dialled_for_ever():
@@ -141,6 +191,6 @@ def test_an_address_that_a_comrade_has_left_is_not_dialled_for_ever():
         with socket.socket() as left:
             left.bind(old)
             left.listen(5)
-            left.settimeout(5)
+            left.settimeout(PATIENCE_S)
             with pytest.raises(socket.timeout):
                 left.accept()

@@ -9,8 +9,10 @@ from desk import Desk, task
 from helpers import cpu_s
 
 import conditions
-from commands.queue import FIELDS, FOLLOW_S, HEADS
-from taskqueue import Phase, canonical
+from commands.output import POLL_MAX_S
+from commands.queue import FIELDS, HEADINGS
+from records.checks import canonical
+from records.record import Phase
 
 
 @pytest.fixture
@@ -62,7 +64,7 @@ def test_a_name_means_the_tasks_last_added_under_it(desk):
     assert desk.states()[1:] == ["deleted", "deleted"] != desk.states()[:2]
 
 
-def test_json_and_csv_have_the_fields_of_the_contract_and_the_same_content(mixed):
+def test_json_and_csv_have_the_same_fields_and_the_same_content(mixed):
     command = 'x,"y"\r\n\udcffz'
     mixed.add(command, "--priority", "3", CONDITIONS="worker:tag g;worker:tag h")
     found = rows(mixed)
@@ -88,7 +90,7 @@ def test_json_and_csv_have_the_fields_of_the_contract_and_the_same_content(mixed
 def test_the_table_has_its_columns_and_is_harmless(mixed):
     mixed.add("echo '\x1b[2J'\nrm \udcff" + "x" * 99, ID="evil")
     head, *lines = mixed.ask("get_queue").lines
-    assert head.split() == HEADS
+    assert head.split() == list(HEADINGS)
     assert lines[0].split() == "t-done done old1 5s 1 0 echo done".split()
     assert lines[1].split() == "t-failed failed old1 5s 1 7 echo failed oh no".split()
     assert "echo '\\x1b[2J'\\nrm \\udcff" + "x" * 99 in lines[5]
@@ -100,7 +102,7 @@ def test_a_terminal_shows_what_is_open_and_the_last_that_are_over(mixed):
         mixed.add("x" * 99, ID=f"n{n}")
         mixed.ask("del_task", f"n{n}")
     shown = mixed.ask("get_queue", columns="60", tty="1").lines
-    assert len(shown) == 1 + 2 + 20 + 2 and max(map(len, shown)) == 60
+    assert len(shown) == 1 + 2 + 1 + 20 + 2 and max(map(len, shown)) == 60
     assert "t-running" in "".join(shown) and "t-done" not in "".join(shown)
     assert shown[-2] == ".. and 13 more: leoronic_get_queue all"
     assert shown[-1] == "35 tasks: 1 waiting, 1 running, 1 done, 1 failed, 31 deleted"
@@ -112,7 +114,7 @@ def test_a_state_chooses_its_tasks(mixed):
         assert [row["id"] for row in rows(mixed, state)] == ["t-" + state]
     for args in ("lost", "done failed", "--xml"):
         answer = mixed.ask("get_queue", *args.split())
-        assert answer.code == 2 and "Type: leoronic_get_queue [--json" in answer.err[0]
+        assert answer.code == 2 and "Usage: leoronic_get_queue [--json" in answer.err[0]
 
 
 def test_a_wait_ends_when_all_is_over_and_on_disk(mixed):
@@ -182,7 +184,7 @@ def test_time_is_up_after_the_timeout_and_not_before(mixed):
     mixed.advance(89.9)
     assert client.answer.code is None
     mixed.advance(0.2)
-    told = "leoronic: time is up: 2 of 3 tasks not finished"
+    told = "leoronic: timed out: 2 of 3 tasks not finished"
     assert client.answer == (124, b"", [told], [])
     assert "--timeout" in mixed.ask("wait", "--timeout", "soon").err[0]
 
@@ -216,10 +218,12 @@ def test_output_comes_byte_for_byte_or_it_is_said_who_has_it(mixed):
     assert mixed.ask("get_output", "t-done") == (0, b"\0\xff\n", [], [])
     assert mixed.ask("get_output", "t-failed", "--stderr") == (0, b"E 1\n", [], [])
     assert mixed.ask("get_output", "t-failed") == (0, b"", [], [])
-    assert "t-waiting hasn't run yet" in mixed.ask("get_output", "t-waiting").err[0]
+    assert (
+        "t-waiting has not started yet" in mixed.ask("get_output", "t-waiting").err[0]
+    )
     mixed.outputs = {}
     answer = mixed.ask("get_output", "t-done")
-    told = "old1, where t-done ran, doesn't give its output. Try later, or: leoronic_re"
+    told = "the output of t-done is not available from old1, where it ran. Try again"
     assert answer.code == 1 and told in answer.err[0]
 
 
@@ -231,7 +235,7 @@ def test_what_a_task_prints_comes_as_far_as_it_is_or_followed_to_its_end(desk):
     assert desk.ask("get_output", text) == (0, b"more than a piece", [], [])
     client = desk.client("get_output", "--follow", text)
     desk.advance(60)
-    assert len(desk.asked) < 60 / FOLLOW_S + 20
+    assert len(desk.asked) < 60 / POLL_MAX_S + 20
     desk.outputs["a"] = desk.live.pop(place) + b", last"
     late = desk.client("get_output", text)  # its output is being moved
     desk.settle()
@@ -239,7 +243,7 @@ def test_what_a_task_prints_comes_as_far_as_it_is_or_followed_to_its_end(desk):
     desk.end(text, 3, out=(23, "a"))
     desk.begin(text)  # the second try
     desk.live[(desk.run_of(text), "out")] = b"!"
-    desk.advance(FOLLOW_S)
+    desk.advance(POLL_MAX_S)
     assert client.answer.out == b"more than a piece, last!"
     assert "runs again" in client.answer.err[0]
     desk.outputs["b"] = b"!"
@@ -265,7 +269,7 @@ def test_an_output_that_was_lost_with_its_node_is_told(desk):
     desk.core.queue.merge([canonical({**lost, "runs": {f"1.1.{'c' * 16}.1": run}})])
     client = desk.client("get_output", "1-b")
     desk.advance(10)
-    assert client.answer.code == 1 and "Try later" in client.answer.err[0]
+    assert client.answer.code == 1 and "Try again later" in client.answer.err[0]
 
 
 def test_many_finished_tasks_of_a_name_hold_up_nobody(desk):
@@ -285,7 +289,7 @@ def test_tasks_are_deleted_wherever_they_are_and_finished_ones_are_told(mixed):
     run = mixed.run_of("t-running")
     answer = mixed.ask("del_task", "nope", "t-waiting", "t-done", "t-running")
     assert answer.code == 1 and len(answer.err) == 2
-    assert "t-done is done already. To forget it, type: leoronic_clean" in answer.err[1]
+    assert "t-done is already done. To remove it from the list, type" in answer.err[1]
     assert mixed.states() == ["done", "failed", "deleted", "deleted", "deleted"]
     assert mixed.kills[-1].run == run
 
@@ -293,7 +297,7 @@ def test_tasks_are_deleted_wherever_they_are_and_finished_ones_are_told(mixed):
 def test_deleting_all_wants_yes_and_is_answered_once_durable(desk):
     assert desk.ask("add_tasks", "1K 1 1K true '' '' x\n" * 400).code == 0
     answer = desk.ask("del_task", "all")
-    assert answer.code == 2 and "400 tasks, 1 of them running. If you" in answer.err[0]
+    assert answer.code == 2 and "400 tasks, 1 of them running. To con" in answer.err[0]
     desk.disk = "later"
     client = desk.client("del_task", "--yes", "all")
     desk.settle()
@@ -306,10 +310,30 @@ def test_deleting_all_wants_yes_and_is_answered_once_durable(desk):
 def test_what_is_finished_is_forgotten_but_for_what_is_waited_for(mixed):
     mixed.add(CONDITIONS="queue:after t-failed", ID="next")
     answer = mixed.ask("clean")
-    assert answer.code == 1 and "t-failed is kept" in answer.err[0]
+    assert answer.code == 1 and "t-failed was kept" in answer.err[0]
     assert mixed.states() == ["failed", "running", "waiting", "waiting"]
-    assert "t-running isn't over yet" in mixed.ask("clean", "t-running").err[0]
-    assert "t-done is over, and was forgotten" in mixed.ask("why", "t-done").err[0]
+    assert "t-running has not finished" in mixed.ask("clean", "t-running").err[0]
+    assert "t-done has finished and was removed" in mixed.ask("why", "t-done").err[0]
     mixed.ask("del_task", "next")
     assert mixed.ask("clean") == (0, b"", [], [])
     assert mixed.states() == ["running", "waiting"]
+
+
+def test_without_a_terminal_a_wait_logs_what_changed_every_few_seconds(desk):
+    for name in "abc":
+        desk.add(ID=name)
+    client = desk.client("wait")
+    desk.advance(1)
+    desk.end("a")
+    desk.advance(3)
+    assert client.answer.err == []
+    desk.advance(600)
+    assert client.answer.err == ["leoronic: 1/3 finished, 1 running"]
+
+
+def test_last_selects_the_youngest_of_a_state(mixed):
+    ids = lambda *args: [row["id"] for row in rows(mixed, *args)]  # noqa: E731
+    assert ids("--last", "2") == ["t-running", "t-waiting"]
+    assert ids("done", "--last=9") == ["t-done"] and ids("--last", "0") == []
+    for count in ("-1", "", "1.5", "٣"):
+        assert mixed.ask("get_queue", "--last", count).code == 2

@@ -1,13 +1,13 @@
 """Why a task waits and what became of it: each reason there is, told by a real core."""
 
 import pytest
-from desk import GIB, Desk, file, task
+from desk import GIB, Desk, task
 from test_membership import B, facts, process
 
 from cluster.scheduling import STREAK
 from commands.nodes import node_rows
-from commands.queue import reason
-from taskqueue import Phase
+from commands.reasons import reason
+from records.record import Phase
 
 
 @pytest.fixture
@@ -80,10 +80,14 @@ def test_tasks_that_wait_for_each_other_are_told_of_however_long_the_chain(desk)
 
 
 def test_files_that_are_not_here_are_named_and_who_has_them(desk):
-    desk.here = {"/a": file("a", "c"), "/b": file("b", "d")}
-    text = desk.add(FILES="/a;/b", CORES="2", CONDITIONS="worker:tag x")
-    desk.core.executor.files.discard("d" * 64)
-    assert "FILES: not at this node yet: /b; added at old1" in why(desk, text)
+    for name in "ab":
+        (desk.directory / name).write_text(name)
+    files = f"{desk.directory}/a;{desk.directory}/b"
+    text = desk.add(FILES=files, CORES="2", CONDITIONS="worker:tag x")
+    lacking = desk.records()[0].needs.files[1]
+    desk.core.executor.files.discard(lacking.digest)
+    expected = f"FILES: no reachable node has {lacking.name} yet; added at old1"
+    assert expected in why(desk, text)
 
 
 def test_tasks_that_are_alike_have_one_reason_and_others_their_own(desk):
@@ -98,9 +102,9 @@ def test_tasks_that_are_alike_have_one_reason_and_others_their_own(desk):
 @pytest.mark.parametrize(
     "name, value, expected",
     [
-        ("draining", True, "old2: it is draining"),
+        ("draining", True, "old2: the node is draining"),
         ("stuck", "its disk is full", "old2: its disk is full"),
-        ("failed", STREAK, "old2: its last runs failed, each of them"),
+        ("failed", STREAK, "old2: all its recent runs failed"),
     ],
 )
 def test_what_keeps_a_node_from_taking_it_is_said(desk, name, value, expected):

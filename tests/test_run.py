@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 from haunts import Haunted
-from helpers import copy_program
+from helpers import PATIENCE_S, copy_program
 from nodes import Cluster, await_component, until
 
 
@@ -56,7 +56,7 @@ def test_files_go_along_and_what_is_made_or_changed_comes_home(three, user, tmp_
     )
     code, out, err = user(line % far)
     assert (code, out) == (0, "in\nnew\nrun.sh\nsorted\n")
-    assert err == "leoronic: sends run.sh, in/a b.txt (57 bytes)\n"
+    assert err == "leoronic: sends run.sh, in/a b.txt, ./ (57 bytes)\n"
     assert names(tmp_path) == [
         *("in", "in/a b.txt", "new", "new/when", "run.sh", "sorted")
     ]
@@ -68,7 +68,7 @@ def test_files_go_along_and_what_is_made_or_changed_comes_home(three, user, tmp_
 def test_nothing_of_the_users_is_overwritten(user, tmp_path):
     (tmp_path / "x").write_text("first")
     script = "leoronic_run 'sleep 1; echo task >> x' & sleep 0.5; printf user > x; wait"
-    assert "x is there as x.1" in user(script)[2]
+    assert "the result is in x.1" in user(script)[2]
     assert (tmp_path / "x").read_text() == "user"
     assert (tmp_path / "x.1").read_text() == "firsttask\n"
     user("leoronic_map --no-send 'echo {} > y' -- 1 2 3")
@@ -135,7 +135,7 @@ def test_globs_and_whole_directories_go_along(user, tmp_path):
         (tmp_path / name).write_text(name + "\n")
     assert user("leoronic_run 'cat *.txt'")[1] == "a.txt\nb.txt\n"
     assert user("leoronic_run --send . 'cat */*.txt'")[1] == "d/c.txt\n"
-    assert "To send it along, add: --send d" in user("leoronic_run ls d")[2]
+    assert user("leoronic_run ls d")[1] == "c.txt\n"
 
 
 def test_programs_that_want_one_link_can_work_on_kept_names(user, tmp_path):
@@ -174,6 +174,7 @@ def test_a_node_without_its_directory_says_so_and_works_again_once_it_is_back():
 
 
 HANG = """
+import os, time
 def free_bytes(directory, _free=free_bytes):
     while os.path.exists(%r):
         time.sleep(0.1)
@@ -183,7 +184,7 @@ def free_bytes(directory, _free=free_bytes):
 
 def test_doctor_tells_of_a_directory_that_hangs_and_nobody_waits_for_it(tmp_path):
     program, hang = copy_program(tmp_path / "program"), tmp_path / "hang"
-    with open(str(program / "sandbox.py"), "a") as file:
+    with open(str(program / "node/running/disks.py"), "a") as file:
         file.write(HANG % str(hang))
     with Cluster(2, first=68) as cluster:
         first, second = cluster.nodes
@@ -192,7 +193,7 @@ def test_doctor_tells_of_a_directory_that_hangs_and_nobody_waits_for_it(tmp_path
         second.start()
         await_component(cluster.nodes)
         hang.write_text("")
-        doctor = lambda: first.sh("leoronic_doctor", timeout=20)[1]  # noqa: E731
+        doctor = lambda: first.sh("leoronic_doctor", timeout=PATIENCE_S)[1]  # noqa: E731
         until("it is told", lambda: b"no task: a disk doesn't answer" in doctor())
         assert len(first.ready()) == len(second.ready()) == 2
         task = first.add("echo elsewhere")
@@ -209,7 +210,7 @@ def test_ctrl_c_stops_it(three, user):
     )
     until("running", lambda: "running" in user("leoronic_get_queue running")[1])
     os.killpg(process.pid, signal.SIGINT)
-    process.wait(5)
+    process.wait(PATIENCE_S)
     until("deleted", lambda: "sleep 77" in user("leoronic_get_queue deleted")[1])
 
 
@@ -219,7 +220,7 @@ WRONG = {
     "leoronic_run --color true": "--color",
     "leoronic_run --name 'a b' true": "--name can't be",
     "leoronic_run --send ../x true": "--send can't be",
-    "leoronic_run --send none true": "--send can't have none: No such file",
+    "leoronic_run --send none true": "cannot --send none: No such file",
     "leoronic_run --after nobody true": "there is no task nobody",
     "leoronic_run --if queue:maybe true": "CONDITIONS can't have",
     "leoronic_map echo --": "there is nothing to add",
@@ -270,16 +271,20 @@ def test_results_wait_for_a_home_that_is_off_and_lost_ones_are_made_again(tmp_pa
         cluster.ledger.open_gate()
         until("done", lambda: second.state(id_) == "done")
         assert not (tmp_path / "n").exists()
-        assert b"its files aren't home yet" in second.sh("leoronic_clean")[2]
+        assert b"still on their way" in second.sh("leoronic_clean")[2]
         assert second.sh("leoronic_drain " + first.address)[0] == 1  # it hears nothing
         first.start()
         until("here", (tmp_path / "n").exists)
         assert len((tmp_path / "n").read_bytes()) > 1 << 20
 
         (tmp_path / "n").unlink()
-        id_ = first.sh("leoronic_add --on %s 'seq 1 300000 > n'" % third.address)[1]
-        id_ = id_.decode().strip()
+        cluster.ledger.gate.unlink()
+        # Another content: the first node still has the previous one.
+        words = line % (third.address, cluster.ledger.gate, "seq 2 300000 > n")
+        id_ = first.sh(words)[1].decode().strip()
+        until("running", lambda: second.state(id_) == "running")
         first.kill9()
+        cluster.ledger.open_gate()
         until("done", lambda: second.state(id_) == "done")
         third.kill9()
         (third.home / "files").rename(third.top / "lost")

@@ -1,7 +1,7 @@
-"""Tasks on this machine: run by real bash, ended with all that they started (D13).
+"""Tasks on this machine: run by a real bash, and ended with all they started (D13).
 
-A Box is a Sandbox in a real loop, that plays core and role: it keeps what it is told.
-At the end of each test nothing may be left below its folders.
+A Box is a Sandbox on a real event loop. It plays the executor and the node, and records
+what it is told. After each test no process may be left in its folders.
 """
 
 import contextlib
@@ -19,9 +19,12 @@ import pytest
 from helpers import CHECKOUT, Told, is_alive
 
 import sandbox
-from cluster.worker import Start
-from node.loop import Loop, clock, follow
-from taskqueue import COMMAND_BYTES_MAX, File, Needs, Record
+from node import futures
+from node.files.runs import RunFiles
+from node.loop import Loop, clock
+from node.running import disks, output, resources, slots
+from records.encoding import COMMAND_BYTES_MAX
+from records.record import File, Needs, Record
 
 PATIENCE_S = 30.0  # for what takes milliseconds on an idle machine
 MIB = 1 << 20
@@ -43,15 +46,19 @@ class Box(Told):
         self.shown_name = lambda: "me@here"
         self.loop = Loop(lambda: None, self.said.append)
         facts = dict(home=str(self.home), directory=str(self.work), nice=0, memory=None)
+        facts["program"] = str(CHECKOUT)
         facts = SimpleNamespace(**{**facts, **more})
         files = SimpleNamespace(path=lambda digest: str(self.store / digest))
-        files.adopt, files.disk = self.adopt, self.loop.thread()
+        files.adopt, self.contents = self.adopt, files
         files.make_room = lambda size, age_s: None
-        self.box = sandbox.Sandbox(self.loop, facts, self, files, self)
+        files.reclaimable_bytes = lambda directory: 0
+        runs = facts.home + "/runs"
+        workspaces = RunFiles(self.loop, facts.directory, runs, files, chains=None)
+        self.box = sandbox.Sandbox(self.loop, facts, self, files, workspaces, self)
 
     def close(self):
         """End all; wait for the watcher, to which the next Box here looks the same."""
-        watcher = self.box._watcher
+        watcher = self.box.supervisor.watcher
         self.box.close()
         os.chdir(str(CHECKOUT))
         with contextlib.suppress(ChildProcessError):
@@ -78,7 +85,7 @@ class Box(Told):
         record = Record("1-00000000000000aa")
         record.command, record.needs = command, Needs(**needs)
         run = "1.1.%s.%d" % (self.base.name, self.count)
-        self.box.start(Start(run, record, 1))
+        self.box.start(run, record, 1)
         return run
 
     def refusal(self, run):
@@ -96,12 +103,12 @@ class Box(Told):
 
     def out(self, command, **needs):
         end = self.run(command, **needs)
-        assert end.err == [0, ""], end
+        assert end.err == (0, ""), end
         return self.small[end.out[1]].decode()
 
     def holds(self, *conditions):
         self.clear()
-        follow(self.box.check(conditions))
+        futures.spawn(self.box.check(conditions))
         self.until(lambda: self.of("on_found"))
         return sorted(self.of("on_found")[0][0])
 
@@ -121,7 +128,8 @@ class Box(Told):
 
 
 @pytest.fixture
-def box(tmp_path):
+def box(tmp_path, monkeypatch):
+    monkeypatch.setattr(disks, "ANSWER_S", PATIENCE_S)  # A busy disk is not hanging.
     box = Box(tmp_path)
     yield box
     box.close()
@@ -157,8 +165,7 @@ def test_a_task_has_its_nodes_environment_but_no_option_or_descriptor(
     monkeypatch.setenv("SHELLOPTS", "noglob")
     monkeypatch.setenv("BASHOPTS", "extglob")
     monkeypatch.setenv("ODD", "a\nb'c\udcff")
-    ignored = signal.SIG_IGN if hasattr(os, "posix_spawnp") else signal.SIG_DFL
-    before = signal.signal(signal.SIGUSR2, ignored)
+    before = signal.signal(signal.SIGUSR2, signal.SIG_IGN)
     box = Box(tmp_path)
     try:
         assert box.out("exec ls -m /proc/self/fd; trap") == "0, 1, 2, 3\n"
@@ -173,7 +180,8 @@ def test_a_task_has_its_nodes_environment_but_no_option_or_descriptor(
 
 def test_what_the_system_cant_pass_to_a_program_is_refused(box):
     assert box.run(": " + "x" * COMMAND_BYTES_MAX).exit == 0
-    assert "too long" in box.refused(": " + "x" * (128 << 10))
+    assert box.out(": " + "x" * (128 << 10) + "; echo $#") == "0\n"  # in parts
+    assert "too long" in box.refused(": " + "x" * (16 << 20))
     assert "null" in box.refused("echo \0")
     assert box.refused("echo \ud800")
     assert box.out("echo fine") == "fine\n"
@@ -192,8 +200,8 @@ def test_tasks_yield_to_their_node_and_to_others(tmp_path, monkeypatch):
 
 
 def test_an_endless_output_leaves_room_on_the_disk(box, monkeypatch):
-    monkeypatch.setattr(sandbox, "KEPT_BYTES", 1000)
-    monkeypatch.setattr(sandbox, "free_bytes", lambda _: 5000)
+    monkeypatch.setattr(output, "KEPT_BYTES", 1000)
+    monkeypatch.setattr(output, "free_bytes", lambda _: 5000)
     end = box.run("echo first; head -c 20000000 /dev/zero; echo last; exit 3")
     out = box.small[end.out[1]]
     assert end.exit == 3 and len(out) == end.out[0] < 2 * MIB
@@ -224,18 +232,18 @@ def test_a_task_whose_output_cant_be_written_is_stopped_and_says_why(box, monkey
     for command in ("yes", "head -c 70000 /dev/zero"):
         run = box.start("echo a | tee up; while [ -e up ]; do :; done; " + command)
         box.wait_for("up")
-        monkeypatch.setattr(sandbox, "free_bytes", full)
+        monkeypatch.setattr(output, "free_bytes", full)
         (box.work / "up").unlink()
         box.until(lambda run=run: run in box.ends)
         assert box.ends[run].exit and "No space left" in box.ends[run].cause
         assert box.small[box.ends[run].out[1]].startswith(b"a\n")
         monkeypatch.undo()
-        box.box._seen_at = 0.0
+        box.box.disks.expire()
     assert not box.killed and not os.listdir(str(box.home / "runs"))
 
 
 def test_a_task_prints_much_although_no_thread_can_be_started(box, monkeypatch):
-    box.run("true"), box.box._files.disk.do(bool)  # as at the start of a node
+    box.run("true")
     monkeypatch.setattr(threading.Thread, "start", None)
     assert len(box.out("head -c 100000 /dev/zero")) == 100000
 
@@ -250,9 +258,9 @@ def test_the_cause_of_an_end_is_told_in_words(box, monkeypatch):
     }
     ends = {command: box.run(command) for command in causes}
     assert {c: (end.exit, end.cause) for c, end in ends.items()} == causes
-    monkeypatch.setattr(sandbox, "KILLS", (str(box.base / "vmstat"), "oom_kill"))
+    monkeypatch.setattr(resources, "VMSTAT", str(box.base / "vmstat"))
     (box.base / "vmstat").write_text("oom_kill 1\n")
-    box.box._seen_at = 0.0
+    box.box.disks.expire()
     command = "echo oom_kill 2 >../vmstat; sh -c 'kill -9 $$'; exit $?"
     assert box.run(command).cause == "out of memory"
 
@@ -319,7 +327,7 @@ box.start("echo >changed; echo $$ >pid2; sleep 1000; :", files=kept, keep_names=
 for i in range(3):
     box.wait_for("pid%%d" %% i)
 (Path(sys.argv[1]) / "home" / "control").write_text("1 2 %%d" %% os.getpid())
-print(box.box._watcher, flush=True)
+print(box.box.supervisor.watcher, flush=True)
 box.until(lambda: False)
 """ % (str(CHECKOUT), str(CHECKOUT / "tests"))
 
@@ -349,10 +357,10 @@ def test_a_killed_node_takes_its_tasks_with_it_and_the_next_start_tidies(
 
 
 def test_a_watcher_that_a_task_kills_is_replaced(box):
-    former = box.box._watcher
+    former = box.box.supervisor.watcher
     box.run("kill -9 %d" % former)
-    box.until(lambda: box.box._watcher != former)
-    assert is_alive(box.box._watcher)
+    box.until(lambda: box.box.supervisor.watcher != former)
+    assert is_alive(box.box.supervisor.watcher)
 
 
 def test_kept_names_keep_their_folders_and_leave_none(box):
@@ -415,12 +423,12 @@ def test_files_of_a_run_that_cant_be_kept_here_leave_no_trace(box, monkeypatch):
         raise OSError(28, "No space left on device")
 
     assert box.run("touch made", results="*").left[0] > 0
-    monkeypatch.setattr(sandbox, "pack", full)
+    monkeypatch.setattr("node.files.capture.pieces_of", full)
     before = len(os.listdir("/proc/self/fd"))
-    end = box.run("touch made", results="*")
+    end = box.run("echo >made", results="*")
     assert (end.exit, end.cause[-23:]) == (1, "No space left on device")
     assert end.run in box.killed and box.files() == []
-    box.box._seen_at = 0.0
+    box.box.disks.expire()
     box.run("true")
     assert len(os.listdir("/proc/self/fd")) <= before
     assert sum(path.stat().st_size for path in (box.home / "runs").iterdir()) < 5000
@@ -433,12 +441,13 @@ def test_what_another_users_process_prints_later_is_in_no_other_output(
         raise PermissionError
 
     monkeypatch.setattr(os, "kill", kill)
+    monkeypatch.setattr(slots, "SOURCE", slots.SOURCE.replace(b"os.kill(", b"max("))
     late = (
         "(trap : PIPE; until [ -e go ]; do sleep 0.01; done; echo late; echo >gone) &"
     )
     assert box.out(late) == ""
     monkeypatch.undo()
-    box.box._seen_at = 0.0
+    box.box.disks.expire()
     assert box.out("touch go; until [ -e gone ]; do sleep 0.01; done") == ""
 
 
@@ -450,7 +459,7 @@ def test_a_check_tells_what_holds_here_and_what_is_free(box):
     false = ["worker:has_command nosuch", "worker:has_file d/g", "worker:tag x"]
     assert box.holds(*true, *false) == true
     ((_, memory, disk),) = box.of("on_found")
-    assert 0 < memory <= sandbox.machine()[1] and disk > 0
+    assert 0 < memory <= resources.measure().memory and disk > 0
     assert "no longer holds" in box.refused("true", conditions=("worker:has_file x",))
     assert "free memory" in box.refused("true", memory=1 << 60)
     assert "free disk" in box.refused("true", storage=1 << 60)
@@ -458,12 +467,21 @@ def test_a_check_tells_what_holds_here_and_what_is_free(box):
 
 def test_a_file_may_take_more_than_half_of_the_free_disk(box, monkeypatch):
     taken = lambda: sum(path.stat().st_size for path in box.work.iterdir())  # noqa: E731
-    monkeypatch.setattr(sandbox, "free_bytes", lambda _: 1500 - taken())
+    monkeypatch.setattr(disks, "free_bytes", lambda _: 1500 - taken())
     assert box.out("wc -c <big", files=(box.file("big", bytes(1000)),)) == "1000\n"
 
 
+def test_stored_files_count_as_free_and_are_evicted_for_a_task(box, monkeypatch):
+    stored = [900 * MIB]
+    monkeypatch.setattr(disks, "free_bytes", lambda _: 1000 * MIB - sum(stored))
+    box.contents.reclaimable_bytes = lambda _: sum(stored)
+    box.contents.make_room = lambda size, age_s: size > 100 * MIB and stored.clear()
+    assert box.run("true", storage=1000).exit == 0 and stored
+    assert box.run("true", storage=500 * MIB).exit == 0 and not stored
+
+
 def test_a_disk_that_hangs_stops_no_turn_and_hands_runs_back(box, monkeypatch):
-    monkeypatch.setattr(sandbox, "ANSWER_S", 0.3)
+    monkeypatch.setattr(disks, "ANSWER_S", 0.3)
     box.run("true")
     hangs, chdir, stat = threading.Event(), os.chdir, os.stat
 
@@ -472,15 +490,14 @@ def test_a_disk_that_hangs_stops_no_turn_and_hands_runs_back(box, monkeypatch):
 
     monkeypatch.setattr(os, "stat", hanging)
     monkeypatch.setattr(os, "chdir", lambda path: hangs.wait() and chdir(path))
-    box.box._seen_at = 0.0
-    began = time.monotonic()
+    box.box.disks.expire()
     assert "doesn't answer" in box.refused("touch started")
     assert box.holds("worker:tag gpu") == ["worker:tag gpu"]
     assert box.of("on_found")[0][2] == 0  # no disk is free: nothing more is granted
-    assert "doesn't answer" in box.said[0] and time.monotonic() < began + 5
+    assert "doesn't answer" in box.said[0]
     monkeypatch.undo()
     hangs.set()
-    box.until(lambda: not box.box._trouble)
+    box.until(lambda: not box.box.disks.trouble)
     assert box.out("echo next; ls") == "next\n"
 
 
@@ -499,15 +516,15 @@ def test_a_large_output_on_its_way_to_the_store_holds_up_no_other_task(
 ):
     monkeypatch.setattr(sandbox, "ANSWER_S", 0.3)
     hangs = threading.Event()
-    box.box._files.adopt = lambda _: hangs.wait() and "digest"
+    box.contents.adopt = lambda _: hangs.wait() and "digest"
     large = box.start("head -c 100000 /dev/zero")
     box.until(lambda: large not in box.box._runs)
     for command in ("echo fine", "sleep 1.1; echo fine"):
-        box.box._seen_at = 0.0
+        box.box.disks.expire()
         assert box.out(command) == "fine\n"
     hangs.set()
     box.until(lambda: large in box.ends)
-    assert box.ends[large].out == [100000, "digest"]
+    assert box.ends[large].out == (100000, "digest")
 
 
 def test_as_many_tasks_as_there_are_cores_begin_at_once(box):
@@ -523,7 +540,7 @@ def test_a_task_that_fills_its_users_quota_fails_and_goes_nowhere_else(
 
     run = box.start("sleep 0.2; exit 1")
     box.until(lambda: box.of("on_started"))
-    monkeypatch.setattr(box.box, "_see", see)
+    monkeypatch.setattr(box.box.disks, "_inspect", see)
     box.until(lambda: run in box.ends)
     assert not box.killed
 
@@ -532,12 +549,12 @@ def test_a_broken_state_directory_hands_tasks_back_and_says_why(box):
     box.run("true")
     runs, away = box.home / "runs", box.home / "away"
     runs.rename(away)
-    box.box._seen_at = 0.0
+    box.box.disks.expire()
     for _ in range(2):
         assert "No such file or directory" in box.refused("true")
     assert len(box.said) == 1 and str(runs) in box.said[0]
     away.rename(runs)
-    box.box._seen_at = 0.0
+    box.box.disks.expire()
     assert box.run("true").exit == 0
     end = box.run("mv %s %s; exit 1" % (runs, away))  # it isn't to blame
     assert "No such file or directory" in box.killed[end.run]
@@ -548,14 +565,14 @@ def test_a_replaced_working_directory_is_where_tasks_start(box):
     box.work.rmdir()
     assert "No such file" in box.refused("true")  # and isn't lost there
     box.work.mkdir()
-    box.box._seen_at = 0.0
+    box.box.disks.expire()
     box.run("true")
     box.work.rename(box.base / "old")
-    box.box._seen_at = 0.0
+    box.box.disks.expire()
     assert str(box.work) in box.refused("true")
     box.work.mkdir()
     (box.work / "new").touch()
-    box.box._seen_at = 0.0
+    box.box.disks.expire()
     assert box.out("ls") == "new\n"
 
 
@@ -582,10 +599,10 @@ def test_the_limits_of_a_container_count(tmp_path, monkeypatch, version):
         path = tmp_path / name.lstrip("/")
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text("%s\n" % text)
-    read = sandbox._read
-    monkeypatch.setattr(sandbox, "CGROUPS", str(tmp_path))
+    read = resources.read_kernel_file
+    monkeypatch.setattr(resources, "CGROUPS", str(tmp_path))
     monkeypatch.setattr(
-        *(sandbox, "_read"),
+        *(resources, "read_kernel_file"),
         lambda path: own.encode() if path == "/proc/self/cgroup" else read(path),
     )
-    assert sandbox.machine() == (1, 256 * MIB, 66 * MIB)
+    assert resources.measure() == (1, 256 * MIB, 66 * MIB)

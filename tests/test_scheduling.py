@@ -7,12 +7,16 @@ import sys
 from functools import partial
 
 import pytest
-from test_membership import OFFER
+from test_membership import facts
 
-import taskqueue
-from cluster import scheduling
+from cluster import backlog, scheduling
+from cluster.frames import Ballot
+from cluster.inventory import Inventory
 from cluster.scheduling import DOUBT_S, PATIENCE_S, Scheduler
-from taskqueue import UNFINISHED, File, Needs, NewTask, Phase, Queue, State
+from records.checks import canonical
+from records.encoding import text_of
+from records.record import UNFINISHED, File, Needs, NewTask, Phase, State
+from taskqueue import Queue
 
 W, AGAIN = "0123456789abcdef", "f" * 16
 MIB = 1 << 20
@@ -29,14 +33,14 @@ class Bench:
     def __init__(self, search=matches):
         self.now = 0.0
         self.queue = Queue(lambda *args: self.scheduler.on_change(*args, self.now))
-        self.scheduler = Scheduler(self.queue, search)
+        self.scheduler = Scheduler(self.queue, search, Inventory())
         self.offers = {}
         self.n = 0
 
     def worker(self, n=1, **offer):
         """Let a worker offer something, or something else than before."""
         writer = "%016x" % n
-        before, name = self.offers.get(writer, (dict(OFFER, cores=4), "old%d" % n))
+        before, name = self.offers.get(writer, (facts(writer, cores=4), "old%d" % n))
         self.offers[writer] = (dict(before, **offer), name)
         self.scheduler.know(self.offers)
         return self.scheduler.workers[writer]
@@ -67,7 +71,7 @@ class Bench:
         return record
 
     def decide(self):
-        self.scheduler.decide(self.now, lambda writer: False, [7, "a", W])
+        self.scheduler.decide(self.now, lambda writer: False, Ballot(7, "a", W))
 
     def step(self, record, phase, **detail):
         """Let something happen to all living runs of a task."""
@@ -169,8 +173,8 @@ def change_any(draw, bench, record):
     elif roll < 0.92:
         queue.change(record.key, "given_up", "why")
     elif roll < 0.95:  # A peer has it as older, or has purged others.
-        wire = dict(json.loads(taskqueue.text_of(record)), o=max(record.order - 3, 0))
-        queue.merge([taskqueue.canonical(wire)])
+        wire = dict(json.loads(text_of(record)), o=max(record.order - 3, 0))
+        queue.merge([canonical(wire)])
     elif roll < 0.97:
         queue.cover({W: [[bench.n + 2, bench.n + 2]]})
 
@@ -225,6 +229,30 @@ def test_a_regex_that_takes_too_long_counts_as_matching():
     assert bench.pick(worker) is None
     bench.end(other)
     assert bench.pick(worker) is task
+
+
+def test_a_search_that_is_out_of_time_continues_in_later_turns():
+    budget = [0]
+
+    def search(regex, text):
+        if not budget[0]:
+            raise BlockingIOError
+        budget[0] -= 1
+        return matches(regex, text)
+
+    bench = Bench(search)
+    worker, others = bench.worker(), [bench.add(command) for command in "aab"]
+    for other in others:
+        bench.grant(other, worker)
+    task = bench.add("c", "queue:all_with_cmd_done b")
+    for _ in range(4):
+        assert bench.scheduler.scan() and bench.scheduler.pick(worker, 0.0) is None
+        budget[0] = 1
+    assert bench.pick(worker) is None
+    bench.end(others[2])
+    assert bench.scheduler.pick(worker, 0.0) is task
+    late = bench.add("b", priority=-1)  # It cannot be searched in this turn.
+    assert bench.scheduler.pick(worker, 0.0) is late
 
 
 def test_no_more_memory_is_given_than_is_free_now():
@@ -327,11 +355,11 @@ def test_a_task_that_all_refuse_is_kept_for_a_day_however_many_they_are():
 
 
 def test_a_tag_that_many_wait_for_holds_up_nothing(monkeypatch):
-    monkeypatch.setattr(scheduling, "SCAN", 10)
+    monkeypatch.setattr(backlog, "SCAN", 10)
     bench = Bench()
     tasks = [bench.add("x", GPU) for _ in range(105)]
     worker = bench.worker(cores=105, holds=[GPU])
-    assert len(bench.scheduler._lines) == 1 and tasks[10].line is None
+    assert len(bench.scheduler.lines) == 1 and tasks[10].line is None
     bench.queue.change(tasks.pop(50).key, "deleted", True)
     assert [bench.take(worker) for _ in tasks] == tasks
 
@@ -380,7 +408,7 @@ def test_where_all_fails_little_is_tried():
     bench.now += DOUBT_S
     slow = bench.take(bad)
     bench.now += 2 * DOUBT_S
-    assert bench.pick(bad) is None  # however long it takes to fail (F25)
+    assert bench.pick(bad) is None  # however long it takes to fail
     bench.end(slow, 1)
     bench.now += DOUBT_S
     run_all(bench, bad, 0)
@@ -393,7 +421,7 @@ def test_where_all_fails_little_is_tried():
 
 
 def test_halves_of_a_split_begin_with_different_tasks(monkeypatch):
-    monkeypatch.setattr(scheduling, "SCAN", 10)  # of 60
+    monkeypatch.setattr(backlog, "SCAN", 10)  # of 60
     known, taken = {letter * 16 for letter in "abc"}, []
     for here in ({"a" * 16}, {"b" * 16, "c" * 16}):
         bench = Bench()

@@ -9,17 +9,18 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import requires
 from helpers import until
 from netlab import lab
 from nodes import Member, await_component
 
-from node import settings
-from node.loop import Misuse
+from node import cookie, homes, settings, units
+from node.errors import Misuse
 
 __all__ = ["lab"]
 
 HEX = b"0123456789abcdef" * 4
-NAME = settings.COOKIE_NAME
+NAME = cookie.COOKIE_NAME
 ID = "3d1219c7c4c5404aaa1f6d2a48adfda4\n"
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -31,7 +32,7 @@ def work(tmp_path, monkeypatch):
     for name in ("work", "program", "home"):
         (tmp_path / name).mkdir()
     (tmp_path / "id").write_text(ID)
-    monkeypatch.setattr(settings, "MACHINE_IDS", ("/none", str(tmp_path / "id")))
+    monkeypatch.setattr(homes, "MACHINE_IDS", ("/none", str(tmp_path / "id")))
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path / "work")
     return tmp_path / "work"
@@ -84,7 +85,7 @@ def test_without_any_the_defaults_hold_and_nothing_is_written(read, tmp_path):
 @pytest.mark.parametrize(
     "given",
     "PORT=abc PORT=0 PORT=65536 ADDRESS=localhost ADDRESS=10.0.0.256 "
-    "ADDRESS=0.0.0.0 ADDRESS=224.0.0.1 ADDRESS=::1 PEERS=10.0.0.2,old2 DISCOVERY=no "
+    "ADDRESS=0.0.0.0 ADDRESS=224.0.0.1 ADDRESS=::1 PEERS=10.0.0.2,old2:7 DISCOVERY=no "
     "CORES=0 MEMORY=0 MEMORY=lots RELAY_CORE=on NICE=20 NICE=-1".split(),
 )
 def test_a_wrong_value_is_refused_with_what_it_must_be(read, given):
@@ -113,7 +114,7 @@ def test_where_tasks_cant_run_and_where_it_matters_is_said(read, tmp_path):
 def hold(home):
     """Use a state directory, as a node does; give what to close."""
     os.makedirs(home, exist_ok=True)
-    lock = open(os.path.join(home, settings.LOCK_NAME), "w")
+    lock = open(os.path.join(home, homes.LOCK_NAME), "w")
     fcntl.flock(lock, fcntl.LOCK_EX)
     return lock
 
@@ -153,6 +154,7 @@ def test_a_user_without_a_home_directory_is_told_what_to_set(read, monkeypatch):
 def test_clones_that_share_a_home_directory_have_one_each_and_utilities_know_it(
     tmp_path,
 ):
+    requires.programs("ip")
     if subprocess.call(["unshare", "-n", "true"]):
         pytest.skip("no network namespaces here")
     # Another network namespace is another machine, of the same name and id.
@@ -169,15 +171,15 @@ def test_clones_that_share_a_home_directory_have_one_each_and_utilities_know_it(
 
 
 def test_without_a_network_it_works_at_once_and_is_told_how_to_join_later(lab):
-    """FIELD F17: a new machine, whose cookie was forgotten, while the router boots."""
+    """A new machine, whose cookie was forgotten, while the router boots."""
     lan = lab(2, is_up=False)
     first, late = lan.nodes
     first.start()
     late.ip("addr", "flush", "dev", "eth0")
     (late.program / NAME).unlink()
     late.launch()
-    until("it is up", lambda: " is ready at " in late.printed(), 5)
-    assert "no network now. If you have a cluster, copy its" in late.printed()
+    until("it is up", lambda: " is ready at " in late.printed())
+    assert "no network now. To join an existing cluster" in late.printed()
     task = late.add("echo alone")
     assert late.wait(task) == 0
     late.ip("addr", "add", late.address + "/24", "brd", "+", "dev", "eth0")
@@ -188,6 +190,32 @@ def test_without_a_network_it_works_at_once_and_is_told_how_to_join_later(lab):
     assert first.output(task) == b"alone\n"
 
 
+def test_only_permanent_addresses_tell_a_copied_state_directory(tmp_path, monkeypatch):
+    monkeypatch.setattr(homes, "CARDS", str(tmp_path / "net"))
+    card = tmp_path / "net" / "wlan0"
+    (card / "device").mkdir(parents=True)
+
+    def place(address, assign_type):
+        (card / "address").write_text(address + "\n")
+        (card / "addr_assign_type").write_text("%d\n" % assign_type)
+        return homes.place_of(str(tmp_path))
+
+    made_with = place("00:1b:77:00:00:01", 0)
+    randomised = place("da:a1:19:00:00:01", 3)
+    assert homes.is_same_place(randomised, place("6e:00:00:00:00:02", 1))
+    assert homes.is_same_place(made_with, randomised)
+    assert not homes.is_same_place(made_with, place("00:1b:77:00:00:02", 0))
+    virtual = place("52:54:00:00:00:01", 0)
+    assert not homes.is_same_place(virtual, place("52:54:00:00:00:02", 0))
+    assert not homes.is_same_place(made_with, homes.place_of(str(card)))
+
+    (card / "phy80211").mkdir()
+    (card / "phy80211" / "macaddress").write_text("00:1b:77:00:00:01\n")
+    assert place("da:a1:19:00:00:03", 3) == made_with
+    stored_by_format_2 = made_with.split()[0] + " da:a1:19:00:00:01"
+    assert homes.is_same_place(stored_by_format_2, made_with)
+
+
 def write(path, content=HEX + b"\n", mode=0o600):
     path.write_bytes(content)
     path.chmod(mode)
@@ -196,34 +224,34 @@ def write(path, content=HEX + b"\n", mode=0o600):
 
 def test_a_new_cookie_is_256_random_bits_for_its_user_only(read, tmp_path):
     said = []
-    assert settings.find_cookie(read(), said.append) == b""
+    assert cookie.find_cookie(read(), said.append) == b""
     with ThreadPoolExecutor(8) as pool:  # nodes that make one at once agree
-        (secret,) = set(pool.map(settings.make_cookie, [read()] * 8, [said.append] * 8))
+        (secret,) = set(pool.map(cookie.make_cookie, [read()] * 8, [said.append] * 8))
     (path,) = (tmp_path / "program").iterdir()  # beside the scripts
     assert path.name == NAME and "copy it to every node" in said.pop() and not said
     assert len(bytes.fromhex(secret.decode())) == 32
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert settings.find_cookie(read(), said.append) == secret
-    assert settings.make_cookie(read(), said.append) == secret and not said
+    assert cookie.find_cookie(read(), said.append) == secret
+    assert cookie.make_cookie(read(), said.append) == secret and not said
     path.unlink()
     (tmp_path / "program").rmdir()
     (tmp_path / "program").symlink_to("/proc/self")  # writable for nobody, not for root
-    secret = settings.make_cookie(read(), said.append)
+    secret = cookie.make_cookie(read(), said.append)
     assert (tmp_path / "home" / NAME).read_bytes() == secret + b"\n"
     with pytest.raises(Misuse, match="can't be written .*set LEORONIC_COOKIE_F"):
-        settings.make_cookie(read(COOKIE_FILE="/proc/self/cookie"), print)
+        cookie.make_cookie(read(COOKIE_FILE="/proc/self/cookie"), print)
 
 
 def test_the_cookie_beside_the_scripts_comes_first_and_is_tightened(read, tmp_path):
     write(tmp_path / "home" / NAME, b"h" * 20)
     said = []
-    assert settings.find_cookie(read(), said.append) == b"h" * 20
+    assert cookie.find_cookie(read(), said.append) == b"h" * 20
     path = write(tmp_path / "program" / NAME, b"\npass phrase of a user\r\n", 0o644)
-    secret = settings.find_cookie(read(), said.append)
+    secret = cookie.find_cookie(read(), said.append)
     assert secret == b"pass phrase of a user" and "(mode 644); not any" in said.pop()
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert settings.find_cookie(read(), said.append) == secret and not said
-    assert settings.find_cookie(read(COOKIE_FILE="c"), print) == b""  # the only one
+    assert cookie.find_cookie(read(), said.append) == secret and not said
+    assert cookie.find_cookie(read(COOKIE_FILE="c"), print) == b""  # the only one
 
 
 def test_what_is_no_cookie_in_its_place_is_refused_and_left(read, tmp_path):
@@ -232,11 +260,11 @@ def test_what_is_no_cookie_in_its_place_is_refused_and_left(read, tmp_path):
     for content in (b"", b" \n", b"f" * 15, b"\0" * 64, HEX + b"\n" + HEX, b"x" * 5000):
         write(path, content)
         with pytest.raises(Misuse, match=no_line):
-            settings.find_cookie(read(), print)
+            cookie.find_cookie(read(), print)
         assert path.read_bytes() == content
     path.unlink()
     path.symlink_to("x")
-    for start in (settings.find_cookie, settings.make_cookie):
+    for start in (cookie.find_cookie, cookie.make_cookie):
         with pytest.raises(Misuse, match=f"{NAME} "):
             start(read(), print)
     path.unlink()
@@ -244,7 +272,7 @@ def test_what_is_no_cookie_in_its_place_is_refused_and_left(read, tmp_path):
         os.chown(str(write(tmp_path / "theirs")), 4242, 4242)
         path.symlink_to(tmp_path / "theirs")
         with pytest.raises(Misuse, match=r"another user \(uid 4242\); .* set LEO"):
-            settings.find_cookie(read(), print)
+            cookie.find_cookie(read(), print)
 
 
 def test_on_a_fat_stick_it_is_copied_home_once_and_never_over_another(
@@ -253,25 +281,26 @@ def test_on_a_fat_stick_it_is_copied_home_once_and_never_over_another(
     write(tmp_path / "program" / NAME, mode=0o755)
     monkeypatch.setattr(os, "chmod", lambda path, mode: None)  # mounted with "quiet"
     said, home = [], tmp_path / "home" / NAME
-    assert settings.find_cookie(read(), said.append) == HEX
+    assert cookie.find_cookie(read(), said.append) == HEX
     assert f"copied it to {home}" in said.pop()
     assert home.read_bytes() == HEX + b"\n" and home.stat().st_mode & 0o777 == 0o600
     home.write_bytes(b"that of another cluster")
-    assert settings.find_cookie(read(), said.append) == HEX
+    assert cookie.find_cookie(read(), said.append) == HEX
     assert "set LEORONIC_COOKIE_FILE" in said.pop()
     assert home.read_bytes() == b"that of another cluster"
 
 
 def test_sizes_and_times_are_read_and_shown_and_garbled_ones_refused():
     sizes = {"0": 0, "2048": 2048, "64k": 65536, "512M": 2**29, "1.5G": 3 * 2**29}
-    assert {text: settings.parse_size(text) for text in sizes} == sizes
+    sizes.update({"2gb": 2**31, "2GiB": 2**31, "1,5G": 3 * 2**29, "100B": 100})
+    assert {text: units.parse_size(text) for text in sizes} == sizes
     times = {"90": 90, "90s": 90, "0.25": 0.25, "10m": 600, "1h30m": 5400, "1d": 86400}
-    assert {text: settings.parse_duration(text) for text in times} == times
+    assert {text: units.parse_duration(text) for text in times} == times
     shown = {12.9: "12s", 245: "4m05s", 5400: "1h30m", 277200: "3d05h"}
-    assert {each: settings.format_duration(each) for each in shown} == shown
-    wrong = "|-1|+1|1.|G|2GB|2 G|1e3|0x10|1_000|٣|nan|inf|1K\n|h|1h30|30m1h|1w"
+    assert {each: units.format_duration(each) for each in shown} == shown
+    wrong = "|-1|+1|1.|G|1,500M|2iB|2 G|1e3|0x10|1_000|٣|nan|inf|1K\n|h|1h30|30m1h|1w"
     for text in wrong.split("|"):
-        for parse in (settings.parse_size, settings.parse_duration):
+        for parse in (units.parse_size, units.parse_duration):
             with pytest.raises(ValueError):
                 parse(text)
 
@@ -280,6 +309,6 @@ def test_what_is_shown_of_a_size_can_be_read_and_is_never_more():
     chooser = random.Random(11)
     for _ in range(5000):
         size = chooser.getrandbits(chooser.randrange(1, 60))
-        shown = settings.parse_size(settings.format_size(size))
+        shown = units.parse_size(units.format_size(size))
         assert size * 0.9 <= shown <= size
-    assert settings.format_size(3 * 2**29) == "1.5G"
+    assert units.format_size(3 * 2**29) == "1.5G"

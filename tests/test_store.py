@@ -15,14 +15,19 @@ import sys
 import tempfile
 from itertools import product
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from helpers import Told
 
-from cluster.worker import Persist
-from node import store
-from node.loop import Loop, Quit, clock
-from node.store import InUse, Store, digest_of
-from taskqueue import File, Needs, NewTask, Queue
+from cluster.effects import Persist
+from node.errors import Quit
+from node.files import contents
+from node.files.contents import digest_of
+from node.loop import Loop, clock
+from node.store import InUse, Store, database, journal
+from records.record import File, Needs, NewTask
+from taskqueue import Queue
 
 TOP = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 PATIENCE_S = 30.0
@@ -63,10 +68,9 @@ class Desk:
         return self.errors[number]
 
     def output(self, digest):
-        found = []
-        self.store.output(digest)(lambda data, error: found.append(data))
-        self.until(lambda: found)
-        return found[0]
+        found = self.store.output(digest)
+        self.until(lambda: found.is_done)
+        return found.result()
 
     def close(self):
         self.store.close(PATIENCE_S)
@@ -115,7 +119,7 @@ def test_what_was_written_is_there_after_a_restart(home):
 def test_a_first_start_that_was_cut_short_isnt_called_damage(home):
     child = os.fork()
     if not child:
-        store.SCHEMA = map(os._exit, [0])
+        database.SCHEMA = map(os._exit, [0])
         Desk(home)
         os._exit(1)
     assert os.waitpid(child, 0)[1] == 0
@@ -125,15 +129,18 @@ def test_a_first_start_that_was_cut_short_isnt_called_damage(home):
 def test_outputs_are_found_by_their_digests_until_they_are_too_many(home, monkeypatch):
     desk = Desk(home)
     (home / "out").write_bytes(LARGE)
-    digests = [desk.store.keep_output(b"hello\n"), desk.store.adopt(home / "out")]
+    digests = [
+        desk.store.keep_output(b"hello\n"),
+        desk.store.contents.adopt(home / "out"),
+    ]
     assert digests == [digest_of(b"hello\n"), digest_of(LARGE)]
     desk.write({})
     desk.close()
     desk = Desk(home)
     assert desk.output(digests[0]) == b"hello\n"
-    assert Path(desk.store.path(digests[1])).read_bytes() == LARGE
+    assert Path(desk.store.contents.path(digests[1])).read_bytes() == LARGE
     assert desk.output("0" * 64) is None
-    monkeypatch.setattr(store, "OUTPUTS_BYTES_MAX", 1000)
+    monkeypatch.setattr(journal, "OUTPUTS_BYTES_MAX", 1000)
     new = [desk.store.keep_output(b"%d" % n * 500) for n in range(9)]
     desk.write({})
     assert desk.output(digests[0]) is None
@@ -142,18 +149,22 @@ def test_outputs_are_found_by_their_digests_until_they_are_too_many(home, monkey
 
 
 def put(it, data):
-    return it.keep([data], len(data))
+    return it.contents.keep([data], len(data))
 
 
 def test_what_unfinished_tasks_need_stays_whatever_has_the_same_content(
     desk, tmp_path, monkeypatch
 ):
-    """FIELD F1: a task that prints what another one needs."""
+    """For example, a task prints exactly what another one needs as its input."""
     it, queue = desk.store, Queue(lambda *_: None)
-    files = set()
-    it.follow(queue, files)
+    files, stock = it.contents.held, Told()
+
+    def needed():
+        waiting = queue.records.live.values()
+        return {file.digest for task in waiting for file in task.needs.files}
+
+    it.follow(SimpleNamespace(queue=queue, stock=stock, needed_contents=needed))
     digests = [put(it, text) for text in (LARGE, b"old", b"new")]
-    files.update(digests)
     for age, digest in enumerate(digests):
         key = "%d-%s" % (age + 1, "0123456789abcdef")
         task = NewTask("true", Needs(files=(File("f", digest, 9, 0o644),)))
@@ -161,16 +172,24 @@ def test_what_unfinished_tasks_need_stays_whatever_has_the_same_content(
         if age:
             queue.change(key, "deleted", True)
     (tmp_path / "out").write_bytes(LARGE)
-    it.adopt(str(tmp_path / "out"))
+    it.contents.adopt(str(tmp_path / "out"))
     for age, digest in enumerate(digests):
-        os.utime(it.path(digest), (age, age))
-    monkeypatch.setattr(store, "FREE_BYTES", 0)
-    monkeypatch.setattr(store, "free_bytes", lambda _: 5 - len(os.listdir(it.path(""))))
-    it.make_room(3)
-    assert files == {digests[0], digests[2]} == set(os.listdir(it.path("")))
+        os.utime(it.contents.path(digest), (age, age))
+    monkeypatch.setattr(contents, "FREE_BYTES", 0)
+    monkeypatch.setattr(contents, "RESERVED_BYTES", 0)
+    it.contents.release(digests)
+    monkeypatch.setattr(
+        contents, "free_bytes", lambda _: 5 - len(os.listdir(it.contents.path("")))
+    )
+    it.contents.make_room(3)
+    assert (
+        set(files) == {digests[0], digests[2]} == set(os.listdir(it.contents.path("")))
+    )
     with pytest.raises(OSError, match="No space left"):
-        it.keep([], 9)
-    assert files == {digests[0]} == set(os.listdir(it.path("")))
+        it.contents.keep([], 9)
+    assert set(files) == {digests[0]} == set(os.listdir(it.contents.path("")))
+    desk.until(lambda: len(stock.of("on_dropped")) == 2)
+    assert stock.of("on_dropped") == [(digests[1],), (digests[2],)]
 
 
 def test_a_start_drops_what_no_task_names(home):
@@ -181,14 +200,14 @@ def test_a_start_drops_what_no_task_names(home):
     desk.close()
     desk = Desk(home)
     desk.store.tidy()
-    assert desk.store.files == {kept[0]}
+    assert set(desk.store.contents.held) == {kept[0]}
     desk.close()
     assert os.listdir(str(home / "files")) == [kept[0]]
 
 
 def test_outputs_that_a_full_disk_doesnt_take_use_little_memory(desk, monkeypatch):
-    monkeypatch.setattr(store, "free_bytes", lambda _: 0)
-    desk.store._is_sound = False
+    monkeypatch.setattr(journal, "free_bytes", lambda _: 0)
+    desk.store._journal._is_healthy = False
     for n in range(300):
         desk.store.keep_output(b"%06d" % n * 10000)
         desk.write({})
@@ -196,7 +215,7 @@ def test_outputs_that_a_full_disk_doesnt_take_use_little_memory(desk, monkeypatc
 
 
 def test_a_file_that_was_cut_off_is_whole_once_it_comes_again(desk):
-    path = Path(desk.store.path(put(desk.store, LARGE)))
+    path = Path(desk.store.contents.path(put(desk.store, LARGE)))
     path.write_bytes(b"")
     assert put(desk.store, LARGE) == path.name and path.read_bytes() == LARGE
 

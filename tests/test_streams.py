@@ -6,7 +6,8 @@ from queue import SimpleQueue
 import pytest
 
 from node import streams
-from node.loop import Loop, Thread, follow
+from node.futures import spawn
+from node.loop import Loop, Thread
 from node.streams import WINDOW_BYTES_MAX, Streams
 
 PATIENCE_S = 60.0
@@ -63,8 +64,14 @@ class Node:
     def __init__(self, net, name):
         self.net, self.name, self.served = net, name, []
         self.streams = Streams(name, net, {}, self)
-        self.streams.verbs["take"] = lambda stream: self.served.append(stream) or ()
-        self.streams.verbs["echo"] = lambda stream, **args: dict(args, body=b"body")
+        self.streams.verbs["take"] = self.take
+        self.streams.verbs["echo"] = self.echo
+
+    async def take(self, stream):
+        self.served.append(stream)
+
+    async def echo(self, stream, **args):
+        return dict(args, body=b"body")
 
     def open(self, to, verb="take", wait_s=PATIENCE_S):
         return self.streams.open(to, verb, wait_s)
@@ -100,9 +107,9 @@ def read(stream):
     def on_data(data):
         came.append(data)
         if data:
-            stream.read(on_data)
+            stream.read_to(on_data)
 
-    stream.read(on_data)
+    stream.read_to(on_data)
     return came
 
 
@@ -114,7 +121,7 @@ def test_bytes_go_both_ways_between_any_two_nodes(net, opener, server):
     (other,) = net.nodes[server].served
     question, answer = read(other), read(stream)
     net.run()
-    net.aside(other.send, iter([b"so ", b"it ", DATA]))(lambda *_: None)
+    net.in_thread(other.send, iter([b"so ", b"it ", DATA]))
     net.run()
     assert b"".join(question) == DATA and other.error == ""
     assert b"".join(answer) == b"so it " + DATA and stream.error == ""
@@ -130,7 +137,7 @@ def test_who_reads_slowly_is_sent_no_more_than_a_window(net):
         before = sum(size for _, size in net.frames)
         net.run()
         assert sum(size for _, size in net.frames) == before
-        other.read(lambda data: None)
+        other.read_to(lambda data: None)
         net.run()
         assert 0 < sum(size for _, size in net.frames) - before <= WINDOW_BYTES_MAX
     assert stream.out
@@ -162,6 +169,16 @@ def test_a_link_that_is_lost_ends_its_streams_at_both_ends(net):
     assert stream.error == net.nodes["b"].served[0].error == "the link to it broke"
 
 
+@pytest.mark.parametrize("cut", ["ab", "bc"])
+def test_a_stream_that_had_arrived_is_cut_rather_than_unreachable(net, cut):
+    stream = net.nodes["a"].open("c")
+    net.run()
+    net.cut = [cut]
+    stream.write(b"more")
+    net.run()
+    assert stream.error == streams.CUT
+
+
 @pytest.mark.parametrize("cut, to", [("ab", "c"), ("bc", "c"), ("", "x")])
 def test_who_cant_be_reached_is_told_at_once(net, cut, to):
     net.cut = [cut]
@@ -172,8 +189,8 @@ def test_who_cant_be_reached_is_told_at_once(net, cut, to):
 
 
 def test_what_fails_in_a_thread_is_told_to_the_other_end(net):
-    def serve(stream):
-        yield net.aside(stream.send, pieces())
+    async def serve(stream):
+        await net.in_thread(stream.send, pieces())
 
     def pieces():
         yield DATA
@@ -189,11 +206,11 @@ def test_what_fails_in_a_thread_is_told_to_the_other_end(net):
 def test_a_question_is_answered_or_given_up(net):
     said = []
 
-    def ask(verb, **args):
-        said.append((yield from net.nodes["a"].streams.ask("d", verb, 5, **args)))
+    async def ask(verb, **args):
+        said.append(await net.nodes["a"].streams.ask("d", verb, 5, **args))
 
     for steps in (ask("echo", a=1), ask("unknown"), ask("take")):
-        follow(steps)
+        spawn(steps)
     net.run()
     assert said == [{"a": 1, "body": b"body"}, {}]
     net.pass_by(4)

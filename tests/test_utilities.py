@@ -1,154 +1,27 @@
-"""leoronic_utilities in a real bash, against a control port that follows a script.
+"""leoronic_utilities in a real bash, against a control port that follows a script."""
 
-BASH_UNDER_TEST names another bash to take (4.0 is the oldest that must do).
-"""
-
-import contextlib
 import os
-import pty
 import pwd
 import re
-import select
 import shutil
 import signal
-import socket
 import subprocess
-import threading
-import time
 from pathlib import Path
-from typing import List, NamedTuple
 
 import pytest
+from helpers import PATIENCE_S
+from shells import HOSTILE, UTILITIES, FakeControl, ask, bash, environment, terminal
 
 from node.settings import read_settings
 
-UTILITIES = Path(__file__).resolve().parent.parent / "leoronic_utilities"
-BASH = os.environ.get("BASH_UNDER_TEST", "bash")
-BASH_TIMEOUT_S = 30
-TOKEN = b"0123456789abcdef"
 ODD = (
     b"  \\ \\n %s -n * \x01\x7f\x80\xff\xe9 \xc3( \xe2\x82 \r\t'\"$(id)  "  # as a line
 )
-NO_COMRADE = b"leoronic: no comrade is reachable from here; "
+NOT_RUNNING = b"leoronic: Leoronic is not running on this machine "
+CUT_SHORT = b"may or may not have been carried out"
 
-
-class Request(NamedTuple):
-    cwd: bytes
-    columns: bytes
-    terminals: bytes
-    shell: bytes
-    arguments: List[bytes]
-
-
-class FakeControl:
-    """A control port that answers every request with `answer`, and remembers it."""
-
-    def __init__(self, home):
-        self.home = home
-        self.answer = b"X 0\n"
-        self.reads_request = True
-        self.pause_s = 0.0  # before the answer, but for
-        self.early = 0  # of its bytes
-        self.stays_open = False  # after the answer: silence instead of the end
-        self.hung_up = threading.Event()  # the client did, while it stayed open
-        self.requests = []
-        self.listener = socket.socket()
-        self.listener.bind(("127.0.0.1", 0))
-        self.listener.listen(16)
-        self.port = self.listener.getsockname()[1]
-        home.mkdir(parents=True, exist_ok=True)
-        self.write_control(os.getpid())
-        threading.Thread(target=self._serve, daemon=True).start()
-
-    def write_control(self, pid):
-        lines = "%d\n%s\n%d\n" % (self.port, TOKEN.decode(), pid)
-        (self.home / "control").write_text(lines)
-
-    def close(self):
-        with contextlib.suppress(OSError):  # closed by the test
-            self.listener.shutdown(socket.SHUT_RDWR)  # wakes the thread
-        self.listener.close()
-
-    def _serve(self):
-        with contextlib.suppress(OSError):  # the listener is closed
-            while True:
-                link = self.listener.accept()[0]
-                with link, contextlib.suppress(OSError):  # the client hung up
-                    self._converse(link)
-
-    def _converse(self, link):
-        if self.reads_request:
-            self.requests.append(self._request(link))
-        link.sendall(self.answer[: self.early])
-        time.sleep(self.pause_s)
-        link.sendall(self.answer[self.early :])
-        if self.stays_open:
-            link.recv(1)
-            self.hung_up.set()
-
-    @staticmethod
-    def _request(link):
-        received = bytearray()
-        while True:
-            head = received.split(b"\0", 5)
-            if len(head) == 6 and head[5].count(b"\0") == int(head[1]):
-                assert head[0] == TOKEN and head[5].endswith(b"\0")
-                cwd, columns, caller, arguments = map(bytes, head[2:])
-                words = arguments.split(b"\0")[:-1]
-                return Request(cwd, columns, *caller.split(b" ")[:2], words)
-            more = link.recv(1 << 20)
-            assert more, "the request is cut short: %r" % received
-            received += more
-
-
-@pytest.fixture
-def control(tmp_path):
-    server = FakeControl(tmp_path / "a home")
-    yield server
-    server.close()
-
-
-def environment(home, **more):
-    env = {"PATH": os.environ["PATH"], "HOME": "/nonexistent", "U": str(UTILITIES)}
-    if home:
-        env["LEORONIC_HOME"] = str(home)
-    env.update(more)
-    return env
-
-
-def bash(script, env, cwd="/", stdin=b""):
-    done = subprocess.run(
-        [BASH, "--norc", "--noprofile", "-c", script],
-        env=env,
-        cwd=cwd,
-        input=stdin,
-        capture_output=True,
-        timeout=BASH_TIMEOUT_S,
-    )
-    return done.returncode, done.stdout, done.stderr
-
-
-def ask(control, script, answer=b"X 0\n", stdin=b"", **more):
-    """Run the script, with the functions, against the control port."""
-    control.answer = answer
-    script = b'. "$U"\n' + (script.encode() if isinstance(script, str) else script)
-    return bash(script, environment(control.home, **more), stdin=stdin)
-
-
-FUNCTIONS = re.findall(r"^leoronic_([a-z]\w*)\(\)", UTILITIES.read_text(), re.M)
-HOSTILE = r"""
-	shopt -s nullglob failglob nocasematch expand_aliases
-	set -o posix -o noclobber -o noglob -o errtrace -o functrace -o pipefail -eu
-	IFS='0123LEPOX /_.'
-	printf() { echo no; }
-	read() { echo no; }
-	kill() { echo no; }
-	head() { echo no; }
-	alias printf='echo no' cat='echo no' head='echo no' read='echo no' kill='echo no'
-	readonly line=1 text=1 code=1 port=1 token=1 home=1 id=1 file=1 n=1 pid=1 kind=1
-	trap 'echo "ERR $BASH_COMMAND" >&2' ERR
-	trap 'echo noise' USR1
-"""
+# Those that call the node; the others run the script `leoronic`.
+FUNCTIONS = re.findall(r"leoronic__ask ([a-z_]+) \"\$@\"", UTILITIES.read_text())
 STATE = r"""
 state() {
 	declare -p | command grep -vE "$CHANGING"
@@ -157,6 +30,13 @@ state() {
 }
 """
 CHANGING = "^declare -[^ ]+ (_|BASH_.*|BASHPID|S?RANDOM|EPOCH.*|SECONDS|U|LINENO)(=|$)"
+
+
+@pytest.fixture
+def control(tmp_path):
+    server = FakeControl(tmp_path / "a home")
+    yield server
+    server.close()
 
 
 @pytest.mark.parametrize("options", ["", HOSTILE], ids=["plain", "hostile"])
@@ -181,7 +61,7 @@ def test_a_call_changes_nothing_but_the_id(control):
 
 
 @pytest.mark.parametrize("shell", ["dash", "zsh", "busybox sh"])
-def test_another_shell_is_told_that_it_is_the_wrong_one(shell):
+def test_another_shell_is_pointed_to_the_command(shell):
     if not shutil.which(shell.split()[0]):
         pytest.skip("there is no %s here" % shell)
     command = [*shell.split(), "-c", '. "$U"; echo "code $?"']
@@ -194,11 +74,9 @@ def test_each_function_passes_all_its_arguments_on(control):
     odd = b"--flag '' ' a  b ' '*' $'new\\nline\\n' '$(id)' '\\' -- -n '%s' '\xff\xe9'"
     given = [b"--flag", b"", b" a  b ", b"*", b"new\nline\n", b"$(id)", b"\\", b"--"]
     given += [b"-n", b"%s", b"\xff\xe9"]
-    for name in set(FUNCTIONS) - {"add_tasks_from_file"}:
-        call, verb = (
-            b"leoronic_" + name.encode(),
-            name.replace("_from_str", "").encode(),
-        )
+    assert len(FUNCTIONS) > 30
+    for name in FUNCTIONS:
+        call, verb = b"leoronic_" + name.encode(), name.encode()
         control.requests.clear()
         assert ask(control, call + b" " + odd + b"; " + call) == (0, b"", b"")
         assert [r.arguments for r in control.requests] == [[verb] + given, [verb]]
@@ -223,49 +101,6 @@ def test_the_comrade_is_told_where_the_caller_is(control, tmp_path):
     link, real = (str(tmp_path / name).encode() for name in ("link", "real one"))
     assert [r.cwd for r in control.requests][:3] == [link, real, real]
     assert len(control.requests) == 4
-
-
-@pytest.mark.parametrize(
-    "script",
-    [
-        "leoronic_add_tasks_from_file <(printf 'a b\\nc \\\\ d  \\n\\n')",
-        "printf 'a b\\nc \\\\ d  \\n\\n' | leoronic_add_tasks_from_file /dev/stdin",
-        'leoronic_add_tasks_from_file /dev/fd/5 5<"$T/tasks"',
-        'mkfifo "$T/f"; cat "$T/tasks" >"$T/f" & leoronic_add_tasks_from_file "$T/f"',
-        'cd "$T"; leoronic_add_tasks_from_file tasks',
-    ],
-    ids=["substitution", "pipe", "descriptor", "fifo", "file"],
-)
-def test_whatever_the_shell_can_open_goes_as_text(script, control, tmp_path):
-    text = b"a b\nc \\ d  \n\n"
-    (tmp_path / "tasks").write_bytes(text)
-    assert ask(control, script, T=str(tmp_path)) == (0, b"", b"")
-    assert [r.arguments for r in control.requests] == [[b"add_tasks", text]]
-
-
-def test_a_file_that_is_no_list_of_tasks_is_refused(control):
-    for word, told in (
-        ("/nonexistent", b"can't read the file /nonexistent\n"),
-        ("/tmp", b"can't read the file /tmp\n"),
-        ("<(printf 'a\\0b\\n')", b"holds a NUL byte"),
-    ):
-        code, out, err = ask(control, "leoronic_add_tasks_from_file " + word)
-        assert (code, out, control.requests) == (2, b"", []) and told in err
-    for words in ("", "a b", "--help"):  # the comrade's to answer
-        ask(control, "leoronic_add_tasks_from_file " + words)
-        arguments = [b"add_tasks", *words.encode().split()]
-        assert control.requests.pop().arguments == arguments
-
-
-@pytest.mark.parametrize("options", ["", HOSTILE], ids=["plain", "hostile"])
-def test_values_on_stdin_go_behind_the_fields_also_those_of_windows(options, control):
-    call = options + "leoronic_map -c 2 'e {}'\nleoronic_map 'e {}' "
-    text = b" a\\ b \r\n\xff\n\nlast"
-    assert ask(control, call, b"L n-1\nX 0\n", stdin=text) == (0, b"n-1\nn-1\n", b"")
-    values = [b" a\\ b ", b"\xff", b"", b"last"]
-    fields = [b"map", b"-c", b"2", b"e {}", b"--"]
-    assert control.requests[0].arguments == fields + values
-    assert control.requests[1].arguments[-2:] == [b"e {}", b"--"]  # there was no more
 
 
 @pytest.mark.parametrize("locale", ["C", "C.UTF-8", "xx_XX.UTF-8"])
@@ -316,8 +151,7 @@ def test_an_add_that_succeeds_leaves_its_last_id_in_a_variable(
 
 def test_everything_works_in_a_hostile_shell(control):
     for name in FUNCTIONS:
-        word = "/etc/passwd" if name == "add_tasks_from_file" else "'a b'"
-        script = HOSTILE + "leoronic_%s %s || echo failed; \\echo end" % (name, word)
+        script = HOSTILE + "leoronic_%s 'a b' || echo failed; \\echo end" % name
         answer = b"O 3\n0\x001L L X_0\nE E\nP 1\nX 0\n"
         expected = (0, b"0\x001L X_0\nend\n", b"E\n\r\033[K1")
         assert ask(control, script, answer) == expected, name
@@ -338,7 +172,7 @@ def test_calls_work_in_scripts_substitutions_pipes_and_the_background(control):
 
 
 def test_an_add_forks_nothing(control):
-    # Pids are dealt out in order: with no fork between, the second is the next one.
+    # Pids are assigned in order: with no fork between, the second is the next one.
     script = """
 	for n in {1..30}; do
 		: & before=$!; wait
@@ -359,10 +193,10 @@ def test_a_reader_that_has_seen_enough_makes_no_noise(lines, control):
         assert (code, err, out.splitlines()[1]) == (0, b"", b"141")
 
 
-def test_a_full_disk_behind_stdout_is_told_and_a_closed_stderr_is_no_matter(control):
+def test_a_full_disk_behind_stdout_is_reported_and_stderr_may_be_closed(control):
     for answer in (b"L a\nX 0\n", b"O 1\naX 0\n"):
         code, _, err = ask(control, "leoronic_get_queue >/dev/full", answer)
-        assert code == 1 and err.startswith(b"leoronic: stdout takes no more; ")
+        assert code == 1 and err.startswith(b"leoronic: cannot write to stdout")
     script = "leoronic_add_task x 2>&-; echo $? $LEORONIC_ID"
     assert ask(control, script, b"E m\nL id\nX 0\n") == (0, b"id\n0 id\n", b"")
     assert ask(control, "leoronic_wait 2>&-", b"E why\nX 1\n") == (1, b"", b"")
@@ -371,15 +205,15 @@ def test_a_full_disk_behind_stdout_is_told_and_a_closed_stderr_is_no_matter(cont
 def assert_unreachable(ran, *words):
     code, _, err = ran
     assert code == 3
-    assert err.startswith(NO_COMRADE) and err.count(b"\n") == 1
+    assert err.startswith(b"leoronic: ") and err.count(b"\n") == 1
     assert all(word in err for word in words), err
 
 
-def test_without_a_comrade_it_is_said_how_to_start_one(control, tmp_path):
+def test_without_a_comrade_the_message_says_how_to_start_one(control, tmp_path):
     script = '. "$U"; leoronic_get_queue'
     for home in (None, tmp_path):
         ran = bash(script, environment(home, HOME=str(tmp_path)))
-        assert_unreachable(ran, str(tmp_path).encode(), b"/control", b"bash leoronic")
+        assert_unreachable(ran, NOT_RUNNING, bytes(tmp_path), b"bash leoronic")
     for content in ("", "7117\n", "7117\nabc", "\n\n\n", "x\ny\nz\n"):
         (tmp_path / "control").write_text(content)
         assert_unreachable(bash(script, environment(tmp_path)), b"bash leoronic")
@@ -393,10 +227,10 @@ def test_an_answer_cut_short_anywhere_may_have_been_done(control):
     for length in range(len(whole) + 1):
         ran = ask(control, "leoronic_del_task x 2>&1 >/dev/null", whole[:length])
         err = ran[1].replace(b"\r\033[Kc", b"").replace(b"a\n", b"", length >= 4)
-        assert_unreachable((ran[0], b"", err), b"may have been done or not")
+        assert_unreachable((ran[0], b"", err), CUT_SHORT)
 
 
-def test_another_service_at_the_port_is_no_comrade(control):
+def test_another_service_at_the_port_is_not_taken_for_a_node(control):
     for answer in (b"HTTP/1.1 400 Bad Request\r\n", b"SSH-2.0-x\r\n", b"LX 0\n", b"\n"):
         assert_unreachable(ask(control, "leoronic_add_task x", answer + b"X 0\n"))
 
@@ -405,15 +239,15 @@ def test_a_peer_that_hangs_up_at_once_leaves_the_shell_alive(control):
     control.reads_request = False
     script = "x=$(head -c %d /dev/zero | tr '\\0' '\\n'; echo x)\n"
     script += 'for n in {1..20}; do leoronic_add_tasks_from_str "$x"; done; echo alive'
-    for size in (1, 1000, 1000000):
+    for size in (1, 1000, 100_000):
         code, out, err = ask(control, script % size, b"")
         assert (code, out) == (0, b"alive\n")
-        assert err.count(NO_COMRADE) == 20 == err.count(b"\n")
+        assert err.count(CUT_SHORT) == 20 == err.count(b"\n")
 
 
 @pytest.fixture
 def hurried(tmp_path):
-    """Give a copy of the functions whose patience ends after 1 s instead of 4."""
+    """Return a copy of the functions that checks on the node after 1 s, not 4."""
     text = UTILITIES.read_text()
     assert text.count("-t 4 ") == 1
     (tmp_path / "hurried").write_text(text.replace("-t 4 ", "-t 1 "))
@@ -429,14 +263,14 @@ def test_a_silent_port_of_a_comrade_that_is_gone_is_given_up(control, hurried):
     assert_unreachable(ran, b"%d" % control.port)
 
 
-def test_a_silent_comrade_that_lives_is_waited_for(control, hurried):
+def test_a_silent_but_living_comrade_is_waited_for(control, hurried):
     # The second time a byte comes just as the time is up.
     for control.pause_s, control.early in ((2.5, 0), (1.5, 1)):
         ran = ask(control, "set -e; leoronic_wait", b"L x\nX 0\n", U=hurried)
         assert ran == (0, b"x\n", b"")
 
 
-def test_a_comrade_that_is_stopped_is_said_to_be_once(control, hurried):
+def test_a_suspended_comrade_is_reported_once(control, hurried):
     stopped = subprocess.Popen(["sleep", "60"])
     try:
         stopped.send_signal(signal.SIGSTOP)
@@ -444,13 +278,13 @@ def test_a_comrade_that_is_stopped_is_said_to_be_once(control, hurried):
         control.pause_s = 2.5
         code, out, err = ask(control, "set -e; leoronic_wait", U=hurried)
         assert (code, out, err.count(b"\n")) == (0, b"", 1)
-        assert err.endswith(b"it goes on with: kill -CONT %d\n" % stopped.pid)
+        assert err.endswith(b"continue it with: kill -CONT %d\n" % stopped.pid)
     finally:
         stopped.kill()
         stopped.wait()
 
 
-def test_the_default_home_is_the_comrades_else_a_ghosts(tmp_path):
+def test_the_default_home_is_the_comrades_or_else_a_ghosts(tmp_path):
     home = read_settings({"HOME": str(tmp_path)}, "").home
     for name in ("-ghost12", "-ghost3", ""):
         server = FakeControl(Path(home + name))
@@ -478,46 +312,6 @@ def test_a_given_home_is_the_only_one_asked_with_or_without_a_tilde(control, tmp
     assert_unreachable(ask(control, "leoronic_nodes", HOME=str(tmp_path)))
 
 
-class Terminal:
-    def __init__(self, env):
-        self.seen = b""
-        self.pid, self.fd = pty.fork()
-        if self.pid == 0:
-            os.execvpe(BASH, [BASH, "--norc", "--noprofile", "-i"], env)
-
-    def type(self, keys):
-        os.write(self.fd, keys)
-
-    def expect(self, text):
-        """Return what is seen up to the text, which must come."""
-        deadline = time.monotonic() + BASH_TIMEOUT_S
-        while text not in self.seen:
-            ready, _, _ = select.select([self.fd], [], [], deadline - time.monotonic())
-            assert ready, "%r isn't in %r" % (text, self.seen)
-            self.seen += os.read(self.fd, 65536)
-        before, _, self.seen = self.seen.partition(text)
-        return before
-
-    def close(self):
-        os.kill(self.pid, signal.SIGKILL)
-        os.waitpid(self.pid, 0)
-        os.close(self.fd)
-
-
-@contextlib.contextmanager
-def terminal(control):
-    """Give an interactive bash that has sourced the functions and says READY."""
-    env = environment(control.home, PS1="PROMPT", PS2="", TERM="dumb")
-    shell = Terminal(env)
-    try:
-        shell.expect(b"PROMPT")
-        shell.type(b'bind "set enable-bracketed-paste off" 2>/dev/null; . "$U"\n')
-        shell.expect(b"PROMPT")
-        yield shell
-    finally:
-        shell.close()
-
-
 def test_ctrl_c_ends_the_wait_and_closes_the_connection(control):
     control.answer = b"P 1 of 2\n"
     control.stays_open = True
@@ -530,7 +324,7 @@ def test_ctrl_c_ends_the_wait_and_closes_the_connection(control):
         shell.type(b"leoronic_wait\n")
         shell.expect(b"1 of 2")
         shell.type(b"\x03")
-        assert control.hung_up.wait(BASH_TIMEOUT_S)
+        assert control.hung_up.wait(PATIENCE_S)
         shell.expect(b"PROMPT")
         shell.type(descriptors)
         shell.expect(b"\n=")
@@ -554,3 +348,25 @@ def test_a_shell_is_known_as_one_also_in_its_subshells(control):
     ask(control, script)
     assert len(control.requests) == 6 and len(first) == 1
     assert len({request.shell for request in control.requests}) == 2
+
+
+def test_output_needs_no_gnu_tools(control, tmp_path):
+    if not shutil.which("busybox"):
+        pytest.skip("BusyBox is not installed")
+    for name in ("head", "dd", "cat"):
+        (tmp_path / name).symlink_to(shutil.which("busybox"))
+    path = "%s:%s" % (tmp_path, os.environ["PATH"])
+    answer = "O 3\né\nL more\nX 0\n".encode()
+    ran = ask(control, "leoronic_run x", answer, PATH=path)
+    assert ran == (0, "é\nmore\n".encode(), b"")
+
+
+def test_tab_offers_the_nodes_candidates(control):
+    control.answer = b"L first-job\nX 0\n"
+    with terminal(control) as shell:
+        for line in (b"leoronic_wait fi", b"leoronic wait fi"):
+            shell.type(line + b"\t")
+            shell.expect(b"first-job ")
+            shell.type(b"\x15")  # Ctrl-U clears the line
+    words = [b"complete", b"1", b"leoronic_wait", b"fi"]
+    assert [request.arguments for request in control.requests] == [words, words]

@@ -1,6 +1,6 @@
 """Nodes of two versions of the wire: neither works with the other, and both say why.
 
-The newer ones run a copy of the program whose net.VERSION is greater by one.
+The newer ones run a copy of the program whose wire.VERSION is greater by one.
 """
 
 import re
@@ -12,10 +12,10 @@ from haunts import Ghost
 from helpers import copy_program, free_port, until
 from nodes import Member
 
-import net
+from node import wire
 
 OLD, NEW = "127.0.0.91", "127.0.0.92"
-QUIET_S = 12.0  # over discovery.PUT_OFF_S: it was dialled again meanwhile
+QUIET_S = 12.0  # long enough for several more dials
 THEIRS = "it speaks version %d of Leoronic's protocol, this node version %d; "
 
 
@@ -24,11 +24,11 @@ def scene(tmp_path_factory):
     """Two comrades of two versions and an old ghost, which all have had their say."""
     folder, port = tmp_path_factory.mktemp("versions"), free_port([OLD, NEW])
     program = copy_program(folder / "newer")
-    text = (program / "net.py").read_text()
-    line = r"(?m)^VERSION = %d\b" % net.VERSION
-    text, count = re.subn(line, "VERSION = %d" % (net.VERSION + 1), text)
+    text = (program / "node/wire.py").read_text()
+    line = r"(?m)^VERSION = %d\b" % wire.VERSION
+    text, count = re.subn(line, "VERSION = %d" % (wire.VERSION + 1), text)
     assert count == 1
-    (program / "net.py").write_text(text)
+    (program / "node/wire.py").write_text(text)
     older = Member(OLD, port, [NEW])
     newer = Member(NEW, port, [OLD], program=program)
     ghost = Ghost(folder, newer, 1, [NEW])
@@ -51,7 +51,7 @@ def told(node, about=""):
 
 
 def test_two_versions_say_at_both_ends_which_has_which_and_what_to_do_once(scene):
-    one, two = net.VERSION, net.VERSION + 1
+    one, two = wire.VERSION, wire.VERSION + 1
     (at_older,) = told(scene.older)
     assert NEW + ": " + THEIRS % (two, one) + "update this node" in at_older
     (at_newer,) = told(scene.newer, OLD)
@@ -59,7 +59,7 @@ def test_two_versions_say_at_both_ends_which_has_which_and_what_to_do_once(scene
     for node, other in ((scene.older, NEW), (scene.newer, OLD)):
         for utility in ("nodes", "doctor"):
             said = b"".join(node.ask(utility)[1:]).decode()
-            assert other + " is no node of this cluster: it speaks" in said, utility
+            assert other + " is not a node of this cluster: it speaks" in said, utility
         node.run("echo alone")  # each serves on alone
         assert len(node.members()) == 1
 

@@ -1,100 +1,41 @@
-"""The page in a real browser, on a real cluster; and who is refused.
-
-The browser is Debian's chromium, driven over WebDriver (W3C, 2018) by chromedriver. It
-may look up no name but this machine's.
-"""
+"""The page in a real browser, on a real cluster; and who is refused."""
 
 import json
 import os
+import re
 import shutil
 import subprocess
-import time
-import urllib.error
-import urllib.request
-from pathlib import Path
+from http.client import HTTPException
 
 import pytest
-from helpers import free_port
-from nodes import Cluster, until
+from browser import Browser, request
+from figures import within
+from nodes import Cluster, Member, until
 
-FLAGS = """--headless=new --no-sandbox --disable-gpu --disable-background-networking
---disable-component-update --no-first-run --window-size=1200,900""".split()
-FLAGS.append("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
-
-
-def request(url, body=None, **headers):
-    """Ask a server; give the code and what it said."""
-    data = (
-        body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-    )
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
-    asked = urllib.request.Request(url, data, named)
-    try:
-        with urllib.request.urlopen(asked, timeout=60) as answer:
-            return answer.status, answer.read().decode()
-    except urllib.error.HTTPError as refused:
-        return refused.code, refused.read().decode()
-
-
-class Browser:
-    """A browser without a window."""
-
-    def __init__(self, folder: Path) -> None:
-        port = free_port()
-        self.driver = subprocess.Popen(
-            ["chromedriver", "--port=%d" % port],
-            stdout=subprocess.DEVNULL,
-            env={"HOME": str(folder), "PATH": "/usr/bin:/bin", "TMPDIR": str(folder)},
-        )
-        self.url = "http://127.0.0.1:%d" % port
-        until("a driver", self._is_ready)
-        options = {"goog:chromeOptions": {"args": FLAGS}}
-        made = self._call("/session", {"capabilities": {"alwaysMatch": options}})
-        self.url += "/session/" + made["sessionId"]
-
-    def _is_ready(self):
-        try:
-            return request(self.url + "/status")[0] == 200
-        except OSError:
-            return False
-
-    def _call(self, path, body):
-        code, text = request(self.url + path, body)
-        assert code == 200, text
-        return json.loads(text)["value"]
-
-    def open(self, url):
-        """Go to an address."""
-        self._call("/url", {"url": url})
-
-    def run(self, script, *args):
-        """Give what a script returns."""
-        return self._call("/execute/sync", {"script": script, "args": args})
-
-    def text(self):
-        """Give what can be read on the page."""
-        return self.run("return document.body.innerText")
-
-    def show(self, view, *texts):
-        """Go to a view; wait until it has these texts."""
-        self.run("location.hash = arguments[0]", view)
-        until("%s in %s" % (texts, view), lambda: all(t in self.text() for t in texts))
-
-    def click(self, text):
-        """Click the first button that says so."""
-        script = "return Array.from(document.querySelectorAll('button')).filter("
-        script += "b => b.textContent === arguments[0]).slice(0, 1).map(b => b.click())"
-        assert self.run(script, text), "there is no button " + text
-
-    def resize(self, width, height):
-        """Make the window as large as that."""
-        self._call("/window/rect", {"width": width, "height": height})
-
-    def close(self):
-        """End it."""
-        subprocess.run(["pkill", "-P", str(self.driver.pid)], check=False)
-        self.driver.kill()
-        self.driver.wait()
+# Elements that stick out of the screen, and words that are spread over two lines.
+LAYOUT_FAULTS = r"""
+const faults = [];
+if (document.documentElement.scrollWidth > innerWidth) faults.push("the page scrolls");
+for (const element of document.querySelectorAll("body *")) {
+    const isClipped = element.parentElement.closest("pre, .graph, .cut, .prose");
+    const box = element.getBoundingClientRect();
+    if (!isClipped && box.right > innerWidth + 1) faults.push(element.outerHTML);
+}
+const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+while (walker.nextNode()) {
+    const node = walker.currentNode;
+    const isProse = node.parentElement.closest(".prose, p, label");
+    for (const word of node.data.matchAll(isProse ? /\w+/g : /\S+/g)) {
+        const range = new Range();
+        range.setStart(node, word.index);
+        range.setEnd(node, word.index + word[0].length);
+        const tops = Array.from(range.getClientRects(), (box) => Math.round(box.top));
+        if (new Set(tops).size > 1) faults.push("broken: " + word[0]);
+    }
+}
+return faults;
+"""
+GIF = r"printf 'GIF89a\1\0\1\0\200\0\0\0\0\0\0\0\0,\0\0\0\0\1\0\1\0\0\2\2D\1\0;'"
 
 
 @pytest.fixture(scope="module")
@@ -140,11 +81,11 @@ def test_what_a_task_prints_is_text_and_its_files_can_be_had(three, browser, add
     first = three.nodes[0]
     id_ = first.call("leoronic_add", 'echo "%s"; seq 3 > "a b"' % script).strip()
     first.wait(id_)
-    browser.show("task/" + id_, script, "Files that it left")
+    browser.show("task/" + id_, script, "Result files")
     assert browser.run("return document.title") == "Leoronic"
     assert not browser.run("return document.querySelectorAll('main img').length")
     browser.click("Show")
-    until("the file", lambda: "a b 6 bytes" in browser.text())
+    until("the file", lambda: "a b 6 bytes" in " ".join(browser.text().split()))
     assert request("%sapi/file/%s/a%%20b" % (address[0], id_)) == (200, "1\n2\n3\n")
     assert request("%sapi/file/%s/../../a" % (address[0], id_))[0] == 404
 
@@ -157,15 +98,143 @@ def test_all_views_show_what_there_is(three, browser):
     browser.show("tasks//many", "5 found", "echo a")
     assert browser.run("return document.querySelectorAll('.squares .done').length") == 5
     browser.show("waits", "before", "behind")
-    browser.show("timeline", "green ended well")
-    assert browser.run("return document.querySelectorAll('rect').length") > 5
+    browser.show("timeline", "many", "no job", "node lost")
+    colours = browser.run(
+        "return Array.from(document.querySelectorAll('a.run'), "
+        "bar => [bar.title.split(',')[0], bar.style.backgroundColor])"
+    )
+    (colour,) = {colour for name, colour in colours if name == "many"}
+    assert [name for name, its in colours if its == colour] == ["many"] * 5
     browser.show("task/behind", "queue:done before", "not yet")
-    browser.resize(400, 800)
-    browser.show("now", "running")
-    wide = "return document.documentElement.scrollWidth - innerWidth"
-    assert browser.run(wide) <= 0
-    browser.resize(1200, 900)
-    first.call("leoronic_del_task", "before", "behind")
+    first.add("true", name="huge", cores="999")
+    first.add("true", "worker:tag nobody", name="lonely")
+    browser.show("waits", "Cannot start", "huge", "lonely", "no node has 999")
+    browser.show("nodes", "Processor", "%", "Memory", "Disk", "/s in")
+    first.call("leoronic_del_task", "before", "behind", "huge", "lonely")
+
+
+def test_a_job_shows_failures_and_thumbnails_and_retries_them_all(three, browser):
+    first, gate = three.nodes[0], three.nodes[0].top / "fixed"
+    line = "test {} -lt 3 -o -e '%s' || { echo too big >&2; exit 1; }; " % gate
+    line += GIF + " >{}.gif"
+    assert first.ask("map", "--name", "pics", line, "--", *"1234")[0] == 1
+    browser.show("jobs", "pics", "2 done", "2 failed", "too big")
+    loaded = "return Array.from(document.images).filter(i => i.naturalWidth).length"
+    until("thumbnails", lambda: browser.run(loaded) == 2)
+    gate.write_text("")
+    browser.show("job/pics", "Failures")
+    browser.click("Retry all")
+    until("all done", lambda: "4 done" in browser.text())
+    until("all thumbnails", lambda: browser.run(loaded) == 4)
+    browser.run("document.querySelector('.thumbs a').click()")
+    until("one in full", lambda: "1.gif" in browser.text() and browser.run(loaded) == 1)
+
+
+def test_top_and_the_page_follow_the_memory_of_a_task_on_another_node(three, browser):
+    first, _, third = three.nodes
+    gate = first.top / "grow"
+    hold = "{ head -c %dM /dev/zero; %s; } | tail >/dev/null"  # tail keeps the line
+    wait = "until [ -e '%s' ]; do sleep 0.2; done" % gate
+    line = "%s; %s" % (hold % (100, wait), hold % (30, "sleep 600"))
+    task = first.call("leoronic_add", "--on", third.address, line).strip()
+
+    def shows(text, pattern, least):
+        found = re.search(pattern, text)
+        return found and least <= int(found[1]) < least + 20
+
+    until("in top", lambda: shows(first.call("leoronic_top"), r"uses (\d+)M", 100))
+    browser.show("task/" + task, "Memory now")
+    until("on its page", lambda: shows(browser.text(), r"Memory now\s+(\d+)M", 100))
+    gate.touch()
+    browser.show("nodes", "Network")
+    until("less, on its node", lambda: shows(browser.text(), r"/zero.*\s(\d+)M\n", 30))
+    first.call("leoronic_del_task", task)
+
+
+def test_a_waiting_job_says_why_and_is_one_box_of_the_graph(three, browser, address):
+    first = three.nodes[0]
+    words = ["--no-wait", "--name", "big", "-c", "99", "echo {}", "--", *"abc"]
+    first.call("leoronic_map", *words)
+    first.call("leoronic_add", "--name", "then", "--after", "big", "echo then")
+    browser.show("jobs", "echo a", "no node has 99")
+    waits = json.loads(request(address[0] + "api/waits")[1])
+    ((waiting, awaited),) = waits["links"]
+    assert waits["steps"][waiting] == ["then", "waiting", "echo then"]
+    assert waits["steps"][awaited] == ["big", "waiting", "3 tasks"]
+    assert len(waits["arrows"]) == 3
+    first.call("leoronic_del_task", "--yes", "big", "then")
+
+
+@pytest.mark.parametrize("width", [1280, 390])
+def test_nothing_overflows_and_no_word_is_broken(three, browser, width):
+    first, job = three.nodes[0], "a-job-with-a-very-long-name-" + "x" * 30 + str(width)
+    command = "echo %s >&2; exit 1 # {}" % ("y" * 150)
+    first.ask("map", "--name", job, command, "--", "some/long-path/" * 6)
+    name = "an-id-that-is-long-" + "z" * 35 + str(width)
+    running = first.add("sleep 60 # " + "w" * 200, name=name)
+    waiting = first.add("true", "queue:done " + running)
+    views = {
+        "jobs": "Recent failures",
+        "job/" + job: "Failures",
+        "nodes": "Network",
+        "tasks": "found",
+        "task/" + running: "Attempts",
+        "task/" + waiting: "not yet",
+        "timeline": "node lost",
+        "waits": "Waiting for other tasks",
+        "add": "Drop files here",
+    }
+    browser.set_viewport(width)
+    for view, text in views.items():
+        browser.show(view, text)
+        assert browser.run(LAYOUT_FAULTS) == [], view
+    browser.set_viewport(1200)
+    first.call("leoronic_del_task", waiting, running)
+
+
+def test_a_refresh_keeps_the_selection_the_focus_and_typed_text(three, browser):
+    first = three.nodes[0]
+    first.wait(first.add("echo select me"))
+    browser.show("tasks", "echo select me")
+    browser.run("const s = document.getElementById('search'); s.focus(); s.value = 'x'")
+    first.add("echo newer")
+    until("a refresh", lambda: "echo newer" in browser.text())
+    focused = "return [document.activeElement.id, document.activeElement.value]"
+    assert browser.run(focused) == ["search", "x"]
+    browser.run(
+        "getSelection().selectAllChildren(Array.from(document.querySelectorAll('code'))"
+        ".find(code => code.textContent === 'echo select me'))"
+    )
+    first.add("echo newest")
+    until("a refresh", lambda: "echo newest" in browser.text())
+    assert browser.run("return String(getSelection())") == "echo select me"
+    browser.run("getSelection().removeAllRanges()")
+
+
+def test_pause_really_pauses_a_node(three, browser):
+    def states():
+        return sorted(row["state"] for row in three.nodes[1].members().values())
+
+    browser.show("nodes", "Pause")
+    browser.click("Pause")
+    until("paused", lambda: states() == ["paused", "ready", "ready"])
+    browser.show("nodes", "Paused:", "Resume")
+    browser.click("Resume")
+    until("resumed", lambda: states() == ["ready"] * 3)
+
+
+def test_delete_asks_first(three, browser):
+    first = three.nodes[0]
+    first.add("sleep 60", name="precious")
+    browser.show("task/precious", "running")
+    browser.click("Delete")
+    assert "precious" in browser.answer(is_yes=False)
+    browser.show("tasks", "precious")
+    assert first.state("precious") == "running"
+    browser.show("task/precious", "Attempts")
+    browser.click("Delete")
+    browser.answer(is_yes=True)
+    until("deleted", lambda: first.state("precious") == "deleted")
 
 
 def test_files_that_are_dropped_are_worked_on(three, browser):
@@ -178,7 +247,7 @@ def test_files_that_are_dropped_are_worked_on(three, browser):
     document.getElementById("name").value = "dropped";
     document.getElementById("go").click();"""
     browser.run(script)
-    until("both", lambda: "2 found" in browser.text() and "done" in browser.text())
+    until("both", lambda: "2 done" in browser.text())
     folder = three.nodes[0].top / "leoronic-page" / "dropped"
     until("here", lambda: (folder / "a b.up").exists() and (folder / "c.up").exists())
     assert (folder / "a b.up").read_text() == "A B.TXT"
@@ -218,13 +287,42 @@ def test_another_user_of_this_machine_sees_nothing(address):
         assert code in subprocess.check_output(words)
 
 
+def test_the_metrics_token_outlasts_a_restart_and_opens_nothing_else():
+    with Member() as node:
+        config = node.call("leoronic_web", "--lan", "--metrics")
+        token, target = re.findall(r'"(.*)"', config)
+        url, bearer = "http://%s/" % target, {"Authorization": "Bearer " + token}
+
+        def scrape():
+            try:
+                return request(url + "metrics", **bearer)
+            except (OSError, HTTPException):
+                return 0, ""
+
+        assert request(url + "metrics")[0] == 403
+        assert request(url + "api/nodes", **bearer)[0] == 403
+        node.stop()
+        until("the server ends", lambda: scrape()[0] == 0)
+        node.start()
+        until("the server is back", lambda: scrape()[0] == 200)
+        text = scrape()[1]
+        assert text.count("# HELP") == text.count("# TYPE") == 6
+        if shutil.which("promtool"):
+            subprocess.run(
+                ["promtool", "check", "metrics"], input=text.encode(), check=True
+            )
+            check = ["promtool", "check", "config", "/dev/stdin"]
+            subprocess.run(check, input=config.encode(), check=True)
+        node.call("leoronic_web", "--no-metrics")
+        assert scrape()[0] == 403
+
+
 def test_a_long_queue_does_not_make_it_slow(three, address):
     three.nodes[1].add_all(["true"] * 20000, "worker:tag nobody")
     until("known", lambda: '"waiting": 200' in request(address[0] + "api/now")[1])
-    began = time.monotonic()
-    found = json.loads(request(address[0] + "api/tasks?state=waiting&most=50")[1])
+    with within(1, "the page lists 50 of 20,000 tasks", slack_s=0):
+        found = json.loads(request(address[0] + "api/tasks?state=waiting&most=50")[1])
     assert (found["count"], len(found["tasks"])) == (20000, 50)
-    assert time.monotonic() - began < 1
     three.nodes[1].call("leoronic_del_task", "--yes", "all", timeout=60.0)
 
 
@@ -234,5 +332,5 @@ def test_a_killed_node_is_lost_and_the_page_says_where_to_go_on(three, browser):
     third.kill9()
     until("lost", lambda: "lost" in browser.text())
     first.stop()
-    until("gone", lambda: "To go on, type on" in browser.text())
-    assert "@127.0.0.92: leoronic_web" in browser.text()
+    until("gone", lambda: "To continue, run leoronic_web on" in browser.text())
+    assert "@127.0.0.92" in browser.text()

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import List, Optional
 
 from crashes import NEVER, ask
+from helpers import PATIENCE_S
 from nodes import Cluster, Member, await_equal
 
 LOG = os.path.join("queue", "db-wal")
@@ -103,7 +104,7 @@ def add_and_kill(node: Member, n: int) -> str:
     code, out, err = ask(node, *words, then=lambda: os.kill(pid, signal.SIGKILL))
     assert (code, err) == (0, b""), (code, err, node.told())
     assert node.process
-    assert node.process.wait(10) == -signal.SIGKILL
+    assert node.process.wait(PATIENCE_S) == -signal.SIGKILL
     return out.decode().strip()
 
 

@@ -8,9 +8,9 @@ equal. Records, damaged databases: test_taskqueue.py, test_store.py.
 
 import json
 import os
+import resource
 import tarfile
 import tempfile
-import time
 from contextlib import closing
 from functools import wraps
 from types import SimpleNamespace
@@ -26,13 +26,21 @@ from test_streams import Net
 import conditions
 import net
 from cluster import core, replication
+from cluster.effects import Log
+from cluster.frames import Order
 from cluster.ghostcore import Choice, GhostCore
-from cluster.worker import Identity, Log
-from commands import adding, nodes, queue
-from commands.control import Call, Wrong
-from node import discovery, files, settings
-from node.loop import Misuse
-from taskqueue import canonical
+from cluster.worker import Identity
+from commands import nodes, reasons
+from commands.adding import fields as task_fields
+from commands.adding import lists
+from commands.errors import CommandError
+from node import beacons, settings, wire
+from node.errors import Misuse
+from node.files.manifest import PATH_BYTES_MAX
+from node.files.protected import Protected
+from node.files.tree import PART_PREFIX, remove_tree
+from node.files.unpacking import SENT, Unpacker
+from records.checks import canonical
 
 
 class Reader(NamedTuple):
@@ -49,16 +57,21 @@ class Reader(NamedTuple):
 uncounted_s = [0.0]  # of the processor, for steps of the fuzzer's own
 
 
+def user_s():
+    """Return the time spent outside the kernel, whose share depends on the disk."""
+    return resource.getrusage(resource.RUSAGE_SELF).ru_utime
+
+
 def uncounted(step):
     """Mark a reader's step that makes or checks something: no time of the product's."""
 
     @wraps(step)
     def marked(*args):
-        began = time.process_time()
+        began = user_s()
         try:
             return step(*args)
         finally:
-            uncounted_s[0] += time.process_time() - began
+            uncounted_s[0] += user_s() - began
 
     return marked
 
@@ -103,11 +116,13 @@ GOOD = dict(
     TREE={"t": ["0"] * 256},
     LEAF={"k": {"3": {"7": "12ab"}, "200": {}}},
     MARK={"n": 1, "files": [DIGEST]},
+    HOLDS={"n": 1, "w": V, "h": {DIGEST: [3, 1, A]}},
+    FETCH=Order(GHOST, DIGEST, 1 << 20, A, spare=False, direct=True, hops=8)._asdict(),
     NEWS=dict(name="n", addresses=["10.0.0.9"], term=2, conditions=CONDITIONS, on=True),
 )
 OF_COMRADES = {*core.FRAMES, *replication.FRAMES} - core.GHOST_FRAMES
 OF_GHOSTS = {*core.GHOST_FRAMES, *replication.FRAMES}
-TO_GHOSTS = {"NEWS", *replication.FRAMES}
+TO_GHOSTS = {"FETCH", "NEWS", *replication.FRAMES}
 
 
 def decoder(dice):
@@ -118,16 +133,16 @@ def decoder(dice):
         end.begin(me, (b"k" * 32, b"k" * 32))
     for _ in range(dice.randrange(1, 4)):
         good = dice.choice([{"body": b"xyz"}, *GOOD.values()])
-        payload = net.encode(good)
+        payload = wire.encode(good)
         if dice.random() < 0.02:
             payload = dice.choice((b"[", b'{"a":', b"[],", b'"",')) * 100000
-        data += ends[0].seal(dice.choice(net.KINDS), mangled(payload, dice))
+        data += ends[0].seal(dice.choice(wire.KINDS), mangled(payload, dice))
     if dice.random() < 0.3:
         data = mangled(data, dice)
     while data:
         size = dice.choice((1, 5, 100, 100000))
         for kind, fields in ends[1].feed(data[:size]):
-            assert kind in net.KINDS and isinstance(fields, dict)
+            assert kind in wire.KINDS and isinstance(fields, dict)
         data = data[size:]
 
 
@@ -142,7 +157,8 @@ def _handshake():
     said = []
     for i in (0, 1, 0, 1):
         said.append(ends[i].out)
-        ends[1 - i].feed(said[-1])
+        for byte in said[-1]:
+            ends[1 - i].feed(bytes([byte]))
     assert all(end.peer for end in ends)
     return said
 
@@ -159,21 +175,22 @@ def handshake(dice):
         size = dice.randrange(1, end.needs + 1)
         end.feed(data[:size])
         data = data[size:]
-        assert end.peer is None and len(end.out) <= net.HELLO.size
+        assert end.peer is None
+        assert len(end.out) <= wire.HELLO.size + wire.ACCEPTED_BYTES
 
 
 def beacon(dice):
     """Datagrams of strangers: hints at most, and no answer to any one of them."""
-    one = discovery.Beacons.__new__(discovery.Beacons)
+    one = beacons.Beacons.__new__(beacons.Beacons)
     hints = []
-    one._port, one._node, one._cluster = 7117, b"n" * 8, b"c" * 16
-    one._says = dice.choice((discovery.HERE, discovery.WHO))
+    one._port, one._node, one._fingerprints = 7117, b"n" * 8, lambda: [b"c" * 16]
+    one._kind = dice.choice((beacons.HERE, beacons.WHO))
     one.heard = {}
     one._loop = SimpleNamespace(clock=lambda: 1.0, timers={})
-    one._owner = SimpleNamespace(on_hint=lambda *hint: hints.append(hint))
+    one._on_hint = lambda *hint: hints.append(hint)
     for n in range(4):
-        good = (net.MAGIC, dice.randrange(5), b"c" * 16, b"m" * 8, 7117)
-        one.take(mangled(discovery.BEACON.pack(*good), dice), "127.9.0.%d" % n)
+        good = (wire.MAGIC, dice.randrange(5), b"c" * 16, b"m" * 8, 7117)
+        one.take(mangled(beacons.BEACON.pack(*good), dice), "127.9.0.%d" % n)
     assert all(address.startswith("127.9.0.") for address, _, _ in hints)
 
 
@@ -191,8 +208,8 @@ def _frame(dice, good):
         )
     try:
         made = value if dice.random() < 0.2 else changed(value, dice)
-        return kind, net.decode(net.encode(made))
-    except (ValueError, AttributeError, net.Closed):
+        return kind, wire.decode(wire.encode(made))
+    except (ValueError, AttributeError, wire.Closed):
         return kind, value
 
 
@@ -254,7 +271,7 @@ def comrade(dice):
     assert not lan.ghost.queue.malformed
     json.dumps(nodes.node_rows(one), allow_nan=False)
     for record in one.queue.records.values():
-        queue.reason(one, record), queue.told(one, record)
+        reasons.reason(one, record), reasons.explain(one, record)
 
 
 def ghost(dice):
@@ -283,7 +300,8 @@ def stream(dice):
             row.run()
 
 
-TOP = tempfile.TemporaryDirectory(prefix="leoronic fuzz ")
+MEMORY_DISK = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
+TOP = tempfile.TemporaryDirectory(prefix="leoronic fuzz ", dir=MEMORY_DISK)
 COMMENT = b'{"time": 5, "was": [3, 5]}'
 
 
@@ -295,7 +313,7 @@ def _tar(dice):
         path, comment = (dice.choice((x, mangled(x, dice))) for x in (path, COMMENT))
         # Longer ones come from a liar alone, who may hold a node up: tarfile of before
         # 2024 needs the square of a header's length (CVE-2024-6232).
-        path, comment = path[: files.PATH_CHARS_MAX + 1], comment[:1000]
+        path, comment = path[: PATH_BYTES_MAX + 1], comment[:1000]
         member = tarfile.TarInfo(os.fsdecode(path))
         member.type, member.size = bytes([dice.choice(b"00001256S")]), 512
         member.pax_headers = {"comment": os.fsdecode(comment)}
@@ -309,12 +327,13 @@ def packed(dice):
         top = os.path.join(above, "top")
         os.mkdir(top)
         os.symlink("..", os.path.join(top, "link"))
-        into = files.Unpacker(top, files.SENT)
+        into = Unpacker(top, SENT, Protected("/none", "/none", []))
         try:
             into.take([_tar(dice)])
         finally:
             assert os.listdir(above) == ["top"]
-            assert not any(name.startswith(files.PART) for name in os.listdir(top))
+            assert not any(name.startswith(PART_PREFIX) for name in os.listdir(top))
+            remove_tree(top)  # It may be too deep for shutil.
 
 
 # --- this machine: users, files, disks ------------------------------------------------
@@ -337,9 +356,8 @@ LINES += b"512M 2 1G false \"\" a.csv 'x' id\n"
 
 def task_file(dice):
     """A list of tasks in shell quoting."""
-    text = mangled(LINES, dice, TASK).decode("utf-8", "surrogateescape")
-    for line in text.split("\n"):
-        adding.sound(adding.read(line))
+    for _, line in lists.read_list(mangled(LINES, dice, TASK), len):
+        task_fields.check_needs(task_fields.parse_task(line).needs._replace(files=()))
 
 
 CALLS = (
@@ -356,14 +374,14 @@ CALLS = (
 
 def requests(dice):
     """The control port: bytes in slices."""
-    call, token = Call(DESK.control, None), DESK.control.token
+    connection, token = DESK.control.connect(), DESK.control.token
     data = mangled(request(token, dice.choice(CALLS)), dice)
     if dice.random() < 0.5:
         data = token + b"\0" + data[len(token) + 1 :]
-    with closing(call):  # Else the desk keeps it, and the table of all calls grows.
-        while data and not call.name:
+    with closing(connection):
+        while data and connection.call is None:
             size = dice.choice((1, 7, 1000, 100000))
-            call.feed(data[:size])
+            connection.feed(data[:size])
             data = data[size:]
 
 
@@ -405,16 +423,16 @@ def rows(dice):
 
 
 READERS = [
-    Reader("frames", decoder, (net.Closed,), limit_s=0.1, limit_mb=32.0),
-    Reader("handshake", handshake, (net.Closed,)),
+    Reader("frames", decoder, (wire.Closed,), limit_s=0.1, limit_mb=32.0),
+    Reader("handshake", handshake, (wire.Closed,)),
     Reader("beacons", beacon),
     Reader("comrade's core", comrade, share=0.1),
     Reader("ghost's core", ghost, share=0.1),
     Reader("streams", stream, PEERS_ERRORS),
     # In a thread, with a disk to wait for.
-    Reader("packed files", packed, (*DEEP_ERRORS, OSError), share=0.5, limit_s=0.5),
+    Reader("packed files", packed, (OSError,), share=0.5, limit_s=0.5),
     Reader("conditions", condition, (conditions.WrongCondition,)),
-    Reader("list of tasks", task_file, (Wrong,)),
+    Reader("list of tasks", task_file, (CommandError,)),
     Reader("control port", requests, (ValueError,)),
     Reader("utilities", utilities, share=0.25),
     Reader("settings", environment, (Misuse,), limit_s=2.0),

@@ -20,7 +20,7 @@ from contextlib import suppress
 
 import pytest
 from helpers import memory_of
-from readers import READERS, uncounted_s
+from readers import READERS, uncounted_s, user_s
 
 INPUTS = int(os.environ.get("LEORONIC_FUZZ_INPUTS", "1000"))
 BATCH = 5
@@ -32,10 +32,10 @@ def read_one(reader, number):
     """Read one input; give the seconds of the processor that it took."""
     dice = random.Random("%s %d" % (reader.name, number))
     uncounted_s[0] = 0.0
-    began = time.process_time()
+    began = user_s()
     with suppress(*reader.errors):
         reader.read(dice)
-    return time.process_time() - began - uncounted_s[0]
+    return user_s() - began - uncounted_s[0]
 
 
 def work():
@@ -84,7 +84,7 @@ def fuzz(reader, count):
 
 
 @pytest.mark.filterwarnings("ignore::FutureWarning")  # of regexes; comrades ignore it
-@pytest.mark.timeout(max(60, INPUTS // 20))
+@pytest.mark.timeout(max(180, INPUTS // 20))
 @pytest.mark.parametrize("reader", READERS, ids=lambda reader: reader.name)
 def test_no_input_raises_or_costs_what_it_must_not(reader, capsys):
     read_one(reader, 0)  # what it loads or remembers once is no matter

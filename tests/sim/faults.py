@@ -4,7 +4,8 @@ How it works. A seed has ghosts or, mostly, none, and is one of three kinds. In 
 *healthy* one at most one node at a time dies, stops or comes back, nobody is paused for
 2.5 s, all stay connected: D2 must hold to the letter. In a *paused* one a node is
 stopped for up to 11 s, maybe between deciding and sending, and D2 holds all the same:
-nobody counts as gone within 20 s of silence. In a *rough* one anything may happen.
+nobody counts as gone within 20 s of silence. In a *rough* one anything may happen. In
+all three, owners *claim* their machines: by leoronic_pause, or by using the processor.
 
 Then a random core of the machines is healed for good. The others are healed too, or
 each stays broken for ever in its own way; who has a bad disk alone stays a member, and
@@ -12,22 +13,26 @@ the core must bear it. All that the core holds must finish, but for what only ot
 could do.
 """
 
+import random
 import re
 from unittest import mock
 
 from judge import FINISHED, Broken
 from world import World
 
-from cluster import replication
+from cluster import pausing, replication
+from cluster.pausing import Reading
 from cluster.scheduling import DOUBT_S
-from commands.queue import reason
-from taskqueue import LIVING, UNFINISHED, File, Phase, State
+from commands.reasons import reason
+from records.record import LIVING, UNFINISHED, File, Phase, State
 
 FAULTS_S = 12.0  # faults happen for this long
 SETTLED_S = 10.0  # after them: late echoes end links till then
 IDLE_S = 15.0  # no task waits so long while nobody has anything to do
 DONE_S = 60.0  # for all to finish, and the work: silence is 20 s, refusals back off
 LOOK_S = 0.1  # ... and between two looks
+# The waits of a paused node, shortened so that they end among the faults.
+PAUSING = {"RELEASE_S": 2.0, "RECHECK_S": 1.0, "QUIET_S": 3.0}
 
 # --- shapes of networks: the ways that are cut, given who is there --------------------
 
@@ -136,9 +141,25 @@ HEALTHY_GHOSTS = """
     pause X; 2.3 resume X
     disk X slow
 """
+# In any kind of seed. N is any node, comrade or ghost.
+CLAIMS = """
+    claim N; 9 give_back N
+    claim N 0.5|3|8
+    claim V; 9 give_back V
+    claim N; 0.3 give_back N; 0.3 claim N; 6 give_back N
+    claim A; claim B; claim C; 6 give_back A; 3 give_back B; 3 give_back C
+    use N
+"""
+CLAIMED_SHARE = 0.4  # of the seeds
 FOR_EVER = ["partition %s", "partition %s mute", "partition %s deaf", "pause %s"]
 FOR_EVER += ["suspend %s", "kill %s", "power_off %s"]
 BAD_DISKS = ["disk %s full", "disk %s eio", "disk %s hung"]
+
+
+def large_files(n):
+    """Return a large file of a list's own, and one that it shares with other lists."""
+    own = File("own", "%064x" % (1000 + n), 1000000 * (1 + n), 0o644)
+    return own, File("shared", "%064x" % (2000 + n % 2), 10000000, 0o644)
 
 
 class Faulty(World):
@@ -148,6 +169,8 @@ class Faulty(World):
         ghosts = {3: "x", 4: "xy", 7: "x", 9: "xyz"}.get(seed % 13, "")
         super().__init__(seed, names, ghosts, walls)
         self.victim = self.rng.choice(self.rng.choice([names, ghosts or names]))
+        self.owners_rng = random.Random(f"owners {seed}")
+        self.claimed = set()
 
     def spoil(self, fault):
         """Let a fault happen, to whomever it hits."""
@@ -156,6 +179,8 @@ class Faulty(World):
         haunted = [p.host.name for p in self.comrades() if p.ghosts]
         names.update(G=rng.choice(haunted or sorted(self.hosts)))
         names.update(X=rng.choice(sorted(self.ghosts) or "-"))
+        if "N" in fault:
+            names.update(N=rng.choice(sorted(self.machines)))
         story = re.sub(r"[^ ;]+\|[^ ;]+", lambda m: rng.choice(m[0].split("|")), fault)
         story = story.translate({ord(letter): name for letter, name in names.items()})
         self.play(story, lambda most: rng.uniform(0.05, float(most)))
@@ -169,6 +194,36 @@ class Faulty(World):
         keys = sorted(self.judge.kept["add"])
         count = self.rng.choice([1, 1, 10])
         self.delete(name, self.rng.sample(keys, min(len(keys), count)))
+
+    def claim(self, name, seconds=None):
+        """Call leoronic_pause."""
+        process = self.machines[name].process
+        if process is not None:
+            self.claimed.add(name)
+            process.tell(process.node.pausing.pause, seconds)
+
+    def give_back(self, name):
+        """Call leoronic_resume."""
+        process = self.machines[name].process
+        if process is not None:
+            process.tell(process.node.pausing.resume)
+
+    def use(self, name):
+        """Let other programs need the processor for two readings."""
+        process = self.machines[name].process
+        for cores in (1.0, 1.0, 0.0) if process is not None else ():
+            process.tell(process.node.pausing.on_reading, Reading(other_cores=cores))
+
+    def heal(self):
+        super().heal()
+        for name in sorted(self.claimed):
+            self.give_back(name)
+
+    def plan_claims(self):
+        """Let owners claim their machines, whatever else goes wrong."""
+        rng, claims = self.owners_rng, CLAIMS.strip().split("\n    ")
+        for _ in range(rng.randint(1, 4) if rng.random() < CLAIMED_SHARE else 0):
+            self.after(rng.uniform(1, FAULTS_S), self.spoil, rng.choice(claims))
 
     def plan(self):
         """Choose what goes wrong in this seed, and when."""
@@ -189,6 +244,7 @@ class Faulty(World):
                 host.wanted = rng.choice(["", "", "1", "2", address])
             self.after(rng.uniform(0, 8 if name == late else 0.5), self.start, name)
         self.add_tasks()
+        self.plan_claims()
 
     def add_tasks(self):
         """Let users add all kinds of tasks, anywhere, all the time."""
@@ -203,6 +259,7 @@ class Faulty(World):
                 (0.1, {"conditions": ("worker:tag " + rng.choice(names),)}),
                 (0.1, {"conditions": ("queue:is_first",)}),
                 (0.1, {"files": (File("data", "%064x" % i, 10, 0o644),)}),
+                (0.2, {"files": large_files(i)}),
                 (0.1, {"label": "label%d" % rng.randint(0, 2)}),
                 (0.1, {"own": "own%d" % rng.randint(0, 2), "label": ""}),
             ):
@@ -221,7 +278,8 @@ def simulate(seed, walls=0):
     narrow = {"WINDOW": 2, "FRAME_RECORDS": 2}  # so that a few tasks are many
     usual = {name: getattr(replication, name) for name in narrow}
     try:
-        with mock.patch.multiple(replication, **usual if seed % 4 else narrow):
+        frames = mock.patch.multiple(replication, **usual if seed % 4 else narrow)
+        with frames, mock.patch.multiple(pausing, **PAUSING):
             world.plan()
             world.run(FAULTS_S)
             recover(world)

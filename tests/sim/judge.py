@@ -19,16 +19,20 @@ raises Broken at once, with the number of a rule:
     D10, L8  what is acknowledged is on two disks, or the user is told; and in time
     D12      when a ghost's run may be called lost, and how soon a ghost is attached
     D13      nothing runs on after a stop
+    D18      a run starts with its files, and no node fetches a file that it has
+    OWNER    a paused node starts nothing, and gives up a task only after RELEASE_S
     ORDER    a new task is younger than all that its node added, a new term is higher
 """
 
 import json
 
+from cluster import pausing
 from cluster.membership import GONE_EOF_S, GONE_SILENT_S
 from cluster.replication import WINDOW
 from cluster.worker import DUPLICATE
 from net import DEAD_S
-from taskqueue import FINAL, LIVING, Phase, State, run_order, split_key
+from records.keys import run_order, split_key
+from records.record import FINAL, LIVING, Phase, State
 
 FINISHED = (State.FAILED, State.DONE, State.DELETED)  # late news may move one on
 BY_WORKER = (Phase.STARTED, Phase.RETURNED, Phase.ENDED)
@@ -151,7 +155,8 @@ class Judge:
 
     def _on_change(self, process, record, old, new):
         key, name = record.key, (process.writer, record.key)
-        if old in FINISHED:
+        is_void = any(run.phase is Phase.VOID for run in record.runs.values())
+        if old in FINISHED and not is_void:
             is_later = new in FINISHED[FINISHED.index(old) :]
             self.check(is_later, "S4", "%s: %s to %s", key, old, new)
         self.check(not covers(process, key), "S9", "%s is purged, and here", key)
@@ -199,6 +204,8 @@ class Judge:
         self.check(self.granted[run][0] == value.worker, "S11", "%s moves", run)
         if value.phase is Phase.LOST:
             self._on_lost(process, run, value)
+        if value.phase is Phase.VOID:
+            return
         if value.phase in BY_WORKER and (run, value.phase) not in self.said:
             is_own = value.worker == process.writer
             self.check(is_own, "S8", "%s of %s", value.phase, run)
@@ -262,7 +269,10 @@ class Judge:
         self.check(here.runs[run].worker == process.writer, "S2", "%s", run)
         self.check(run not in self.lives, "S11", "%s starts twice", run)
         self.check(here.state not in FINISHED, "S10", "%s is %s", key, here.state)
+        self.check(process.frozen_at is None, "OWNER", "%s starts in a pause", run)
         self._check_copies(process, run, key)
+        digests = {file.digest for file in record.needs.files}
+        self.check(digests <= process.host.files, "D18", "%s lacks its files", run)
         life = Life(run, record, process, t)
         taken = [one.cores for one in self.alive([process])]
         is_room = sum(taken) + life.cores <= process.host.cores
@@ -285,6 +295,14 @@ class Judge:
         is_kept = len(copies) >= 2 or is_late or is_alone
         self.check(is_kept, "S6", "%s has one copy only", run)
 
+    def on_fetch(self, process, effect):
+        self.world.log(
+            "%s fetches %s from %s"
+            % (process.host.name, effect.digest[-4:], effect.source)
+        )
+        is_new = effect.digest not in process.host.files
+        self.check(is_new or not self.is_prompt, "D18", "%s comes twice", effect.digest)
+
     def on_end(self, run, code, cause):
         life = self.lives[run]
         if life.ended is None:
@@ -297,6 +315,12 @@ class Judge:
     def on_kill(self, process, effect):
         life, t = self.lives[effect.run], self.world.t
         self.world.log("%s kills %s: %s" % (process.host.name, *effect[:2]))
+        if effect.cause == pausing.RELEASED:
+            # A resume may follow the release within one turn.
+            was_frozen = process.frozen_at is not None or process.thawed_at == t
+            self.check(was_frozen, "OWNER", "%s works", effect.run)
+            is_due = t - life.begun >= pausing.RELEASE_S * CLOCKS or not self.is_prompt
+            self.check(is_due, "OWNER", "%s is given up early", effect.run)
         if effect.cause == DUPLICATE and life.ended is None:
             lives = self.of_task[life.key]
             recent = [one.run for one in lives if t - (one.ended or t) < STALE_S]
@@ -398,7 +422,7 @@ class Judge:
         self.acks[effect.ticket] = effect
         who, what, since = self.asked.pop(effect.ticket)
         self.check(who is process, "L8", "ticket %d", effect.ticket)
-        is_late = self.world.t - since > ANSWER_S
+        is_late = self.world.t - max(since, self.world.network.moved_at) > ANSWER_S
         is_bound = self.is_healthy and self.is_prompt
         self.check(not (is_late and is_bound), "L8", "an answer came late")
         here, note = process.host.name, effect.note

@@ -10,13 +10,18 @@ import re
 from collections import deque
 from pathlib import Path
 
+from contents import RATE, Store
+
 from cluster import worker
+from cluster.choice import Choice
 from cluster.core import Core
-from cluster.ghostcore import Choice, GhostCore
+from cluster.effects import Persist, Send
+from cluster.ghostcore import GhostCore
 from ghost import FORMER_MAX
 from net import DEAD_S
 from node.relay import FRESH_S
-from sandbox import Ended
+from records.ended import Ended
+from records.record import File
 
 TICK_S = 0.002  # what is due within this happens together
 DRIFT = 0.005  # a clock gains or loses up to this much of a second each second
@@ -28,7 +33,7 @@ HANDSHAKE_S = 3.0  # then a comrade that was reached has taken too long
 PEER_TIMEOUT_S = 6.0  # TCP_USER_TIMEOUT, and a moment
 ASK_S = 2.0  # a lonely ghost asks so often who is there
 # What may be lost (L), doubled (D) or reordered (R) when a link breaks.
-PROTOCOL = Path(__file__).parents[2] / "cluster" / "README.md"
+PROTOCOL = Path(__file__).parents[2] / "docs" / "internals.md"
 ROW = r"(?m)^ ?\d+  (\w+) +\w+ +\w+ +([LDR]+) "
 MAY = dict(re.findall(ROW, PROTOCOL.read_text(encoding="utf-8")))
 
@@ -105,6 +110,8 @@ class Machine:
         self.is_on, self.is_asleep = True, False
         self.ids = self.jumps = 0
         self.cores, self.tags = 2, ["tag " + name]
+        self.pace = 1.0  # its tasks take this many times as long
+        self.bandwidth, self.capacity = RATE, DISK  # of its link and of its store
         self.refusal = 0.0  # how often the sandbox refuses a run
         self.wanted = ""  # the argument of ghost.py
 
@@ -119,7 +126,7 @@ class Wire:
     """A connection as TCP makes it: frames arrive in order, or not at all.
 
     Loss costs time; a cut direction stalls. Nothing in the product gives a core a frame
-    twice or on another link (D14). That it bears what cluster/README.md says is shown
+    twice or on another link (D14). That it bears what docs/internals.md says is shown
     by just that: `World.echo` doubles frames; `World.late` gives what a reset has lost
     to the next wire of the same two, without its number, which belongs to its link.
     """
@@ -263,7 +270,7 @@ class Process:
                 self.world.after(PEER_TIMEOUT_S, wire.fail, other, "broken")
 
 
-class Worker(Process):
+class Worker(Process, Store):
     """One life of a comrade or ghost: what both do around their core."""
 
     def __init__(self, host):
@@ -280,6 +287,8 @@ class Worker(Process):
         self.waiting = []  # batches, for the disk
         self.is_to_pause = False  # in the middle of its next turn that sends records
         self.is_ticking, self.wake_at = False, 0.0
+        self.frozen_at, self.frozen_s = None, 0.0  # its tasks: now, and before
+        self.thawed_at = None
 
     # --- the loop ---------------------------------------------------------------------
 
@@ -305,6 +314,7 @@ class Worker(Process):
             return
         self.world.touched[self] = None
         effects, deadline = self.node.tick(self.host.now())
+        self._freeze(bool(self.node.executor.offer["paused"]))
         self.perform(effects)
         self.remember()
         if self.is_alive() and deadline is not None:
@@ -383,7 +393,10 @@ class Worker(Process):
         self.world.after(0.005, self.tell, found, holds, MEMORY, DISK)
 
     def do_start(self, effect):
-        """Start a run of `SECONDS EXIT MACHINE..`: on these it fails."""
+        """Start a run of `SECONDS EXIT [MACHINE..] [=BYTES PATH]`.
+
+        It fails on those machines, and leaves a result of that size.
+        """
         world, host, executor = self.world, self.host, self.node.executor
         if world.rng.random() < host.refusal:
             world.after(0.01, self.tell, executor.on_refused, effect.run, "no room")
@@ -395,7 +408,30 @@ class Worker(Process):
         if float(seconds):  # of a short one only the end is told
             world.after(delay, self.tell, executor.on_started, effect.run, host.wall())
         code = 1 if host.name in bad else int(code)
-        world.after(0.03 + float(seconds), self._end_run, effect.run, code, "")
+        took = float(seconds) * host.pace
+        end = effect.run, code, "", took, bad
+        world.after(0.03 + took, self._end_unless_frozen, self._frozen_for(), end)
+
+    def _freeze(self, is_frozen):
+        """Let the tasks stand still or continue, as roles/sharing.py does."""
+        if is_frozen and self.frozen_at is None:
+            self.frozen_at = self.world.t
+        elif not is_frozen and self.frozen_at is not None:
+            self.thawed_at = self.world.t
+            self.frozen_at, self.frozen_s = None, self._frozen_for()
+
+    def _frozen_for(self):
+        now_s = 0.0 if self.frozen_at is None else self.world.t - self.frozen_at
+        return self.frozen_s + now_s
+
+    def _end_unless_frozen(self, frozen_before, end):
+        """End a run, or let it make up the time for which it stood still."""
+        frozen = self._frozen_for()
+        if frozen == frozen_before:
+            self._end_run(*end)
+        elif self.is_alive() and end[0] in self.runs:
+            delay = max(frozen - frozen_before, 0.1)
+            self.world.after(delay, self._end_unless_frozen, frozen, end)
 
     def do_kill(self, effect):
         if effect.run in self.runs:
@@ -404,32 +440,28 @@ class Worker(Process):
             at = max(self.world.t + delay, self.runs[effect.run])
             self.world.at(at, self._end_run, effect.run, 143, effect.cause)
 
-    def _end_run(self, run, code, cause):
+    def _end_run(self, run, code, cause, took=0.0, words=()):
         if self.host.is_asleep:
-            self.world.after(0.1, self._end_run, run, code, cause)
+            self.world.after(0.1, self._end_run, run, code, cause, took, words)
         elif self.is_alive() and self.runs.pop(run, None) is not None:
             self.world.judge.on_end(run, code, cause)
-            times = self.host.wall(), self.host.wall(), 1.0
-            ended = Ended(run, code, cause, *times, self.output_of(run), [0, ""])
+            times = self.host.wall(), self.host.wall(), took
+            outputs = self.output_of(run), [0, ""], *self.results_of(run, words)
+            ended = Ended(run, code, cause, *times, *outputs)
             self.tell(self.node.executor.on_ended, ended)
 
     def output_of(self, run):
         return [0, ""]
 
-    def do_want(self, effect):
-        if effect.is_file:  # What comrades' tasks print is empty here.
-            self.world.after(0.1, self._fetch, effect.digest)
-
-    def _fetch(self, digest):
-        """Get a file from whoever is linked and has it; try again until then."""
-        others = [wire.other(self) for _, wire in sorted(self.wires.items())]
-        for other in [p for p in others if p.is_alive() and not p.is_paused]:
-            if digest in other.host.files and self.world.reaches(self.host, other.host):
-                self.host.files.add(digest)
-                self.tell(self.node.executor.files.add, digest)
-                return
-        if self.is_alive():
-            self.world.after(0.5, self._fetch, digest)
+    def results_of(self, run, words):
+        """Store the result that a word `=BYTES` asks for; return `left` and `large`."""
+        sizes = [int(word[1:]) for word in words if word.startswith("=")]
+        if not sizes:
+            return None, None
+        digest = hashlib.sha256(b"result of " + run.encode("ascii")).hexdigest()
+        self.make_room(sizes[0])
+        self.store(digest, sizes[0])
+        return [10, "0" * 64], [File(words[-1], digest, sizes[0], 0o644)]
 
 
 class Comrade(Worker):
@@ -448,6 +480,9 @@ class Comrade(Worker):
         self.links = 0  # of ghosts, so far
         self.outputs = set()  # that they pushed
 
+    def place(self):
+        return self
+
     def new_node(self):
         host = self.host
         who = (self.node_id, self.writer, host.name, host.address, self.starts)
@@ -455,7 +490,7 @@ class Comrade(Worker):
         return Core(me, lambda regex, text: regex in text)
 
     def load(self, node):
-        node.executor.files.update(self.host.files)
+        self.report_files(node)
         node.load(list(self.host.disk.rows.values()), self.host.disk.meta)
 
     def begin(self):
@@ -463,7 +498,7 @@ class Comrade(Worker):
         self.load(self.node)
         self.world.judge.on_recovered(self)
         self.node.begin(self.former, self.known, self.host.now())
-        self.tell(self.node.sync, 0)
+        self.tell(self.node.sync, None)
         for name in self.world.hosts:
             if name != self.host.name:
                 self.world.after(self.world.rng.uniform(0, 0.5), self.dial, name)
@@ -477,7 +512,7 @@ class Comrade(Worker):
             self.meta["members"] = json.dumps(known, sort_keys=True)
 
     def do_acked(self, effect):
-        if effect.ticket:  # 0 is the process's own
+        if effect.ticket:  # Here it is a number, or None for the process's own.
             self.world.judge.on_acked(self, effect)
 
     # --- other comrades ---------------------------------------------------------------
@@ -618,10 +653,10 @@ class Ghost(Worker):
 
     def begin(self):
         self.world.judge.watch(self)
-        self.node.executor.files.update(self.host.files)
+        self.report_files(self.node)
         self.node.load(list(self.host.disk.rows.values()), self.former)
         self.world.judge.on_ghost_recovered(self)
-        self.do_persist(worker.Persist(0, {}, {}))
+        self.do_persist(Persist(0, {}, {}))
         known = json.loads(self.found.get("comrades", "[]"))
         self.node.begin(known, self.host.now())
         self._look_around()
@@ -631,7 +666,12 @@ class Ghost(Worker):
         known = json.dumps(sorted(self.choice.known))
         if self.node.clairvoyant and self.meta.get("comrades") != known:
             self.meta["comrades"] = known
-            self.do_persist(worker.Persist(0, {}, {}))
+            self.do_persist(Persist(0, {}, {}))
+
+    def place(self):
+        """Return the comrade that it is attached to, or None."""
+        place = self.world.judge.where(self)
+        return place[0] if place else None
 
     def _look_around(self):
         """Ask on the LAN who is there, while there is no clairvoyant."""
@@ -677,4 +717,4 @@ class Ghost(Worker):
         return [len(run), hashlib.sha256(run.encode("ascii")).hexdigest()]
 
     def do_push(self, effect):
-        self.do_send(worker.Send(effect.peer, "OUTPUT", {"digest": effect.digest}))
+        self.do_send(Send(effect.peer, "OUTPUT", {"digest": effect.digest}))

@@ -1,4 +1,4 @@
-"""Rules of DESIGN.md 3, and how each is broken on purpose: so the tests aren't blind.
+"""The rules of the protocol, each broken on purpose, to show that tests notice.
 
 `@catches(rule, ...)` stands above the history that must fail then; what follows are its
 arguments. Where there is none, one of the first seeds must fail, or a test of a part.
@@ -9,14 +9,19 @@ import test_membership as ballots
 import test_scheduling as scheduler
 from faults import simulate
 
-from cluster import ghostcore, membership, replication, scheduling, worker
+from cluster import ghostcore, membership, persistence, replication, scheduling, worker
+from cluster.choice import Choice
+from cluster.clairvoyance import Clairvoyance
 from cluster.core import Core
-from cluster.ghostcore import Choice, GhostCore
+from cluster.ghostcore import GhostCore
 from cluster.membership import Membership
+from cluster.persistence import Persistence
 from cluster.replication import Replication
 from cluster.scheduling import Scheduler
 from cluster.worker import Executor
-from taskqueue import Phase, Purged, Queue
+from records.purged import Purged
+from records.record import Phase
+from taskqueue import Queue
 
 SEEDS = 40
 RULES = {}  # rule -> owner, name, what is there instead
@@ -40,10 +45,10 @@ def always(answer):
 
 
 yes, no, nothing = always(True), always(False), always(None)
-ADVANCE, LOSE_GHOST, LOOK = Queue.advance, Core._lose_ghost, Executor.look
+ADVANCE, LOSE_GHOST, LOOK = Queue.advance, Clairvoyance.on_lost, Executor.look
 NOTE_PRESENT, WAYS = Membership._note_present, Membership.ways
 TELL, VOTE, JOIN = Membership.tell, Membership._vote, Queue.join
-SETTLE, WRITE = Replication._settle, Replication.write
+SETTLE, WRITE = Replication._settle, Persistence.write
 PUT = Replication._put
 
 
@@ -90,18 +95,18 @@ def put_as_if_old(self, box, key, is_old=False):
 
 def believe_a_peer(self):
     for keeping in self.keeping:
-        keeping.said["nobody"] = True
+        keeping.answers["nobody"] = True
     SETTLE(self)
 
 
 def write_purged_later(self, rows, *more):
-    known, self._purged = self._purged, self.queue.purged.changes
+    known, self._purged = self._purged, self._queue.purged.changes
     WRITE(self, rows, *more)
     self._purged = known if rows else self._purged
 
 
 def write_no_end(self, number, rows, meta):
-    self.replicas.on_written(number, "")
+    self.on_written(number, "")
 
 
 def forget_what_is_over(self):
@@ -127,8 +132,8 @@ def forget_order(self, theirs):
 
 
 rule("1 what one says is passed on", Membership, "hears", yes)
-rule("1 what wasn't passed on is made good", Membership, "_make_good", nothing)
-rule("1 a ghost outlives its relay", Core, "_lose_ghost", stop_ghost)
+rule("1 what wasn't passed on is made good", Membership, "_resend_all", nothing)
+rule("1 a ghost outlives its relay", Clairvoyance, "on_lost", stop_ghost)
 rule("1 a missing ghost gets time", Membership, "_note_present", give_no_time)
 rule("2 who is only named counts", Membership, "ways", reach_the_known)
 rule("2 whom others hear is there", Membership, "is_gone", yes)
@@ -142,13 +147,13 @@ rule("4 nor are those from before a pause", Executor, "look", begin_all)
 rule("5 living runs go before facts", Replication, "may_gossip", yes)
 rule("5 what has just ended goes before facts", Replication, "_put", put_as_if_old)
 rule("5 a grant starts once others know it", Replication, "is_shared", yes)
-rule("6 a write counts once it is done", Replication, "write", write_at_once)
-rule("6 a peer says what its disk has", Replication, "sync", lambda _, then: then(""))
+rule("6 a write counts once it is done", Persistence, "write", write_at_once)
+rule("6 a peer says what its disk has", Persistence, "sync", lambda _, then: then(""))
 rule("6 a peer's disk is waited for", Replication, "_settle", believe_a_peer)
-rule("6 a row goes with its purge", Replication, "write", write_purged_later)
+rule("6 a row goes with its purge", Persistence, "write", write_purged_later)
 rule("6 an end is on the ghost's disk", GhostCore, "persist", write_no_end)
 rule("6 a ghost knows what is over", GhostCore, "_forget", forget_what_is_over)
-rule("6 outputs come before their ends", worker, "SMALL_OUTPUT_BYTES", -1)
+rule("6 outputs come before their ends", ghostcore, "SMALL_BYTES", -1)
 rule("7 a new link compares copies", Replication, "close_gap", compare_nothing)
 rule("7 so do copies that differ", replication, "DIFFERS", 1e9)
 rule("8 a duplicate stops", worker, "DUPLICATE", "")
@@ -156,7 +161,7 @@ rule("8 who was called lost can refute it", Queue, "advance", refute_nothing)
 rule("9 who promises nothing is cut off", membership, "PROMISE_S", 1e9)
 rule("9 a silent clairvoyant is left", ghostcore, "SILENT_S", 60.0)
 rule("9 a relay doesn't mask a stuck main", machines, "FRESH_S", 1000.0)
-rule("a disk that hangs gets no work", replication, "STUCK_S", 1e9)
+rule("a disk that hangs gets no work", persistence, "STUCK_S", 1e9)
 rule("a file isn't waited for for ever", worker, "FILE_S", 1e9)
 rule("what was refused waits", Scheduler, "_refuse", nothing)
 rule("a retry goes elsewhere", Scheduler, "_failed_on", always(set()))

@@ -1,4 +1,4 @@
-"""Readable histories: what DESIGN.md promises, told with verbs.
+"""Readable histories: what docs/internals.md promises, told with verbs.
 
     world = cluster(3); world.partition("a"); ...; world.heal()
 
@@ -11,7 +11,9 @@ from faults import SHAPES, may_finish, unfinished, untold
 from rules import RULES, SEEN_BY, catches, seeds
 from world import World
 
-from taskqueue import File, Phase, State
+from records.record import File, Phase, State
+
+pytestmark = pytest.mark.timeout(300)  # Some take 20 s of processor time.
 
 FILE = File("data", "%064x" % 1, 10, 0o644)
 ON_X, LATE = ({"conditions": ("worker:tag " + tag,)} for tag in ("x", "late"))
@@ -20,7 +22,7 @@ ON_X, LATE = ({"conditions": ("worker:tag " + tag,)} for tag in ("x", "late"))
 def cluster(size, seed=1, cores=2, ghosts="", at=""):
     """Start comrades a, b, c, ... and wait until they are one; then ghosts, which go to
     the lowest comrade or `at` another."""
-    world = World(seed, "abcde"[:size], ghosts)
+    world = World(seed, "abcdefgh"[:size], ghosts)
     for name, host in world.hosts.items():
         host.cores = cores
         world.start(name)
@@ -291,7 +293,7 @@ def test_a_change_that_was_told_to_nobody_is_found():
     world = cluster(2)
     added(world, "a", 1, "3 0", conditions=("worker:tag a",))
     world.run(2.5)
-    world.node("a").replicas._concerned = lambda record: []  # so it says nothing
+    world.node("a").replicas._recipients = lambda record: []  # so it says nothing
     finish(world, 10)
 
 
@@ -394,6 +396,16 @@ def test_an_add_that_nobody_confirms_in_time_has_a_note(story, least, most, note
     assert world.t - at >= least
     told = world.judge.acks[ticket].note
     assert ("no other comrade " + note in told) if note else not told
+
+
+@pytest.mark.parametrize("how, is_warned", [("kill", True), ("stop", False)])
+def test_an_add_has_a_note_if_the_only_peer_died_and_none_if_it_stopped(how, is_warned):
+    world = cluster(2)
+    world.play(how + " b")
+    world.run(5)
+    ticket, acks = world.add("a"), world.judge.acks
+    assert world.until(lambda: ticket in acks, 1, 0)
+    assert ("is reachable" in acks[ticket].note) is is_warned
 
 
 @pytest.mark.parametrize("trouble, why", [("full", "no space"), ("hung", "answer")])
@@ -663,7 +675,7 @@ def test_ghosts_that_hear_only_some_comrades_count_all_of_them():
     assert attached(world) == ["b", "b", "b"]
 
 
-# --- each rule of DESIGN.md 3, broken on purpose, is caught ---------------------------
+# --- each rule of the protocol, broken on purpose, is caught --------------------------
 
 
 @pytest.mark.parametrize("text", sorted(RULES))

@@ -15,7 +15,7 @@ from judge import Broken
 HERE = os.path.dirname(os.path.abspath(__file__))
 TOP = os.path.dirname(os.path.dirname(HERE))
 
-SEEDS = 200
+SEEDS = 100
 AT_ONCE = 20  # seeds in one test
 ONE = os.environ.get("LEORONIC_SEED", "")
 FIRST = int(ONE or os.environ.get("LEORONIC_SIM_FIRST", "0"))

@@ -15,10 +15,11 @@ import random
 from heapq import heappop, heappush
 from math import ceil
 
+from contents import Network
 from judge import Judge
 from machines import TICK_S, Comrade, Disk, Ghost, Machine
 
-from taskqueue import Needs, NewTask, State
+from records.record import Needs, NewTask, State
 
 KILLED_S = 1.0  # a killed process's tasks are gone within this (D13)
 STOP_S = 1.9  # then a process that is being stopped ends as it is
@@ -40,6 +41,7 @@ class World:
         self.owed = {}  # frames that come with the next wire
         self.heals = 0
         self._heal_network()
+        self.sizes, self.network = {}, Network(self)  # of contents, by digest
         self.judge = Judge(self)
         self.hosts = {name: Machine(self, name) for name in names}
         self.ghosts = {name: Machine(self, name) for name in ghosts}
@@ -224,6 +226,17 @@ class World:
         is_cut = {a.name + b.name, b.name + a.name} & self.cuts
         return a.is_on and b.is_on and not is_cut
 
+    def connects(self, one, other):
+        """Return whether a path of links leads from one comrade to another."""
+        reached = [one] if one is not None else []
+        for process in reached:
+            peers = [wire.other(process) for wire in process.wires.values()]
+            near = [
+                p for p in peers if p.is_alive() and self.reaches(process.host, p.host)
+            ]
+            reached += [p for p in dict.fromkeys(near) if p not in reached]
+        return other in reached
+
     def cut(self, *ways):
         self.cuts.update(ways)
 
@@ -280,20 +293,24 @@ class World:
 
         `own` is the user's own id, `label` one for all of them, `origin` the first try.
         """
+        task = NewTask(command, Needs(**needs), own, label, origin)
+        return self.add_list(name, [task] * count)
+
+    def add_list(self, name, tasks, wait_for_files=True):
+        """Put the tasks' files on a node and add the tasks there; return the ticket."""
         process = self._ask(name, "add")
         if process is None:
             return 0
-        for file in needs.get("files", ()):
-            process.host.files.add(file.digest)
-            process.tell(process.node.executor.files.add, file.digest)
-        tasks = [NewTask(command, Needs(**needs), own, label, origin)] * count
-        process.tell(process.node.add, self.tickets, tasks, process.host.wall())
+        for file in dict.fromkeys(file for task in tasks for file in task.needs.files):
+            process.store(file.digest, file.size)
+        wall = process.host.wall()
+        process.tell(process.node.add, self.tickets, list(tasks), wall, wait_for_files)
         return self.tickets
 
     def delete(self, name, keys):
         process = self._ask(name, "delete")
         if process is not None:
-            process.tell(process.node.delete, self.tickets, keys)
+            process.tell(process.node.delete, keys, self.tickets)
 
     def purge(self, name):
         """Purge what is finished, as its leader would if it were too much."""
@@ -317,6 +334,9 @@ class World:
 
     def haunting(self):
         return [h.process for h in self.ghosts.values() if h.process is not None]
+
+    def processes(self):
+        return [*self.comrades(), *self.haunting()]
 
     def core(self):
         """Give the comrades that run and aren't broken for ever."""

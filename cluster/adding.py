@@ -1,0 +1,127 @@
+"""Adding a list of tasks: all or none, a slice in each turn. Pure (D6).
+
+The records are first written to this disk in one transaction, while no other node knows
+of them. Only then do they join the queue, so a failed write leaves nothing behind.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Iterator
+
+from cluster.owner import Owner
+from cluster.persistence import Persistence
+from records.checks import canonical
+from records.encoding import NEEDS_BYTES_MAX, LazyText, encode_needs, text_of
+from records.keys import split_key
+from records.record import NewTask, Record
+from taskqueue import Queue
+
+SLICE = 250  # tasks handled in one turn: a few ms
+RECORD_BYTES_MAX = 900000  # in a frame of 1 MiB, which leaves room for its runs
+ESCAPED_MAX = 14  # the most bytes that one character takes in a frame
+TOO_LONG = "CONDITIONS and names in FILES are too long for one task; split it"
+DISK_IS_SILENT = "this node's disk doesn't answer"
+
+# Receives the keys of the tasks, whether all of them are new, and an error or ''.
+OnAdded = Callable[["list[str]", bool, str], None]
+
+
+class Adder:
+    """The lists that one comrade is adding."""
+
+    def __init__(
+        self, queue: Queue, disk: Persistence, writer: str, name: str, owner: Owner
+    ) -> None:
+        self.count = 0  # of the keys that this process has made (D8)
+        self._queue, self._disk, self._owner = queue, disk, owner
+        self._writer, self._name = writer, name
+        self._lists: list[Iterator[bool]] = []
+        self._reserved: dict[str, str] = {}  # own ids in those lists -> their keys
+
+    def add(self, tasks: list[NewTask], wall: float, then: OnAdded) -> None:
+        """Start adding tasks. The list is emptied, which saves 10 MiB for 100,000."""
+        self._lists.append(self._add(tasks, wall, then))
+
+    def step(self) -> None:
+        """Advance each list by one slice."""
+        for steps in list(self._lists):
+            has_more = next(steps, None)
+            if has_more is None:
+                self._lists.remove(steps)
+            elif has_more:
+                self._owner.turn_by(self._owner.now)
+
+    def _add(self, tasks: list[NewTask], wall: float, then: OnAdded) -> Iterator[bool]:
+        """Yield True after each slice, and False while waiting for the disk."""
+        keys: list[str] = []
+        new: dict[str, Record] = {}
+        job_key, size = "%d-%s" % (self.count + 1, self._writer), 0
+        tasks.reverse()
+        try:
+            while tasks:
+                record = self._make_record(tasks.pop(), job_key, wall)
+                keys.append(record.key)
+                if record.key not in new and record.key not in self._queue.records:
+                    size += _checked_size(record)
+                    new[record.key] = record
+                    self._reserved[record.name] = record.key
+                if len(keys) % SLICE == 0:
+                    yield True
+            yield from self._write(new, size)
+        except ValueError as problem:
+            then([], False, str(problem))
+        else:
+            for number, record in enumerate(new.values(), 1):
+                self._queue.join(record)
+                # A row with an own id stays dirty: a failed add of that id may drop it.
+                if not record.name:
+                    self._disk.dirty.pop(record.key, None)
+                if number % SLICE == 0:
+                    yield True
+            then(keys, len(new) == len(keys), "")
+        for record in new.values():
+            self._reserved.pop(record.name, None)
+
+    def _write(self, new: dict[str, Record], size: int) -> Iterator[bool]:
+        """Write new records in one transaction, or raise ValueError."""
+        answers: list[str] = []
+        began = self._owner.now
+        rows = {key: LazyText(record) for key, record in new.items()}
+        self._disk.write(rows, answers.append, size)
+        while not (answers or self._disk.is_late(began)):
+            yield False
+        error = answers[0] if answers else DISK_IS_SILENT
+        if error:
+            self._disk.save(new, lambda _: None)  # Drop them, if they arrive after all.
+            raise ValueError(error)
+
+    def _make_record(self, task: NewTask, job_key: str, wall: float) -> Record:
+        """Make the record of a new task, or raise ValueError with a message."""
+        first_try = self._queue.records.get(task.origin) if task.origin else None
+        if first_try is not None and first_try.label:
+            task = task._replace(label=first_try.label)
+        elif task.label and "/" not in task.label:
+            task = task._replace(label=f"{task.label}/{job_key}")
+        if task.name:
+            key = self._queue.named_key(task)
+            reserved = self._reserved.get(task.name, key)
+            if key not in (self._queue.names.get(task.name) or [reserved]):
+                text = "ID is %s; it belongs to another task; choose another"
+                raise ValueError(text % task.name)
+        else:
+            self.count += 1
+            key = "%d-%s" % (self.count, self._writer)
+        split_key(key)  # A misbehaving peer may have used up all numbers.
+        return self._queue.new(key, task, self._name, wall)
+
+
+def _checked_size(record: Record) -> int:
+    """Return a record's approximate size; raise ValueError if no frame can carry it."""
+    needs_size = len(encode_needs(record.needs))
+    size = needs_size + len(record.command) + len(record.value)
+    if needs_size > NEEDS_BYTES_MAX:
+        raise ValueError(TOO_LONG)
+    may_overflow = size * ESCAPED_MAX > RECORD_BYTES_MAX
+    if may_overflow and len(canonical(text_of(record))) > RECORD_BYTES_MAX:
+        raise ValueError(TOO_LONG)
+    return size

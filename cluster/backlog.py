@@ -1,0 +1,372 @@
+"""The waiting tasks, sorted into lines, and the conditions that hold them back.
+
+Pure (D6). Every comrade keeps this index, so that any of them can take over as leader.
+
+Tasks that ask the same of a worker (their Shape) wait in one line, by age. `ready`
+sorts the lines by priority and by the age of their first task. So finding a task for a
+worker costs the same with 100,000 waiting as with 100.
+
+A task is in no line while one of its conditions is false, or while no node that is
+present has one of its large inputs. It is placed again when that may have changed.
+A condition on another task always refers to that task's newest try.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections import deque
+from functools import lru_cache
+from itertools import chain, islice
+from operator import attrgetter
+from typing import Callable, Iterable, Iterator, Tuple
+
+import conditions
+from cluster.capacity import Worker
+from cluster.chains import Chains, parents_of
+from cluster.inputs import Inputs
+from cluster.inventory import Holding, Inventory, Presence
+from records.keys import hash64
+from records.record import UNFINISHED, Record, Shape, State
+from taskqueue import Queue
+
+SCAN = 500  # tasks examined in one turn, or in one line for one worker
+
+Rank = Tuple[int, bool, int, str]  # -priority, is_foreign, order, key
+# Searches a command for a regex. It raises TimeoutError if that takes too long, and
+# BlockingIOError if searches have used up this turn's time.
+Matcher = Callable[[str, str], bool]
+
+_shared_shape = lru_cache(maxsize=256)(Shape)  # one object for all tasks of a line
+
+
+def rank(shape: Shape, record: Record) -> Rank:
+    """Return what orders waiting tasks; the smallest goes first."""
+    return -shape.priority, shape.is_foreign, record.order, record.key
+
+
+def waits_for(condition: str, newest: Record | None) -> bool:
+    """Return whether a condition still waits for a task, given its newest try."""
+    if newest is None:  # It is purged.
+        return False
+    if newest.state in UNFINISHED:
+        return True
+    any_end_will_do = condition.partition(" ")[0].endswith("done")
+    return newest.state is not State.DONE and not any_end_will_do
+
+
+class Search:
+    """The tasks that a condition on many tasks still waits for."""
+
+    def __init__(self, keys: list[str]) -> None:
+        self.roots: set[str] = set()  # the keys of their first tries
+        self.left = deque(keys)  # the keys of the tasks that are not examined yet
+
+
+class Backlog:
+    """One comrade's index of the tasks that wait."""
+
+    def __init__(self, queue: Queue, search: Matcher, inventory: Inventory) -> None:
+        self.queue, self.search, self.inventory = queue, search, inventory
+        self.chains = Chains(queue)
+        self.inputs = Inputs(self.chains)
+        self.workers: dict[str, Worker] = {}  # those that are present, by writer
+        self.unfinished: deque[Record] = deque()  # by age
+        self.lines: dict[Shape, deque[Record]] = {}  # each by age
+        self.ready: list[tuple[Rank, Shape]] = []  # the lines, by their first tasks
+        self.in_line = 0  # how many tasks they hold
+        self.version = 0  # grows with every change of a line
+        # What holds tasks back -> the keys of those tasks.
+        self.wanted: dict[str, set[str]] = {}  # `worker:` conditions
+        self._awaited: dict[str, set[str]] = {}  # `queue:` conditions
+        self.starved: dict[str, set[str]] = {}  # digests that no present node has
+        self.starved_heirs: dict[str, str] = {}  # those that may be results -> one task
+        self.searches: dict[str, Search] = {}  # by condition
+        self._held: set[str] = set()  # the conditions that hold on some worker
+        self._unplaced: deque[Record] = deque()  # to be placed in later turns
+        # The ids of the comrades on this side of a partition, and on other sides.
+        self._here: set[str] = set()
+        self._apart: set[str] = set()
+        self._purged = 0  # the changes of Queue.purged that were considered
+        inventory.listeners.append(self._on_holding)
+        self.inputs.unneeded_listeners.append(self._on_unneeded)
+
+    # --- following the queue and the nodes --------------------------------------------
+
+    def follow(self, record: Record, old: State | None, new: State | None) -> None:
+        """Update the lines after one change of the queue."""
+        self.chains.on_change(record, old, new)
+        self.inputs.on_change(record, old, new)
+        if old is not new:
+            for text in record.needs.conditions:
+                self._index_condition(text, record.key, new is State.WAITING)
+            if new in UNFINISHED and old not in UNFINISHED:
+                _enter(self.unfinished, record)
+            elif old in UNFINISHED and new not in UNFINISHED:
+                _leave(self.unfinished, record)
+            # A done task is undone when its results are lost.
+            for text in list(self.searches):
+                self._note(text, record, may_be_new=old is None or old is State.DONE)
+        if new is State.WAITING:
+            self.place(record)
+        else:
+            self._move(record, None)
+        if new not in UNFINISHED and self._awaited:
+            self._reopen(f"{conditions.DONE} {record.root}")
+            self._reopen(f"{conditions.AFTER} {record.root}")
+            self._reopen(conditions.IS_FIRST)
+
+    def _index_condition(self, text: str, key: str, is_waiting: bool) -> None:
+        index = self.wanted if conditions.is_worker(text) else self._awaited
+        keys = index.setdefault(text, set())
+        if is_waiting:
+            keys.add(key)
+        else:
+            keys.discard(key)
+        if not keys:
+            del index[text]
+            self.searches.pop(text, None)
+
+    def _on_workers(self, has_newcomer: bool) -> None:
+        """Place the tasks that the workers, as they are now, may be able to run."""
+        former = self._held
+        self._held = set().union(*(worker.holds for worker in self.workers.values()))
+        for text in sorted(self._held - former):
+            self._reopen(text)
+        if has_newcomer:
+            for digest in list(filter(self.is_available, self.starved)):
+                self.unstarve(digest)
+
+    def _on_holding(self, writer: str, digest: str, holding: Holding) -> None:
+        if holding.presence is Presence.HERE and digest in self.starved:
+            self.unstarve(digest)
+
+    def _on_unneeded(self, digest: str) -> None:
+        self.starved.pop(digest, None)
+        self.starved_heirs.pop(digest, None)
+
+    def unstarve(self, digest: str) -> None:
+        """Place again the tasks that waited for a content."""
+        keys = self.starved.pop(digest, ())
+        self.starved_heirs.pop(digest, None)
+        self._unplaced += sorted(filter(None, map(self.queue.records.live.get, keys)))
+
+    def share(self, here: set[str], apart: set[str]) -> None:
+        """Learn which comrades are on this side of a partition, and which are not."""
+        if apart != self._apart or (apart and here != self._here):
+            self._unplaced.extend(chain.from_iterable(self.lines.values()))
+        self._here, self._apart = here, apart
+
+    def is_foreign(self, key: str) -> bool:
+        """Return whether a task is in the share of another side of a partition.
+
+        Shares come from rendezvous hashing (Thaler and Ravishankar, 1998): all sides
+        agree on them, and a node that comes or goes changes only its own.
+        """
+        if not self._apart:
+            return False
+        owner = max([*self._here, *self._apart], key=lambda node: hash64(node + key))
+        return owner in self._apart
+
+    # --- lines ------------------------------------------------------------------------
+
+    def is_available(self, digest: str) -> bool:
+        """Return whether a node that is present has a large content."""
+        return any(writer in self.workers for writer in self.inventory.holders(digest))
+
+    def place(self, record: Record) -> None:
+        """Put a waiting task in its line, or in none while it cannot run anywhere."""
+        needs = record.needs
+        if not self.is_unblocked(record):
+            self._move(record, None)
+            return
+        self.inputs.inherit(record)
+        large = self.inputs.bulky.get(record.key, ())
+        for file in large:
+            if not self.is_available(file.digest):
+                self._starve(record, file.digest)
+                return
+        shape = _shared_shape(
+            needs.priority,
+            needs.cores,
+            needs.memory,
+            needs.storage,
+            tuple(filter(conditions.is_worker, needs.conditions)),
+            record.is_alone(),
+            self.is_foreign(record.key),
+            needs.results is not None,
+            needs.timeout,
+            bool(large),
+        )
+        self._move(record, shape)
+
+    def next_in_line(self) -> Iterator[Record]:
+        """Yield the first task of each line, best first."""
+        return (self.lines[shape][0] for _, shape in self.ready)
+
+    def _starve(self, record: Record, digest: str) -> None:
+        self.starved.setdefault(digest, set()).add(record.key)
+        if parents_of(record):
+            self.starved_heirs[digest] = record.key
+        self._move(record, None)
+
+    def _move(self, record: Record, shape: Shape | None) -> None:
+        """Move a task to that line, or to none."""
+        former, record.line = record.line, shape
+        if former == shape:
+            return
+        self.version += 1
+        if former is not None:
+            self._edit_line(former, _leave, record)
+            self.in_line -= 1
+        if shape is not None:
+            self._edit_line(shape, _enter, record)
+            self.in_line += 1
+
+    def _edit_line(
+        self,
+        shape: Shape,
+        edit: Callable[[deque[Record], Record], None],
+        record: Record,
+    ) -> None:
+        """Change a line, and keep `ready` in order."""
+        line = self.lines.setdefault(shape, deque())
+        if line:
+            del self.ready[bisect_left(self.ready, (rank(shape, line[0]), shape))]
+        edit(line, record)
+        if line:
+            insort(self.ready, (rank(shape, line[0]), shape))
+        else:
+            del self.lines[shape]
+
+    def _reopen(self, text: str, only: Iterable[str] | None = None) -> None:
+        """Place again the tasks that have a condition and are in no line, or some."""
+        keys = self.wanted.get(text) or self._awaited.get(text, set())
+        if text == conditions.IS_FIRST:
+            only = [record.key for record in islice(self.unfinished, 1)]
+        if only is not None:
+            keys = keys.intersection(only)
+        records = [self.queue.records.live[key] for key in keys]
+        records = [record for record in records if record.line is None]
+        records.sort(key=attrgetter("order", "key"))  # So each is appended to its line.
+        self._unplaced.extend(records[SCAN:])
+        for record in records[:SCAN]:
+            self.place(record)
+
+    # --- conditions -------------------------------------------------------------------
+
+    def is_unblocked(self, record: Record) -> bool:
+        """Return whether all conditions of a task hold."""
+        return all(self.is_met(text, record) for text in record.needs.conditions)
+
+    def is_met(self, text: str, record: Record) -> bool:
+        """Return whether a task's condition holds; a `worker:` one, on any worker."""
+        if conditions.is_worker(text):
+            return text in self._held
+        if text == conditions.IS_FIRST:
+            return bool(self.unfinished) and self.unfinished[0] is record
+        search = self.search_of(text)
+        if search is not None:
+            return not search.left and search.roots <= {record.root}
+        root = text.partition(" ")[2]
+        other = self.queue.newest(root)
+        is_known = other is not None or self.queue.purged.covers(root)
+        return is_known and not waits_for(text, other)
+
+    def search_of(self, text: str) -> Search | None:
+        """Return the search for a condition on many tasks; None if it is on one."""
+        verb, _, argument = text.partition(" ")
+        is_on_job = verb == conditions.AFTER and "/" in argument
+        if not (is_on_job or verb.startswith("queue:all_")):
+            return None
+        if text not in self.searches:
+            if is_on_job:
+                keys = list(self.queue.labels.get(argument, ()))
+            else:
+                heads = self.queue.records.heads()
+                keys = [key for _, key, state in heads if state is not State.DONE]
+            self.searches[text] = Search(keys)
+        return self.searches[text]
+
+    def _matches(self, text: str, record: Record) -> bool:
+        verb, _, argument = text.partition(" ")
+        if verb == conditions.AFTER:
+            return record.label == argument
+        try:
+            return self.search(argument, record.command)
+        except TimeoutError:  # Waiting too long is safer than starting too early.
+            return True
+
+    def _note(self, text: str, record: Record, may_be_new: bool) -> None:
+        """Add a task to a search or remove it, as its newest try requires."""
+        search, root = self.searches[text], record.root
+        if root not in search.roots:
+            try:
+                if not (may_be_new and self._matches(text, record)):
+                    return
+            except BlockingIOError:
+                search.left.append(record.key)
+                return
+        if waits_for(text, self.queue.newest(root)):
+            search.roots.add(root)
+            return
+        search.roots.discard(root)
+        if len(search.roots) <= 1:  # A task does not wait for itself.
+            self._reopen(text, self.tries_of(search.roots) or None)
+
+    def tries_of(self, roots: Iterable[str]) -> list[str]:
+        """Return the keys of all tries of some tasks."""
+        retries = self.queue.tries
+        return [key for root in roots for key in (root, *retries.get(root, ()))]
+
+    def scan(self) -> bool:
+        """Continue placing tasks and searching; return whether more remains."""
+        live = self.queue.records.live
+        for _ in range(min(SCAN, len(self._unplaced))):
+            record = self._unplaced.popleft()
+            if live.get(record.key) is record and record.state is State.WAITING:
+                self.place(record)
+        if self._purged != self.queue.purged.changes:  # maybe of tasks never seen here
+            self._purged = self.queue.purged.changes
+            for text in list(self._awaited):
+                self._reopen(text)
+        for text, search in list(self.searches.items()):
+            if search.left and not self._continue_search(text, search):
+                return True
+        is_searching = any(search.left for search in self.searches.values())
+        return is_searching or bool(self._unplaced)
+
+    def _continue_search(self, text: str, search: Search) -> bool:
+        """Examine some more tasks; return whether the search is complete."""
+        for _ in range(min(SCAN, len(search.left))):
+            count = len(search.left)
+            record = self.queue.records.get(search.left[0])
+            if record is not None:
+                self._note(text, record, may_be_new=waits_for(text, record))
+            search.left.popleft()
+            if len(search.left) == count:  # It was put back, for lack of time.
+                break
+        if not search.left:
+            self._reopen(text)
+        return not search.left
+
+    def may_forget(self, key: str) -> bool:
+        """Return whether no task waits for this one's success or needs its results."""
+        record = self.queue.records[key]
+        for name in filter(None, (record.root, record.label)):
+            if f"{conditions.AFTER} {name}" in self._awaited:
+                return False
+        return record.root not in self.chains.ancestors()
+
+
+def _enter(line: deque[Record], record: Record) -> None:
+    if line and record < line[-1]:
+        insort(line, record)
+    else:
+        line.append(record)
+
+
+def _leave(line: deque[Record], record: Record) -> None:
+    if line[0] is record:
+        line.popleft()
+    else:
+        del line[bisect_left(line, record)]

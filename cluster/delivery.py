@@ -1,0 +1,162 @@
+"""Which results are brought home, and when. Pure (D6).
+
+A finished task is *away* until its results are in the directory that it was added from.
+The comrade that is its home, or the clairvoyant of the ghost that is, emits Bring and
+records the outcome. Each directory has its own limit, so one that hangs holds up no
+other. The results of a chain are delivered in the chain's order. A job's results are
+held while its inputs are still being read, so that none of them becomes an input.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import Callable
+
+from cluster.chains import Chains, Parents, parents_of
+from cluster.effects import Bring
+from cluster.owner import Owner
+from records.encoding import WORDS_CHARS
+from records.record import HOME, Home, Phase, Record
+from taskqueue import Queue
+
+AT_ONCE = 8  # deliveries to one directory
+AGAIN_S = 5.0  # until a ghost that was not reached is tried again
+
+
+class Delivery(Enum):
+    """The outcome of a Bring."""
+
+    DELIVERED = "delivered"
+    FAILED = "failed"  # the results are kept, and the task does not run again
+    LOST = "lost"  # no node has the results, so the task runs again
+    UNREACHABLE = "unreachable"  # its home does not answer; it is tried again
+
+
+class Hold:
+    """A job that is still being added, by its name."""
+
+    def __init__(self, home: str, job: str) -> None:
+        self.home, self.job = Home(home), job
+
+
+class Deliveries:
+    """The results that are not home yet.
+
+    `local_node` maps a home's node to this comrade's id or to the writer of one of its
+    ghosts, and to None if it is neither.
+    """
+
+    def __init__(
+        self,
+        queue: Queue,
+        chains: Chains,
+        local_node: Callable[[str], str | None],
+        owner: Owner,
+    ) -> None:
+        self._queue, self._chains = queue, chains
+        self._local_node, self._owner = local_node, owner
+        self.away: dict[str, Home] = {}  # all such tasks, even if delivery has failed
+        self._due: dict[Home, dict[str, Parents]] = {}  # those still to be delivered
+        self._held: dict[Hold, dict[str, Parents]] = {}  # those that must wait
+        self._under_way: dict[str, Home] = {}
+        self._retry_at: dict[Home, float] = {}
+        self._changed: dict[Home, None] = {}  # homes for the next `flush`
+
+    def on_change(self, record: Record, is_gone: bool) -> None:
+        """Follow one change of the queue."""
+        key, home = record.key, record.home
+        if not home:
+            return
+        if not is_gone and record.is_away:
+            self.away[key] = home
+        elif self.away.pop(key, None) is None:
+            return
+        due = self._due.setdefault(home, {})
+        line = due
+        for hold, held in self._held.items():
+            if (hold.home, hold.job) == (home, record.label.name) and key not in due:
+                held.pop(key, None)
+                line = held
+        if key in self.away and not record.undelivered:
+            line[key] = parents_of(record)
+        else:
+            due.pop(key, None)
+        if not due:
+            del self._due[home]
+        self._changed[home] = None
+
+    def hold(self, home: str, job: str) -> Hold:
+        """Deliver no further result of a job until `release`."""
+        hold = Hold(home, job)
+        self._held[hold] = {}
+        return hold
+
+    def release(self, hold: Hold) -> None:
+        """Deliver the results that were held."""
+        for record in filter(None, map(self._queue.records.get, self._held.pop(hold))):
+            self.on_change(record, is_gone=False)
+        self._owner.turn_by(self._owner.now)
+
+    def growing_jobs(self) -> set[str]:
+        """Return the names of the jobs that this comrade is still adding."""
+        return {hold.job for hold in self._held}
+
+    def _is_due(self, key: str, home: Home) -> bool:
+        lines = (self._due.get(home, {}), *self._held.values())
+        return any(key in line for line in lines)
+
+    def on_ghost_attached(self) -> None:
+        """Look at all homes again, since one of them may be the new ghost."""
+        self._changed.update(dict.fromkeys(self._due))
+
+    def is_coming(self, record: Record) -> bool:
+        """Return whether this comrade is going to deliver a finished task's results."""
+        is_due = self._is_due(record.key, record.home)
+        return is_due and self._local_node(record.home.node) is not None
+
+    def flush(self) -> None:
+        """Start the deliveries that may start."""
+        for home, at in list(self._retry_at.items()):
+            if self._owner.is_due(at):
+                del self._retry_at[home]
+                self._changed[home] = None
+        homes, self._changed = self._changed, {}
+        for home in homes:
+            node = self._local_node(home.node)
+            if node is not None and home in self._due and home not in self._retry_at:
+                self._bring(home, node)
+
+    def _bring(self, home: Home, node: str) -> None:
+        due = self._due[home]
+        room = AT_ONCE - list(self._under_way.values()).count(home)
+        must_wait: dict[Parents, bool] = {(): False}
+        for key, parents in due.items():
+            if room <= 0:
+                break
+            if parents not in must_wait:
+                earlier = self._chains.inheritance(parents).results
+                must_wait[parents] = any(self._is_due(r.key, home) for r in earlier)
+            if key not in self._under_way and not must_wait[parents]:
+                record = self._queue.records[key]
+                self._under_way[key] = home
+                self._owner.emit(Bring(record, record.telling_run() or "", node))
+                room -= 1
+
+    def on_outcome(self, key: str, run_key: str, outcome: Delivery, text: str) -> None:
+        """Record the outcome of a delivery, with a remark or a reason for the user."""
+        self._owner.turn_by(self._owner.now)
+        home = self._under_way.pop(key, None)
+        if home is not None:
+            self._changed[home] = None
+            if outcome is Delivery.UNREACHABLE:
+                self._retry_at[home] = self._owner.now + AGAIN_S
+        record = self._queue.records.get(key)
+        if record is None:
+            return
+        text = text[:WORDS_CHARS].replace("\0", " ")
+        if outcome is Delivery.DELIVERED:
+            self._queue.change(key, "brought", text or HOME)
+        elif outcome is Delivery.FAILED:
+            self._queue.change(key, "undelivered", text or "delivery failed")
+        elif outcome is Delivery.LOST and run_key in record.runs:
+            self._queue.advance(key, run_key, Phase.VOID)

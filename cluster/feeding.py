@@ -1,0 +1,201 @@
+"""Copying the inputs of waiting tasks to the workers that will run them next.
+
+Pure (D6). A task is granted only where its large inputs are, so these copies decide
+where it runs. Nothing is remembered: each round assigns the first waiting tasks afresh.
+
+A round has two passes: one for the cores that are idle now, and one for the tasks that
+will follow on each worker. In each pass:
+
+1. A worker claims tasks whose inputs it has or is receiving. The node on which the
+   inputs originated claims last, since it can run any of the others just as well.
+2. Each unclaimed task goes to the worker with spare appetite that lacks the fewest of
+   its bytes. Tasks that have not been copied anywhere go first.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from cluster.backlog import SCAN
+from cluster.capacity import Worker
+from cluster.scheduling import Scheduler
+from cluster.transfers import Transfers, Urgency
+from records.record import File, Record
+
+AHEAD = 2  # tasks for each core whose inputs are fetched before the core is free
+SPARE_TASKS = 16  # examined beyond the workers' appetite, in case some do not fit
+BUSY_MAX = 8  # tasks in a row that find no free link, before a pass gives up
+
+
+class Candidate:
+    """A waiting task, and how much of its inputs each worker has or is getting."""
+
+    def __init__(self, record: Record, files: tuple[File, ...], transfers: Transfers):
+        self.record, self.files = record, files
+        self.held: dict[str, int] = {}  # by writer
+        self.size = self.copies = 0
+        for file in files:
+            keepers = transfers.keepers(file.digest)
+            self.size += file.size
+            self.copies += len(keepers) - 1
+            for writer in sorted(keepers):
+                self.held[writer] = self.held.get(writer, 0) + file.size
+
+
+class Round:
+    """One assignment of the first waiting tasks to workers."""
+
+    def __init__(self, scheduler: Scheduler, transfers: Transfers, now: float) -> None:
+        self._scheduler, self._transfers, self._now = scheduler, transfers, now
+        self._workers = {w: one for w, one in scheduler.workers.items() if one.is_open}
+        self._appetite: dict[str, int] = {}  # writer -> cores to fill in this pass
+        self._is_for_now = True
+        self._examined: dict[str, Candidate] = {}  # by task; valid until the next order
+
+    def run(self) -> int:
+        """Order the copies; return how many tasks were examined."""
+        records = self._first_tasks()
+        count, workers = len(records), self._workers.items()
+        self._appetite = {w: self._idle_cores(worker) for w, worker in workers}
+        records = self._assign(records)
+        self._is_for_now = False
+        self._appetite = {w: AHEAD * worker.cores for w, worker in workers}
+        self._assign(records)
+        return count
+
+    def _first_tasks(self) -> list[Record]:
+        """Return the first tasks with large inputs that some worker could run."""
+        scheduler, workers = self._scheduler, self._workers.values()
+        most = min((1 + AHEAD) * sum(w.cores for w in workers) + SPARE_TASKS, SCAN)
+        records: list[Record] = []
+        for shape in [shape for _, shape in scheduler.ready if shape.is_bulky]:
+            for record in list(islice(scheduler.lines.get(shape, ()), most)):
+                files = scheduler.inputs.bulky[record.key]
+                if not all(scheduler.is_available(file.digest) for file in files):
+                    scheduler.place(record)  # It leaves its line until they are back.
+                elif any(not worker.lacks(record.needs) for worker in workers):
+                    records.append(record)
+            if len(records) >= SCAN:
+                break
+        return records
+
+    def _idle_cores(self, worker: Worker) -> int:
+        is_held_back = worker.kept_for or self._scheduler.is_failing(worker)
+        return 0 if is_held_back or worker.is_full() else worker.free().cores
+
+    def _assign(self, records: list[Record]) -> list[Record]:
+        """Make one pass; return the tasks that no worker has claimed."""
+        self._appetite = {w: cores for w, cores in self._appetite.items() if cores > 0}
+        unclaimed = [record for record in records if not self._claim_at_hand(record)]
+        if not self._appetite:
+            return unclaimed
+        tasks = [self._examine(record) for record in unclaimed]
+        tasks.sort(key=lambda task: (-task.record.needs.priority, task.copies))
+        claimed, busy = set(), 0
+        for task in tasks:
+            if not self._appetite or busy == BUSY_MAX:
+                break
+            # An order for an earlier task may have covered a file that they share.
+            task = self._examine(task.record)
+            if not any(map(self._transfers.has_free_source, task.files)):
+                continue
+            takers = self._takers(task)
+            if self._feed(task, takers):
+                claimed.add(task.record.key)
+                busy = 0
+            elif takers:
+                busy += 1
+        return [record for record in unclaimed if record.key not in claimed]
+
+    def _examine(self, record: Record) -> Candidate:
+        if record.key not in self._examined:
+            files = self._scheduler.inputs.bulky[record.key]
+            self._examined[record.key] = Candidate(record, files, self._transfers)
+        return self._examined[record.key]
+
+    def _would_run(self, worker: Worker, record: Record) -> bool:
+        scheduler, needs = self._scheduler, record.needs
+        if self._is_for_now and worker.busy_with(needs, record.is_alone()):
+            return False
+        return (
+            not worker.lacks(needs)
+            and scheduler.may_go(worker, record, self._now)
+            and not scheduler.is_outpaced(worker, record, self._now)
+        )
+
+    def _claim(self, worker: Worker, record: Record) -> None:
+        cores = worker.cores if record.is_alone() else record.needs.cores
+        self._appetite[worker.writer] -= cores
+        if self._appetite[worker.writer] <= 0:
+            del self._appetite[worker.writer]
+
+    def _claim_at_hand(self, record: Record) -> bool:
+        """Let a worker that needs no transfer claim a task; return whether one did."""
+        if not self._appetite:
+            return False
+        task = self._examine(record)
+        complete = [w for w, size in task.held.items() if size == task.size]
+        hungry = [writer for writer in complete if writer in self._appetite]
+        hungry.sort(key=lambda w: (self._is_origin(w, task), -self._appetite[w]))
+        for writer in hungry:
+            if self._would_run(self._workers[writer], task.record):
+                self._claim(self._workers[writer], task.record)
+                return True
+        return False
+
+    def _is_origin(self, writer: str, task: Candidate) -> bool:
+        holdings = (self._scheduler.inventory.copies(f.digest) for f in task.files)
+        return all(
+            writer in copies and not copies[writer].source for copies in holdings
+        )
+
+    def _missing(self, task: Candidate, worker: Worker) -> list[File]:
+        keepers = self._transfers.keepers
+        return [
+            file for file in task.files if worker.writer not in keepers(file.digest)
+        ]
+
+    def _takers(self, task: Candidate) -> list[Worker]:
+        """Return the workers that lack the least of a task, the hungriest first."""
+        paces, may_receive = (
+            self._scheduler.speeds.paces(self._now),
+            self._transfers.may_receive,
+        )
+        hungry = sorted(
+            (self._workers[writer] for writer in self._appetite),
+            key=lambda w: (
+                -task.held.get(w.writer, 0),
+                -self._appetite[w.writer] / max(w.cores, 1),
+                bool(w.clairvoyant),  # A comrade's copy is also a second copy.
+                paces.get(w.name, 1.0),
+            ),
+        )
+        takers: list[Worker] = []
+        for worker in hungry:
+            held = task.held.get(worker.writer, 0)
+            if (
+                len(takers) == BUSY_MAX
+                or takers
+                and held < task.held.get(takers[0].writer, 0)
+            ):
+                break
+            missing = self._missing(task, worker)
+            if self._would_run(worker, task.record) and all(
+                may_receive(worker, file.digest, Urgency.FEED) for file in missing
+            ):
+                takers.append(worker)
+        return takers
+
+    def _feed(self, task: Candidate, takers: list[Worker]) -> bool:
+        """Order a task's inputs for the first taker with free links, and claim it."""
+        for worker in takers:
+            missing = self._missing(task, worker)
+            started = [self._transfers.start(f, worker, Urgency.FEED) for f in missing]
+            if any(started):
+                self._examined.clear()
+            # With a head start of its own, it is worth waiting for this worker's links.
+            has_head_start = len(takers) == 1 and worker.writer in task.held
+            if any(started) or not missing or has_head_start:
+                self._claim(worker, task.record)
+                return True
+        return False

@@ -1,0 +1,304 @@
+"""The frames that cores exchange: their fields, and a parser for each. Pure (D6).
+
+A frame is parsed once, by the handler that receives it. A parser raises ValueError, and
+that ends the link (D9). docs/internals.md lists who sends what to whom; node/wire.py
+encodes and authenticates frames.
+"""
+
+from __future__ import annotations
+
+from typing import Mapping, NamedTuple, Sequence
+
+from cluster.inventory import Holding, Presence
+from records.checks import (
+    DIGEST,
+    NUMBER,
+    Parser,
+    T,
+    canonical,
+    field,
+    flag,
+    many,
+    mapping,
+    number_to,
+    sequence,
+    string,
+    text_to,
+)
+from records.compat import TypedDict
+
+Fields = Mapping[str, object]  # a frame as it was decoded from JSON
+
+MEMBERS_MAX = 1000  # nodes known at once
+TERM_MAX = 1 << 50  # far more than elections can reach
+HOPS_MAX = 8  # an order is dropped after this many, in case routes form a loop
+TEXTS_BYTES_MAX = 200 << 10  # of a node's tags, and of the conditions that hold there
+
+_word = text_to(1000)
+
+
+def _list_of(parse_item: Parser[T]) -> Parser[list[T]]:
+    """Make a parser for a list that only the size of a frame limits."""
+    return lambda value: [parse_item(item) for item in sequence(value)]
+
+
+def _dict_of(parse_value: Parser[T]) -> Parser[dict[str, T]]:
+    return lambda value: {k: parse_value(v) for k, v in mapping(value).items()}
+
+
+def _ids(value: object) -> list[str]:
+    return list(many(_word, MEMBERS_MAX)(value))
+
+
+def _texts(value: object) -> list[str]:
+    texts = _list_of(text_to(TEXTS_BYTES_MAX))(value)
+    if len(canonical(texts)) > TEXTS_BYTES_MAX:
+        raise ValueError("too long")
+    return texts
+
+
+def _optional_number(value: object) -> int | None:
+    return None if value is None else NUMBER(value)
+
+
+# --- nodes ----------------------------------------------------------------------------
+
+
+class Ballot(NamedTuple):
+    """A claim to lead. The highest term wins, then the lowest node id."""
+
+    term: int
+    leader: str  # its node id
+    writer: str
+
+
+NO_BALLOT = Ballot(0, "", "")
+
+
+def _ballot(value: object) -> Ballot:
+    term, leader, writer = sequence(value)
+    return Ballot(number_to(TERM_MAX)(term), _word(leader), _word(writer))
+
+
+class Offer(TypedDict):
+    """What a worker offers to tasks. Sizes are in bytes."""
+
+    name: str
+    address: str
+    version: str  # of its program
+    cores: int
+    memory: int
+    free_memory: int | None  # None: all that it offers
+    free_disk: int
+    holds: Sequence[str]  # the conditions that hold there, of those that tasks wait for
+    tags: list[str]
+    awaits: Sequence[str]  # digests of inputs that are slow to arrive
+    draining: bool
+    paused: str  # why its machine is not available now, or ''
+    lease: int  # of a borrowed node: the seconds until it must leave; otherwise 0
+    stuck: str  # how one of its disks fails, or ''
+    whole: bool  # it offers the whole machine, shared with other nodes at its address
+
+
+def parse_offer(value: object) -> Offer:
+    """Parse the fields of an Offer, and ignore any others."""
+    fields = mapping(value)
+    return Offer(
+        name=field(fields, "name", _word),
+        address=field(fields, "address", _word),
+        version=field(fields, "version", _word),
+        cores=field(fields, "cores", NUMBER),
+        memory=field(fields, "memory", NUMBER),
+        free_memory=field(fields, "free_memory", _optional_number),
+        free_disk=field(fields, "free_disk", NUMBER),
+        holds=field(fields, "holds", _texts),
+        tags=field(fields, "tags", _texts),
+        awaits=field(fields, "awaits", _ids),
+        draining=field(fields, "draining", flag),
+        paused=field(fields, "paused", _word),
+        lease=field(fields, "lease", NUMBER),
+        stuck=field(fields, "stuck", _word),
+        whole=field(fields, "whole", flag),
+    )
+
+
+class Facts(Offer):
+    """MEMBER: who a node is, what it offers, whom it hears and whom it follows."""
+
+    id: str  # lasts across restarts; a ghost's is its writer
+    writer: str
+    starts: int  # of this node; a ghost counts its attachments
+    seq: int  # counts changes of these facts
+    at: str  # of a ghost: the writer of its clairvoyant, or '' while it has none
+    links: Sequence[str]  # ids of the comrades that it hears
+    joins: int  # how many links it has made
+    ballot: Ballot  # which it has promised to follow
+    stopping: bool
+    dead: Sequence[str]  # writers of processes that it knows to be dead
+
+
+def first_facts(offer: Offer, node_id: str, writer: str, starts: int) -> Facts:
+    """Return the facts of a node that has no links, which includes every ghost."""
+    return {
+        **offer,
+        "id": node_id,
+        "writer": writer,
+        "starts": starts,
+        "seq": 0,
+        "at": "",
+        "links": [],
+        "joins": 0,
+        "ballot": NO_BALLOT,
+        "stopping": False,
+        "dead": [],
+    }
+
+
+def parse_facts(fields: Fields) -> Facts:
+    """Parse MEMBER."""
+    return {
+        **parse_offer(fields),
+        "id": field(fields, "id", _word),
+        "writer": field(fields, "writer", _word),
+        "starts": field(fields, "starts", NUMBER),
+        "seq": field(fields, "seq", NUMBER),
+        "at": field(fields, "at", _word),
+        "links": field(fields, "links", _ids),
+        "joins": field(fields, "joins", NUMBER),
+        "ballot": field(fields, "ballot", _ballot),
+        "stopping": field(fields, "stopping", flag),
+        "dead": field(fields, "dead", _ids),
+    }
+
+
+# --- ghosts ---------------------------------------------------------------------------
+
+
+class GhostOffer(TypedDict):
+    """OFFER: what a ghost offers. The first one on a link attaches it."""
+
+    offer: Offer
+    session: int  # counts its links
+    term: int  # the highest that it knows
+    former: Sequence[str]  # the writers of its earlier processes
+
+
+def parse_ghost_offer(fields: Fields) -> GhostOffer:
+    """Parse OFFER."""
+    return GhostOffer(
+        offer=parse_offer(field(fields, "offer", mapping)),
+        session=field(fields, "session", NUMBER),
+        term=field(fields, "term", NUMBER),
+        former=field(fields, "former", _ids),
+    )
+
+
+class News(TypedDict):
+    """NEWS: what a ghost needs to know about the cluster."""
+
+    name: str  # of its clairvoyant
+    addresses: Sequence[str]  # of all comrades
+    term: int
+    conditions: Sequence[str]  # the `worker:` conditions that tasks wait for
+    on: bool  # whether any task waits
+
+
+def parse_news(fields: Fields) -> News:
+    """Parse NEWS."""
+    return News(
+        name=field(fields, "name", string),
+        addresses=field(fields, "addresses", _list_of(string)),
+        term=field(fields, "term", NUMBER),
+        conditions=field(fields, "conditions", _list_of(string)),
+        on=field(fields, "on", flag),
+    )
+
+
+# --- replication ----------------------------------------------------------------------
+
+
+def parse_number(fields: Fields) -> int:
+    """Parse the number of a frame: GOT has nothing else."""
+    return field(fields, "n", NUMBER)
+
+
+def parse_heartbeat(fields: Fields) -> str:
+    """Parse HEARTBEAT: the root hash of the sender's queue, or ''."""
+    return field(fields, "root", string)
+
+
+def parse_records(fields: Fields) -> list[str]:
+    """Parse RECORDS: JSON texts, which the queue decodes one by one."""
+    return field(fields, "r", _list_of(string))
+
+
+def parse_purged(fields: Fields) -> dict[str, list[list[int]]]:
+    """Parse PURGED: intervals of task numbers by writer."""
+    return field(fields, "w", _dict_of(_list_of(_list_of(NUMBER))))
+
+
+def parse_tree(fields: Fields) -> list[str]:
+    """Parse TREE: the hash of each branch."""
+    return field(fields, "t", _list_of(string))
+
+
+def parse_leaves(fields: Fields) -> dict[int, dict[str, str]]:
+    """Parse LEAF: the hashes of the leaves of some branches."""
+    branches = field(fields, "k", _dict_of(_dict_of(string)))
+    return {int(branch): leaves for branch, leaves in branches.items()}
+
+
+class Mark(NamedTuple):
+    """MARK: do you have everything before this frame, and these files, on disk?"""
+
+    n: int  # 0: not a question yet, because more files follow
+    files: tuple[str, ...] = ()  # digests
+
+
+def parse_mark(fields: Fields) -> Mark:
+    """Parse MARK."""
+    return Mark(parse_number(fields), tuple(field(fields, "files", _list_of(DIGEST))))
+
+
+def parse_marked(fields: Fields) -> tuple[int, bool]:
+    """Parse MARKED: the number of a mark, and the answer to it."""
+    return parse_number(fields), field(fields, "ok", flag)
+
+
+# --- large contents -------------------------------------------------------------------
+
+
+def _holding(value: object) -> Holding:
+    number, presence, source = sequence(value)
+    return Holding(NUMBER(number), Presence(NUMBER(presence)), _word(source))
+
+
+def parse_holds(fields: Fields) -> tuple[str, dict[str, Holding]]:
+    """Parse HOLDS: a writer, and some of its holdings by digest."""
+    holdings = field(fields, "h", _dict_of(_holding))
+    return field(fields, "w", _word), {DIGEST(d): one for d, one in holdings.items()}
+
+
+class Order(NamedTuple):
+    """FETCH: the leader tells a node to copy a content, or to stop copying it."""
+
+    to: str  # its writer
+    digest: str
+    size: int
+    source: str  # a node id; '' cancels the copy
+    spare: bool  # no run waits for it
+    direct: bool = False  # from ghost to ghost, not through their clairvoyants
+    hops: int = HOPS_MAX  # how often it may still be passed on
+
+
+def parse_order(fields: Fields) -> Order:
+    """Parse FETCH."""
+    return Order(
+        to=field(fields, "to", _word),
+        digest=field(fields, "digest", DIGEST),
+        size=field(fields, "size", NUMBER),
+        source=field(fields, "source", _word),
+        spare=field(fields, "spare", flag),
+        direct=field(fields, "direct", flag),
+        hops=field(fields, "hops", number_to(HOPS_MAX)),
+    )

@@ -1,0 +1,254 @@
+"""Where large inputs are copied: the leader's plan. Pure (D6).
+
+Small inputs go to every comrade at once. Large ones would saturate the network,
+so the leader orders each copy, in this order of urgency:
+
+1. Feeding: to the worker that will run the task next (feeding.py).
+2. Second copies (D10): to a comrade that could run the task, waiting tasks first. A
+   task is granted where its inputs are, so this copy is usually the only one it needs.
+3. Spreading: to all other comrades, when nothing more urgent is under way. In time any
+   single comrade can finish the queue.
+
+Inputs of finished tasks are not copied. When a holder is lost, its contents count as
+missing, and are copied again. A lost result that a task waits for is made again.
+
+The plan is derived from the queue and the inventory, so a new leader simply continues.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from enum import Enum
+from functools import partial
+from typing import Callable
+
+from cluster.capacity import Worker
+from cluster.chains import parents_of
+from cluster.feeding import BUSY_MAX, Round
+from cluster.frames import Order
+from cluster.inputs import is_large
+from cluster.inventory import Holding, Presence
+from cluster.owner import NEVER, Owner
+from cluster.scheduling import Scheduler
+from cluster.transfers import PAUSE_S, Transfers, Urgency
+from records.record import File, Phase, State
+
+ROUND_S = 0.01  # the least time between two rounds ...
+TASK_S = 0.0003  # ... plus this for each task examined, to leave the loop time for more
+BATCH = 100  # tasks examined in one round, for second copies and for each spreading
+LOST_S = 20.0  # a result that no node has for this long is made again
+
+
+class Outcome(Enum):
+    """What an attempt to copy one task's inputs came to."""
+
+    DONE = "nothing more is needed"
+    MOVING = "copies are under way"
+    BUSY = "the links are in use"
+    BLOCKED = "there is no source, or no node accepts it"
+
+
+class Placement:
+    """The leader's decisions about copies. `dispatch` sends an order to its node."""
+
+    def __init__(
+        self, scheduler: Scheduler, dispatch: Callable[[Order], None], owner: Owner
+    ) -> None:
+        self._scheduler, self._owner = scheduler, owner
+        self._inputs, self._inventory = scheduler.inputs, scheduler.inventory
+        self.transfers = Transfers(scheduler, dispatch, owner)
+        self._comrades: dict[str, Worker] = {}  # for which the to-do lists were made
+        self._unsafe: deque[str] = deque()  # tasks that may lack a second copy
+        self._unspread: dict[
+            str, deque[str]
+        ] = {}  # a comrade -> tasks that it may lack
+        self._kept: Counter[str] = Counter()  # a comrade -> second copies given to it
+        self._lost_since: dict[str, float] = {}  # by digest
+        self._versions: tuple[int, ...] = ()  # of what the last round was based on
+        self._not_before, self._again_at = 0.0, NEVER
+        self._inputs.bulky_listeners.append(self._on_bulky)
+        self._inventory.listeners.append(self._on_holding)
+
+    # --- when to plan -----------------------------------------------------------------
+
+    def plan(self, members_version: int) -> None:
+        """Order the copies that should start now. Only a leader calls this."""
+        scheduler, owner, transfers = self._scheduler, self._owner, self.transfers
+        if not (self._inputs.bulky or transfers.under_way or self._inventory.incoming):
+            self.reset()
+            return
+        versions = (
+            members_version,
+            scheduler.version,
+            scheduler.queue.version,
+            self._inventory.version,
+        )
+        has_news = versions != self._versions or owner.is_due(self._again_at)
+        if not has_news or not owner.is_due(self._not_before):
+            return
+        self._versions, self._again_at = versions, owner.now + PAUSE_S
+        transfers.review()
+        self._follow_comrades()
+        examined = Round(scheduler, transfers, owner.now).run()
+        self._make_second_copies()
+        if not transfers.is_urgent():
+            for writer, todo in self._unspread.items():
+                self._work_through(todo, partial(self._spread, self._comrades[writer]))
+        self._remake_lost_results()
+        self._not_before = owner.now + ROUND_S + TASK_S * examined
+        has_work = self._unsafe or any(self._unspread.values()) or self._lost_since
+        if has_work or transfers.under_way or scheduler.ready:  # A setback may expire.
+            owner.turn_by(self._again_at)
+
+    def reset(self) -> None:
+        """Drop the to-do lists: there is nothing to place, or another node leads."""
+        if self._comrades:
+            self._comrades, self._unspread, self._lost_since = {}, {}, {}
+            self._unsafe.clear()
+            self._kept.clear()
+            self._versions = ()
+
+    # --- the to-do lists --------------------------------------------------------------
+
+    def _follow_comrades(self) -> None:
+        workers = self._scheduler.workers.items()
+        comrades = {writer: one for writer, one in workers if not one.clairvoyant}
+        if comrades.keys() != self._comrades.keys():
+            tasks = self._inputs.bulky if len(comrades) > 1 else {}
+            self._unsafe = deque(tasks)
+            self._unspread = {writer: deque(tasks) for writer in comrades}
+        self._comrades = comrades
+
+    def _on_bulky(self, key: str) -> None:
+        if len(self._comrades) > 1:
+            for todo in (self._unsafe, *self._unspread.values()):
+                todo.append(key)
+
+    def _on_holding(self, writer: str, digest: str, holding: Holding) -> None:
+        was_dropped = holding.presence is Presence.GONE and digest in self._inputs.users
+        if was_dropped and not self.transfers.has_failed(digest, writer):
+            self._comrades = {}  # So the next round makes the lists again.
+
+    def _work_through(
+        self, todo: deque[str], attempt: Callable[[str], Outcome]
+    ) -> None:
+        """Attempt the first tasks of a list; drop those that are done."""
+        batch = [todo.popleft() for _ in range(min(BATCH, len(todo)))]
+        live = self._scheduler.queue.records.live
+        keys = [key for key in dict.fromkeys(batch) if key in self._inputs.bulky]
+        keys.sort(key=lambda key: live[key].state is not State.WAITING)
+        kept, blocked, busy = [], [], 0
+        for key in keys:
+            outcome = attempt(key) if busy < BUSY_MAX else Outcome.BUSY
+            busy += outcome is Outcome.BUSY
+            if outcome is Outcome.BLOCKED:
+                blocked.append(key)
+            elif outcome is not Outcome.DONE:
+                kept.append(key)
+        if todo and not busy and len(kept) + len(blocked) < len(batch):
+            self._again_at = self._owner.now  # There is room for more.
+        todo.extendleft(reversed(kept))
+        todo.extend(blocked)
+
+    # --- second copies, and spreading -------------------------------------------------
+
+    def _make_second_copies(self) -> None:
+        self._work_through(self._unsafe, self._copy_once)
+
+    def _copy_once(self, key: str) -> Outcome:
+        """See to it that two comrades have each large input of a task."""
+        comrades, files = self._comrades.keys(), self._inputs.bulky[key]
+        unsafe = [
+            f for f in files if len(comrades & self._inventory.holders(f.digest)) < 2
+        ]
+        if not unsafe:
+            return Outcome.DONE
+        keepers = {file: self.transfers.keepers(file.digest) for file in files}
+        missing = [file for file in unsafe if len(comrades & keepers[file]) < 2]
+        if not missing:
+            return Outcome.MOVING
+        if all(
+            keepers[file] and not self.transfers.has_free_source(file, Urgency.SECOND)
+            for file in missing
+        ):
+            return Outcome.BUSY  # Usual while a job is fed; ranking all nodes is slow.
+        outcome = Outcome.BLOCKED
+        for worker in self._best_keepers(key, missing, keepers):
+            lacking = [file for file in missing if worker.writer not in keepers[file]]
+            outcome = self._send(lacking, worker, Urgency.SECOND)
+            if outcome is Outcome.MOVING:
+                self._kept[worker.writer] += 1
+                break
+        return outcome
+
+    def _best_keepers(
+        self, key: str, missing: list[File], keepers: dict[File, set[str]]
+    ) -> list[Worker]:
+        """Return the comrades best suited to a second copy, the least loaded first."""
+        needs = self._scheduler.queue.records.live[key].needs
+        ranked: dict[tuple[bool, int], list[Worker]] = {}
+        for writer, worker in self._comrades.items():
+            lacking = [file for file in missing if writer not in keepers[file]]
+            if lacking and self._may_send(lacking, worker, Urgency.SECOND):
+                cannot_run = not worker.is_open or bool(worker.lacks(needs))
+                # Keep a task's own files together, whoever has the shared ones.
+                held = sum(file.size for file, by in keepers.items() if writer in by)
+                ranked.setdefault((cannot_run, -held), []).append(worker)
+        paces = self._scheduler.speeds.paces(self._owner.now)
+
+        def load(worker: Worker) -> float:
+            tasks = self._kept[worker.writer] + 1
+            return tasks * paces.get(worker.name, 1.0) / max(worker.cores, 1)
+
+        return sorted(ranked[min(ranked)], key=load) if ranked else []
+
+    def _spread(self, worker: Worker, key: str) -> Outcome:
+        """See to it that one comrade has each large input of a task."""
+        files, keepers = self._inputs.bulky[key], self.transfers.keepers
+        if self._inventory.has_all(worker.writer, files):
+            return Outcome.DONE
+        missing = [file for file in files if worker.writer not in keepers(file.digest)]
+        if not missing:
+            return Outcome.MOVING
+        if worker.paused or not self._may_send(missing, worker, Urgency.SPREAD):
+            return Outcome.BLOCKED
+        return self._send(missing, worker, Urgency.SPREAD)
+
+    def _may_send(self, files: list[File], worker: Worker, urgency: Urgency) -> bool:
+        return all(
+            self._scheduler.is_available(file.digest)
+            and self.transfers.may_receive(worker, file.digest, urgency)
+            for file in files
+        )
+
+    def _send(self, files: list[File], worker: Worker, urgency: Urgency) -> Outcome:
+        started = [self.transfers.start(file, worker, urgency) for file in files]
+        return Outcome.MOVING if any(started) else Outcome.BUSY
+
+    # --- results that are lost --------------------------------------------------------
+
+    def _remake_lost_results(self) -> None:
+        scheduler, now = self._scheduler, self._owner.now
+        lost = scheduler.starved_heirs
+        self._lost_since = {
+            digest: self._lost_since.get(digest, now) for digest in lost
+        }
+        for digest, since in list(self._lost_since.items()):
+            if now - since >= LOST_S and digest in lost:
+                self._lost_since[digest] = now
+                self._remake(digest, lost[digest])
+
+    def _remake(self, digest: str, heir_key: str) -> None:
+        """Run the task again that produced a content, if its own inputs still exist."""
+        scheduler, records = self._scheduler, self._scheduler.queue.records
+        heir = records.live.get(heir_key)
+        if heir is None:
+            scheduler.unstarve(digest)  # Any other heir will be noted in its place.
+            return
+        for result in scheduler.chains.inheritance(parents_of(heir)).results:
+            if digest in (result.left.digest, *(file.digest for file in result.large)):
+                inputs = filter(is_large, records[result.key].needs.files)
+                if all(scheduler.is_available(file.digest) for file in inputs):
+                    scheduler.queue.advance(result.key, result.run_key, Phase.VOID)
+                    scheduler.unstarve(digest)
+                return

@@ -1,0 +1,83 @@
+"""Gossip of the inventory: which holdings are sent on which link. Pure (D6).
+
+The owner says whose holdings each peer must hear from this node. When a peer starts to
+need a process's holdings it is sent all of them, and after that each change. So a new
+link, or a new route around a broken one, makes up for whatever was lost.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Iterable, Mapping
+
+from cluster.frames import Fields, parse_holds, parse_number
+from cluster.inventory import Holding, Inventory
+from cluster.owner import Owner
+from cluster.replication import Replication
+
+FRAME_HOLDINGS = 300  # about 30 KB
+
+
+class Reports:
+    """The holdings that each peer still has to be sent."""
+
+    def __init__(
+        self, writer: str, inventory: Inventory, replicas: Replication, owner: Owner
+    ) -> None:
+        self._writer, self._inventory = writer, inventory
+        self._replicas, self._owner = replicas, owner
+        self._unsent: dict[str, dict[str, dict[str, None]]] = {}  # peer, writer, digest
+        self._behind: dict[tuple[str, str], None] = {}  # peers and writers with some
+        inventory.listeners.append(self._on_holding)
+
+    def route(self, peer: str, writers: Iterable[str]) -> None:
+        """Set the processes whose holdings a peer hears from this node."""
+        former, routed = self._unsent.get(peer, {}), {}
+        for writer in writers:
+            if writer in former:
+                routed[writer] = former[writer]
+            else:
+                routed[writer] = dict.fromkeys(
+                    self._inventory.by_writer.get(writer, ())
+                )
+                self._behind[peer, writer] = None
+        self._unsent[peer] = routed
+
+    def on_lost(self, peer: str) -> None:
+        """Forget a link."""
+        self._unsent.pop(peer, None)
+
+    def _on_holding(self, writer: str, digest: str, holding: Holding) -> None:
+        for peer, routed in self._unsent.items():
+            if writer in routed:
+                routed[writer][digest] = None
+                self._behind[peer, writer] = None
+
+    def flush(self) -> None:
+        """Send as much as the links' windows allow."""
+        for peer, writer in list(self._behind):
+            unsent = self._unsent.get(peer, {}).get(writer, {})
+            known = self._inventory.by_writer.get(writer, {})
+            while unsent and self._replicas.has_window(peer):
+                digests = list(islice(unsent, FRAME_HOLDINGS))
+                for digest in digests:
+                    del unsent[digest]
+                holdings = {d: known[d] for d in digests if d in known}
+                self._replicas.send_numbered(
+                    peer, "HOLDS", {"w": writer, "h": holdings}
+                )
+            if not unsent:
+                del self._behind[peer, writer]
+
+    def on_holds(self, peer: str, fields: Fields) -> None:
+        """Receive holdings. A ghost may report only its own."""
+        number, (writer, holdings) = parse_number(fields), parse_holds(fields)
+        if self._replicas.boxes[peer].ghost not in ("", writer):
+            raise ValueError("a ghost reports another node's files")
+        if writer != self._writer:
+            self._note_all(writer, holdings)
+        self._owner.send(peer, "GOT", {"n": number})
+
+    def _note_all(self, writer: str, holdings: Mapping[str, Holding]) -> None:
+        for digest, holding in holdings.items():
+            self._inventory.note(writer, digest, holding, self._owner.now)

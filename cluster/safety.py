@@ -1,0 +1,218 @@
+"""When a request is acknowledged, and which tasks would survive this machine (D10).
+
+Pure (D6). A task is *safe* once another comrade has its record and its inputs. Records
+and small inputs are confirmed by a mark (replication.py). Large inputs are copied when
+placement.py orders it, and the inventory shows when they have arrived. An add waits for
+them as long as their bytes keep moving.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Iterable, Sequence
+
+from cluster.effects import Acked, OnAcked
+from cluster.inputs import Inputs, is_large
+from cluster.inventory import Holding, Inventory, Presence
+from cluster.membership import Membership
+from cluster.owner import NEVER, Owner
+from cluster.replication import PATIENCE_S, Replication
+from records.record import UNFINISHED, Record
+from taskqueue import Queue
+
+ASK_FIRST_S, ASK_MOST_S = 1.0, 60.0  # between marks for small inputs, doubling
+ONLY_HERE = (
+    "it is kept on this node only so far; no other comrade %s; "
+    "it is copied once one is there"
+)
+FILES_ONLY_HERE = (
+    "its input files are on this node only so far; they are copied in the background. "
+    "See: leoronic_jobs"
+)
+
+
+class Adding:
+    """The progress of an add's large inputs towards a second comrade."""
+
+    def __init__(self) -> None:
+        self.total_bytes = self.copied_bytes = 0
+        self.remaining: dict[str, int] = {}  # digest -> bytes; removed when it is safe
+        self.deadline = NEVER  # for the next sign of progress
+
+    def advance(self, digest: str, size: int, now: float) -> None:
+        """Count more bytes of one input as copied."""
+        size = min(size, self.remaining[digest])
+        self.remaining[digest] -= size
+        self.copied_bytes += size
+        self.deadline = now + PATIENCE_S
+
+    def finish(self, digest: str, now: float) -> None:
+        """Stop waiting for one input."""
+        self.advance(digest, self.remaining[digest], now)
+        del self.remaining[digest]
+
+
+class Safety:
+    """One comrade's answers to the requests of its users."""
+
+    def __init__(
+        self,
+        queue: Queue,
+        replicas: Replication,
+        members: Membership,
+        inputs: Inputs,
+        inventory: Inventory,
+        owner: Owner,
+    ) -> None:
+        self._queue, self._replicas, self._members = queue, replicas, members
+        self._inputs, self._inventory, self._owner = inputs, inventory, owner
+        self._waiting: dict[Adding, Acked] = {}  # with the answer that each will get
+        self._unconfirmed: set[str] = set()  # small inputs that may be only here
+        self._ask_at, self._ask_pause = 0.0, ASK_FIRST_S
+        inventory.listeners.append(self._on_holding)
+        inputs.unneeded_listeners.append(self._on_unneeded)
+
+    # --- acknowledging ----------------------------------------------------------------
+
+    def secure_added(
+        self, ticket: OnAcked, keys: list[str], is_saved: bool, adding: Adding | None
+    ) -> None:
+        """Acknowledge new tasks once they are safe.
+
+        Their large inputs are waited for only if there is an `adding` to track them.
+        """
+        files = {file for task in self._unfinished(keys) for file in task.needs.files}
+        small = {file.digest for file in files if not is_large(file)}
+        self._unconfirmed |= small
+        if self._ask_at != NEVER:
+            self._ask_at = self._owner.now + PATIENCE_S + ASK_FIRST_S
+        large = {file.digest: file.size for file in files if is_large(file)}
+
+        def on_kept(error: str, has_copy: bool) -> None:
+            answer = self._answer(ticket, keys, error, has_copy)
+            if has_copy:
+                self._unconfirmed -= small
+            if has_copy and adding is not None:
+                self._wait_for_copies(adding, large, answer)
+            else:
+                self._owner.emit(answer)
+
+        self._replicas.keep(keys, on_kept, small, is_saved)
+
+    def secure_changed(self, ticket: OnAcked, keys: list[str]) -> None:
+        """Acknowledge a change to tasks once another comrade has it on disk."""
+
+        def on_kept(error: str, has_copy: bool) -> None:
+            self._owner.emit(self._answer(ticket, keys, error, has_copy))
+
+        self._replicas.keep(keys, on_kept)
+
+    def _unfinished(self, keys: Iterable[str]) -> list[Record]:
+        records = filter(None, map(self._queue.records.live.get, keys))
+        return [record for record in records if record.state in UNFINISHED]
+
+    def _answer(
+        self, ticket: OnAcked, keys: Sequence[str], error: str, has_copy: bool
+    ) -> Acked:
+        if error and not has_copy:
+            return Acked(ticket, [], error)
+        note = ""
+        if error:
+            note = "kept by other comrades, not on this disk: " + error
+        elif not has_copy and self._members.links:
+            note = ONLY_HERE % "confirmed it in time"
+        elif not has_copy and self._members.misses_a_comrade():
+            note = ONLY_HERE % "is reachable"
+        return Acked(ticket, keys, "", note)
+
+    # --- waiting for large inputs -----------------------------------------------------
+
+    def _wait_for_copies(
+        self, adding: Adding, sizes: dict[str, int], answer: Acked
+    ) -> None:
+        adding.remaining = {
+            digest: size
+            for digest, size in sizes.items()
+            if digest in self._inputs.users and not self._has_other_copy(digest)
+        }
+        if adding.remaining:
+            adding.total_bytes = sum(adding.remaining.values())
+            adding.deadline = self._owner.now + PATIENCE_S
+            self._waiting[adding] = answer
+        else:
+            self._owner.emit(answer)
+
+    def on_sent(self, digest: str, size: int) -> None:
+        """Count bytes that this node has sent as progress."""
+        for adding in self._waiting:
+            if digest in adding.remaining:
+                adding.advance(digest, size, self._owner.now)
+
+    def _on_holding(self, writer: str, digest: str, holding: Holding) -> None:
+        for adding in self._waiting:
+            if digest in adding.remaining and holding.presence is Presence.HERE:
+                if self._has_other_copy(digest):
+                    adding.finish(digest, self._owner.now)
+                else:  # A ghost has it now, and a comrade is next.
+                    adding.advance(digest, 0, self._owner.now)
+
+    def _on_unneeded(self, digest: str) -> None:
+        self._unconfirmed.discard(digest)
+        for adding in self._waiting:
+            if digest in adding.remaining:
+                adding.finish(digest, self._owner.now)
+
+    def flush(self) -> None:
+        """Answer the adds that are safe or make no progress; ask about the others."""
+        owner = self._owner
+        for adding, answer in list(self._waiting.items()):
+            if self._is_going_to_ghost(adding):
+                adding.deadline = owner.now + PATIENCE_S
+            if not adding.remaining or owner.is_due(adding.deadline):
+                del self._waiting[adding]
+                note = FILES_ONLY_HERE if adding.remaining else answer.note
+                owner.emit(answer._replace(note=note))
+        if self._unconfirmed and self._replicas.comrades and owner.is_due(self._ask_at):
+            self._ask_at, asked = NEVER, set(self._unconfirmed)
+            self._replicas.keep([], partial(self._on_asked, asked), asked, True)
+            owner.turn_by(owner.now)
+
+    def _is_going_to_ghost(self, adding: Adding) -> bool:
+        # The relay may be sending it, and this process does not see those bytes.
+        members = self._members
+        return any(
+            digest in adding.remaining
+            and writer in members.present
+            and members.is_ghost(writer)
+            for writer, digest in self._inventory.incoming
+        )
+
+    def _on_asked(self, digests: set[str], error: str, has_copy: bool) -> None:
+        if has_copy:
+            self._unconfirmed -= digests
+        doubled = min(2 * self._ask_pause, ASK_MOST_S)
+        self._ask_pause = ASK_FIRST_S if has_copy else doubled
+        self._ask_at = self._owner.now + self._ask_pause
+
+    # --- what would survive -----------------------------------------------------------
+
+    def _has_other_copy(self, digest: str) -> bool:
+        members = self._members
+        return any(
+            writer != members.writer
+            and writer in members.present
+            and not members.is_ghost(writer)
+            for writer in self._inventory.holders(digest)
+        )
+
+    def is_safe(self, record: Record) -> bool:
+        """Return whether a task could finish, or has, if this machine were lost now."""
+        if record.state not in UNFINISHED:
+            return True
+        synced = (box for box in self._replicas.comrades if box.was_equal)
+        if all(box.lacks(record.key) for box in synced):
+            return False
+        if any(file.digest in self._unconfirmed for file in record.needs.files):
+            return False
+        large = self._inputs.bulky.get(record.key, ())
+        return all(self._has_other_copy(file.digest) for file in large)

@@ -1,0 +1,128 @@
+"""Handing new tasks to the core, and resolving the ids in their conditions."""
+
+from __future__ import annotations
+
+import re
+import time
+from itertools import count
+from typing import TYPE_CHECKING, Mapping
+
+from commands import lookup, reasons
+from commands.call import Call
+from commands.errors import CommandError, Refused, UsageError
+from commands.wording import amount
+from node.futures import Future, spawn
+from records.keys import is_name
+from records.record import NewTask, Record
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+    from cluster.effects import Acked
+    from cluster.safety import Adding
+
+CHECKED_MAX = 10  # of the tasks just added, how many are checked for being impossible
+PROGRESS_S = 0.5
+_ON_ONE_TASK = ("queue:done", "queue:after")
+
+
+def names_a_task(condition: str) -> bool:
+    """Return whether a condition holds an id that must be resolved."""
+    return condition.partition(" ")[0] in _ON_ONE_TASK
+
+
+def resolve_condition(core: Core, condition: str, keys: Mapping[str, str]) -> str:
+    """Replace the id in a condition by a key. `keys` has ids not yet in the queue.
+
+    Returns '' if the task has been cleaned away, which only finished tasks are.
+    """
+    if not names_a_task(condition):
+        return condition
+    verb, _, name = condition.partition(" ")
+    try:
+        return f"{verb} {keys.get(name) or lookup.find_task(core, name).root}"
+    except CommandError as error:
+        label = core.queue.last_under(name) if verb == "queue:after" else ""
+        if label and name in core.deliveries.growing_jobs():
+            raise Refused(
+                f"the tasks of {name} are still being added. Try again when all are"
+            ) from None
+        if label:
+            return f"{verb} {label}"
+        if core.queue.is_id_purged(name):
+            return ""
+        raise UsageError(f"CONDITIONS has {condition}: {error}") from None
+
+
+def as_retry(core: Core, task: NewTask, previous: Record) -> NewTask:
+    """Make a task the next try of a finished one: hello.r1, then hello.r2."""
+    base = re.sub(r"\.r[0-9]+$", "", previous.name or previous.shown)
+    names = (f"{base}.r{number}" for number in count(1))
+    name = next(name for name in names if name not in core.queue.names)
+    if not is_name(name):  # It has become too long, so an id is generated.
+        name = ""
+    return task._replace(name=name, label=previous.label, origin=previous.root)
+
+
+async def add_to_queue(
+    call: Call,
+    tasks: list[NewTask],
+    wait_for_files: bool = True,
+    is_tied: bool = False,
+    is_quiet: bool = False,
+) -> list[Record]:
+    """Add tasks, all or none, and return their records. The list is used up.
+
+    With `wait_for_files`, it returns once their inputs are on a second machine. Tasks
+    that are `is_tied` to the caller are deleted if it leaves before that. `is_quiet`
+    omits the warnings.
+    """
+    core = call.core
+    if not tasks:
+        call.err("there is nothing to add")
+        return []
+    outcome: Future[Acked] = Future()
+
+    def on_added(acked: Acked) -> None:
+        if is_tied and call.is_over:
+            core.delete(acked.keys)
+        outcome.resolve(acked)
+
+    adding = core.add(on_added, tasks, time.time(), wait_for_files)
+
+    progress = spawn(_show_progress(call, adding))
+    try:
+        acked = await outcome
+    finally:
+        progress.cancel()
+    if acked.error:
+        is_id_taken = "belongs to another task" in acked.error  # by a concurrent call
+        raise (UsageError if is_id_taken else Refused)(
+            f"nothing was added: {acked.error}"
+        )
+    if acked.note and not is_quiet:
+        call.err(acked.note)
+    call.unwaited.update(acked.keys)
+    added = [record for record in map(core.queue.records.get, acked.keys) if record]
+    for record in () if is_tied or is_quiet else added[-CHECKED_MAX:]:
+        obstacle = reasons.impossible(core, record)
+        if obstacle:
+            call.err(f"{record.shown} can't start as things are: {obstacle}")
+    return added
+
+
+async def _show_progress(call: Call, adding: Adding) -> None:
+    while True:
+        await call.sleep(PROGRESS_S)
+        if adding.total_bytes:
+            done = f"{amount(adding.copied_bytes)} of {amount(adding.total_bytes)}"
+            call.progress(f"copying the input files to a second machine: {done}")
+
+
+async def add_and_print_ids(call: Call, tasks: list[NewTask]) -> None:
+    """Add tasks, all or none, and print their ids."""
+    added = await add_to_queue(call, tasks)
+    # The shell reads a line byte by byte, so all ids but the last go as one block. The
+    # last is a line of its own, which the shell keeps in LEORONIC_ID.
+    await call.print_all(record.shown + "\n" for record in added[:-1])
+    for record in added[-1:]:
+        call.line(record.shown)

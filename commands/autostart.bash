@@ -1,0 +1,183 @@
+# shellcheck shell=bash
+# Part of the script `leoronic`: --install and --uninstall, which make a node start with the machine.
+#
+# If systemd runs a manager for this user, --install writes a user unit; otherwise it adds an @reboot line to the user's
+# crontab. Either records the current directory, PATH and LEORONIC_* settings.
+#
+# Nothing is written without --yes, and installing twice is the same as installing once. Units and crontab lines that
+# lack our MARK belong to someone else and are never changed.
+
+MARK='# leoronic --install'
+UNIT=leoronic.service
+CRON_CHARACTERS_MAX=990                                # cron cuts a command off at about 1000
+TASK_VARIABLES=' ID TASK_ID ATTEMPT NODE STORAGE RUN ' # LEORONIC_* names that are not settings
+
+UNITS=''       # the directory of the user's units
+ASSIGNMENTS=() # NAME=VALUE for the node's environment
+ROLE=()        # the options that start a ghost; empty for a comrade
+
+autostart() { # --install [--yes] [--ghost [X]] | --uninstall
+	local action=$1 is_confirmed='' word=''
+	for word in "${@:2}"; do
+		case ${#ROLE[@]}:$word in
+		?:--yes) is_confirmed=yes ;;
+		0:--ghost | 1:[0-9]*) ROLE+=("$word") ;;
+		*) die 100 "unknown argument: $word"$'\n''usage: bash leoronic --install [--yes] [--ghost [X]]' ;;
+		esac
+	done
+	[[ -n ${HOME-} ]] || die 100 'HOME is not set; it is needed to find your units and crontab'
+	UNITS=${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user
+	if [[ $action == --install ]]; then
+		install_autostart "$is_confirmed"
+	else
+		uninstall_autostart
+	fi
+}
+
+install_autostart() { # IS_CONFIRMED
+	local text=''
+	collect_environment
+	if systemctl --user show-environment &>/dev/null; then
+		text=$(unit_text)
+		[[ -z $1 ]] || { install_unit "$text" && return; }
+		printf '%s:\n\n%s\n\n' "$UNITS/$UNIT" "$text"
+		explain_linger
+	elif type -P crontab >/dev/null; then
+		text=$(cron_line) || exit
+		[[ -z $1 ]] || { install_cron "$text" && return; }
+		printf 'A line for your crontab (systemd runs no manager for you):\n\n%s\n\n' "$text"
+	else
+		die 111 'found neither a systemd user manager nor crontab; install cron, or use your own init system'
+	fi
+	echo "Nothing was written. To install this: bash leoronic --install --yes${ROLE[0]+ ${ROLE[*]}}"
+}
+
+uninstall_autostart() {
+	local was_installed=''
+	uninstall_unit && was_installed=yes
+	uninstall_cron && was_installed=yes
+	if [[ -n $was_installed ]]; then
+		echo 'A node that is running continues; stop it with: bash leoronic stop'
+	else
+		echo 'Found nothing that --install wrote; nothing was changed.'
+	fi
+}
+
+collect_environment() {
+	local name=''
+	check_one_line 'the working directory' "$PWD"
+	check_one_line "the program's folder" "$PROGRAM"
+	[[ $PWD != *[[:space:]\\] ]] || die 100 "systemd cannot use a directory whose name ends like $(printf %q "$PWD")"
+	for name in PATH "${!LEORONIC_@}"; do
+		[[ -n ${!name-} && $TASK_VARIABLES != *" ${name#LEORONIC_} "* ]] || continue
+		check_one_line "$name" "${!name}"
+		ASSIGNMENTS+=("$name=${!name}")
+	done
+}
+
+check_one_line() { # NAME TEXT
+	[[ $2 != *[$'\n\r']* ]] || die 100 "$1 is $(printf %q "$2"); a unit or a crontab cannot hold a line break"
+}
+
+# ---- systemd
+
+quote_for_unit() { # TEXT
+	local text=${1//\\/\\\\}
+	text=${text//\"/\\\"}
+	printf '"%s"' "${text//%/%%}"
+}
+
+unit_text() {
+	local word='' command=''
+	printf '%s\n' "$MARK" '[Unit]' 'Description=Leoronic, a task queue' '' '[Service]'
+	printf 'WorkingDirectory=%s\n' "${PWD//%/%%}"
+	for word in "${ASSIGNMENTS[@]}"; do printf 'Environment=%s\n' "$(quote_for_unit "$word")"; done
+	for word in "$BASH" "$PROGRAM/leoronic" ${ROLE[@]+"${ROLE[@]}"}; do
+		command+=" $(quote_for_unit "${word//$/\$\$}")"
+	done
+	printf 'ExecStart=%s\n' "${command# }"
+	# The node stops its own tasks, and outlives one that runs out of memory. Exit 100 means a wrong setting or a node
+	# that is already running, which a restart would not fix.
+	printf '%s\n' KillMode=mixed OOMPolicy=continue TimeoutStopSec=10
+	printf '%s\n' Restart=on-failure RestartSec=5 RestartPreventExitStatus=100
+	printf '%s\n' '' '[Install]' 'WantedBy=default.target'
+}
+
+is_our_unit() {
+	local line=''
+	[[ -f $UNITS/$UNIT ]] && IFS='' read -r line <"$UNITS/$UNIT" && [[ $line == "$MARK" ]]
+}
+
+install_unit() { # TEXT
+	local path=$UNITS/$UNIT
+	[[ ! -e $path ]] || is_our_unit || die 100 "$path exists and was not written by --install; move it away first"
+	{ mkdir -p -- "$UNITS" && printf '%s\n' "$1" >|"$path.new" && mv -f -- "$path.new" "$path"; } ||
+		die 111 "cannot write $path"
+	systemctl --user daemon-reload || die 111 "wrote $path, but systemctl --user daemon-reload failed"
+	systemctl --user enable "$UNIT" || die 111 "wrote $path, but systemctl --user enable failed"
+	printf 'Wrote and enabled %s\nTo start it now: systemctl --user start leoronic\n' "$path"
+	[[ $(loginctl show-user "$(id -un)" --property=Linger --value 2>/dev/null) == yes ]] || explain_linger
+}
+
+explain_linger() {
+	echo 'It runs only while you are logged in. To run it from boot: loginctl enable-linger'
+}
+
+uninstall_unit() {
+	is_our_unit || return 1
+	systemctl --user disable "$UNIT" &>/dev/null || rm -f -- "$UNITS/default.target.wants/$UNIT"
+	rm -f -- "$UNITS/$UNIT" || die 111 "cannot remove $UNITS/$UNIT"
+	systemctl --user daemon-reload &>/dev/null || :
+	printf 'Removed %s\n' "$UNITS/$UNIT"
+}
+
+# ---- cron
+
+quote_for_sh() { # TEXT
+	printf "'%s'" "${1//\'/\'\\\'\'}"
+}
+
+cron_line() {
+	local line='' word='' options=(--background)
+	((${#ROLE[@]} == 0)) || options=("${ROLE[@]}")
+	line="@reboot cd $(quote_for_sh "$PWD") &&"
+	for word in "${ASSIGNMENTS[@]}"; do line+=" ${word%%=*}=$(quote_for_sh "${word#*=}")"; done
+	line+=" exec $(quote_for_sh "$BASH") $(quote_for_sh "$PROGRAM/leoronic")$(printf ' %q' "${options[@]}") >/dev/null 2>&1"
+	((${#line} <= CRON_CHARACTERS_MAX)) ||
+		die 100 "the line for cron has ${#line} characters, and the limit is $CRON_CHARACTERS_MAX; shorten PATH or a setting"
+	printf '%s %s' "${line//%/\\%}" "$MARK" # cron ends a command at a plain %
+}
+
+# Set `crontab` to the user's crontab, and `others` to the same without our line.
+read_crontab() {
+	local line='' error=''
+	crontab='' others=''
+	if ! crontab=$(crontab -l 2>/dev/null && echo .); then
+		error=$(LC_ALL=C crontab -l 2>&1 >/dev/null) || :
+		[[ $error == *'no crontab for'* || $error == *"can't open"*'No such file'* ]] # the second is BusyBox
+		return
+	fi
+	crontab=${crontab%.}
+	[[ -n $crontab ]] || return 0
+	while IFS='' read -r line; do
+		[[ $line == '@reboot '*" $MARK" ]] || others+=$line$'\n'
+	done <<<"${crontab%$'\n'}"
+}
+
+write_crontab() { # TEXT
+	printf '%s' "$1" | crontab - || die 111 'crontab refused the change; your crontab is unchanged'
+}
+
+install_cron() { # LINE
+	local crontab='' others=''
+	read_crontab || die 111 "cannot read your crontab, so nothing was changed: $(crontab -l 2>&1)"
+	write_crontab "$others$1"$'\n'
+	echo 'Added a line to your crontab. The node starts at the next boot.'
+}
+
+uninstall_cron() {
+	local crontab='' others=''
+	type -P crontab >/dev/null && read_crontab && [[ ${crontab%$'\n'} != "${others%$'\n'}" ]] || return 1
+	write_crontab "$others"
+	echo 'Removed the line from your crontab.'
+}

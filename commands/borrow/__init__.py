@@ -1,0 +1,9 @@
+"""leoronic borrow: run ghosts, called pilots, in the allocations of a Slurm cluster.
+
+    comrade <- gateway <- ssh -R <- forwarder <- pilot, pilot, ...
+    '---- at home ----'           login node     compute nodes
+
+borrow is an ordinary client of its node. main.py runs it, policy.py decides when to ask
+for pilots, site.py and slurm.py reach the cluster, and gateway.py with guard.py stand
+between the pilots and the comrade. The pilot itself is roles/pilot.py.
+"""

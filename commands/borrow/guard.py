@@ -1,0 +1,171 @@
+"""What may pass between a pilot and the comrade. This module does no I/O.
+
+A pilot runs on a machine that other people administer. Its credential lets it receive
+tasks, read their inputs and report how its own runs ended, and nothing else. Both
+directions are allow lists, so a new kind of frame or stream is blocked until it is
+added here. In particular, a new cookie never reaches a pilot.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple, Pattern
+
+import conditions
+from cluster.frames import (
+    Offer,
+    parse_ghost_offer,
+    parse_news,
+    parse_order,
+    parse_records,
+)
+from net import Fields
+from node.files.manifest import NOT_INLINE
+from records.encoding import decode, text_of
+from roles.lease import BORROWED, JOB_TAG
+
+RECORDS_MAX = 5000  # remembered for each pilot; a ghost keeps fewer
+# How the answer to `chain` names a manifest, and how a manifest names a large file.
+# Other digests in either, such as those of an earlier task's inputs, give no right.
+MANIFEST = re.compile(rb'"([0-9a-f]{64})"')
+LARGE_FILE = re.compile(rb',%d,"([0-9a-f]{64})"' % NOT_INLINE)
+OVERLAP_BYTES = 80  # more than either, which may be split between two frames
+NOT_ALLOWED = "a borrowed node may not do that"
+NOT_AVAILABLE = "a borrowed node does not take part in that"
+
+UNCHECKED_FROM_PILOT = {"GOT", "HEARTBEAT", "HOLDS", "MARK", "MORE", "OUTPUT"}
+UNCHECKED_FROM_HOME = {"GOT", "HEARTBEAT", "MARKED", "MORE", "RELEASE"}
+VERBS_OF_PILOT = {  # streams that the home cluster may open
+    *("content", "small", "live", "idle", "discard"),
+    *("health", "usage", "memory", "transfers", "drain", "pause", "stop"),
+}
+
+
+class Verdict(NamedTuple):
+    """What to do with a frame."""
+
+    forward: Fields | None = None  # pass these fields on
+    refusal: Fields | None = None  # answer the sender with this END
+
+
+class Guard:
+    """The rights of one pilot. A malformed frame raises ValueError or LookupError."""
+
+    def __init__(self, writer: str) -> None:
+        self.job = ""  # as the pilot says
+        self.has_worked = False
+        self._writer = writer
+        self._term = 0  # the highest that the comrade has mentioned
+        self._records: dict[str, str] = {}  # as the comrade sent them, by key
+        self._readable: set[str] = set()  # digests
+        # A chain's answer names manifests, and those name large files. The streams that
+        # carry either, by number: what to look for, and the last bytes so far.
+        self._listings: dict[int, tuple[Pattern[bytes], bytes]] = {}
+        self._manifests: set[str] = set()
+
+    def from_home(self, kind: str, fields: Fields) -> Verdict:
+        """Judge a frame from the comrade, and learn from it what the pilot may do."""
+        if kind == "RECORDS":
+            self._learn_records(fields)
+        elif kind == "FETCH":
+            self._readable.add(parse_order(fields).digest)
+        elif kind == "NEWS":
+            self._term = max(self._term, parse_news(fields)["term"])
+            return Verdict({**fields, "addresses": []})  # They are not its to dial.
+        elif kind in ("DATA", "END"):
+            self._learn_listing(kind, fields)
+        elif kind == "OPEN":
+            if fields["verb"] not in VERBS_OF_PILOT:
+                return _refuse(fields, NOT_AVAILABLE)
+        elif kind not in UNCHECKED_FROM_HOME:
+            return Verdict()
+        return Verdict(fields)
+
+    def from_pilot(self, kind: str, fields: Fields) -> Verdict:
+        """Judge a frame from the pilot."""
+        if "by" in fields and fields["by"] != self._writer:
+            raise ValueError("it claims to be another node")
+        if kind == "RECORDS":
+            own = filter(None, map(self._own_part, parse_records(fields)))
+            return Verdict({"n": fields["n"], "r": list(own)})
+        if kind == "OFFER":
+            return Verdict(self._restricted_offer(fields))
+        if kind == "OPEN":
+            is_allowed = self._may_open(fields["n"], fields["verb"], fields["args"])
+            return Verdict(fields) if is_allowed else _refuse(fields, NOT_ALLOWED)
+        if kind in ("DATA", "END"):  # It sends data only in answer to a request.
+            return Verdict(fields if fields["n"] < 0 or not fields["body"] else None)
+        return Verdict(fields if kind in UNCHECKED_FROM_PILOT else None)
+
+    def _learn_records(self, fields: Fields) -> None:
+        for text in parse_records(fields):
+            record = decode(text)
+            self._records.pop(record.key, None)
+            self._records[record.key] = text
+            self._readable.update(file.digest for file in record.needs.files)
+            self.has_worked = True
+        while len(self._records) > RECORDS_MAX:
+            del self._records[next(iter(self._records))]
+
+    def _learn_listing(self, kind: str, fields: Fields) -> None:
+        number = -fields["n"]
+        if number not in self._listings:
+            return
+        pattern, text = self._listings.pop(number)
+        text += fields["body"]
+        digests = {digest.decode() for digest in pattern.findall(text)}
+        self._readable |= digests
+        if pattern is MANIFEST:
+            self._manifests |= digests
+        if kind == "DATA":
+            self._listings[number] = pattern, text[-OVERLAP_BYTES:]
+
+    def _own_part(self, text: str) -> str:
+        """Return the comrade's copy of a task with the pilot's own runs updated."""
+        claimed = decode(text)
+        if claimed.key not in self._records:
+            return ""
+        record = decode(self._records[claimed.key])
+        runs = dict(record.runs)
+        for key, run in claimed.runs.items():
+            if key in runs and runs[key].worker == run.worker == self._writer:
+                runs[key] = run
+        record.runs = runs
+        return text_of(record)
+
+    def _restricted_offer(self, fields: Fields) -> Fields:
+        """Keep the pilot a borrowed node that says nothing about other nodes."""
+        frame = parse_ghost_offer(fields)
+        offer = frame["offer"]
+        jobs = [tag for tag in offer["tags"] if re.fullmatch(JOB_TAG + r"\d+", tag)]
+        self.job = self.job or "".join(jobs[:1])[len(JOB_TAG) :]
+        offer["tags"] = [BORROWED, *jobs[:1]]
+        offer["holds"] = [text for text in offer["holds"] if _may_hold(text, offer)]
+        offer["lease"], offer["whole"] = max(offer["lease"], 1), False
+        return {**frame, "former": [], "term": min(frame["term"], self._term)}
+
+    def _may_open(self, number: int, verb: str, args: Fields) -> bool:
+        if verb == "chain" and args["key"] in self._records:
+            self._listings[number] = MANIFEST, b""
+            return True
+        if verb in ("content", "small"):
+            digests = set(args["digests"]) if verb == "small" else {args["digest"]}
+            if digests & self._manifests:
+                self._listings[number] = LARGE_FILE, b""
+            return digests <= self._readable
+        return verb == "hand_over"
+
+
+def _may_hold(condition: str, offer: Offer) -> bool:
+    """Keep a pilot from claiming the tasks that are meant for nodes with other tags."""
+    verb, _, argument = condition.partition(" ")
+    if verb == "worker:tag":
+        return argument in offer["tags"]
+    if verb in ("worker:is", conditions.ON):
+        return argument in offer["tags"] or argument.lower() == offer["name"].lower()
+    return True
+
+
+def _refuse(request: Fields, why: str) -> Verdict:
+    ends = {"to": request["by"], "by": request["to"], "n": -request["n"]}
+    return Verdict(refusal={**ends, "at": 0, "error": why, "body": b""})

@@ -1,0 +1,198 @@
+"""The borrow program: it stays in the foreground and reports each step on stderr."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from typing import Sequence
+
+from commands import client
+from commands.borrow.gateway import Gateway, Home
+from commands.borrow.options import Options, parse
+from commands.borrow.policy import Demand, Pilots
+from commands.borrow.site import Disconnected, Site, SiteError
+from commands.borrow.slurm import Slurm
+from commands.errors import Refused, Unreachable
+from commands.wording import counted
+from node.terminal import say
+
+STEP_S = 1.0  # between two looks at our own queue
+# Slurm's controller serves many users, so it is asked less often while nothing changes.
+LISTING_FIRST_S, LISTING_MOST_S = 2.0, 30.0
+RECONNECT_FIRST_S, RECONNECT_MOST_S = 1.0, 60.0
+LEAVING_S = 20.0  # for cancelled pilots to requeue their tasks and end
+
+
+class Borrower:
+    """One run of leoronic borrow."""
+
+    def __init__(self, options: Options) -> None:
+        self._options = options
+        self._session = os.urandom(4).hex()
+        self._credential = os.urandom(32).hex().encode("ascii")
+        settings = {r["name"]: r["value"] for r in client.ask_rows("config", "--json")}
+        self._cookie_file = settings["LEORONIC_COOKIE_FILE"]
+        self._gateway = Gateway(self._credential, self._session, self._ask_node()[1])
+        self._site = Site(options.host, options.setup, self._session)
+        self._slurm = Slurm(self._site, options, self._session)
+        self._pilots = Pilots(options)
+        self._why_none = ""  # as the user was last told
+        self._demand = Demand(0, 0, "")
+        self._listing_at, self._listing_s = 0.0, LISTING_FIRST_S
+
+    def run(self) -> None:
+        """Borrow until interrupted. Raises CommandError if it cannot go on."""
+        try:
+            self._site.connect()
+            self._site.install(self._credential)
+            self._slurm.check()
+            self._site.open_tunnel(self._gateway.start())
+        except SiteError as error:
+            raise Refused(f"nothing was borrowed: {error}") from None
+        say(f"borrowing from {self._site.name} while tasks wait; Ctrl-C ends this")
+        while True:
+            try:
+                if not self._site.has_tunnel():
+                    raise Disconnected("the tunnel has closed")
+                self._step()
+            except Disconnected as error:
+                say(f"lost the connection to {self._site.name} ({error}); reconnecting")
+                self._reconnect()
+            except SiteError as error:  # A site's limit on jobs, or a busy controller.
+                self._explain(f"Slurm says: {error}")
+                self._pause(LISTING_MOST_S)
+            time.sleep(STEP_S)
+
+    def _ask_node(self) -> tuple[Demand, Home]:
+        size = self._options.cores, self._options.memory, self._options.seconds
+        answer = json.loads(client.ask("borrowable", *map(str, size)))
+        home = Home(answer["address"], answer["port"], self._cookie_file)
+        return Demand(answer["tasks"], answer["cores"], answer["why_none"]), home
+
+    def _step(self) -> None:
+        earlier = self._demand
+        try:
+            demand, self._gateway.home = self._ask_node()
+        except Unreachable:  # The node may be restarting.
+            demand = Demand(0, 0, "Leoronic is not running on this machine")
+        self._demand = demand
+        for event in self._gateway.take_events():
+            say(event)
+            self._list_soon()
+        if self._pilots.states and time.monotonic() >= self._listing_at:
+            self._list_jobs(demand)
+        # A task that was added a moment ago may be about to start at home.
+        lasting = demand._replace(cores=min(demand.cores, earlier.cores))
+        if demand.tasks and not lasting.cores:
+            return
+        plan = self._pilots.plan(lasting, self._gateway.sightings())
+        if plan.cancel:
+            self._slurm.cancel_pending(plan.cancel)
+            self._pilots.on_cancelled(plan.cancel)
+            self._list_soon()
+            say(f"cancelled {counted(len(plan.cancel), 'pending pilot')}")
+        for _ in range(plan.submit):
+            self._list_soon()
+            job = self._slurm.submit()
+            self._pilots.on_submitted(job)
+            say(f"{counted(demand.tasks)} could use a pilot; submitted job {job}")
+        self._explain(plan.why_none)
+
+    def _explain(self, why_none: str) -> None:
+        if why_none and why_none != self._why_none:
+            say(f"asking for no more pilots: {why_none}")
+        self._why_none = why_none
+
+    def _list_soon(self) -> None:
+        self._listing_s = LISTING_FIRST_S
+        self._listing_at = time.monotonic() + LISTING_FIRST_S
+
+    def _list_jobs(self, demand: Demand) -> None:
+        self._listing_s = min(1.5 * self._listing_s, LISTING_MOST_S)
+        self._listing_at = time.monotonic() + self._listing_s
+        states, seen = self._slurm.jobs(), self._gateway.sightings()
+        for job in self._pilots.on_listing(states, seen, demand):
+            outcome = "ended" if job in seen.arrived else "ended without arriving"
+            last_words = self._slurm.last_words(job).replace("leoronic: ", "", 1)
+            say(f"pilot {job} {outcome}: {last_words}")
+        self._gateway.forget(seen.arrived - states.keys())
+        if self._pilots.failure():
+            raise Refused(f"giving up: {self._pilots.failure()}")
+
+    def _pause(self, seconds: float) -> None:
+        until = time.monotonic() + seconds
+        while time.monotonic() < until and self._site.has_tunnel():
+            time.sleep(STEP_S)
+
+    def _reconnect(self) -> None:
+        delay = RECONNECT_FIRST_S
+        while True:
+            try:
+                self._site.connect()
+                self._site.open_tunnel(self._gateway.start())
+                self._list_jobs(self._demand)  # A submission may have got through.
+            except SiteError:
+                time.sleep(delay)
+                delay = min(2 * delay, RECONNECT_MOST_S)
+            else:
+                say(f"connected to {self._site.name} again")
+                return
+
+    def close(self) -> None:
+        """Cancel the pilots, which are useless without us, and remove our files."""
+        try:
+            if self._site.directory:
+                self._cancel_pilots()
+                self._site.remove_directory()
+        except SiteError as error:
+            say(f"cannot clean up on {self._site.name}: {error}")
+            remedy = (
+                f"scancel -n leoronic-{self._session}; rm -r {self._site.directory}"
+            )
+            say(f"pilots end by themselves. To do it now, run there: {remedy}")
+        finally:
+            self._site.close()
+
+    def _cancel_pilots(self) -> None:
+        if not self._slurm.has_submitted:
+            return
+        jobs = self._slurm.jobs()
+        if jobs:
+            self._slurm.cancel_all()
+            say(f"cancelled {counted(len(jobs), 'pilot')}; their tasks are requeued")
+        until = time.monotonic() + LEAVING_S
+        while jobs and time.monotonic() < until:
+            time.sleep(STEP_S)
+            jobs = self._slurm.jobs()
+
+
+def borrow(arguments: Sequence[str]) -> int:
+    """leoronic_borrow [OPTION...] [[USER@]HOST] [-- SBATCH_OPTION...]: borrow
+    nodes from a Slurm cluster.
+
+    While tasks wait, it submits jobs that work as ghosts, called pilots. HOST is
+    the cluster's login node, reached with one ssh connection; without it, sbatch
+    is called here. Ctrl-C cancels the pilots and requeues their tasks.
+
+    -c CORES       cores of each pilot (default 1)
+    -m SIZE        memory of each pilot (default: the partition's)
+    --time T       time limit of each pilot (default 1h)
+    --at-most N    pilots at a time (default 1)
+    --idle T       a pilot ends after this long without a task (default 5m)
+    --setup LINE   bash to run there first, such as 'module load python'
+    """
+    borrower = Borrower(parse(arguments))
+    try:
+        borrower.run()
+    finally:
+        borrower.close()  # A second Ctrl-C ends the wait.
+    return 0
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the command, and return its exit code."""
+    try:
+        return client.run(borrow, arguments)
+    except SystemExit as signalled:  # The process exits without joining the gateway.
+        return int(signalled.code or 0)

@@ -1,0 +1,92 @@
+"""The comrade's half of `leoronic borrow`: which waiting tasks a pilot could run."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Iterator
+
+import conditions
+from cluster.scheduling import LEASES_MAX
+from commands.call import Call
+from commands.errors import parse_argument
+from commands.wording import counted
+from records.ended import LEASE_ENDED
+from records.record import Record, State
+from roles.lease import BORROWED, usable_s
+
+if TYPE_CHECKING:
+    from cluster.backlog import Backlog
+
+SCAN_MAX = 2000  # tasks that are examined one by one, in a line or outside all lines
+NAMING = ("worker:tag", "worker:is", conditions.ON)  # They choose among nodes.
+NOT_READY = "waiting for other tasks or for input files"
+
+
+async def borrowable(call: Call) -> None:
+    """leoronic_borrowable CORES MEMORY SECONDS: count the tasks for such a pilot.
+
+    Prints JSON: this comrade's address and port, the tasks, the cores that they
+    need, and why there are none. A MEMORY of 0 means that it is not known.
+    """
+    cores, memory, seconds = (
+        parse_argument("a size", text, int, "Write a whole number")
+        for text in call.parse(3, 3)[1]
+    )
+    core, tasks, wanted = call.core, 0, 0
+    reasons: Counter[str] = Counter()
+    for record, count in _ready(core.scheduler):
+        why = misfit(record, cores, memory, usable_s(seconds))
+        if why:
+            reasons[why] += count
+        else:
+            tasks += count
+            wanted += count * (cores if record.is_alone() else record.needs.cores)
+    reasons[NOT_READY] = core.queue.counts[State.WAITING] - sum(reasons.values())
+    why_none = "; ".join(f"{counted(n)} {why}" for why, n in (+reasons).items())
+    answer = {
+        "address": core.me.address,
+        "port": call.role.config.port,
+        "tasks": tasks,
+        "cores": wanted,
+        "why_none": "" if tasks else why_none or "no task is waiting",
+    }
+    call.line(json.dumps(answer))
+
+
+def _ready(backlog: Backlog) -> Iterator[tuple[Record, int]]:
+    """Yield the tasks that wait only for a node, each with the number like it."""
+    for line in backlog.lines.values():
+        # Only a task that has run differs from the others, and those are the oldest.
+        tried = [record for record in islice(line, SCAN_MAX) if record.runs]
+        yield from ((record, 1) for record in tried)
+        if len(tried) < len(line):
+            yield line[-1], len(line) - len(tried)
+    for key in set(islice(chain.from_iterable(backlog.wanted.values()), SCAN_MAX)):
+        record = backlog.queue.records.live[key]
+        on_queue = (c for c in record.needs.conditions if not conditions.is_worker(c))
+        if record.line is None and all(backlog.is_met(c, record) for c in on_queue):
+            yield record, 1
+
+
+def misfit(record: Record, cores: int, memory: int, seconds: float) -> str:
+    """Return why a pilot of this size could not run a task, or ''."""
+    needs = record.needs
+    whys = [run.detail.get("why") for run in record.runs.values()]
+    if whys.count(LEASE_ENDED) >= LEASES_MAX:
+        return f"having outlasted {LEASES_MAX} pilots"
+    if needs.results is None:
+        return "needing a node's own working directory"
+    if needs.cores > cores:
+        return "needing more cores than -c"
+    if memory and needs.memory > memory:
+        return "needing more memory than -m"
+    if needs.timeout >= seconds:
+        return "with a timeout that does not fit into --time"
+    for text in filter(conditions.is_worker, needs.conditions):
+        verb, _, argument = text.partition(" ")
+        is_for_others = verb in NAMING and argument != BORROWED
+        if is_for_others or verb == "worker:has_file":
+            return f"needing {text}"
+    return ""

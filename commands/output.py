@@ -1,0 +1,145 @@
+"""Printing what tasks print, from whichever node has it.
+
+While a run is in progress its output is read from its worker. After the run has ended,
+the output is a content that any holder can supply. One offset covers both.
+"""
+
+from __future__ import annotations
+
+from typing import Sequence, Tuple
+
+from commands.call import Call
+from commands.errors import Refused
+from commands.lookup import title
+from node.files.serving import piece_of
+from node.running.output import CUT_MARK, KEPT_BYTES
+from records.record import LIVING, Phase, Record
+
+# Which of a task's streams to print, each with the kind of answer line that carries it.
+Streams = Sequence[Tuple[str, str]]
+STDOUT: Streams = (("out", "O"),)
+STDERR_AS_DATA: Streams = (("err", "O"),)
+BOTH: Streams = (("out", "O"), ("err", "R"))
+
+ANSWER_S = 5.0  # a working node sends a piece within this time, even at 26 kbit/s
+# A running task is asked for new output at intervals that double between these two.
+POLL_FIRST_S, POLL_MAX_S = 0.1, 0.5
+UNKNOWN_SIZE = -1
+
+
+class OutputPrinter:
+    """Prints one task's output piece by piece, and continues with its next run."""
+
+    def __init__(self, call: Call, record: Record, streams: Streams) -> None:
+        self.is_caught_up = False  # everything printed so far has been passed on
+        self.is_complete = False  # and the run that counts has ended
+        self._call, self._streams = call, streams
+        self._run_key = record.telling_run() or ""
+        self._offsets = {which: 0 for which, _ in streams}
+        # Most tasks of a map end before the first poll, which spares their workers.
+        self._poll_s = POLL_FIRST_S
+        self.poll_at = call.core.now + POLL_FIRST_S
+
+    async def print_more(self, record: Record) -> bool:
+        """Print the next piece of each stream. Say whether to call again at once."""
+        now, current_key = self._call.core.now, record.telling_run() or ""
+        run = record.runs.get(self._run_key)
+        if run is not None and run.phase in LIVING:
+            if now < self.poll_at:
+                return False
+        has_ended = run is None or run.phase not in LIVING
+        has_printed = await self._print_pieces(record)
+        if has_printed:
+            self._poll_s, self.poll_at = POLL_FIRST_S, now
+        elif now >= self.poll_at:
+            self._poll_s = min(2 * self._poll_s, POLL_MAX_S)
+            self.poll_at = now + self._poll_s
+        is_superseded = has_ended and self._run_key != current_key
+        if is_superseded and not has_printed:
+            self._switch_to(record, current_key)
+            return True
+        if is_superseded:
+            self.is_caught_up = False
+        self.is_complete = has_ended and self.is_caught_up
+        return has_printed
+
+    async def _print_pieces(self, record: Record) -> bool:
+        has_printed, self.is_caught_up = False, True
+        for which, kind in self._streams:
+            offset = self._offsets[which]
+            data, size = await read_piece(
+                self._call, record, self._run_key, which, offset
+            )
+            self._call.raw(data, kind)
+            self._offsets[which] += len(data)
+            has_printed |= bool(data)
+            self.is_caught_up &= self._offsets[which] == size
+        return has_printed
+
+    def _switch_to(self, record: Record, run_key: str) -> None:
+        if any(self._offsets.values()):
+            self._call.err(f"{title(record)} runs again; its new output follows")
+        self._run_key, self._offsets = run_key, dict.fromkeys(self._offsets, 0)
+        self.is_caught_up = self.is_complete = False
+
+
+async def read_piece(
+    call: Call, record: Record, run_key: str, which: str, offset: int
+) -> tuple[bytes, int]:
+    """Return a piece of a run's output from an offset, and the whole output's size."""
+    role, run = call.role, record.runs.get(run_key)
+    if run is None:
+        return b"", 0
+    if run.phase is Phase.STARTED:
+        answer = await role.streams.ask(
+            run.worker, "live", ANSWER_S, run=run_key, which=which, offset=offset
+        )
+        return answer.get("body", b""), answer.get("size", UNKNOWN_SIZE)
+    content = run.detail.get("err") if which == "err" else run.detail.get("out")
+    if content is None:
+        return b"", 0 if run.phase in (Phase.GRANTED, Phase.ENDED) else UNKNOWN_SIZE
+    size, digest = content
+    if offset >= size:
+        return b"", size
+    found = await role.files.find(digest, size, run.worker)
+    if found is None:
+        node = run.detail.get("node", "its node")
+        raise Refused(
+            f"the output of {title(record)} is not available from {node}, where it "
+            f"ran. Try again later, or run it again with: leoronic_retry {record.shown}"
+        )
+    return (await piece_of(found, offset, role.store.disk))["body"], size
+
+
+async def dropped_bytes(call: Call, record: Record, which: str) -> int:
+    """Return how much a finished run's output lacks because it filled the disk."""
+    run_key = record.telling_run() or ""
+    if run_key not in record.runs or record.runs[run_key].phase in LIVING:
+        return 0
+    piece, _ = await read_piece(call, record, run_key, which, KEPT_BYTES)
+    mark = CUT_MARK.match(piece)
+    return int(mark[1]) if mark else 0
+
+
+async def print_so_far(call: Call, record: Record, streams: Streams) -> None:
+    """Print what a task has printed until now."""
+    core = call.core
+    if not record.telling_run():
+        advice = f"See: leoronic_why {record.shown}"
+        raise Refused(f"{title(record)} has not started yet. {advice}")
+    printer = OutputPrinter(call, record, streams)
+    deadline = core.now + ANSWER_S
+    while True:
+        printer.poll_at = core.now
+        has_printed = await printer.print_more(record)
+        if printer.is_caught_up:
+            return
+        if has_printed:
+            deadline = core.now + ANSWER_S
+            await call.wait_for_room()
+        elif core.now >= deadline:
+            what = f"no node has the current output of {title(record)}"
+            raise Refused(f"{what}. Try again later")
+        else:
+            await call.wait_for_change(min(deadline, core.now + POLL_MAX_S))
+        record = core.queue.records.get(record.key, record)

@@ -1,0 +1,15 @@
+"""The short way to add tasks: leoronic_run, leoronic_map and leoronic_add.
+
+A command line becomes tasks in these steps:
+
+    options, values    what was typed: the options, the command, a map's values
+    scanner, syntax    the command as bash reads it: simple commands and their words
+    words, programs    what a word can expand to; what well-known programs do
+    placeholders       the command for each value, quoted so that values stay text
+    mentions           the paths that the command may use
+    selection, tree    the files that those paths mean on the caller's machine
+    report             what the user is told about them
+    verbs              the commands themselves
+
+Everything down to `mentions` is pure.
+"""

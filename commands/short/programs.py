@@ -1,0 +1,211 @@
+"""What well-known programs do with their arguments. Pure.
+
+The rules for choosing files work for any program. This knowledge only refines them:
+which programs run code, which read the current directory without naming it, and for
+which a word is not a path. Functions take the words of one simple command, in the
+scanner's normal form.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Iterator, Sequence
+
+from commands.short import syntax
+from commands.short.scanner import MARKER, Spot
+from commands.short.words import literal
+
+SCRIPTS_MAX = 4  # levels of bash -c within bash -c
+
+
+def _names(text: str) -> frozenset[str]:
+    return frozenset(text.split())
+
+
+SHELLS = _names("bash sh dash zsh ksh ash")
+# They run the command that follows their own options.
+WRAPPERS = _names(
+    "env time nice nohup timeout sudo exec command builtin stdbuf taskset ionice "
+    "setsid chrt xargs parallel mpirun mpiexec valgrind strace ltrace xvfb-run busybox"
+)
+# They run the file that they are given, or code from an option or standard input.
+INTERPRETERS = SHELLS | _names(
+    "source . python pypy ipython perl ruby node nodejs deno bun php lua luajit tclsh "
+    "Rscript R julia octave matlab gnuplot java groovy scala guile racket sbcl runghc "
+    "fish csh tcsh"
+)
+# They find their input in the directory, or follow includes from the files named.
+BUILD_TOOLS = _names(
+    "make gmake cmake ninja meson scons bazel autoreconf ctest just rake cargo rustc "
+    "go mvn gradle ant sbt javac kotlinc dotnet npm npx yarn pnpm tsc pytest tox nox "
+    "uv poetry pipenv mypy pylint snakemake nextflow jupyter papermill quarto cc c++ "
+    "gcc g++ cpp clang clang++ gfortran nvcc mpicc mpicxx ghc cabal stack zig m4 "
+    "latex pdflatex xelatex lualatex latexmk bibtex typst sphinx-build mkdocs doxygen "
+    "povray openscad"
+)
+# They treat a file as data even if it is a script.
+DATA_TOOLS = _names(
+    "cat tac wc head tail cp mv rm ln ls stat file touch chmod grep egrep fgrep rg sed "
+    "awk gawk mawk sort uniq cut paste tr nl tee diff cmp comm patch tar zip gzip xz "
+    "bzip2 zstd md5sum sha1sum sha256sum sha512sum cksum base64 od du find test [ "
+    "echo printf basename dirname expand fold rev iconv install rsync for"
+)
+# Their arguments are text; they open no file and read no input.
+PRINTERS = _names("echo printf expr seq sleep true false : exit yes basename dirname")
+# A directory among their arguments must exist, but its contents do not matter.
+DIRECTORY_ONLY = _names("mkdir mktemp realpath readlink df")
+# For them a lone dot is a character, a filter or a destination.
+DOT_IS_TEXT = PRINTERS | _names(
+    "tr cut jq yq sed awk gawk mawk sort paste join cd pushd mv ln install read test ["
+)
+# Their paths belong to another machine.
+REMOTE_TOOLS = _names("ssh scp sftp")
+_CODE_SUFFIX = re.compile(
+    r"\.(?:py|sh|bash|pl|rb|js|mjs|ts|php|lua|tcl|R|r|jl|m|c|cc|cpp|cu|f90|rs|go|java"
+    r"|tex|ipynb|mk)$"
+)
+_INLINE_OPTION = {
+    "python": "-[A-Za-z]*c",
+    "pypy": "-[A-Za-z]*c",
+    "perl": "-[a-z0-9]*[eE]",
+    "php": "-r",
+}
+_LIST_OPTION = re.compile(
+    r"--files0?-from.*|--check|--input-file.*|--from-file.*|concat|-@|@.+"
+)
+
+
+def program_of(word: str) -> str:
+    """Return a program's name without its directory and version: python, gcc."""
+    name = literal(word).rpartition("/")[2]
+    plain = name.rstrip("0123456789.").rstrip("-")
+    return plain if plain in INTERPRETERS or plain in BUILD_TOOLS else name
+
+
+def invocations(words: Sequence[str]) -> Iterator[Sequence[str]]:
+    """Yield the command without its wrappers, and the commands of find -exec."""
+    start = 0
+    while start < len(words) and program_of(words[start]) in WRAPPERS:
+        start = _after_wrapper(words, start)
+    yield words[start:] or words
+    for index, word in enumerate(words[:-1]):
+        if word in ("-exec", "-execdir"):
+            yield words[index + 1 : index + 20]
+
+
+def _after_wrapper(words: Sequence[str], start: int) -> int:
+    """Skip a wrapper and its options, numbers and NAME=VALUE arguments."""
+    index = start + 1
+    while index < len(words) and re.match(r"[-\d%@]|\w+=|\\?\{|[A-Z]+$", words[index]):
+        index += 1
+    return index
+
+
+def inline_code(words: Sequence[str]) -> str | None:
+    """Return the code of python -c, perl -e and the like, or None."""
+    program = program_of(words[0])
+    if program not in INTERPRETERS:
+        return None
+    usual = "-[a-z]*c[a-z]*" if program in SHELLS else "-[a-z]*e|--eval|-p"
+    option = re.compile(_INLINE_OPTION.get(program, usual))
+    previous = ""
+    for word in words[1:]:
+        if option.fullmatch(previous):
+            return literal(word)
+        if not word.startswith(("-", "+")) and not previous.endswith(("o", "O")):
+            break  # a script; the options after it are its own
+        previous = word
+    return None
+
+
+def input_text(command: syntax.Command) -> str | None:
+    """Return the here-document or here-string of a command, or None."""
+    texts = [item.word for item in command.redirections if item.is_text]
+    return literal(texts[-1]) if texts else None
+
+
+def _shell_script(command: syntax.Command) -> str | None:
+    for words in invocations(command.words) if command.words else ():
+        program = program_of(words[0])
+        if program == "eval":
+            return " ".join(map(literal, words[1:]))
+        if program in SHELLS:
+            return inline_code(words) if operands(words) else input_text(command)
+    return None
+
+
+def inner_line(command: syntax.Command) -> syntax.Line | None:
+    """Parse the text that a command hands to a shell: bash -c TEXT, eval TEXT."""
+    script = _shell_script(command)
+    if not script:
+        return None
+    markers = MARKER.finditer(script)
+    return syntax.parse(script, {m.start(): Spot(m.end(), m[0]) for m in markers})
+
+
+def lines_within(line: syntax.Line, depth: int = 0) -> Iterator[syntax.Line]:
+    """Yield a line, then the lines that it hands to other shells, outermost first."""
+    yield line
+    for command in line.commands if depth < SCRIPTS_MAX else ():
+        inner = inner_line(command)
+        if inner is not None:
+            yield from lines_within(inner, depth + 1)
+
+
+def operands(words: Sequence[str]) -> list[str]:
+    """Return the arguments that do not look like options."""
+    return [word for word in words[1:] if not word.startswith("-")]
+
+
+def is_only_asking(words: Sequence[str]) -> bool:
+    """Return whether a program is only asked for its version or its help."""
+    return len(words) == 2 and words[1] in ("--version", "-version", "-V", "--help")
+
+
+def looks_like_code(path: str) -> bool:
+    """Return whether a file's name says that it is source code."""
+    return _CODE_SUFFIX.search(path) is not None
+
+
+def reads_current_directory(words: Sequence[str]) -> bool:
+    """Return whether a command reads the directory it is in without naming it."""
+    program = program_of(words[0])
+    if is_only_asking(words):
+        return False
+    if program in ("ls", "dir", "du", "tree"):
+        return all(word.isdigit() for word in operands(words))
+    if program == "find":
+        return len(words) == 1 or re.match(r"[!(]|-\w\w", words[1]) is not None
+    if program in ("grep", "egrep", "fgrep"):
+        is_recursive = any(re.match("-[a-zA-Z]*[rR]|--recursive", w) for w in words[1:])
+        return is_recursive and len(operands(words)) < 2
+    if program == "git":
+        return operands(words)[:1] not in (["clone"], ["init"], ["ls-remote"])
+    return program == "rg" and len(operands(words)) < 2
+
+
+def takes_names_from_data(words: Sequence[str]) -> bool:
+    """Return whether a command opens files whose names it reads from a list."""
+    programs = {program_of(word) for word in words[:4]}
+    if programs & {"xargs", "parallel", "read", "mapfile", "readarray", "cpio"}:
+        return True
+    if program_of(words[0]).endswith("sum") and "-c" in words:
+        return True
+    if "tar" in programs and "-T" in words:
+        return True
+    return any(_LIST_OPTION.fullmatch(word) for word in words[1:])
+
+
+def expands_patterns_itself(words: Sequence[str]) -> bool:
+    """Return whether a program treats even a quoted * as a glob."""
+    program = program_of(words[0])
+    is_magick = program in ("convert", "magick", "mogrify", "montage", "identify")
+    return is_magick or (program == "ffmpeg" and "glob" in words)
+
+
+def changes_directory(words: Sequence[str]) -> bool:
+    """Return whether a command may use its paths from another directory."""
+    program = program_of(words[0])
+    if program in ("cd", "pushd", "ln") or "-C" in words or "/" in words[0]:
+        return True
+    return program in INTERPRETERS or program in BUILD_TOOLS

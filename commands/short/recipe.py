@@ -1,0 +1,48 @@
+"""What a task's record keeps about how its inputs were chosen, for leoronic_retry."""
+
+from __future__ import annotations
+
+from typing import NamedTuple, Sequence
+
+from records.record import Needs
+
+FILES_MAX = 100  # of the named files, how many a record lists
+
+
+class Recipe(NamedTuple):
+    """The options that chose a task's inputs, and the names that they led to."""
+
+    no_send: bool
+    sends: Sequence[str]
+    files: Sequence[str]
+
+    def encode(self) -> tuple[str, ...]:
+        """Return the form that `Workspace.recipe` holds."""
+        return (
+            "no-send" if self.no_send else "send",
+            *(f"send={path}" for path in self.sends),
+            *(f"file={path}" for path in self.files[:FILES_MAX]),
+        )
+
+
+def recipe_of(needs: Needs) -> Recipe | None:
+    """Return a task's recipe, or None if its inputs cannot be read again."""
+    if needs.results is None:
+        return None
+    if needs.workspace is None:  # Format 2 lists what was sent, by name.
+        names = [file.name for file in needs.files]
+        return Recipe(not names, names, names)
+    words = needs.workspace.recipe
+    if not words:
+        return None
+    pairs = [word.partition("=")[::2] for word in words[1:]]
+    sends = [value for key, value in pairs if key == "send"]
+    return Recipe(
+        words[0] == "no-send", sends, [v for key, v in pairs if key == "file"]
+    )
+
+
+def input_names(needs: Needs) -> Sequence[str]:
+    """Return a task's input files as its user knows them, for listings."""
+    recipe = recipe_of(needs)
+    return [file.name for file in needs.files] if recipe is None else recipe.files

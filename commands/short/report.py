@@ -1,0 +1,122 @@
+"""Telling the user which files a call sends, and which it leaves out."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Iterable, Iterator, Sequence
+
+from commands.adding import remote
+from commands.call import Call
+from commands.errors import CommandError
+from commands.short.inputs import Part, Reply, existing_paths
+from commands.short.mentions import fragments
+from commands.short.selection import Omission, Reason
+from commands.wording import amount, counted, listed
+from node.terminal import printable
+
+NAMES_SHOWN = 3
+WORDS_TRIED_MAX = 200  # of the last error messages of failed tasks
+
+
+def _parts(reply: Reply) -> list[Part]:
+    return [reply.shared, *reply.parts]
+
+
+def omissions(reply: Reply) -> list[Omission]:
+    """Return all that was left out, what the command names first."""
+    sent = {path for part in _parts(reply) for path in part.named}
+    distinct = dict.fromkeys(o for part in _parts(reply) for o in part.omitted)
+    missing = [omission for omission in distinct if omission.path not in sent]
+    return sorted(missing, key=lambda omission: not omission.is_named)
+
+
+def summary(reply: Reply, stdin_bytes: int = 0, verb: str = "sends") -> str:
+    """Return one line about what is sent and left out; '' if there is neither."""
+    names = list(dict.fromkeys(name for part in _parts(reply) for name in part.named))
+    names = ["./" if name == "." else name for name in names]
+    items = [listed(names, NAMES_SHOWN)] if names else []
+    if reply.small_files:
+        items.append(counted(len(reply.small_files), "small file") + " nearby")
+    if stdin_bytes:
+        items.append("standard input")
+    clauses = []
+    if items:
+        clauses.append(
+            f"{verb} {', '.join(items)} ({amount(reply.size + stdin_bytes)})"
+        )
+    left_out = omissions(reply)
+    if left_out:
+        clauses.append("left out " + ", ".join(_by_reason(left_out)))
+    return "; ".join(clauses)
+
+
+def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
+    groups: dict[Reason, list[Omission]] = {}
+    for omission in left_out:
+        groups.setdefault(omission.reason, []).append(omission)
+    for reason, group in groups.items():
+        paths = [omission.path for omission in group]
+        first = group[0]
+        advice = ""
+        if first.is_named and reason.can_be_sent:
+            advice = f"; add --send {shlex.quote(first.path)}"
+        yield f"{listed(paths, NAMES_SHOWN)} ({reason.value}{advice})"
+
+
+async def failure_hint(
+    call: Call, directory: str, reply: Reply, causes: Iterable[str]
+) -> str:
+    """Return what to add if tasks may have failed for lack of a file, or ''.
+
+    `causes` are their last error messages, which often name the file.
+    """
+    sent = {path for part in _parts(reply) for path in part.paths}
+    left_out = omissions(reply)
+    words = [w.rstrip(".") for cause in causes for w in fragments(_plain_quotes(cause))]
+    candidates = list(dict.fromkeys(words))[:WORDS_TRIED_MAX]
+    existing: dict[str, str] = {}
+    try:
+        if candidates:
+            request = [directory, candidates]
+            existing = await remote.run_job(call, call.ghost, existing_paths, request)
+    except CommandError:
+        pass  # The hint is optional; the failure itself has been reported.
+    unsent = [path for path in dict.fromkeys(existing.values()) if path not in sent]
+    if unsent:
+        verb = "was" if len(unsent) == 1 else "were"
+        return f"{listed(unsent, NAMES_SHOWN)} {verb} not sent. Add: {_options(unsent)}"
+    sendable = [each.path for each in left_out if each.reason.can_be_sent]
+    if sendable:
+        return f"if it needed something that was left out, add: {_options(sendable)}"
+    outside = [each.path for each in left_out if each.reason is Reason.OUTSIDE]
+    if outside:
+        return (
+            f"only files in this directory are sent, so not {listed(outside, 1)}. "
+            "Run it from a directory that contains them, or link to them from here"
+        )
+    return ""
+
+
+def _plain_quotes(message: str) -> str:
+    return message.replace("\u2018", "'").replace("\u2019", "'")
+
+
+def _options(paths: Sequence[str]) -> str:
+    return " ".join(f"--send {shlex.quote(path)}" for path in paths[:NAMES_SHOWN])
+
+
+def dry_run(reply: Reply, commands: Iterable[tuple[int, str]]) -> Iterator[str]:
+    """Yield the commands of some rows, with their files as comments."""
+    shared = set(reply.shared.paths)
+    yield from _comments(reply.shared.paths, reply.shared.omitted)
+    for row, command in commands:
+        yield command + "\n"
+        part = reply.parts[reply.indexes[row]]
+        yield from _comments([p for p in part.paths if p not in shared], part.omitted)
+
+
+def _comments(paths: Iterable[str], left_out: Iterable[Omission]) -> Iterator[str]:
+    for path in paths:
+        yield f"# sends {printable(path)}\n"
+    for path, reason, _ in left_out:
+        yield f"# leaves out {printable(path)} ({reason.value})\n"

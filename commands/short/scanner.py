@@ -1,0 +1,295 @@
+"""Reading one word of a bash command line: quotes, escapes and expansions.
+
+Pure, and tolerant: any text is accepted in time proportional to its length, and what
+bash would reject only clears `is_complete`.
+
+A word is returned in *normal form*, a string without quotes in which:
+
+    * ? [ ] { } , ~    are special, as they are when unquoted in bash
+    \\c                 is the character c, which was quoted
+    ${name}            is a variable
+    ${}                is text that is known only at run time, such as $(date)
+    a marker           is a placeholder of leoronic_map
+
+A marker is a lone high surrogate. Decoding bytes never yields one, so it cannot be
+confused with anything that a user typed.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import contextmanager
+from enum import Enum
+from typing import Iterator, Mapping, NamedTuple
+
+UNKNOWN = "${}"
+FIRST_MARKER, MARKERS_MAX = 0xD800, 1024
+MARKER = re.compile(r"[\ud800-\udbff]")
+WORD_ENDS = " \t\n;&|()<>"
+NESTING_MAX = 40  # levels of $( ) and the like; each costs a few Python frames
+
+_SPECIAL = re.compile(r"[\\*?\[\]{},$~]")
+# Plain text is read in one step. It ends at a quote, at an expansion, at a bracket that
+# may close one, and where a Spot can begin: at {, / or a marker.
+_ENDS_PLAIN = r"""'"\\$`(){}/\ud800-\udbff"""
+_PLAIN = re.compile(rf"(?:(?![?*+@!]\()[^{_ENDS_PLAIN} \t\n;&|<>])*")
+_PLAIN_QUOTED = re.compile(rf"[^{_ENDS_PLAIN}\[\]]*")
+_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_PARAMETER = re.compile(r"[#!]?(?:[A-Za-z0-9_]+|[@*#?$!-])?")
+_SUBSCRIPTED = re.compile(r"[A-Za-z_][A-Za-z0-9_]*\[(?=[^\]\n]{0,200}\]\+?=)")
+_BACKQUOTED = re.compile(r"(?:[^`\\]|\\.)*", re.DOTALL)
+_ANSI_ESCAPES = {"n": "\n", "t": "\t", "r": "\r"}
+
+
+class Quoting(Enum):
+    """How bash treats the text at some position."""
+
+    BARE = "outside quotes"
+    SINGLE = "in single quotes"
+    DOUBLE = "in double quotes"
+    ANSI = "in $'...'"
+    PARAMETER = "in ${...}"
+    DOCUMENT = "in a here-document"
+    LITERAL_DOCUMENT = "in a quoted here-document"
+    ARITHMETIC = "in an arithmetic expression"
+    COMMENT = "in a comment"
+    EVALUATED = "where bash would evaluate it"
+
+
+class Spot(NamedTuple):
+    """Text that may be a placeholder: where it ends, and the marker to put for it."""
+
+    end: int
+    marker: str
+
+
+class Place(NamedTuple):
+    """A placeholder that the scanner came across."""
+
+    start: int
+    end: int
+    quoting: Quoting
+    in_backquotes: bool
+
+
+class TooDeep(Exception):
+    """The text is nested more deeply than NESTING_MAX."""
+
+
+def escape(text: str) -> str:
+    """Return the normal form of quoted text."""
+    return _SPECIAL.sub(r"\\\g<0>", text)
+
+
+class Scanner:
+    """Reads words. A subclass reads the commands inside substitutions."""
+
+    def __init__(self, text: str, spots: Mapping[int, Spot]) -> None:
+        self.text = text
+        self.position = 0
+        self.end = len(text)  # is moved in while a part of the text is read
+        self.places: dict[str, Place] = {}  # by marker
+        self.is_complete = True
+        self._spots = spots
+        self._depth = 0
+        self._in_backquotes = False
+        self._evaluated: Quoting | None = None  # overrides the quoting of places
+
+    def read_commands(self, closer: str) -> None:
+        """Read the commands of a substitution, up to and including `closer`."""
+        raise NotImplementedError
+
+    def peek(self, count: int = 1) -> str:
+        """Return the next characters; fewer at the end."""
+        return self.text[self.position : min(self.position + count, self.end)]
+
+    def take(self, expected: str) -> bool:
+        """Skip `expected` if it comes next."""
+        if not self.text.startswith(expected, self.position, self.end):
+            return False
+        self.position += len(expected)
+        return True
+
+    def match(self, pattern: re.Pattern[str]) -> str:
+        """Skip and return what `pattern` matches here; '' if nothing."""
+        found = pattern.match(self.text, self.position, self.end)
+        if found is None:
+            return ""
+        self.position = found.end()
+        return found.group()
+
+    @contextmanager
+    def within(self, end: int) -> Iterator[None]:
+        """Treat the text as ending at `end`, and continue from there afterwards."""
+        outer_end, self.end = self.end, end
+        yield
+        self.position, self.end = end, outer_end
+
+    @contextmanager
+    def nested(self, evaluated: Quoting | None) -> Iterator[None]:
+        """Go one level deeper. If bash evaluates the text there, quotes are no help."""
+        if self._depth >= NESTING_MAX:
+            raise TooDeep
+        outer, self._evaluated = self._evaluated, evaluated
+        self._depth += 1
+        yield
+        self._depth -= 1
+        self._evaluated = outer
+
+    def read_word(self) -> str:
+        """Read up to the next unquoted blank or operator."""
+        pieces = [self.match(_SUBSCRIPTED)]
+        if pieces[0]:
+            self.read_expression("[", "]", Quoting.EVALUATED)
+        while self.position < self.end:
+            if self.take("<(") or self.take(">("):
+                self._read_substitution()
+                pieces.append("/dev/fd/63")
+            elif self.peek(2) in ("?(", "*(", "+(", "@(", "!(") and any(pieces):
+                self.position += 2
+                self._read_extended_glob()
+                pieces.append("*")
+            elif self.peek() in WORD_ENDS:
+                break
+            else:
+                pieces.append(self._read_bare())
+        return "".join(pieces)
+
+    def read_quoted(self, quoting: Quoting, closer: str = "") -> str:
+        """Read quoted text up to `closer`, or to the end if there is none."""
+        pieces: list[str] = []
+        while self.position < self.end:
+            if closer and self.take(closer):
+                return "".join(pieces)
+            pieces.append(self._read_quoted_piece(quoting))
+        if closer:
+            self.is_complete = False
+        return "".join(pieces)
+
+    def read_expression(self, opener: str, closer: str, quoting: Quoting) -> None:
+        """Read arithmetic or a subscript, up to the `closer` that balances it."""
+        depth = 1
+        with self.nested(quoting):
+            while depth and self.position < self.end:
+                if self.take(opener):
+                    depth += 1
+                elif self.take(closer):
+                    depth -= 1
+                else:
+                    self._read_quoted_piece(Quoting.DOUBLE)
+        if depth:
+            self.is_complete = False
+
+    def _read_placeholder(self, quoting: Quoting) -> str:
+        """Return the marker of the placeholder that begins here, or ''."""
+        spot = self._spots.get(self.position)
+        if spot is None or spot.end > self.end:
+            return ""
+        if quoting is not Quoting.COMMENT:
+            quoting = self._evaluated or quoting
+        place = Place(self.position, spot.end, quoting, self._in_backquotes)
+        self.places[spot.marker] = place
+        self.position = spot.end
+        return spot.marker
+
+    def _read_character(self) -> str:
+        character = self.peek()
+        self.position += len(character)
+        return character
+
+    def _read_bare(self, quoting: Quoting = Quoting.BARE) -> str:
+        """Read plain text, a quoted string or expansion outside quotes."""
+        text = self._read_placeholder(quoting) or self.match(_PLAIN)
+        if text:
+            return text
+        if self.take("'"):
+            return self.read_quoted(Quoting.SINGLE, "'")
+        if self.take("$'"):
+            return self.read_quoted(Quoting.ANSI, "'")
+        if self.take('"') or self.take('$"'):
+            return self.read_quoted(Quoting.DOUBLE, '"')
+        if self.take("\\"):
+            return "" if self.take("\n") else escape(self._read_character())
+        return self._read_expansion() or self._read_character()
+
+    def _read_quoted_piece(self, quoting: Quoting) -> str:
+        text = self._read_placeholder(quoting) or escape(self.match(_PLAIN_QUOTED))
+        if text:
+            return text
+        if quoting is Quoting.ANSI and self.take("\\"):
+            character = self._read_character()
+            return escape(_ANSI_ESCAPES.get(character, character))
+        if quoting in (Quoting.DOUBLE, Quoting.DOCUMENT):
+            if self.take("\\"):
+                character = self._read_character()
+                if character in '$`"\\\n':
+                    return escape(character.strip("\n"))
+                return escape("\\" + character)
+            return self._read_expansion() or escape(self._read_character())
+        return escape(self._read_character())
+
+    def _read_expansion(self) -> str:
+        """Read what begins with $ or a backquote; return '' if nothing does."""
+        if self.take("`"):
+            self._read_backquotes()
+        elif not self.take("$"):
+            return ""
+        elif self.take("(("):
+            self.position -= 1  # The inner parenthesis is balanced like any other.
+            self.read_expression("(", ")", Quoting.ARITHMETIC)
+        elif self.take("["):
+            self.read_expression("[", "]", Quoting.ARITHMETIC)
+        elif self.take("("):
+            self._read_substitution()
+        elif self.take("{"):
+            return self._read_parameter()
+        elif self.peek() and self.peek() in "0123456789@*#?$!-":
+            self.position += 1
+        else:
+            name = self.match(_NAME)
+            return "${%s}" % name if name else escape("$")
+        return UNKNOWN
+
+    def _read_substitution(self) -> None:
+        with self.nested(None):
+            self.read_commands(")")
+
+    def _read_backquotes(self) -> None:
+        """Read `...`, which ends at the next backquote whatever quotes are open."""
+        start = self.position
+        end = start + len(self.match(_BACKQUOTED))
+        self.position = start
+        outer, self._in_backquotes = self._in_backquotes, True
+        with self.nested(None), self.within(end):
+            self.read_commands("")
+        self._in_backquotes = outer
+        if not self.take("`"):
+            self.is_complete = False
+
+    def _read_parameter(self) -> str:
+        """Read ${...} after its opening brace."""
+        name = self.match(_PARAMETER)
+        if self.take("}"):
+            return "${%s}" % name if _NAME.fullmatch(name) else UNKNOWN
+        if self.take("["):
+            self.read_expression("[", "]", Quoting.EVALUATED)
+        is_slice = self.peek() == ":" and self.peek(2)[1:] not in "-=?+"
+        evaluated = Quoting.ARITHMETIC if is_slice else None
+        with self.nested(self._evaluated or evaluated if name else Quoting.EVALUATED):
+            while self.position < self.end:
+                if self.take("}"):
+                    return UNKNOWN
+                if self.take("'"):
+                    # Whether these quote anything depends on the quotes around them.
+                    with self.nested(Quoting.EVALUATED):
+                        self.read_quoted(Quoting.SINGLE, "'")
+                else:
+                    self._read_bare(Quoting.PARAMETER)
+        self.is_complete = False
+        return UNKNOWN
+
+    def _read_extended_glob(self) -> None:
+        depth = 1
+        while depth and self.position < self.end:
+            depth += (self.peek() == "(") - (self.peek() == ")")
+            self._read_bare()

@@ -1,0 +1,37 @@
+"""Serving the jobs that read a user's files, when another node asks for them.
+
+Every node has this, since a call made on a ghost's machine is carried out by its
+clairvoyant. It is kept apart so that an idle node loads none of the jobs.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from node.streams import Stream
+
+if TYPE_CHECKING:
+    from commands.role import Role
+
+
+def install(role: Role) -> None:
+    """Let other nodes run jobs on this one."""
+
+    async def serve(stream: Stream, job: str) -> None:
+        from commands.adding import files, remote
+        from commands.short import inputs
+
+        jobs = (files.store_files, files.existing_files, inputs.existing_paths)
+        function = {each.__name__: each for each in jobs}[job]
+        request = await stream.read_all()
+        stream.end(await role.loop.in_thread(remote.perform, function, role, request))
+
+    async def serve_long(stream: Stream, job: str) -> None:
+        from commands.adding import remote
+        from commands.short import inputs
+
+        function = {each.__name__: each for each in [inputs.choose_in_batches]}[job]
+        lines = remote.perform_long(function, role, await stream.read_all())
+        await role.loop.in_thread(stream.send, lines)
+
+    role.streams.verbs.update(inputs=serve, long_inputs=serve_long)

@@ -1,0 +1,220 @@
+"""The caller's directory, as far as choosing a task's files needs to see it.
+
+Everything here blocks on the disk, so it runs in a thread. Paths are relative to the
+top, which is ''. No path that leaves this module contains '..'.
+
+A symbolic link that stays inside the tree is sent as a link, together with its target.
+One that leads outside would dangle on the node, so what it points to is sent in its
+place; such links are collected in `Tree.followed`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections import deque
+from contextlib import suppress
+from fnmatch import filter as filter_names
+from typing import Callable, Iterator, NamedTuple
+
+LINK_HOPS_MAX = 40  # as in Linux
+# Workspaces and unfinished transfers, where a node works in the caller's directory.
+_TRANSIENT = re.compile(r"leoronic-[0-9a-f]{12}|\.leoronic[-_]")
+_WILDCARD = re.compile(r"[*?\[]")
+
+
+class Outside(Exception):
+    """A path leads out of the tree."""
+
+
+class Location(NamedTuple):
+    """Where a path leads."""
+
+    path: str
+    status: os.stat_result | None  # None: nothing is there
+    via: list[str]  # the links and directories that the path needs on the way
+
+    @property
+    def is_directory(self) -> bool:
+        """Whether it is a directory."""
+        return self.status is not None and stat.S_ISDIR(self.status.st_mode)
+
+    @property
+    def is_file(self) -> bool:
+        """Whether it is a regular file."""
+        return self.status is not None and stat.S_ISREG(self.status.st_mode)
+
+    @property
+    def size(self) -> int:
+        """The size of a regular file; 0 for anything else."""
+        return self.status.st_size if self.status is not None and self.is_file else 0
+
+
+def join(directory: str, name: str) -> str:
+    """Return the path of a name in a directory of the tree."""
+    return f"{directory}/{name}" if directory else name
+
+
+class Tree:
+    """One look at a directory. `is_protected` recognises Leoronic's own files."""
+
+    def __init__(self, top: str, is_protected: Callable[[str], bool]) -> None:
+        self.top = os.path.realpath(top)
+        self.roots = list(dict.fromkeys([os.path.normpath(top), self.top]))
+        self.followed: set[str] = set()
+        self._status = os.stat(self.top)
+        self._is_protected = is_protected
+        self._top_names: set[str] | None = None
+        self._listings: dict[str, list[str]] = {}
+        self._directories: dict[str, os.stat_result] = {}
+
+    @property
+    def is_home(self) -> bool:
+        """Whether the top is the user's home directory or the root directory."""
+        return self.top in ("/", os.path.realpath(os.path.expanduser("~")))
+
+    def full(self, path: str) -> str:
+        """Return the absolute name of a path."""
+        return f"{self.top}/{path}"
+
+    def relative(self, path: str) -> str:
+        """Remove the top's name from an absolute path. Raises Outside."""
+        if not path.startswith(("/", "~/")) and path != "~":
+            return path
+        for root in self.roots:
+            if root != "/" and (path + "/").startswith(root + "/"):
+                return path[len(root) + 1 :].lstrip("/")
+        raise Outside
+
+    def index(self) -> None:
+        """List the top, so that `cannot_exist` can rule paths out."""
+        with suppress(OSError):
+            # Folding the case keeps this right on FAT and other such file systems.
+            self._top_names = {name.lower() for name in os.listdir(self.top)}
+
+    def cannot_exist(self, path: str) -> bool:
+        """Return whether a path is known not to exist, without asking the disk."""
+        first = path.partition("/")[0].lower()
+        if self._top_names is None or first in self._top_names:
+            return False
+        return first not in ("", ".", "..", "~") and first.isascii()
+
+    def locate(self, path: str) -> Location:
+        """Follow a path as the kernel would. Raises Outside."""
+        names = deque(self.relative(path).split("/"))
+        here = Location("", self._status, [])
+        hops = 0
+        while names and hops <= LINK_HOPS_MAX:
+            name = names.popleft()
+            if name in ("", "."):
+                continue
+            if not here.is_directory:
+                return Location(join(here.path, name), None, here.via)
+            if name == "..":
+                here = self._parent(here)
+                continue
+            child = join(here.path, name)
+            status = self._lstat(child)
+            if status is None:
+                return Location(child, None, [*here.via, here.path])
+            if stat.S_ISLNK(status.st_mode):
+                target = self._target_inside(child)
+                if target is not None:
+                    here.via.append(child)
+                    names.extendleft(reversed(target.split("/")))
+                    hops += 1
+                    continue
+                status = self._follow(child) or status
+            here = Location(child, status, here.via)
+        return here if hops <= LINK_HOPS_MAX else here._replace(status=None)
+
+    def _parent(self, here: Location) -> Location:
+        if not here.path:
+            raise Outside
+        parent = here.path.rpartition("/")[0]
+        return Location(parent, self._status, [*here.via, here.path])
+
+    def _lstat(self, path: str) -> os.stat_result | None:
+        status = self._directories.get(path)
+        if status is None:
+            try:
+                status = os.lstat(self.full(path))
+            except (OSError, ValueError):
+                return None
+            if stat.S_ISDIR(status.st_mode):
+                self._directories[path] = status
+        return status
+
+    def _target_inside(self, link: str) -> str | None:
+        """Return a link's target if it would lead to the same place in a workspace."""
+        try:
+            target = os.readlink(self.full(link))
+        except OSError:
+            return None
+        path = os.path.normpath(join(link.rpartition("/")[0], target))
+        if target.startswith("/") or (path + "/").startswith("../"):
+            return None
+        real_paths = {os.path.realpath(self.full(each)) for each in (link, path)}
+        return target if len(real_paths) == 1 else None
+
+    def _follow(self, link: str) -> os.stat_result | None:
+        try:
+            status = os.stat(self.full(link))
+        except OSError:
+            return None
+        self.followed.add(link)
+        return status
+
+    def names_in(self, directory: str) -> list[str]:
+        """Return the sorted names in a directory, without Leoronic's own files.
+
+        Raises OSError.
+        """
+        names = self._listing(directory)
+        full = self.full(directory).rstrip("/")
+        if self._is_protected(full):  # It was asked for by name.
+            return names
+        return [name for name in names if not self._is_protected(f"{full}/{name}")]
+
+    def _listing(self, directory: str) -> list[str]:
+        if directory not in self._listings:
+            names = sorted(os.listdir(self.full(directory)))
+            self._listings[directory] = [n for n in names if not _TRANSIENT.match(n)]
+        return self._listings[directory]
+
+    def glob(self, pattern: str, has_globstar: bool = False) -> list[str]:
+        """Return the paths that an fnmatch pattern matches, as bash would.
+
+        Raises Outside.
+        """
+        paths = [""]
+        for part in self.relative(pattern).split("/"):
+            if part == ".." and paths == [""]:
+                raise Outside
+            if part == "**" and has_globstar:
+                paths = [below for path in paths for below in self._recurse(path)]
+            elif _WILDCARD.search(part):
+                paths = [match for path in paths for match in self._match(path, part)]
+            elif part not in ("", "."):
+                paths = [join(path, part) for path in paths]
+        if pattern.endswith("/"):
+            paths = [path for path in paths if os.path.isdir(self.full(path))]
+        return paths
+
+    def _match(self, directory: str, pattern: str) -> list[str]:
+        try:
+            names = filter_names(self._listing(directory), pattern)
+        except (OSError, ValueError, re.error):
+            return []
+        shows_hidden = pattern.startswith(".")
+        return [join(directory, n) for n in names if shows_hidden or n[0] != "."]
+
+    def _recurse(self, directory: str) -> Iterator[str]:
+        pending = [directory]
+        while pending:
+            path = pending.pop()
+            yield path
+            status = self._lstat(path)
+            if status is not None and stat.S_ISDIR(status.st_mode):
+                pending += self._match(path, "*")

@@ -1,0 +1,94 @@
+"""`leoronic update`: bring every node to the version in a folder.
+
+This runs as a process of its own, because it must outlive the restart of this machine's
+node. update_verbs.py distributes the version, and node/update/ restarts each node.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import time
+from typing import Mapping, Sequence
+
+from commands import client
+from commands.errors import CommandError, Refused, UsageError
+from commands.wording import quoted
+from node import program
+from node.terminal import say, show
+from node.update import trial
+from node.update.replacing import UpdateError
+
+RETURN_S = 120.0  # for all nodes to be back; each tries the version twice first
+POLL_S = 0.5
+MISSING = (
+    "it has not rejoined. It may still be starting, or it stayed on a version that "
+    "cannot talk to this one; see its log"
+)
+
+
+def update(arguments: Sequence[str]) -> int:
+    """leoronic_update [FOLDER]: bring every node to the version in FOLDER.
+
+    Without FOLDER, this machine's copy is used. The version travels through the
+    running cluster, and each node restarts with the same settings. Running
+    tasks are requeued; that does not count as an attempt.
+
+    Each node keeps its cookie and its marked lines. It stays on its old version
+    if the new one does not start there; the exit code is then 1.
+    """
+    folder = _parse(arguments)
+    client.present_nodes()  # Fail at once if there is no cluster.
+    archive = program.archive(folder)
+    with tempfile.TemporaryDirectory(prefix="leoronic-update-") as temporary:
+        try:
+            trial.unpack(archive, f"{temporary}/program")
+            trial.try_alone(f"{temporary}/program", "comrade")
+        except UpdateError as error:
+            raise Refused(f"nothing was changed, because {error}") from None
+        with open(f"{temporary}/archive", "wb") as file:
+            file.write(archive)
+        nodes = client.ask_rows("update_start", f"{temporary}/archive")
+
+    failures = [_report(row["name"], row["problem"]) for row in nodes if row["problem"]]
+    restarting = {row["ticket"]: row["name"] for row in nodes if not row["problem"]}
+    deadline = time.monotonic() + RETURN_S
+    while restarting and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+        for row in _outcomes():
+            if row["ticket"] in restarting:
+                failures.append(_report(restarting.pop(row["ticket"]), row["problem"]))
+    for name in restarting.values():
+        say(f"{name}: {MISSING}")
+    return int(any(failures) or bool(restarting))
+
+
+def _parse(arguments: Sequence[str]) -> str:
+    if len(arguments) > 1 or any(word.startswith("-") for word in arguments):
+        raise UsageError("unexpected argument. Usage: leoronic_update [FOLDER]")
+    folder = arguments[0] if arguments else program.FOLDER
+    # Older versions lack this file, and could not open today's state either.
+    if not os.path.isfile(os.path.join(folder, "node/update/receiving.py")):
+        raise UsageError(f"{quoted(folder)} is not a Leoronic folder of 1.2 or later")
+    return folder
+
+
+def _outcomes() -> list[Mapping[str, str]]:
+    try:
+        return client.ask_rows("update_status")
+    except CommandError:  # This machine's node is restarting.
+        return []
+
+
+def _report(name: str, problem: str) -> bool:
+    """Print one node's outcome; return whether it failed."""
+    if problem:
+        say(f"{name} was not updated: {problem}")
+    else:
+        show(f"{name}: updated\n")
+    return bool(problem)
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the command, and return its exit code."""
+    return client.run(update, arguments)

@@ -1,0 +1,57 @@
+"""A verb's docstring, which is the one source of its help.
+
+    leoronic_VERB USAGE: a summary that ends with a full stop.
+
+    Any number of paragraphs.
+
+    --option VALUE   a term, two or more spaces, and its explanation,
+                     which may continue on indented lines
+
+--help prints the docstring as it is. Usage errors, Tab completion, the man page and
+docs/commands.md use the parts that `parse` finds.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+PREFIX = "leoronic_"
+# Verbs that only programs call. Help and completion do not list them.
+INTERNAL = re.compile(
+    "add_tasks|borrowable|complete|count_all|pool_.*|results|submit|top_frame|update_.*|view"
+)
+END_OF_USAGE = re.compile(r"(?<!:):\s")  # not the ::: of leoronic_map
+OPTION = re.compile(r"(?<![\w-])(--?[a-z0-9][a-z-]*)(?: ([A-Z][A-Z|]*))?")
+
+
+class Help(NamedTuple):
+    """The parts of a verb's help."""
+
+    usage: str  # on one line
+    summary: str  # on one line
+    details: str  # the remaining paragraphs, as written
+
+    def options(self) -> dict[str, str]:
+        """Return each option with the placeholder for its value, or ""."""
+        terms = [
+            re.split(r"\s{2,}", line)[0]
+            for line in self.details.splitlines()
+            if line.startswith("-")
+        ]
+        return dict(OPTION.findall("\n".join([self.usage, *terms])))
+
+
+def text_of(verb: object) -> str:
+    """Return a verb's help as the user sees it."""
+    first, *rest = str(verb.__doc__).strip().split("\n")
+    # Python 3.13 and later have already removed the indentation.
+    indent = min((len(x) - len(x.lstrip()) for x in rest if x.strip()), default=0)
+    return "".join(line + "\n" for line in [first, *(x[indent:] for x in rest)])
+
+
+def parse(verb: object) -> Help:
+    """Split a verb's help into its parts."""
+    opening, _, details = text_of(verb).partition("\n\n")
+    usage, *summary = END_OF_USAGE.split(" ".join(opening.split()), maxsplit=1)
+    return Help(usage, "".join(summary), details.strip("\n"))

@@ -1,0 +1,205 @@
+"""Waiting for tasks: leoronic_wait, leoronic_get_output, and `attend` for any verb."""
+
+from __future__ import annotations
+
+from commands import lookup, output, reasons
+from commands.call import ANY_NUMBER, Call
+from commands.errors import TIMED_OUT, parse_seconds
+from commands.lookup import is_awaited, title
+from commands.output import OutputPrinter, Streams
+from commands.progress import Progress
+from commands.wording import counted
+from node.files.report import split_report
+from node.futures import NEVER
+from node.units import format_size
+from records.record import HOME, Record, State
+
+# While many tasks remain, their output is collected for this long and sent as one
+# block, because each block can cost the caller's shell a fork.
+BATCH_S = 0.02
+BATCH_FROM_TASKS = 16
+
+
+async def wait(call: Call) -> int:
+    """leoronic_wait [--timeout T] [ID|NAME...]: wait until tasks have finished.
+
+    Without arguments, or with "all", it waits for everything that is unfinished
+    now. It then also reports on the tasks that this shell has added since its
+    last leoronic_wait, even if they have already failed.
+
+    --timeout T   give up after T: seconds, or 90s, 10m, 1h30m
+
+    Returns 0 if every task succeeded and its results were delivered, 124 after
+    the timeout, and 1 otherwise.
+    """
+    core = call.core
+    options, words = call.parse(0, ANY_NUMBER, "timeout=")
+    deadline = NEVER
+    if "timeout" in options:
+        deadline = core.now + parse_seconds("--timeout", options["timeout"])
+    by_id: set[str] = set()
+    is_everything = "all" in words or not words
+    while any(is_everything or job in words for job in core.deliveries.growing_jobs()):
+        if core.now >= deadline:
+            call.err("timed out: a map is still adding its tasks")
+            return TIMED_OUT
+        await call.wait_for_change(deadline)
+    if is_everything:
+        covered = set(call.unwaited)
+        remaining = await _everything(call, covered)
+    else:
+        remaining, by_id = await _named(call, words)
+        covered = {record.key for record in remaining}
+    total = len(remaining)
+    failures: list[Record] = []
+    while remaining:
+        failures += await attend(call, remaining, (), deadline)
+        if remaining:
+            unfinished = sum(is_awaited(core, record) for record in remaining)
+            call.err(f"timed out: {unfinished} of {counted(total)} not finished")
+            return TIMED_OUT
+        failures, remaining = await _split_off_retried(call, failures, by_id)
+    acked = await call.sync()
+    if acked.error:
+        call.err(f"the tasks finished, but a restart may forget that: {acked.error}")
+    call.forget(covered)
+    return reasons.report(call, [reasons.ending(record) for record in failures])
+
+
+async def _everything(call: Call, unwaited: set[str]) -> list[Record]:
+    """Return the unfinished tasks, and those of this shell with something to report."""
+    records = {record.key: record for record in call.core.scheduler.unfinished}
+    for record in sorted(await lookup.newest_tries(call, unwaited - records.keys())):
+        has_report = record.is_away or record.brought not in ("", HOME)
+        if record.state is State.FAILED or (record.state is State.DONE and has_report):
+            records[record.key] = record
+    return list(records.values())
+
+
+async def _named(call: Call, words: list[str]) -> tuple[list[Record], set[str]]:
+    """Return the tasks that some words mean, and the keys of those named by id."""
+    records: dict[str, Record] = {}
+    by_id = set()
+    for word in words:
+        found = await lookup.match(call, word)
+        records.update((record.key, record) for record in found.records)
+        if not found.job:
+            by_id.add(found.records[0].key)
+        await call.checkpoint()
+    return list(records.values()), by_id
+
+
+async def _split_off_retried(
+    call: Call, failures: list[Record], by_id: set[str]
+) -> tuple[list[Record], list[Record]]:
+    """Return the failures that are final, and the retries that replace the others.
+
+    An id means one try. A job means the newest, which may have been added meanwhile.
+    """
+    final: dict[str, Record] = {}
+    retries: dict[str, Record] = {}
+    for record in failures:
+        retry = None if record.key in by_id else lookup.retry_of(call.core, record)
+        if retry is None:
+            final[record.key] = record
+        else:
+            retries[retry.key] = retry
+        await call.checkpoint()
+    return list(final.values()), list(retries.values())
+
+
+async def attend(
+    call: Call, remaining: list[Record], streams: Streams, until: float = NEVER
+) -> list[Record]:
+    """Wait until tasks have finished and any results due here have been delivered.
+
+    Meanwhile print their `streams`, one task after the other. Return the tasks that
+    failed, were deleted or could not deliver. Raise Refused if the rest cannot start.
+
+    Tasks are removed from `remaining` as they finish, because each holds 1.5 KB. Those
+    still in it on return were unfinished at the deadline.
+    """
+    core = call.core
+    failures: list[Record] = []
+    progress = Progress(call, remaining, is_logged=not streams)
+    notes = DeliveryNotes(call)
+    remaining.reverse()
+    printer: OutputPrinter | None = None
+    is_batching = False
+    while remaining:
+        version = core.queue.version
+        record = remaining[-1]
+        if record.state is not State.DONE or record.is_away:  # More may be known now.
+            record = core.queue.records.get(record.key, record)
+        is_finished = not is_awaited(core, record)
+        printer = printer or OutputPrinter(call, record, streams)
+        has_printed = await printer.print_more(record)
+        is_unchanged = version == core.queue.version
+        is_all_printed = printer.is_complete or (is_unchanged and not has_printed)
+        if is_finished and is_all_printed and not is_awaited(core, record):
+            remaining.pop()
+            printer = None
+            is_batching = bool(streams) and len(remaining) >= BATCH_FROM_TASKS
+            notes.report(record)
+            if reasons.is_unsuccessful(record):
+                failures.append(record)
+            await call.checkpoint()
+        elif has_printed or not is_unchanged:
+            await call.wait_for_room()
+        elif core.now >= until:
+            break
+        elif core.now >= progress.due_at:
+            await progress.update(failures + remaining)
+        elif is_batching:
+            is_batching = False
+            await call.sleep(BATCH_S)
+        else:
+            poll_at = printer.poll_at if streams and record.living() else NEVER
+            await call.wait_for_change(min(until, progress.due_at, poll_at))
+    return failures
+
+
+class DeliveryNotes:
+    """Tells the user what delivery has renamed, kept or left out."""
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self._has_reported_removal = False  # once for a call is enough
+
+    def report(self, record: Record) -> None:
+        """Print the notes of a finished task."""
+        notes, removal = split_report(record.brought)
+        if notes:
+            self._call.err(f"{title(record)}: {notes}")
+        if removal and not self._has_reported_removal:
+            self._has_reported_removal = True
+            self._call.err(f"{title(record)}: {removal}")
+
+
+async def get_output(call: Call) -> int:
+    """leoronic_get_output [--stderr] [--follow] ID|NAME: print a task's output.
+
+    The output is exact, byte for byte, and is available while the task runs. For a
+    job, the outputs follow each other in the order of its tasks. Returns 1 if a
+    part was dropped because the output filled its node's disk.
+
+    --stderr   print its standard error instead of its standard output
+    --follow   keep printing until the task has finished
+    """
+    options, words = call.parse(1, 1, "stderr", "follow")
+    streams = output.STDERR_AS_DATA if "stderr" in options else output.STDOUT
+    records = await lookup.select(call, words)
+    if "follow" in options:
+        await attend(call, list(records), streams)
+    code = 0
+    for record in records:
+        if "follow" not in options:
+            await output.print_so_far(call, record, streams)
+        record = call.core.queue.records.get(record.key, record)
+        dropped = await output.dropped_bytes(call, record, streams[0][0])
+        if dropped:
+            lack = f"{format_size(dropped)} are missing from its middle"
+            call.err(f"the output of {title(record)} filled its node's disk: {lack}")
+            code = 1
+        await call.checkpoint()
+    return code

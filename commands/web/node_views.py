@@ -1,0 +1,96 @@
+"""The page's views of nodes: their state, their load, and what ran on them when."""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+
+from commands import live, queue
+from commands.call import Call
+from commands.errors import parse_argument
+from commands.nodes import node_rows
+from commands.web.task_views import COMMAND_CHARS, attempts, rows
+
+FAILURES_SHOWN = 5
+RUNS_MAX = 3000  # bars of the timeline
+DAY_S = 86400.0
+
+
+async def nodes(call: Call) -> object:
+    """List the nodes as `leoronic_nodes --json` does, with what runs on each."""
+    core = call.core
+    core.refresh()
+    await call.wait_for_room()
+    runs = defaultdict(list)
+    for writer, living in core.scheduler.runs.items():
+        for run_key, record in living.items():
+            began = record.runs[run_key].detail.get("at")
+            run = record.shown, record.command[:200], began, record.needs.cores
+            runs[core.members.present.get(writer, "")].append(run)
+    return [
+        {
+            **row,
+            "runs": runs[node_id],
+            "id": node_id,
+            "draining": core.members.facts_of(node_id)["draining"],
+            "paused": core.members.facts_of(node_id)["paused"],
+        }
+        for node_id, row in node_rows(core).items()
+    ]
+
+
+async def now(call: Call) -> object:
+    """Summarize the cluster: its nodes, the tasks by state, and recent failures."""
+    core = call.core
+    return {
+        "me": core.members.shown_name(core.me.node_id),
+        "at": time.time(),
+        "nodes": await nodes(call),
+        "counts": {state.value: count for state, count in core.queue.counts.items()},
+        "failed": rows(call, queue.last_failed(core, FAILURES_SHOWN)[::-1]),
+    }
+
+
+async def usage(call: Call) -> object:
+    """Return a sample of each node's load (node/usage.py), by node id."""
+    return await live.ask_nodes(call, call.core.members.present.values(), "usage")
+
+
+async def memory(call: Call) -> object:
+    """Return the bytes that running tasks use now, by id."""
+    return await live.task_memory(call)
+
+
+async def timeline(call: Call, since: str = "") -> object:
+    """List the runs since a time, lost and duplicate ones too, and file transfers."""
+    default = str(time.time() - 3600)
+    begin = parse_argument("since", since or default, float, "Write seconds since 1970")
+    records = call.core.queue.records
+    runs: list[tuple[object, ...]] = []
+    for _, key, _ in sorted(records.heads(), reverse=True):
+        record = records.get(key)
+        if record is None:
+            continue
+        command, job = record.command[:COMMAND_CHARS], record.label.name
+        for attempt in attempts(record):
+            if attempt.at and (attempt.end or time.time()) >= begin:
+                runs.append((record.shown, command, *attempt, job))
+        if len(runs) >= RUNS_MAX or record.added < begin - DAY_S:
+            break
+        await call.checkpoint()
+    return {"at": time.time(), "runs": runs, "transfers": await _transfers(call, begin)}
+
+
+async def _transfers(call: Call, since: float) -> list[tuple[object, ...]]:
+    """Return the receiver, source, start, end and size of recent file transfers."""
+    members = call.core.members
+    names = members.names()
+    found: list[tuple[object, ...]] = []
+    everyone = members.present.values()
+    answers = await live.ask_nodes(call, everyone, "transfers", since=since)
+    for node_id, answer in answers.items():
+        transfers = answer.get("transfers")
+        for began, ended, size, source in transfers if type(transfers) is list else ():
+            source_name = names.get(members.present.get(source, source), "another node")
+            found.append((names.get(node_id, "?"), source_name, began, ended, size))
+    return found

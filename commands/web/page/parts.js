@@ -1,0 +1,85 @@
+// The pieces that several views show: badges, bars, buttons and the table of tasks.
+
+import { path, post } from "./api.js";
+import { html } from "./dom.js";
+import { duration, size } from "./format.js";
+
+export const STATES = ["done", "failed", "running", "waiting", "deleted"];
+
+export const isUnfinished = (task) => task.state === "waiting" || task.state === "running";
+export const badge = (state) => html("span.state." + state, {}, state);
+export const empty = (...text) => html("div.card.empty", {}, ...text);
+export const taskLink = (id, text = id) => html("a", { href: "#" + path("task", id), title: id }, text);
+export const jobLink = (name) => html("a", { href: "#" + path("job", name), title: name }, name);
+
+/** Ask main.js to draw the current view again now. */
+export const refresh = () => dispatchEvent(new Event("refresh"));
+
+/** A button that runs a command, such as ["retry", id], after an optional question. */
+export function action(label, words, question = "") {
+	async function run() {
+		if (question && !confirm(question)) return;
+		await post("do", words).catch((error) => alert(error.message));
+		refresh();
+	}
+	return html("button", { onclick: run, "data-key": label, title: "leoronic " + words.join(" ") }, label);
+}
+
+/** A row of buttons of which one is chosen. `options` are [value, label]. */
+export function choices(options, chosen, choose) {
+	return options.map(([value, label]) =>
+		html("button", { onclick: () => choose(value), "aria-pressed": String(value === chosen) }, label));
+}
+
+/** A bar with one coloured part for each state. */
+export function progress(counts) {
+	return html("div.bar", {}, STATES.filter((state) => counts[state]).map((state) =>
+		html("div." + state, { title: `${counts[state]} ${state}`, style: `flex: ${counts[state]}` })));
+}
+
+/** The number of tasks in each state, in the colours of the bar. */
+export const tally = (counts) => STATES.filter((state) => counts[state]).map((state) =>
+	html("span.tally", { "data-key": state }, html("span.swatch." + state), `${counts[state].toLocaleString("en")} ${state}`));
+
+/** Name a task as the command line does: by its job and value, if it has them. */
+export const titleOf = (task) => task.value ? `${task.name}[${task.value}]` : task.name || task.id;
+
+export function taskAction(task) {
+	if (!isUnfinished(task)) return action("Retry", ["retry", task.id]);
+	const warning = task.state === "running" ? " It is running and will be stopped." : "";
+	return action("Delete", ["del_task", task.id], `Delete ${task.id}?${warning}`);
+}
+
+/** Show a finished task whose results did not come home as a problem, not as done. */
+export const shownState = (task) => task.undelivered ? "undelivered" : task.state;
+
+function taskRow(task, now, memory) {
+	const use = task.state === "running" && memory[task.id] && `uses ${size(memory[task.id])}`;
+	const elapsed = task.started ? duration((task.finished || now) - task.started) : "";
+	return html("tr", { "data-key": task.id },
+		html("td.col-task.cut", {}, taskLink(task.id, titleOf(task))),
+		html("td.col-state", {}, badge(shownState(task))),
+		html("td.col-node.cut", { title: task.node }, task.node),
+		html("td.col-time.fixed", {}, elapsed),
+		html("td.col-detail", {},
+			html("div.cut", { title: task.command }, html("code", {}, task.command)),
+			html("div.soft.prose", {}, [use, task.reason].filter(Boolean).join("; "))),
+		html("td.col-action", {}, (task.state === "failed" || isUnfinished(task)) && taskAction(task)));
+}
+
+/** A table. `columns` are [class, heading]. */
+export function table(columns, rows) {
+	const heads = columns.map(([name, heading]) => html("th.col-" + name, {}, heading));
+	return html("table", {}, html("thead", {}, html("tr", {}, heads)), html("tbody", {}, rows));
+}
+
+export function taskTable(tasks, now, memory = {}) {
+	const columns = [["task", "Task"], ["state", "State"], ["node", "Node"], ["time", "Time"], ["detail", "Command"], ["action", ""]];
+	return table(columns, tasks.map((task) => taskRow(task, now, memory)));
+}
+
+/** One small square for each task: [id, state]. */
+export function squares(tasks) {
+	return html("div.card", {}, html("div.squares", {}, tasks.map(([id, state]) =>
+		html("a." + state, { "data-key": id, title: `${id}: ${state}`, href: "#" + path("task", id) }))));
+}

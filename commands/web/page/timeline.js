@@ -1,0 +1,123 @@
+// Every run as a bar on its node, coloured by job, with file transfers beneath.
+
+import { path, request } from "./api.js";
+import { html } from "./dom.js";
+import { duration, size } from "./format.js";
+import { choices, empty } from "./parts.js";
+
+const RANGES = [["0.1667", "10 minutes"], ["1", "1 hour"], ["6", "6 hours"], ["24", "1 day"]];
+// No red, which marks a failure.
+const COLOURS = ["#2f7ed8", "#2a9d8f", "#e9a23b", "#8e6cd0", "#6aa84f", "#d177b0", "#4bb3d9", "#a3794f"];
+const NO_JOB = "var(--waiting)";
+const RUN_PX = 26;
+const SMALL_RUN_PX = 14;
+const TICKS_S = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200];
+const TRANSFER_PX = 6;
+const MARGIN_PX = 4;
+const MARKS = [["run-failed", "failed"], ["run-lost", "node lost"], ["run-requeued", "requeued"], ["run-twice", "ran twice at once"]];
+
+function readRuns(rows, now) {
+	const runs = rows.map(([id, command, node, at, end, exit, attempt, phase, why, job]) =>
+		({ id, command, node: node || "?", at, end: end || now, hasEnd: Boolean(end), exit, attempt, phase, why, job }));
+	const byTask = new Map();
+	for (const run of runs) byTask.set(run.id, [...(byTask.get(run.id) || []), run]);
+	for (const run of runs.filter((one) => !one.hasEnd && one.phase !== "started")) {
+		// Nobody knows when a lost run ended, so draw it up to the next attempt.
+		const later = byTask.get(run.id).filter((other) => other.at > run.at);
+		run.end = Math.min(run.end, ...later.map((other) => other.at));
+	}
+	for (const run of runs) {
+		run.isTwice = byTask.get(run.id).some((other) => other !== run && other.at < run.end && run.at < other.end);
+	}
+	return runs;
+}
+
+/** Give each interval the first lane that is free, and return the number of lanes. */
+function assignLanes(intervals) {
+	const ends = [];
+	for (const interval of intervals.sort((a, b) => a.at - b.at)) {
+		const free = ends.findIndex((end) => end <= interval.at);
+		interval.lane = free < 0 ? ends.length : free;
+		ends[interval.lane] = interval.end;
+	}
+	return ends.length;
+}
+
+function markOf(run) {
+	if (run.isTwice) return "run-twice";
+	if (run.phase === "lost" || run.phase === "void") return "run-lost";
+	if (run.phase === "returned") return "run-requeued";
+	return run.exit ? "run-failed" : "";
+}
+
+function nodeLanes(name, runs, transfers, { position, colourOf, lanePx, ticks }) {
+	const runsPx = assignLanes(runs) * lanePx;
+	const height = runsPx + assignLanes(transfers) * TRANSFER_PX + 2 * MARGIN_PX;
+	const runBar = (run) => html("a.run." + markOf(run), {
+		"data-key": `${run.id} ${run.at}`,
+		href: "#" + path("task", run.id),
+		title: `${run.job || run.id}, attempt ${run.attempt}, ${duration(run.end - run.at)}${run.why ? ": " + run.why : ""}\n${run.command}`,
+		style: `${position(run)}; top: ${MARGIN_PX + run.lane * lanePx}px; height: ${lanePx - 2}px; background-color: ${colourOf(run.job)}`,
+	});
+	const transferBar = (transfer) => html("span.transfer", {
+		title: `${size(transfer.bytes)} from ${transfer.source}`,
+		style: `${position(transfer)}; top: ${MARGIN_PX + runsPx + transfer.lane * TRANSFER_PX}px`,
+	});
+	const lines = ticks.map(([left]) => html("i", { style: `left: ${left.toFixed(2)}%` }));
+	return html("div.track", { "data-key": name }, html("div.soft.cut", { title: name }, name),
+		html("div.lanes", { style: `height: ${height}px` }, lines, runs.map(runBar), transfers.map(transferBar)));
+}
+
+function legend(jobs, colourOf) {
+	const entry = (swatch, label) => html("span.row", {}, swatch, html("span.cut", {}, label));
+	return [
+		html("div.row.wrap.soft.legend", {}, jobs.map((job) =>
+			entry(html("span.swatch", { style: `background: ${colourOf(job)}` }), job || "no job"))),
+		html("div.row.wrap.soft.legend", {}, entry(html("span.swatch.transfer", { style: "height: 5px" }), "receiving a file"),
+			MARKS.map(([mark, label]) => entry(html("span.swatch.sample." + mark), label))),
+	];
+}
+
+/** Return round times between two others, at most `most` of them. */
+function ticksBetween(first, last, most) {
+	const step = TICKS_S.find((seconds) => (last - first) / seconds <= most) || 86400;
+	const offset = 60 * new Date(1000 * first).getTimezoneOffset();
+	const ticks = [];
+	for (let at = Math.ceil((first - offset) / step) * step + offset; at <= last; at += step) ticks.push(at);
+	return ticks.map((at) => [at, new Date(1000 * at).toTimeString().slice(0, step < 60 ? 8 : 5)]);
+}
+
+/** Return a card with the runs since a time, or null if there were none. */
+async function chart(since, isSmall) {
+	const found = await request("timeline?since=" + since);
+	const runs = readRuns(found.runs, found.at);
+	if (!runs.length) return null;
+	const transfers = found.transfers.map(([node, source, at, end, bytes]) => ({ node, source, at, end: end || found.at, bytes }));
+	const all = [...runs, ...transfers];
+	const first = Math.max(since, Math.min(...all.map((bar) => bar.at)));
+	const last = Math.max(first + 1, ...all.map((bar) => bar.end));
+	const percent = (at) => 99.5 * (Math.max(at, first) - first) / (last - first);
+	const jobs = Array.from(new Set(runs.slice().sort((a, b) => a.at - b.at).map((run) => run.job)));
+	const ticks = ticksBetween(first, last, isSmall || innerWidth < 700 ? 3 : 10).map(([at, label]) => [percent(at), label]);
+	const scale = {
+		position: (bar) => `left: ${percent(bar.at).toFixed(2)}%; width: ${(percent(bar.end) - percent(bar.at)).toFixed(2)}%`,
+		colourOf: (job) => job ? COLOURS[jobs.indexOf(job) % COLOURS.length] : NO_JOB,
+		lanePx: isSmall ? SMALL_RUN_PX : RUN_PX,
+		ticks,
+	};
+	const on = (bars, name) => bars.filter((bar) => bar.node === name);
+	const names = Array.from(new Set(all.map((bar) => bar.node))).sort();
+	const labels = ticks.filter(([left]) => left < 92).map(([left, label]) => html("span.fixed", { style: `left: ${left.toFixed(2)}%` }, label));
+	return html("div.card", {},
+		names.map((name) => nodeLanes(name, on(runs, name), on(transfers, name), scale)),
+		html("div.track", {}, html("span"), html("div.axis.soft", {}, labels)),
+		legend(jobs, scale.colourOf).slice(0, isSmall ? 1 : 2));
+}
+
+/** The chart of the last ten minutes, for the first view. */
+export const activity = (now) => chart(now.at - 600, true);
+
+export async function timeline(now, hours = "1") {
+	const ranges = html("div.row.wrap", {}, choices(RANGES, hours, (value) => { location.hash = "timeline/" + value; }));
+	return [html("div.stack", {}, ranges, await chart(now.at - hours * 3600, false) || empty("Nothing ran in this period."))];
+}

@@ -1,0 +1,203 @@
+"""The page's views of tasks: the list, one task, its output, and why tasks wait."""
+
+from __future__ import annotations
+
+import codecs
+from typing import Iterator, NamedTuple
+
+import conditions
+from commands import lookup, queue, reasons
+from commands.call import Call
+from commands.errors import parse_argument
+from commands.output import read_piece
+from commands.wording import counted
+from records.record import Record, State
+
+TASKS_MAX = 200  # in one answer
+SQUARES_MAX = 2000
+GRAPH_TASKS_MAX = 300
+WAITING_SHOWN = 20  # in each list of waiting tasks
+WAITING_EXAMINED = 2000  # the oldest ones
+COMMAND_CHARS = 80
+URGENCY = {State.RUNNING: 1, State.DELETED: 2, State.FAILED: 3}
+
+
+class Attempt(NamedTuple):
+    """One run of a task."""
+
+    node: str | None
+    at: float | None
+    end: float | None
+    exit: int | None
+    attempt: int
+    phase: str
+    why: str
+
+
+def number(name: str, text: str) -> int:
+    """Read a parameter that is a whole number."""
+    return max(parse_argument(name, text, int, "Write a whole number"), 0)
+
+
+def attempts(record: Record) -> Iterator[Attempt]:
+    """Yield the runs of a task."""
+    for run_key, run in sorted(record.runs.items()):
+        yield Attempt(
+            node=run.detail.get("node"),
+            at=run.detail.get("at"),
+            end=run.detail.get("end"),
+            exit=run.detail.get("exit"),
+            attempt=int(run_key.partition(".")[0]),
+            phase=run.phase.name.lower(),
+            why=run.detail.get("why") or run.detail.get("cause") or "",
+        )
+
+
+def rows(call: Call, records: list[Record]) -> list[dict[str, object]]:
+    """Return the rows of `get_queue --json`, with the reason for a failed delivery."""
+    records = [record for record in records if record.key in call.core.queue.records]
+    plain = queue.rows(call.core, [record.key for record in records])
+    return [
+        {**row, "undelivered": record.delivery_error}
+        for row, record in zip(plain, records)
+    ]
+
+
+def squares(records: list[Record]) -> list[tuple[str, str]]:
+    """Return the id and state of each task."""
+    return [(record.shown, record.state.value) for record in records]
+
+
+async def tasks(
+    call: Call, state: str = "", text: str = "", first: str = "0", most: str = "50"
+) -> object:
+    """List tasks, newest first. `text` is a job, an id prefix or in the command."""
+    table, start = call.core.queue, number("first", first)
+    job = list(table.labels.get(table.last_under(text), ())) if text else []
+    heads = sorted(table.records.heads(), reverse=True)
+    keys = [key for _, key, its_state in heads if state in ("", its_state.value)]
+    if job:
+        members = set(job)
+        keys = [key for key in keys if key in members]
+    elif text:
+        keys = await _search(call, keys, text, start + TASKS_MAX)
+    page = keys[start : start + min(number("most", most), TASKS_MAX)]
+    return {
+        "count": len(keys),
+        "tasks": rows(call, await lookup.load(call, page)),
+        "squares": squares(await lookup.load(call, job[::-1][:SQUARES_MAX])),
+    }
+
+
+async def _search(call: Call, keys: list[str], text: str, most: int) -> list[str]:
+    matches: list[str] = []
+    for record in filter(None, map(call.core.queue.records.get, keys)):
+        if text in record.command or record.shown.startswith(text):
+            matches.append(record.key)
+            if len(matches) >= most:
+                break
+        await call.checkpoint()
+    return matches
+
+
+async def task(call: Call, word: str) -> object:
+    """Describe one task: its row, its runs, and what leoronic_why says."""
+    record = lookup.find_task(call.core, word)
+    return {
+        **rows(call, [record])[0],
+        "name": record.label.name,
+        "adder": record.adder,
+        "told": reasons.explain(call.core, record),
+        "runs": [attempt._asdict() for attempt in attempts(record)],
+        "left": record.left()[0],
+        "brought": record.brought or record.delivery_error,
+    }
+
+
+async def output(call: Call, word: str, which: str = "out", at: str = "0") -> object:
+    """Return the next piece of a task's output from byte `at`, and where it ends."""
+    record, start = lookup.find_task(call.core, word), number("at", at)
+    stream = "err" if which == "err" else "out"
+    data, size = await read_piece(
+        call, record, record.telling_run() or "", stream, start
+    )
+    is_open = lookup.is_open(call.core, record.key)
+    # A character that is split between two pieces is left for the next one.
+    decoder = codecs.getincrementaldecoder("utf-8")("replace")
+    text = decoder.decode(data, final=not is_open and start + len(data) >= size)
+    taken = len(data) - len(decoder.getstate()[0])
+    return {"text": text, "at": start + taken, "more": bool(data) or is_open}
+
+
+async def results_version(call: Call, word: str) -> object:
+    """Return what changes whenever the results of a task or job do."""
+    return [record.left()[1] for record in await lookup.select(call, [word])]
+
+
+async def waits(call: Call) -> object:
+    """Sort the waiting tasks: those that cannot start, wait for others, or for room."""
+    boxes: dict[str, tuple[str, str]] = {}
+    arrows: list[tuple[str, str]] = []
+    steps = _Steps(call)
+    never: list[Record] = []
+    ready: list[Record] = []
+    waiting = [r for r in call.core.scheduler.unfinished if r.state is State.WAITING]
+    for record in waiting[:WAITING_EXAMINED]:
+        awaited = reasons.waits_for(call.core, record)[:GRAPH_TASKS_MAX]
+        if reasons.impossible(call.core, record) or _no_node_qualifies(call, record):
+            never.append(record)
+        elif not awaited:
+            ready.append(record)
+        steps.add(record, awaited)
+        for other in awaited if len(boxes) < GRAPH_TASKS_MAX else ():
+            arrows.append((record.shown, other.shown))
+            for one in (record, other):
+                boxes[one.shown] = (one.state.value, one.command[:COMMAND_CHARS])
+        await call.checkpoint()
+    return {
+        "tasks": boxes,
+        "arrows": arrows,
+        "never": rows(call, never[:WAITING_SHOWN]),
+        "next": rows(call, ready[:WAITING_SHOWN]),
+        "steps": steps.boxes,
+        "links": list(steps.links),
+    }
+
+
+class _Steps:
+    """What waits for what, with all tasks of a job in one box."""
+
+    def __init__(self, call: Call) -> None:
+        self._labels = call.core.queue.labels
+        # A box's route on the page -> its title, its state, and a line of text.
+        self.boxes: dict[str, tuple[str, str, str]] = {}
+        self.links: dict[tuple[str, str], None] = {}  # the waiting box, the awaited one
+
+    def add(self, record: Record, awaited: list[Record]) -> None:
+        """Note what a task waits for."""
+        chosen = {}  # One task stands for each job: a failed one, or a running one.
+        for other in sorted(awaited, key=lambda other: URGENCY.get(other.state, 0)):
+            is_apart = not other.label or other.label == record.label
+            chosen[other.key if is_apart else other.label] = other
+        for other in chosen.values() if len(self.boxes) < GRAPH_TASKS_MAX else ():
+            is_apart = other.label == record.label
+            self.links[self._box(record, is_apart), self._box(other, is_apart)] = None
+
+    def _box(self, record: Record, is_apart: bool) -> str:
+        count = len(self._labels.get(record.label, ()))
+        title, text = record.label.name, counted(count)
+        route = "job/" + title
+        if is_apart or count < 2:
+            route, text = "task/" + record.shown, record.command[:COMMAND_CHARS]
+            title = title if count == 1 else record.shown
+        if route not in self.boxes or record.state is not State.WAITING:
+            self.boxes[route] = title, record.state.value, text
+        return route
+
+
+def _no_node_qualifies(call: Call, record: Record) -> bool:
+    """Say whether every node fails some `worker:` condition of a task."""
+    wanted = {text for text in record.needs.conditions if conditions.is_worker(text)}
+    return not any(
+        wanted <= node.holds for node in call.core.scheduler.workers.values()
+    )

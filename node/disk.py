@@ -1,0 +1,64 @@
+"""Small file system operations. Each may block, so none belongs in the event loop."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+
+
+def free_bytes(path: str) -> int:
+    """Return the space that this user can still use on the disk of `path`."""
+    status = os.statvfs(path)
+    return status.f_bavail * status.f_frsize
+
+
+def no_space() -> OSError:
+    """Return the error that a full disk raises."""
+    return OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+
+def discard(path: str) -> None:
+    """Remove a file if it exists."""
+    with contextlib.suppress(FileNotFoundError):
+        os.unlink(path)
+
+
+def discard_folder(path: str) -> None:
+    """Remove a folder that holds only files, if it exists."""
+    if os.path.isdir(path):
+        for name in os.listdir(path):
+            os.unlink(os.path.join(path, name))
+        os.rmdir(path)
+
+
+def sync(path: str) -> None:
+    """Flush a file, or the names in a folder, to the disk."""
+    fd = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(fd)
+    except OSError as problem:
+        if problem.errno != errno.EINVAL:  # FAT cannot sync a folder
+            raise
+    finally:
+        os.close(fd)
+
+
+def start_flushing(fd: int, start: int, end: int) -> None:
+    """Have bytes that were just written go to the disk, without waiting for that.
+
+    A later `sync` then has little left to do. Linux answers this advice by starting to
+    write the pages, and keeps them cached because they are not yet written.
+    """
+    with contextlib.suppress(OSError):
+        os.posix_fadvise(fd, start, end - start, os.POSIX_FADV_DONTNEED)
+
+
+def write_atomically(path: str, data: bytes) -> None:
+    """Create or replace a small file, so that a crash leaves the old or the new one."""
+    with open(path + ".part", "wb") as file:
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
+    os.replace(path + ".part", path)
+    sync(os.path.dirname(path))

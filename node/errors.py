@@ -1,0 +1,29 @@
+"""The errors that end a program, and how any error is put into words."""
+
+from __future__ import annotations
+
+
+class Quit(Exception):
+    """The program cannot continue. The text tells the user why."""
+
+    code = 111  # the exit code for a system error: the port is taken, the disk is full
+
+
+class Misuse(Quit):
+    """The program was started incorrectly, or is already running."""
+
+    code = 100
+
+
+def traced() -> str:
+    """Return the traceback of the exception that is being handled."""
+    try:
+        from traceback import format_exc  # 0.3 MiB that only a bug needs
+    except (ImportError, OSError) as error:  # No file descriptor is left.
+        return repr(error.__context__)
+    return format_exc()
+
+
+def words(error: Exception) -> str:
+    """Return an error's message for a user, without the errno prefix."""
+    return getattr(error, "strerror", None) or str(error) or repr(error)

@@ -1,0 +1,1 @@
+"""A task's files: stored by content, moved between nodes, and delivered home."""

@@ -1,0 +1,84 @@
+"""The user's side of a delivery: examining and claiming names. All of it may block."""
+
+from __future__ import annotations
+
+import os
+import stat
+import threading
+from contextlib import contextmanager, suppress
+from itertools import count
+from typing import Iterator
+
+from node.files.contents import digest_of_all, pieces_of
+from node.files.journal import Journal
+from node.files.manifest import DIRECTORY_VERSION, Entry, Kind, link_version
+from node.files.protected import Protected
+from node.files.tree import set_mode, status_of
+
+
+class Home:
+    """What all deliveries on one machine share."""
+
+    def __init__(self, journal: Journal, protected: Protected) -> None:
+        self.journal, self.protected = journal, protected
+        self._busy: set[str] = set()
+        self._released = threading.Condition()
+
+    @contextmanager
+    def locked(self, path: str) -> Iterator[None]:
+        """Keep other deliveries, as to a parent directory, away from one path."""
+        with self._released:
+            self._released.wait_for(lambda: path not in self._busy)
+            self._busy.add(path)
+        try:
+            yield
+        finally:
+            with self._released:
+                self._busy.remove(path)
+                self._released.notify_all()
+
+
+def version_at(path: str, status: os.stat_result) -> str:
+    """Return the version of what is at a path; empty if it cannot be read."""
+    with suppress(OSError):
+        if stat.S_ISDIR(status.st_mode):
+            return DIRECTORY_VERSION
+        if stat.S_ISLNK(status.st_mode):
+            return link_version(os.readlink(path))
+        if stat.S_ISREG(status.st_mode):
+            return digest_of_all(pieces_of(path))
+    return ""
+
+
+def has_entry(path: str, entry: Entry) -> bool:
+    """Return whether a path already has an entry's contents."""
+    status = status_of(path)
+    if status is None or (entry.kind is Kind.FILE and status.st_size != entry.size):
+        return False
+    return version_at(path, status) == entry.version
+
+
+def numbered_paths(path: str) -> Iterator[str]:
+    """Yield a path, then PATH.1, PATH.2 and so on for as long as they exist."""
+    yield path
+    for number in count(1):
+        if not os.path.lexists(f"{path}.{number}"):
+            return
+        yield f"{path}.{number}"
+
+
+def rename_to_free_name(source: str, destination: str) -> None:
+    """Rename a file, but never over one that has appeared since we looked."""
+    try:
+        os.link(source, destination, follow_symlinks=False)
+    except FileExistsError:
+        raise
+    except OSError:  # This file system has no hard links.
+        os.rename(source, destination)
+    else:
+        os.unlink(source)
+
+
+def set_directory_mode(path: str, mode: int) -> None:
+    """Set a directory's mode, but keep the set-group-id bit that it inherited."""
+    set_mode(path, mode | os.stat(path).st_mode & stat.S_ISGID)

@@ -1,0 +1,131 @@
+"""The journal of what this node has delivered, and to which path.
+
+It lets a later result replace an earlier one without a backup, tells tasks' results
+apart from the user's edits, and makes an interrupted delivery safe to repeat.
+
+A row is believed only while the file still has the row's version. Losing the journal
+is therefore harmless: more files count as the user's, and those are never overwritten
+without a backup. For that reason its errors are not passed on, and it is not synced.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import threading
+from contextlib import suppress
+from enum import Enum
+from typing import NamedTuple, Sequence, cast
+
+ROWS_MAX = 200_000  # about 60 MB; the oldest are forgotten
+PRUNE_EVERY = 1000  # rows
+
+SETUP = """
+    PRAGMA locking_mode = EXCLUSIVE;
+    PRAGMA journal_mode = WAL;
+    PRAGMA synchronous = NORMAL;
+    PRAGMA cache_size = -128;
+    CREATE TABLE IF NOT EXISTS delivered (
+        number INTEGER PRIMARY KEY, path BLOB UNIQUE, entry BLOB, note BLOB,
+        version, size, provenance, run, task, task_order, job, time_ns);
+    CREATE INDEX IF NOT EXISTS by_run ON delivered (run);
+"""
+INSERT = "REPLACE INTO delivered VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+PRUNE = "DELETE FROM delivered WHERE number <= (SELECT max(number) FROM delivered) - ?"
+
+
+class Provenance(Enum):
+    """Whose contents a delivered file has."""
+
+    RESULT = "result"  # those of a task that succeeded
+    LEFTOVER = "leftover"  # those of a task that failed
+    USER = "user"  # still the user's: a task wrote the same bytes again
+
+
+class Delivered(NamedTuple):
+    """The last delivery to one path."""
+
+    path: str  # absolute, without links
+    entry: str  # the path in the result
+    note: str  # what the user was to be told about it
+    version: str
+    size: int
+    provenance: Provenance
+    run: str
+    task: str  # the key of the task's first try
+    task_order: int  # greater for a later try
+    job: str
+    time_ns: int
+
+
+class Journal:
+    """The journal in the file at `path`, opened on first use. Any thread may use it."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._lock = threading.Lock()
+        self._database: sqlite3.Connection | None = None
+        self._added = 0
+
+    def at(self, path: str) -> Delivered | None:
+        """Return the last delivery to a path."""
+        rows = self._query(
+            "SELECT * FROM delivered WHERE path = ?", [os.fsencode(path)]
+        )
+        return rows[0] if rows else None
+
+    def of_run(self, run: str) -> dict[str, Delivered]:
+        """Return what has been delivered of a run's result, by entry."""
+        rows = self._query(
+            "SELECT * FROM delivered WHERE run = ? ORDER BY number", [run]
+        )
+        return {row.entry: row for row in rows}
+
+    def add(self, row: Delivered) -> None:
+        """Record a delivery."""
+        names = [os.fsencode(text) for text in (row.path, row.entry, row.note)]
+        contents = [row.version, row.size, row.provenance.value]
+        origin = [row.run, row.task, row.task_order, row.job, row.time_ns]
+        self._query(INSERT, [*names, *contents, *origin])
+        if self._added % PRUNE_EVERY == 0:
+            self._query(PRUNE, [ROWS_MAX])
+        self._added += 1
+
+    def close(self) -> None:
+        """Close the database. It is opened again when it is needed."""
+        with self._lock:
+            self._close()
+
+    def _query(self, statement: str, values: Sequence[object]) -> list[Delivered]:
+        with self._lock:
+            try:
+                rows = self._open().execute(statement, values).fetchall()
+                return [_delivered(row) for row in rows]
+            except sqlite3.OperationalError:  # The disk is full, or fails.
+                self._close()
+            except (sqlite3.DatabaseError, TypeError, ValueError):  # It is damaged.
+                self._close()
+                for suffix in ("", "-wal"):
+                    with suppress(OSError):
+                        os.unlink(self._path + suffix)
+            return []
+
+    def _open(self) -> sqlite3.Connection:
+        if self._database is None:
+            self._database = sqlite3.connect(
+                self._path, timeout=0, isolation_level=None, check_same_thread=False
+            )
+            self._database.executescript(SETUP)
+        return self._database
+
+    def _close(self) -> None:
+        if self._database is not None:
+            with suppress(sqlite3.Error):
+                self._database.close()
+            self._database = None
+
+
+def _delivered(row: tuple[object, ...]) -> Delivered:
+    _, path, entry, note, version, size, provenance, *origin = row
+    names = (os.fsdecode(cast(bytes, name)) for name in (path, entry, note))
+    return Delivered._make([*names, version, size, Provenance(provenance), *origin])

@@ -1,0 +1,45 @@
+"""The words in which a delivery is reported, as a task's record keeps them."""
+
+from __future__ import annotations
+
+from typing import Sequence
+
+DELIVERED = "home"  # the results are where they belong, and there is nothing to report
+REMOVAL = "the task removed "  # begins the last note, which a call prints only once
+SEPARATOR = "; "
+LISTED_MAX = 3  # names in one note
+NOTES_CHARS = 330  # a record keeps 500 characters, and the removal comes last
+
+
+def listed(names: Sequence[str]) -> str:
+    """Return the first few names, and how many more there are."""
+    more = len(names) - LISTED_MAX
+    return ", ".join(names[:LISTED_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def join_notes(notes: Sequence[str]) -> str:
+    """Return as many notes as a record has room for, and the number of the others."""
+    shown = list(notes[:1])
+    for note in notes[1:]:
+        if len(SEPARATOR.join([*shown, note])) > NOTES_CHARS:
+            shown.append(f"and {len(notes) - len(shown)} more")
+            break
+        shown.append(note)
+    return SEPARATOR.join(shown)
+
+
+def make_report(notes: Sequence[str], not_removed: Sequence[str]) -> str:
+    """Return the text for `Record.brought`."""
+    parts = [join_notes(notes)] if notes else []
+    if not_removed:
+        rule = "Files that tasks remove stay here, unless you add --mirror"
+        parts.append(f"{REMOVAL}{listed(not_removed)}. {rule}")
+    return SEPARATOR.join(parts) or DELIVERED
+
+
+def split_report(brought: str) -> tuple[str, str]:
+    """Return the notes of a report and, apart from them, the one about removals."""
+    if brought == DELIVERED:
+        return "", ""
+    notes, found, removal = (SEPARATOR + brought).partition(SEPARATOR + REMOVAL)
+    return notes[len(SEPARATOR) :], REMOVAL + removal if found else ""

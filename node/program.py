@@ -1,0 +1,72 @@
+"""Which files make up the program, for packaging it and copying it to other machines.
+
+The program's folder is often a working directory too, so it cannot simply be listed.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Mapping
+
+FOLDER = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
+INSTALLED_MARKER = "installed"  # this file exists in a copy that a package installed
+TOP_FILES = (
+    *("README.md", "leoronic", "leoronic_utilities", "pyproject.toml"),
+    *("comrade.py", "conditions.py", "ghost.py", "net.py", "sandbox.py"),
+    "taskqueue.py",
+)
+SUBFOLDERS = (
+    *("cluster", "commands", "docs", "node"),
+    *("packaging", "python", "records", "roles"),
+)
+
+
+def list_files(folder: str = FOLDER) -> list[str]:
+    """Return the relative paths of the program's files: no tests, caches or cookie."""
+    paths = [name for name in TOP_FILES if os.path.isfile(os.path.join(folder, name))]
+    for subfolder in SUBFOLDERS:
+        for parent, folders, files in os.walk(os.path.join(folder, subfolder)):
+            folders[:] = [name for name in folders if not _is_generated(name)]
+            relative = os.path.relpath(parent, folder)
+            paths += [f"{relative}/{name}" for name in files if not _is_generated(name)]
+    return sorted(paths)
+
+
+def _is_generated(name: str) -> bool:
+    return (
+        name in ("__pycache__", "build")
+        or name.startswith(".")
+        or name.endswith((".egg-info", ".pyc"))
+    )
+
+
+def archive(folder: str = FOLDER, extra: Mapping[str, bytes] | None = None) -> bytes:
+    """Return the program's files as a .tar.gz, with `extra` private files by name."""
+    import io
+    import tarfile
+
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:gz") as tar:
+
+        def add(name: str, data: bytes, mode: int) -> None:
+            entry = tarfile.TarInfo(name)
+            entry.size, entry.mode = len(data), mode
+            tar.addfile(entry, io.BytesIO(data))
+
+        for path in list_files(folder):
+            data = read(os.path.join(folder, path))
+            add(path, data, mode_for(data))
+        for name, data in (extra or {}).items():
+            add(name, data, 0o600)
+    return packed.getvalue()
+
+
+def read(path: str) -> bytes:
+    """Return a file's contents."""
+    with open(path, "rb") as file:
+        return file.read()
+
+
+def mode_for(data: bytes) -> int:
+    """Return the permissions for a file of the program: scripts are executable."""
+    return 0o755 if data.startswith(b"#!") else 0o644

@@ -1,0 +1,196 @@
+"""The processes of one run, from the start of its bash until the last one is gone.
+
+Invariants
+1. D13: `is_gone` is set only when everything that the task started has ended, except
+   for processes of another user (sudo), which cannot be signalled.
+2. A run that was told to stop never reports exit code 0.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from typing import Callable, Sequence
+
+from node.loop import clock
+from node.running import resources
+from node.running.processes import Process, send_signal, signal_name
+from node.running.slots import Slot
+
+GRACE_S = 5.0  # between TERM and KILL
+LINGER_S = 2.0  # for what outlives its bash by a moment, such as >(gzip >out.gz)
+STUCK_S = 2.0  # after KILL; a parent process that still reports nothing is killed too
+SIGNALLED = 128  # plus the signal's number: a shell's exit code for a killed command
+
+
+class Execution:
+    """A task's processes in a slot.
+
+    `on_gone` is called once, when none is left. `on_stopping` asks the supervisor to
+    call `press` until then.
+    """
+
+    def __init__(
+        self, slot: Slot, on_gone: Callable[[], None], on_stopping: Callable[[], None]
+    ) -> None:
+        self.slot = slot
+        self.oom_kills = 0  # the kernel's count before this run
+        self.refusal = ""  # why bash could not be started
+        self.exit: int | None = None  # set when bash has ended
+        self.cause = ""  # why it failed, if not by its own exit code
+        self.is_gone = False
+        self.cpu_s = 0.0
+        self.peak_bytes = self.memory_bytes = 0
+        self.timeout_s = 0.0  # 0: none
+        self.linger_s = 0.0  # how long processes may go on after bash has succeeded
+        self.kill_at: float | None = None  # set once it has been told to stop
+        self.paused_at: float | None = None
+        self._started_at = clock()  # moves forward by the length of each pause
+        self._ended_at: float | None = None
+        self._on_gone, self._on_stopping = on_gone, on_stopping
+        self._parent_signal = 0
+        self._has_parent = True
+        self._terminate_at = 0.0
+        self._terminated: set[int] = set()  # processes that were sent TERM
+        self._frozen: list[int] = []  # processes that were sent STOP, in that order
+        slot.on_reply = self._on_reply
+
+    @property
+    def running_s(self) -> float:
+        """How long its bash has run, not counting pauses."""
+        return (self._ended_at or self.paused_at or clock()) - self._started_at
+
+    @property
+    def was_interrupted(self) -> bool:
+        """Whether any of its processes had to be told to end."""
+        return bool(self._terminated)
+
+    # --- what happens to it -----------------------------------------------------------
+
+    def _on_reply(self, kind: str, rest: str) -> None:
+        if kind == "refused":
+            self.refusal = rest
+            self._finish()
+        elif kind == "signal":
+            self.on_parent_signalled(int(rest))
+        else:
+            *status, cpu_s, peak_bytes = rest.split()
+            self.cpu_s = max(self.cpu_s, float(cpu_s))
+            self.peak_bytes = max(self.peak_bytes, int(peak_bytes))
+            if status:
+                self._on_exit(int(status[0]))
+            else:
+                self._finish()
+
+    def on_parent_signalled(self, number: int) -> None:
+        """Fail the task because its parent process received a signal."""
+        if self.exit is None and not self.cause:
+            self._parent_signal = number
+            cause = "its parent process received signal " + signal_name(number)
+            self.stop("out of memory" if self._is_oom(number) else cause, GRACE_S)
+
+    def on_parent_ended(self, status: int) -> None:
+        """End the task, because nobody can report its exit code any more."""
+        self._has_parent = False
+        if os.WIFSIGNALED(status):
+            self.on_parent_signalled(os.WTERMSIG(status))
+        if self.exit is None:
+            self.stop("its parent process ended", GRACE_S)
+            self._on_exit(0)
+
+    def _on_exit(self, status: int) -> None:
+        number = os.WTERMSIG(status)
+        code = SIGNALLED + number if number else os.WEXITSTATUS(status)
+        if self._parent_signal:
+            code = SIGNALLED + self._parent_signal
+        elif self.cause:
+            code = code or SIGNALLED + signal.SIGTERM
+        elif self._is_oom(code - SIGNALLED):
+            self.cause = "out of memory"
+        elif number:
+            self.cause = "signal " + signal_name(number)
+        self._ended_at = self.paused_at or clock()
+        self.exit = code
+        linger_s = 0.0 if code or self.kill_at is not None else self.linger_s
+        self.stop("", linger_s + GRACE_S)  # whatever it left running
+        if linger_s:
+            self._terminate_at = clock() + linger_s
+
+    def _is_oom(self, number: int) -> bool:
+        return number == signal.SIGKILL and resources.oom_kills() > self.oom_kills
+
+    def _finish(self) -> None:
+        self.is_gone = True
+        self.slot.on_reply = None
+        self._on_gone()
+
+    def on_sample(self, processes: Sequence[Process], memory_bytes: int) -> None:
+        """Record a measurement; the kernel's own peak covers one process only."""
+        self.memory_bytes = memory_bytes
+        self.peak_bytes = max(self.peak_bytes, memory_bytes)
+        self.cpu_s = max(self.cpu_s, sum(process.cpu_s for process in processes))
+
+    # --- stopping ---------------------------------------------------------------------
+
+    def stop(self, cause: str, grace_s: float) -> None:
+        """Send TERM now, and KILL after the grace period. The first cause is kept."""
+        if self.exit is None:
+            self.cause = self.cause or cause
+        kill_at = clock() + grace_s
+        self.kill_at, self._terminate_at = min(self.kill_at or kill_at, kill_at), 0.0
+        self._on_stopping()
+
+    def time_out(self) -> None:
+        """Stop it because its time is up."""
+        seconds, self.timeout_s = self.timeout_s, 0.0
+        limit = "%gs" % seconds if seconds % 60 else "%dm" % (seconds / 60)
+        self.stop("time-out after " + limit, GRACE_S)
+
+    def press(self, processes: Sequence[Process]) -> None:
+        """Signal the processes that are left, and notice when none is."""
+        assert self.kill_at is not None
+        now = clock()
+        ours = [process for process in processes if self._signal(process.pid, now)]
+        if self._has_parent:
+            is_stuck = not ours and self.exit is None and now > self.kill_at + STUCK_S
+            self.slot.is_killed |= is_stuck  # Its last report may still arrive.
+            send_signal(self.slot.pid, signal.SIGKILL if is_stuck else signal.SIGCONT)
+        if ours or self.exit is None:
+            return
+        if processes:  # Another user's would be mistaken for the next task's.
+            self.slot.close()
+        if processes or not (self._has_parent and self.slot.is_reaper):
+            self._finish()  # Otherwise the reaper reports it, without any race.
+
+    def _signal(self, pid: int, now: float) -> bool:
+        """Tell a process to end; return False if it belongs to another user."""
+        if self.kill_at is not None and now >= self.kill_at:
+            return send_signal(pid, signal.SIGKILL)
+        if pid not in self._terminated and now >= self._terminate_at:
+            self._terminated.add(pid)
+            send_signal(pid, signal.SIGTERM)
+        return send_signal(pid, signal.SIGCONT)  # A stopped one cannot handle TERM.
+
+    # --- pausing ----------------------------------------------------------------------
+
+    def freeze(self, processes: Sequence[Process]) -> bool:
+        """Stop these processes; return whether the task may still be running.
+
+        Parents stop first and continue last, so that none sees a child stopped.
+        """
+        self.paused_at = self.paused_at or clock()
+        running = [process.pid for process in processes if not process.is_stopped]
+        stopped = [pid for pid in running if send_signal(pid, signal.SIGSTOP)]
+        self._frozen += [pid for pid in stopped if pid not in self._frozen]
+        return bool(stopped) or not processes  # Its bash may be yet to start.
+
+    def thaw(self, processes: Sequence[Process]) -> None:
+        """Continue the processes that `freeze` stopped."""
+        if self.paused_at is not None and self._ended_at is None:
+            self._started_at += clock() - self.paused_at
+        self.paused_at = None
+        alive = {process.pid for process in processes}
+        while self._frozen:
+            pid = self._frozen.pop()
+            if pid in alive:  # Otherwise the number may be a stranger's by now.
+                send_signal(pid, signal.SIGCONT)

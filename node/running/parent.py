@@ -1,0 +1,301 @@
+"""The parent process of tasks. This is a program of its own; slots.py starts it.
+
+A node does not start a task's bash itself, because scripts signal their parent
+(`kill $PPID`) and SIGKILL and SIGSTOP cannot be caught. Each running task has one of
+these processes instead. It is reused for later tasks, so a short task pays for two
+messages, not for a Python start.
+
+It must not import anything of Leoronic's: its source arrives over standard input.
+
+Standard input is a socket. A request is a 4-byte length and a marshalled tuple, sent
+with the descriptors for the task's stdout and stderr. Replies are lines:
+
+    ready IS_REAPER         once, at the start
+    refused REASON          bash could not be started
+    signal NUMBER           this process received a signal while the task ran
+    exited STATUS CPU PEAK  bash has ended; STATUS is its wait status
+    gone CPU PEAK           so has everything that it started (only from a reaper)
+
+A reaper (PR_SET_CHILD_SUBREAPER) adopts orphans, so everything that a task starts stays
+below this process. When the socket closes, all of that is killed.
+"""
+
+from __future__ import annotations
+
+import marshal
+import os
+import resource
+import select
+import signal
+import socket
+import struct
+import sys
+import time
+
+LENGTH = struct.Struct("I")
+DESCRIPTORS = struct.Struct("2i")  # stdout and stderr
+
+ARGUMENT_BYTES_MAX = (128 << 10) - 1  # Linux's limit for one argument
+PR_SET_CHILD_SUBREAPER = 36
+RLIMIT_LOCKS = 10  # carries the mark; see processes.py
+OOM_SCORE = "500"  # of 1000: the kernel kills tasks before their node
+RESERVED_PROCESSES = 256  # of the user's limit, for the node and for logins
+
+# The kernel accepts one autogroup change each 0.1 s from all users other than root.
+AUTOGROUP_PAUSE_S, AUTOGROUP_ATTEMPTS = 0.05, 400
+KILL_PAUSE_S, KILL_ATTEMPTS = 0.005, 200  # a process stuck in a disk cannot be killed
+
+HARMLESS = {signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH}
+FAULTS = {signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGILL}
+UNCATCHABLE = {signal.SIGKILL, signal.SIGSTOP}
+
+
+def become_reaper() -> bool:
+    """Adopt orphaned descendants from now on; return False if that is impossible."""
+    try:
+        import ctypes
+
+        arguments = map(ctypes.c_ulong, (1, 0, 0, 0))
+        return bool(ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *arguments) == 0)
+    except (AttributeError, ImportError, OSError):  # a Python built without ctypes
+        return False
+
+
+def write_setting(name: str, value: str) -> bool:
+    """Write a file in /proc/self; return False if it is worth trying again."""
+    try:
+        with open("/proc/self/" + name, "wb", 0) as file:
+            os.write(file.fileno(), value.encode())  # file.write would hide EAGAIN.
+    except BlockingIOError:
+        return False
+    except OSError:  # This kernel does not have it, or does not allow it.
+        pass
+    return True
+
+
+def lower_priority(nice: int, ionice: str) -> None:
+    """Make tasks yield the processor and the disk to other programs."""
+    os.nice(max(nice - os.nice(0), 0))
+    if ionice:  # The system call's number differs between processors.
+        os.spawnv(os.P_WAIT, ionice, ["ionice", "-c", "3", "-p", str(os.getpid())])
+    # Where the kernel groups by session, a nice value only counts within the session.
+    for _ in range(AUTOGROUP_ATTEMPTS):
+        if write_setting("autogroup", str(nice)):
+            break
+        time.sleep(AUTOGROUP_PAUSE_S)
+
+
+def protect_node() -> None:
+    """Make a task that exhausts memory or processes fail before its node does."""
+    write_setting("oom_score_adj", OOM_SCORE)
+    soft, hard = resource.getrlimit(resource.RLIMIT_NPROC)
+    if soft > 0:
+        lowered = max(soft - RESERVED_PROCESSES, soft * 3 // 4)
+        resource.setrlimit(resource.RLIMIT_NPROC, (lowered, hard))
+
+
+def catch_signals() -> int:
+    """Return a pipe that receives the number of every signal, one byte each.
+
+    Tasks start with default handlers, because exec resets the signals that are caught.
+    """
+    reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
+    for number in [*range(1, 32), *range(signal.SIGRTMIN, signal.SIGRTMAX + 1)]:
+        if number in FAULTS:
+            signal.signal(number, signal.SIG_DFL)
+        elif number not in UNCATCHABLE:
+            signal.signal(number, lambda number, frame: None)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    return reader
+
+
+def original_environ() -> dict[bytes, bytes]:
+    """Return the environment without what Python adds to it in the C locale."""
+    with open("/proc/self/environ", "rb") as file:
+        entries = [entry.partition(b"=") for entry in file.read().split(b"\0")]
+    return {name: value for name, _, value in entries if name}
+
+
+def spawn(
+    path: str, argv: list[bytes], environ: dict[bytes, bytes], fds: list[int]
+) -> int:
+    """Start a program in a new process group, with `fds` as its 0, 1 and 2."""
+    if sys.version_info >= (3, 8):
+        copy = os.POSIX_SPAWN_DUP2  # novm
+        copies = [(copy, fd, target) for target, fd in enumerate(fds)]
+        how = os.posix_spawn  # novm
+        return how(path, argv, environ, file_actions=copies, setpgroup=0)
+    else:
+        import subprocess
+
+        process = subprocess.Popen(
+            argv,
+            executable=path,
+            env=environ,
+            stdin=fds[0],
+            stdout=fds[1],
+            stderr=fds[2],
+            preexec_fn=os.setpgrp,
+        )
+        process.returncode = 0  # Otherwise subprocess would reap it.
+        return process.pid
+
+
+def _arguments(command: bytes) -> list[bytes]:
+    """Return bash's arguments. Unique names of FILES may make a command very long."""
+    if len(command) <= ARGUMENT_BYTES_MAX:
+        return [b"bash", b"-c", command]
+    starts = range(0, len(command), ARGUMENT_BYTES_MAX)
+    parts = [command[start : start + ARGUMENT_BYTES_MAX] for start in starts]
+    joined = b"".join(b"${%d}" % (index + 1) for index in range(len(parts)))
+    return [b"bash", b"-c", b'eval "set --; %s"' % joined, b"bash", *parts]
+
+
+def children() -> list[int]:
+    """Return the children of this process."""
+    pids = []
+    for name in filter(str.isdigit, os.listdir("/proc")):
+        try:
+            with open("/proc/%s/stat" % name, "rb") as file:
+                if int(file.read().rpartition(b")")[2].split()[1]) == os.getpid():
+                    pids.append(int(name))
+        except (IndexError, OSError):  # It has just ended.
+            pass
+    return pids
+
+
+class Parent:
+    """Runs one task after another."""
+
+    def __init__(self, bash: str, mark: int) -> None:
+        self._bash, self._mark = bash, mark
+        self._node = socket.socket(fileno=0)
+        self._environ = original_environ()
+        self._is_reaper = become_reaper()
+        self._signals = catch_signals()
+        self._shell = 0  # the pid of the task's bash, until that has ended
+        self._cpu_s, self._peak_bytes = 0.0, 0
+
+    def serve(self) -> None:
+        """Serve requests until the node closes the socket or dies."""
+        try:
+            self._reply(["ready %d" % self._is_reaper])
+            while True:
+                if self._start():
+                    self._supervise()
+        except (ConnectionError, EOFError):
+            self._kill_everything()
+
+    def _reply(self, lines: list[str]) -> None:
+        if lines:
+            text = "".join(line + "\n" for line in lines)
+            self._node.sendall(text.encode("utf-8", "replace"))
+
+    def _receive(self) -> tuple[bytes, list[int]]:
+        """Wait for a request; return it and its descriptors."""
+        space = socket.CMSG_SPACE(DESCRIPTORS.size)
+        head, rights, _, _ = self._node.recvmsg(LENGTH.size, space)
+        if not head:
+            raise EOFError
+        fds = list(DESCRIPTORS.unpack(rights[0][2]))
+        for fd in fds:
+            os.set_inheritable(fd, False)
+        (size,), request = LENGTH.unpack(head), b""
+        while len(request) < size:
+            piece = self._node.recv(size - len(request))
+            if not piece:
+                raise EOFError
+            request += piece
+        return request, fds
+
+    def _start(self) -> bool:
+        """Wait for a request and start its bash; return whether that worked."""
+        request, fds = self._receive()
+        command, directory, stdin, variables = marshal.loads(request)
+        self._cpu_s, self._peak_bytes = 0.0, 0
+        self._received_signals()  # Earlier ones are not this task's doing.
+        soft, hard = resource.getrlimit(RLIMIT_LOCKS)
+        try:
+            os.chdir(directory)
+            fds.insert(0, os.open(stdin, os.O_RDONLY))
+            if hard == resource.RLIM_INFINITY or self._mark <= hard:
+                resource.setrlimit(RLIMIT_LOCKS, (self._mark, hard))
+            environ = {**self._environ, **variables}
+            self._shell = spawn(self._bash, _arguments(command), environ, fds)
+        except (OSError, ValueError) as error:
+            self._reply(["refused " + " ".join(str(error).splitlines())])
+        finally:
+            resource.setrlimit(RLIMIT_LOCKS, (soft, hard))
+            os.chdir("/")  # An idle process must not keep a disk from being unmounted.
+            for fd in fds:
+                os.close(fd)
+        return self._shell != 0
+
+    def _supervise(self) -> None:
+        """Report on the task until this process has no child left."""
+        has_children = True
+        while has_children:
+            # The node sends nothing during a task, so readable means closed.
+            node = self._node.fileno()
+            if node in select.select([node, self._signals], [], [])[0]:
+                raise EOFError
+            signals = self._received_signals()
+            status, has_children = self._reap()
+            if status is not None:  # It may have sent one just before it ended.
+                signals += self._received_signals()
+                has_children = self._reap()[1]  # That read may have taken a SIGCHLD.
+            lines = ["signal %d" % n for n in signals if n not in HARMLESS][:1]
+            usage = "%.3f %d" % (self._cpu_s, self._peak_bytes)
+            if status is not None:
+                lines.append("exited %d %s" % (status, usage))
+            if self._is_reaper and not has_children:
+                lines.append("gone " + usage)
+            self._reply(lines)
+
+    def _received_signals(self) -> bytes:
+        try:
+            return os.read(self._signals, 1 << 16)
+        except BlockingIOError:
+            return b""
+
+    def _reap(self) -> tuple[int | None, bool]:
+        """Reap children; return bash's status if it ended, and whether any are left."""
+        shell_status = None
+        while True:
+            try:
+                pid, status, usage = os.wait4(-1, os.WNOHANG)
+            except ChildProcessError:
+                return shell_status, False
+            if not pid:
+                return shell_status, True
+            self._cpu_s += usage.ru_utime + usage.ru_stime
+            self._peak_bytes = max(self._peak_bytes, usage.ru_maxrss << 10)
+            if pid == self._shell:
+                self._shell, shell_status = 0, status
+
+    def _kill_everything(self) -> None:
+        """Kill the children, then the orphans that this leaves, and so on."""
+        for _ in range(KILL_ATTEMPTS):
+            if not self._reap()[1]:
+                return
+            for pid in children():
+                for target in (-pid, pid):  # its process group too, if it leads one
+                    try:
+                        os.kill(target, signal.SIGKILL)
+                    except OSError:  # It has ended, or is another user's.
+                        pass
+            time.sleep(KILL_PAUSE_S)
+
+
+def main(bash: str, ionice: str, mark: str, nice: str, umask: str) -> None:
+    """Set up what every task inherits, then serve."""
+    os.umask(int(umask))
+    if int(nice):
+        lower_priority(int(nice), ionice)
+    protect_node()
+    Parent(bash, int(mark)).serve()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[2:])  # The first argument only names this process in ps.

@@ -1,0 +1,78 @@
+"""The cores and memory that this process may use, within the limits of its cgroups."""
+
+from __future__ import annotations
+
+import os
+import re
+from itertools import accumulate
+from typing import Iterator, NamedTuple
+
+CGROUPS = "/sys/fs/cgroup"
+VMSTAT = "/proc/vmstat"
+CPU_PERIOD_US = 100000  # the kernel's default, which container runtimes keep
+KERNEL_FILE_BYTES_MAX = 16 << 10
+
+
+class Resources(NamedTuple):
+    """What this machine has for tasks. Sizes are in bytes."""
+
+    cores: int
+    memory: int
+    free_memory: int
+
+
+def read_kernel_file(path: str) -> bytes:
+    """Read a file in /proc or /sys; return b"" if it does not exist (any more)."""
+    try:
+        with open(path, "rb", 0) as file:
+            return file.read(KERNEL_FILE_BYTES_MAX)
+    except OSError:
+        return b""
+
+
+def read_numbers(path: str, name: str = "") -> list[int]:
+    """Return the number that follows `name` (a regex) on each line of a kernel file."""
+    pattern = rb"(?m)^(?:%s):? *(\d+)" % name.encode()
+    return [int(number) for number in re.findall(pattern, read_kernel_file(path))]
+
+
+def oom_kills() -> int:
+    """Return how many processes the kernel has killed for lack of memory."""
+    return sum(read_numbers(VMSTAT, "oom_kill"))
+
+
+def measure() -> Resources:
+    """Measure this machine now."""
+    cores = len(os.sched_getaffinity(0))
+    for group in _cgroups("cpu"):
+        for quota_us in _either(group, "cpu.max", "cpu.cfs_quota_us"):
+            cores = min(cores, max(quota_us // CPU_PERIOD_US, 1))
+
+    memory = read_numbers("/proc/meminfo", "MemTotal")[0] << 10
+    available_kib = read_numbers("/proc/meminfo", "MemAvailable")
+    free = available_kib[0] << 10 if available_kib else memory
+    for group in _cgroups("memory"):
+        for limit in _either(group, "memory.max", "memory.limit_in_bytes"):
+            used = sum(_either(group, "memory.current", "memory.usage_in_bytes"))
+            cached = read_numbers(group + "/memory.stat", "(?:total_)?inactive_file")
+            memory = min(memory, limit)
+            free = min(free, max(limit - used + max(cached, default=0), 0))
+    return Resources(cores, memory, free)
+
+
+def _either(group: str, v2_name: str, v1_name: str) -> list[int]:
+    """Read a cgroup's value by either name; the list is empty if there is no limit."""
+    return read_numbers(f"{group}/{v2_name}") or read_numbers(f"{group}/{v1_name}")
+
+
+def _cgroups(controller: str) -> Iterator[str]:
+    """Yield the directories of this process's cgroup and of the ones above it."""
+    for line in os.fsdecode(read_kernel_file("/proc/self/cgroup")).splitlines():
+        _, controllers, path = line.split(":", 2)
+        if not controllers:  # version 2 has one hierarchy
+            top = CGROUPS
+        elif controller in controllers.split(","):
+            top = os.path.join(CGROUPS, controller)
+        else:
+            continue
+        yield from accumulate([top, *filter(None, path.split("/"))], os.path.join)

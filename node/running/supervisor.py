@@ -1,0 +1,258 @@
+"""All the processes that this node has started: slots, executions and the watcher.
+
+One snapshot of /proc serves every execution that is being stopped, paused or measured.
+A short task that leaves nothing behind needs none.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from typing import Callable, Sequence
+
+from node.futures import spawn
+from node.loop import Loop, clock
+from node.running import processes
+from node.running.execution import Execution
+from node.running.processes import Process, ProcessTable
+from node.running.slots import Inherited, Slot
+
+IDLE_S = 3.0  # an unused slot is kept this long; an idle node has none
+PRESS_S = 0.02  # between two rounds of signals
+FREEZE_ROUNDS = 25  # then once a second: a process inside a system call stops late
+STOPPED_S = 0.5  # a parent process that is stopped this long was not merely suspended
+SAMPLE_FIRST_S, SAMPLE_MOST_S = 0.5, 10.0  # between two measurements of memory
+
+# It ends at once and leaves the lines running. $0 is the launcher, $1 the umask.
+MARKED_LINES = (
+    'umask "$1"; echo 500 2>/dev/null >/proc/self/oom_score_adj;'
+    ' bash "$0" --marked-lines &'
+)
+
+
+class Supervisor:
+    """Starts, stops, pauses and measures the processes of tasks."""
+
+    def __init__(self, loop: Loop, inherited: Inherited) -> None:
+        self._loop, self._inherited = loop, inherited
+        self._slots: dict[int, Slot] = {}  # by pid, until the process is reaped
+        self._idle: dict[Slot, float] = {}  # since when; the most recent one last
+        self._executions: dict[Slot, Execution] = {}
+        self._helpers: set[int] = set()  # other children that are yet to be reaped
+        self._freeze_rounds = 0
+        self._meter = loop.thread()  # A process's memory map can be locked for long.
+        self._is_sampling = False
+        self._devnull = os.open(os.devnull, os.O_RDWR)
+        for fd in map(int, os.listdir("/proc/self/fd")):
+            with suppress(OSError):
+                os.set_inheritable(fd, fd < 3)  # whatever our starter had open
+        loop.on_signals([signal.SIGCHLD], self._reap)
+        self._start_watcher()
+
+    def _start_watcher(self) -> None:
+        reader, self._lifeline = os.pipe()
+        self.watcher = processes.start_watcher(os.getpid(), reader, self._devnull)
+        os.close(reader)
+
+    def kill_tasks_of(self, node_pid: int) -> None:
+        """Kill what is left of an earlier node that died together with its watcher."""
+        self._helpers.add(processes.start_watcher(node_pid, *[self._devnull] * 2))
+
+    def run_marked_lines(self, launcher: str) -> None:
+        """Run the user's own lines in the launcher; they end with this node."""
+        inherited = self._inherited
+        argv = ["bash", "-c", MARKED_LINES, launcher, "%03o" % inherited.umask]
+        with processes.passing_on(processes.mark_number(processes.MARKS - 1)):
+            fds = (self._devnull, 1, 2)
+            pid = processes.spawn(inherited.bash, argv, inherited.environ, fds)
+        self._helpers.add(pid)
+
+    def close(self, until: float) -> None:
+        """Kill everything, and wait for that until a deadline."""
+        os.close(self._lifeline)
+        for slot in self._slots.values():
+            processes.send_signal(slot.pid, signal.SIGCONT)
+            slot.close()
+        for pid in (self.watcher, *self._slots):
+            while not os.waitpid(pid, os.WNOHANG)[0] and clock() < until:
+                time.sleep(PRESS_S / 4)
+        self._slots.clear()
+
+    # --- slots ------------------------------------------------------------------------
+
+    def reserve(self) -> Slot:
+        """Return an unused slot, which may not be ready yet. May raise OSError."""
+        while self._idle:
+            slot, _ = self._idle.popitem()
+            if slot.is_open and not slot.is_killed:
+                return slot
+        taken = {slot.mark for slot in (*self._slots.values(), *self._executions)}
+        mark = next(m for m in map(processes.mark_number, count()) if m not in taken)
+        slot = Slot(self._loop, self._inherited, mark)
+        self._slots[slot.pid] = slot
+        return slot
+
+    def execute(self, slot: Slot, on_gone: Callable[[], None]) -> Execution:
+        """Follow the task that has just been launched in a slot."""
+        execution = self._executions[slot] = Execution(slot, on_gone, self._press_soon)
+        return execution
+
+    def release(self, slot: Slot) -> None:
+        """Take a slot back once its task is gone, or was never launched."""
+        execution = self._executions.pop(slot, None)
+        if execution is not None and not execution.is_gone:  # only after an error
+            slot.close()
+        if not self._executions:
+            for timer in (self._press, self._enforce_timeouts, self._start_sample):
+                self._loop.timers.pop(timer, None)
+        self._idle[slot] = now = clock()
+        self._loop.timers.setdefault(self._close_idle, now + IDLE_S)
+
+    def _close_idle(self) -> None:
+        for slot, since in list(self._idle.items()):
+            if since + IDLE_S > clock():
+                self._loop.timers[self._close_idle] = since + IDLE_S
+                break
+            del self._idle[slot]
+            slot.close()
+
+    def _reap(self) -> None:
+        """Handle SIGCHLD."""
+        for slot in list(self._slots.values()):
+            pid, status = os.waitpid(slot.pid, os.WNOHANG | os.WUNTRACED)
+            if pid and os.WIFSTOPPED(status):
+                self._loop.timers[partial(self._on_stopped, slot)] = clock() + STOPPED_S
+            elif pid:
+                self._on_ended(slot, status)
+        self._helpers = {p for p in self._helpers if not os.waitpid(p, os.WNOHANG)[0]}
+        if os.waitpid(self.watcher, os.WNOHANG)[0]:  # A task may have killed it.
+            os.close(self._lifeline)
+            self._start_watcher()
+
+    def _on_stopped(self, slot: Slot) -> None:
+        process = processes.read_process(slot.pid) if slot.pid in self._slots else None
+        if process is not None and process.is_stopped:
+            if slot in self._executions:
+                self._executions[slot].on_parent_signalled(signal.SIGSTOP)
+            processes.send_signal(slot.pid, signal.SIGCONT)
+
+    def _on_ended(self, slot: Slot, status: int) -> None:
+        del self._slots[slot.pid]
+        if slot.is_open:
+            slot.receive()  # its last replies
+        slot.close()
+        slot.ready.fail(OSError("Python cannot be started for tasks; see the log"))
+        execution = self._executions.get(slot)
+        if execution is not None and not execution.is_gone:
+            execution.on_parent_ended(status)
+
+    # --- stopping ---------------------------------------------------------------------
+
+    def limit(self, execution: Execution, timeout_s: float) -> None:
+        """Stop an execution once it has run this long, not counting pauses."""
+        execution.timeout_s = timeout_s
+        self._enforce_timeouts()
+
+    def _enforce_timeouts(self) -> None:
+        waits_s = []
+        for execution in self._living():
+            if execution.timeout_s and execution.paused_at is None:
+                left_s = execution.timeout_s - execution.running_s
+                if left_s <= 0:
+                    execution.time_out()
+                elif execution.exit is None:
+                    waits_s.append(left_s)
+        if waits_s:
+            self._loop.timers[self._enforce_timeouts] = clock() + min(waits_s)
+
+    def _press_soon(self) -> None:
+        self._loop.timers[self._press] = 0.0
+
+    def _press(self) -> None:
+        """Signal what is left of the executions that are to end."""
+        stopping = [each for each in self._living() if each.kill_at is not None]
+        if stopping:
+            self._loop.timers[self._press] = clock() + PRESS_S
+            table = ProcessTable()
+            for execution in stopping:
+                execution.press(_members(table, execution))
+
+    def _living(self) -> list[Execution]:
+        return [each for each in self._executions.values() if not each.is_gone]
+
+    # --- pausing ----------------------------------------------------------------------
+
+    def pause(self) -> None:
+        """Freeze all tasks. Those that are being stopped go on to their end."""
+        self._freeze_rounds = 0
+        self._freeze()
+
+    def _freeze(self) -> None:
+        table, is_moving = ProcessTable(), False
+        for execution in self._living():
+            if execution.kill_at is None:
+                is_moving |= execution.freeze(_members(table, execution))
+        self._freeze_rounds += 1
+        if is_moving:  # A process may have forked since the snapshot.
+            is_early = self._freeze_rounds < FREEZE_ROUNDS
+            self._loop.timers[self._freeze] = clock() + (PRESS_S if is_early else 1.0)
+
+    def resume(self) -> None:
+        """Continue the tasks that `pause` froze."""
+        self._loop.timers.pop(self._freeze, None)
+        table = ProcessTable()
+        for execution in self._living():
+            execution.thaw(_members(table, execution))
+        self._enforce_timeouts()
+        self.sample_soon()
+
+    # --- measuring --------------------------------------------------------------------
+
+    def sample_soon(self) -> None:
+        """Measure the running tasks now and then, young ones more often."""
+        running = [each for each in self._living() if each.paused_at is None]
+        if running:
+            youngest_s = min(execution.running_s for execution in running)
+            wait_s = min(max(youngest_s / 4, SAMPLE_FIRST_S), SAMPLE_MOST_S)
+            planned = self._loop.timers.get(self._start_sample, float("inf"))
+            self._loop.timers[self._start_sample] = min(planned, clock() + wait_s)
+
+    def sample_for_viewer(self) -> None:
+        """Measure again shortly, because someone is watching and will ask again."""
+        if self._living():
+            planned = self._loop.timers.get(self._start_sample, float("inf"))
+            soon = clock() + SAMPLE_FIRST_S
+            self._loop.timers[self._start_sample] = min(planned, soon)
+
+    def _start_sample(self) -> None:
+        old = [each for each in self._living() if each.running_s >= SAMPLE_FIRST_S / 2]
+        if old and not self._is_sampling:
+            spawn(self._sample(old))
+        self.sample_soon()
+
+    async def _sample(self, executions: Sequence[Execution]) -> None:
+        self._is_sampling = True
+        try:
+            samples = await self._meter.submit(_measure, executions)
+        except RuntimeError:  # Tasks have used up all processes: no thread can start.
+            return
+        finally:
+            self._is_sampling = False
+        for execution, (members, memory_bytes) in zip(executions, samples):
+            if not execution.is_gone:  # Otherwise this may be its slot's next task.
+                execution.on_sample(members, memory_bytes)
+
+
+def _members(table: ProcessTable, execution: Execution) -> list[Process]:
+    return table.of_task(execution.slot.pid, execution.slot.mark)
+
+
+def _measure(executions: Sequence[Execution]) -> list[tuple[list[Process], int]]:
+    """In a thread: return the processes of each execution, and their memory."""
+    table = ProcessTable(with_marks=False)
+    groups = [_members(table, execution) for execution in executions]
+    return [(members, processes.memory_of(members)) for members in groups]

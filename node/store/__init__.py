@@ -1,0 +1,294 @@
+"""What a node keeps on disk: its queue, what tasks printed, and their files.
+
+    home/lock        flocked while in use; holds the process id        directory.py
+    home/format      the format number                                 migrations.py
+    home/queue/db    SQLite: tasks, facts of this node, small outputs  database.py
+    home/ballast     space held back for a full disk                   journal.py
+    home/files       inputs, results and large outputs, by SHA-256     files/contents.py
+    home/damaged-*   what could not be read, set aside                 salvage.py
+    home/format-1-*  a backup of the database before its upgrade       importing.py
+
+`Store` joins these parts. After the start, the event loop never waits for the disk.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from functools import partial
+from sqlite3 import DatabaseError
+from typing import TYPE_CHECKING, Callable, Iterator, Sequence
+
+from node.disk import write_atomically
+from node.errors import Quit
+from node.files.contents import DIGEST, FREE_BYTES, ContentStore, digest_of
+from node.futures import Event, Future
+from node.loop import Loop, clock
+from node.store import database, directory, journal, migrations
+from node.store.directory import InUse as InUse
+from node.store.journal import Change, Journal, OnWritten
+from node.units import format_size
+from records.compat import Protocol
+
+if TYPE_CHECKING:
+    from taskqueue import Queue
+
+SCAN_ROWS = 2000  # read at once, so that writes need not wait long
+INSPECTION_S = 1.0  # how long the doctor waits for this disk
+NEARLY_FULL_BYTES = 1 << 30  # less than this, and less than 5% of the disk, is reported
+
+
+class Stock(Protocol):
+    """The core's view of which contents are here."""
+
+    def on_stored(self, digest: str, size: int) -> None:
+        """A content is on the disk."""
+
+    def on_dropped(self, digest: str) -> None:
+        """A content was removed."""
+
+
+class Core(Protocol):
+    """What the store needs from a comrade's core or a ghost's."""
+
+    @property
+    def queue(self) -> Queue:
+        """The tasks."""
+
+    @property
+    def stock(self) -> Stock:
+        """Where to report contents."""
+
+    def needed_contents(self) -> set[str]:
+        """Return the contents that must not be evicted."""
+
+
+class Store:
+    """One node's state directory. Call `open`, `follow` and `load`; finally `close`.
+
+    `on_trouble` is told why the disk fails, and '' when it works again.
+    """
+
+    def __init__(
+        self, home: str, loop: Loop, on_trouble: Callable[[str], object] = bool
+    ) -> None:
+        self.home = home
+        self.meta: dict[str, str] = {}  # the node's facts, as the start found them
+        self.contents = ContentStore(home)
+        self.contents.is_frozen = lambda: bool(directory.set_aside(home))
+        self.disk = loop.thread()  # for short jobs that may wait for this disk
+        self._loop, self._on_trouble = loop, on_trouble
+        self._lock = -1
+        self._journal: Journal
+        self._queue: Queue | None = None
+        self._unnamed: set[str] = set()  # contents that no loaded record names
+        self._problems: list[tuple[str, str]] = []
+
+    # --- start and end ----------------------------------------------------------------
+
+    def open(self, former_homes: Sequence[str] = ()) -> list[str]:
+        """Lock the directory and upgrade it; return notices for the user.
+
+        `former_homes` are directories of format 1 to take over. Raises Quit on failure.
+        """
+        notices: list[str] = []
+        try:
+            self._lock = directory.take(self.home)
+            db = migrations.open_database(self.home, former_homes, notices)
+            self.meta = database.facts(db)
+            self.contents.open()
+        except (OSError, DatabaseError) as problem:
+            self._unlock()
+            raise Quit(journal.describe(problem, self.home)) from problem
+        except InUse:
+            self._unlock()
+            raise
+        on_record = self.contents.on_record
+        self._journal = Journal(db, self.home, self._loop, self._on_trouble, on_record)
+        return notices
+
+    def follow(self, core: Core, is_ghost: bool = False) -> None:
+        """Report to the core which contents are here, and keep those that it needs."""
+        contents, stock, call_soon = self.contents, core.stock, self._loop.call_soon
+        for digest, size in contents.held.items():
+            stock.on_stored(digest, size)
+        contents.on_stored = lambda digest, size: call_soon(
+            partial(stock.on_stored, digest, size)
+        )
+        contents.on_dropped = lambda digest: call_soon(
+            partial(stock.on_dropped, digest)
+        )
+        contents.needed = partial(self._in_loop, core.needed_contents)
+        contents.is_ghosts, self._queue = is_ghost, core.queue
+
+    def _in_loop(self, ask: Callable[[], set[str]]) -> set[str]:
+        if threading.current_thread() is threading.main_thread():
+            return ask()
+        answer: set[str] = self._loop.wait(lambda then: then(ask()))
+        return answer
+
+    def load(self) -> Iterator[str]:
+        """Yield every task's record. Read to the end before anything is written."""
+        self._unnamed = set(self.contents.held)
+        for _, text in database.tasks(self._journal.db):
+            if self._unnamed:
+                self._unnamed.difference_update(DIGEST.findall(text))
+            self.contents.on_record(text)
+            yield text
+        if self._queue is not None and self._queue.malformed:
+            self._set_aside_unreadable_records()
+
+    def _set_aside_unreadable_records(self) -> None:
+        """Move the records that the queue refused to a damaged-* folder."""
+        from records.encoding import decode  # The relay runs without records/.
+
+        unreadable: dict[bytes, str] = {}
+        for key, text in database.tasks(self._journal.db):
+            try:
+                decode(text)
+            except ValueError:
+                unreadable[key] = text
+        if not unreadable:
+            return
+        folder = directory.dated_path(self.home, directory.DAMAGED)
+        lines = "".join(text + "\n" for text in unreadable.values())
+        try:
+            os.mkdir(folder, 0o700)
+            write_atomically(folder + "/records", lines.encode())
+            database.remove(self._journal.db, unreadable)
+        except (OSError, DatabaseError) as problem:
+            raise Quit(journal.describe(problem, self.home)) from problem
+
+    def tidy(self) -> None:
+        """After `load`: remove the contents that no record names."""
+        self.meta = {}
+        if self._unnamed:
+            self.contents.drop(self._unnamed, clock())
+        self._unnamed = set()
+
+    def close(self, wait_s: float) -> None:
+        """Write what is pending and unlock the directory, waiting at most so long."""
+
+        def leave() -> None:
+            self._journal.write_pending()
+            self._journal.db.close()  # which moves SQLite's log into the database
+            self._unlock()
+
+        self._journal.thread.do(leave)
+        self._journal.thread.close(wait_s)
+        self.disk.close(wait_s)
+
+    def _unlock(self) -> None:
+        if self._lock >= 0:
+            os.close(self._lock)
+            self._lock = -1
+
+    # --- the queue and small outputs --------------------------------------------------
+
+    def persist(self, change: Change, then: OnWritten) -> None:
+        """Write a change of the core; `then` gets its number, and an error or ''."""
+        self._journal.persist(change, then)
+
+    def remember(self, **facts: str) -> None:
+        """Store facts of this node. At the next start they are in `meta`."""
+        self._journal.remember(facts)
+
+    def write(self) -> None:
+        """Write the outputs that were kept, without waiting for the next change."""
+        self._journal.flush()
+
+    @property
+    def printed(self) -> dict[str, bytes]:
+        """Small outputs by digest, which the next write stores."""
+        return self._journal.unsaved_outputs
+
+    def keep_output(self, data: bytes) -> str:
+        """Store a small output with the next write; any thread may call this."""
+        digest = digest_of(data)
+        self.printed[digest] = data
+        return digest
+
+    def output(self, digest: str) -> Future[bytes | None]:
+        """Look up a small output."""
+        found: Future[bytes | None] = Future()
+        if self._lock < 0:  # The relay has no access to the database.
+            found.resolve(None)
+            return found
+        unsaved = self.printed.get(digest)
+        if unsaved is None:
+            return self._journal.thread.submit(self.find, digest)
+        found.resolve(unsaved)
+        return found
+
+    async def outputs(self, digests: Sequence[str]) -> dict[str, bytes]:
+        """Return those of these small outputs that are here."""
+        if not digests or self._lock < 0:
+            return {}
+        found = await self._journal.thread.submit(lambda: list(map(self.find, digests)))
+        return {d: data for d, data in zip(digests, found) if data is not None}
+
+    def find(self, digest: str) -> bytes | None:
+        """Look up a small output, blocking. For use before the event loop runs."""
+        return self._journal.find_output(digest)
+
+    # --- contents ---------------------------------------------------------------------
+
+    def watch_removals(self, then: Callable[[set[str]], object]) -> None:
+        """Whenever records are removed, report the contents that they named."""
+        self._journal.on_removed = then
+
+    async def unnamed(self, digests: set[str]) -> set[str]:
+        """Return those of these contents that no stored record names."""
+        unnamed = set(digests)
+
+        def read_some(after: bytes) -> bytes:
+            last, texts = database.task_texts(self._journal.db, after, SCAN_ROWS)
+            unnamed.difference_update(DIGEST.findall(texts))
+            return last
+
+        key = database.FIRST_TASK
+        while key and unnamed:
+            key = await self._journal.thread.submit(read_some, key)
+        return unnamed
+
+    # --- for the doctor ---------------------------------------------------------------
+
+    def problems(self) -> list[tuple[str, str]]:
+        """Return what the last `inspect` found: each problem and its remedy."""
+        return self._problems
+
+    async def inspect(self) -> None:
+        """Look for problems, but do not wait long for a disk that hangs."""
+        finished = Event(self._loop.timers)
+        found = self._loop.in_thread(self._find_problems)
+        found.when_done(finished.set)
+        await finished.wait(clock() + INSPECTION_S)
+
+    def _find_problems(self) -> None:
+        problems = [_damage_problem(path) for path in directory.set_aside(self.home)]
+        status = os.statvfs(self.home)
+        free = status.f_bavail * status.f_frsize
+        little = min(status.f_blocks * status.f_frsize // 20, NEARLY_FULL_BYTES)
+        if free < max(little, FREE_BYTES // 2):
+            stored = format_size(self.contents.stored_bytes())
+            what = (
+                f"the disk of {self.home} is nearly full: {format_size(free)} is free, "
+                f"and the files of tasks take {stored}"
+            )
+            problems.append((what, "free some space there, or run: leoronic_clean"))
+        self._problems = problems
+
+
+def _damage_problem(path: str) -> tuple[str, str]:
+    import shlex
+
+    what = f"a damaged database was set aside as {path}"
+    if os.path.exists(path + "/records"):
+        with open(path + "/records", "rb") as file:
+            count = sum(1 for _ in file)
+        what = f"{count} of the stored records could not be read; see {path}/records"
+    remove = "rm -r " + shlex.quote(path)
+    return (
+        f"{what}. While that exists, no stored file is deleted",
+        f"once the queue has all the tasks that you need, run on that node: {remove}",
+    )

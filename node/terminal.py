@@ -1,0 +1,46 @@
+"""Writing to a node's own terminal, and escaping text that could disturb a terminal."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import sys
+
+from node.errors import Quit
+
+
+def printable(text: str) -> str:
+    """Return a text as one line, with control characters escaped."""
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
+
+
+def harmless(text: str) -> str:
+    """Return a text with control characters escaped, except for its newlines."""
+    return "\n".join(map(printable, text.split("\n")))
+
+
+def say(text: str) -> None:
+    """Print a message on stderr, or drop it if stderr would block (Ctrl-S, `less`)."""
+    with contextlib.suppress(OSError):
+        _, writable, _ = select.select((), (2,), (), 0)
+        if writable:
+            print("leoronic: " + harmless(text), file=sys.stderr, flush=True)
+
+
+def show(text: str) -> int:
+    """Write a text to stdout, and return the exit code for a program that only does so.
+
+    `print` is avoided because text left in its buffer would fail again at exit, with a
+    traceback.
+    """
+    try:
+        os.write(1, text.encode("utf-8", "replace"))
+    except BrokenPipeError:  # The reader has seen enough.
+        return Quit.code
+    except OSError as error:
+        say(f"cannot write to stdout: {error.strerror}")
+        return Quit.code
+    return 0

@@ -1,0 +1,256 @@
+"""Records as JSON, on disk and between nodes. Pure (D6).
+
+FIELDS, NEEDS and DETAIL list the JSON names with their parsers; encoding, decoding and
+validation all use these tables. A record has exactly one text: keys are sorted and
+default values are left out. So a field can be added without changing older records.
+"""
+
+from __future__ import annotations
+
+import json
+from functools import lru_cache
+from operator import attrgetter
+from typing import Mapping, cast
+
+import conditions
+from records.checks import (
+    DIGEST,
+    NUMBER,
+    Parser,
+    canonical,
+    flag,
+    many,
+    mapping,
+    matching,
+    number_to,
+    real,
+    sequence,
+    string,
+    text_to,
+)
+from records.keys import KEY, LABEL, WRITER, hash64, is_name, run_order, split_key
+from records.record import (
+    NO_NEEDS,
+    Content,
+    Detail,
+    File,
+    Home,
+    Label,
+    Layer,
+    Needs,
+    Phase,
+    Record,
+    Run,
+    Workspace,
+)
+
+COMMAND_BYTES_MAX = 120000  # one argument of execve holds 128 KiB; files add names
+NEEDS_BYTES_MAX = 600000  # as JSON; a record must fit into one frame
+FILES_MAX = 10000  # of one task
+CONDITIONS_MAX = FILES_MAX + 1000  # --keep-names adds one for each file
+CONDITION_BYTES_MAX = 10000
+PATH_BYTES_MAX = 5000
+RUNS_MAX = 1000  # of one task; far more than retries and losses can produce
+RETRIES_MAX = 100
+WORDS_CHARS = 500  # of a message in a record; a longer one is cut
+
+parse_writer = matching(WRITER)
+_key = matching(KEY)
+_mode = number_to(0o777)
+_path = text_to(PATH_BYTES_MAX)
+_file_name = text_to(PATH_BYTES_MAX, 1)
+_long_texts = many(text_to(COMMAND_BYTES_MAX), 10000)
+_shared = lru_cache(maxsize=256)  # makes many equal values share one object
+
+
+def _message(value: object) -> str:
+    """Parse a message of ours, which may quote a path or an error of any length."""
+    return string(value)[:WORDS_CHARS].replace("\0", " ")
+
+
+def _name(value: object) -> str:
+    name = string(value)
+    if not is_name(name):
+        raise ValueError("not allowed as an id")
+    return name
+
+
+@_shared
+def parse_label(value: object) -> Label:
+    """Parse NAME/KEY."""
+    return Label(matching(LABEL)(value))
+
+
+@_shared
+def parse_home(value: object) -> Home:
+    """Parse NODE:DIRECTORY."""
+    return Home(_path(value))
+
+
+def _optional_digest(value: object) -> str:
+    return "" if value == "" else DIGEST(value)
+
+
+def _content(value: object) -> Content:
+    size, digest = sequence(value)
+    return Content(NUMBER(size), _optional_digest(digest))
+
+
+def _file(value: object) -> File:
+    name, digest, size, mode = sequence(value)
+    return File(_file_name(name), DIGEST(digest), NUMBER(size), _mode(mode))
+
+
+def _layer(value: object) -> Layer:
+    manifest, only = sequence(value)
+    return Layer(DIGEST(manifest), many(_path, 10000)(only))
+
+
+def _workspace(value: object) -> Workspace:
+    layers, stdin, env, named, withheld, mirror, recipe = sequence(value)
+    return Workspace(
+        layers=many(_layer, 10000)(layers),
+        stdin=_optional_digest(stdin),
+        env=_long_texts(env),
+        named=_long_texts(named),
+        withheld=_long_texts(withheld),
+        mirror=flag(mirror),
+        recipe=_long_texts(recipe),
+    )
+
+
+def _condition(value: object) -> str:
+    text = text_to(CONDITION_BYTES_MAX)(value)
+    verb, argument = conditions.split(text)
+    is_on_job = verb == conditions.AFTER and LABEL.fullmatch(argument)
+    if verb in (conditions.DONE, conditions.AFTER) and not is_on_job:
+        split_key(argument)
+    return text
+
+
+def _runs(value: object) -> dict[str, Run]:
+    encoded, runs = mapping(value), {}
+    if len(encoded) > RUNS_MAX:
+        raise ValueError("too many runs")
+    for run_key, run in encoded.items():
+        run_order(run_key)
+        worker, inc, phase, detail = sequence(run)
+        runs[run_key] = Run(
+            parse_writer(worker),
+            NUMBER(inc),
+            Phase(NUMBER(phase)),
+            parse_detail(mapping(detail)),
+        )
+    return runs
+
+
+def parse_detail(detail: Mapping[str, object]) -> Detail:
+    """Return a run's details in the one form that all copies have."""
+    return cast(Detail, {name: DETAIL[name](value) for name, value in detail.items()})
+
+
+@lru_cache(maxsize=256)
+def encode_needs(needs: Needs) -> str:
+    """Return the JSON text of needs, or raise ValueError if they exceed a limit."""
+    fields = zip(NEEDS.items(), needs, NO_NEEDS)
+    return canonical(
+        {name: parse(value) for (name, parse), value, usual in fields if value != usual}
+    )
+
+
+@lru_cache(maxsize=256)
+def decode_needs(text: object) -> Needs:
+    """Read what `encode_needs` wrote; equal texts give the same object."""
+    values: dict[str, object] = dict(zip(NEEDS, NO_NEEDS))
+    for name, value in mapping(json.loads(string(text))).items():
+        values[name] = NEEDS[name](value)
+    return Needs._make(values.values())
+
+
+NEEDS: dict[str, Parser[object]] = {  # in the order of the fields of Needs
+    "mem": NUMBER,
+    "cores": number_to(1000000, 1),
+    "sto": NUMBER,
+    "con": flag,
+    "if": many(_condition, CONDITIONS_MAX),
+    "files": many(_file, FILES_MAX),
+    "keep": flag,
+    "time": real,
+    "try": number_to(RETRIES_MAX),
+    "pri": number_to(1 << 31, -(1 << 31)),
+    "res": _path,
+    "ws": _workspace,
+    "own": number_to(255),
+}
+DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
+    "node": _shared(_message),
+    "at": real,
+    "why": _message,
+    "exit": number_to(255),
+    "cause": _message,
+    "end": real,
+    "took": real,
+    "out": _content,
+    "err": _content,
+    "left": _content,
+    "large": many(_file, 1000),
+    "cpu": real,
+    "peak": NUMBER,
+}
+FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of Record
+    "k": ("key", _key),
+    "o": ("order", NUMBER),
+    "by": ("adder", _shared(text_to(300))),
+    "at": ("added", real),
+    "id": ("name", _name),
+    "label": ("label", parse_label),
+    "re": ("origin", _key),
+    "home": ("home", parse_home),
+    "c": ("command", text_to(COMMAND_BYTES_MAX, 1)),
+    "n": ("needs", decode_needs),
+    "del": ("deleted", flag),
+    "gu": ("given_up", text_to(300)),
+    "got": ("brought", _message),
+    "fail": ("undelivered", _message),
+    "val": ("value", text_to(COMMAND_BYTES_MAX)),
+    "runs": ("runs", _runs),
+}
+_values_of = attrgetter(*(attribute for attribute, _ in FIELDS.values()))
+_DEFAULTS = _values_of(Record())
+
+
+def text_of(record: Record) -> str:
+    """Return the JSON text that a record has on disk and between nodes."""
+    values = zip(FIELDS, _values_of(record), _DEFAULTS)
+    fields = {name: value for name, value, default in values if value != default}
+    if "n" in fields:
+        fields["n"] = encode_needs(record.needs)
+    return canonical(fields)
+
+
+class LazyText:
+    """A record that `str` encodes, so that the disk's thread encodes long lists."""
+
+    __slots__ = ("_record",)
+
+    def __init__(self, record: Record) -> None:
+        self._record = record
+
+    def __str__(self) -> str:
+        return text_of(self._record)
+
+
+def decode(text: str) -> Record:
+    """Make a record from its JSON text, or raise ValueError (D9)."""
+    record, name = Record(), "a record"
+    try:
+        text.encode("ascii")  # Hashes, disks and packed records rely on this.
+        # The key and the command are required: their empty defaults are refused.
+        for name, value in {"k": "", "c": "", **json.loads(text)}.items():
+            attribute, parse = FIELDS[name]
+            setattr(record, attribute, parse(value))
+    # A peer can send anything, so each of these errors means a malformed record.
+    except (ValueError, TypeError, LookupError, AttributeError, RecursionError) as why:
+        raise ValueError(f"{name:.50} is not valid: {why!r:.200}") from None
+    record.digest = hash64(text)
+    return record

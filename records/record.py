@@ -1,0 +1,339 @@
+"""A task's record, its runs, and the state that follows from them. Pure (D6)."""
+
+from __future__ import annotations
+
+from enum import Enum, IntEnum
+from typing import NamedTuple, Sequence
+
+from records.compat import TypedDict
+from records.keys import NUMBER_MAX, run_order
+
+SHOWN_CHARS = 16  # the longest generated id
+LOSSES_ALONE = 2  # after this many lost attempts a task gets a node to itself
+SMALL_BYTES = 65536  # a content up to this size is copied to every comrade at once
+
+
+class State(Enum):
+    """What users see of a task; docs/internals.md draws the transitions.
+
+    `value` is the word in every listing.
+    """
+
+    WAITING = "waiting"
+    RUNNING = "running"
+    DONE = "done"
+    FAILED = "failed"
+    DELETED = "deleted"
+
+    __hash__ = object.__hash__  # Enum's own is written in Python, and slow
+
+
+class Phase(IntEnum):
+    """How far a run has got. RETURNED and ENDED are written by its worker alone."""
+
+    GRANTED = 0
+    STARTED = 1
+    LOST = 2  # its worker is gone
+    RETURNED = 3  # handed back; this does not count as an attempt
+    ENDED = 4
+    VOID = 5  # it ended, but its results were lost before they were used
+
+
+UNFINISHED = (State.WAITING, State.RUNNING)
+LIVING = (Phase.GRANTED, Phase.STARTED)
+FINAL = Phase.RETURNED  # this phase and the later ones cannot be refuted
+HOME = "home"  # Record.brought: the results were delivered, with nothing to report
+
+
+class File(NamedTuple):
+    """A content with the name and the mode bits under which a task knows it."""
+
+    name: str
+    digest: str  # SHA-256 in hex
+    size: int
+    mode: int
+
+
+class Content(NamedTuple):
+    """A byte string that is stored by its SHA-256. An empty one has the digest ''."""
+
+    size: int
+    digest: str
+
+
+NO_CONTENT = Content(0, "")
+
+
+class Label(str):
+    """The job of a task, as NAME/KEY; '' if it belongs to none."""
+
+    name: str
+
+    def __init__(self, text: str = "") -> None:
+        self.name = text.partition("/")[0]
+
+
+class Home(str):
+    """Where a task's results go, as NODE:DIRECTORY; '' if they stay where they are."""
+
+    node: str  # a comrade's node id or a ghost's writer
+    directory: str
+
+    def __init__(self, text: str = "") -> None:
+        self.node, _, self.directory = text.partition(":")
+
+
+NO_LABEL, NO_HOME = Label(), Home()
+
+
+class Layer(NamedTuple):
+    """One manifest of a workspace. Later layers override earlier ones."""
+
+    manifest: str  # its digest; the content is one of the task's `Needs.files`
+    only: tuple[str, ...] = ()  # the paths to take from it; (): all
+
+
+class Workspace(NamedTuple):
+    """How to build the private directory of a task, and what else it is given."""
+
+    layers: tuple[Layer, ...] = ()
+    stdin: str = ""  # the digest of its standard input, one of `Needs.files`
+    env: tuple[str, ...] = ()  # NAME=VALUE
+    # Paths and patterns that the command names. If some match results of the tasks that
+    # it runs after, it receives only those; otherwise it receives all of them.
+    named: tuple[str, ...] = ()
+    withheld: tuple[str, ...] = ()  # paths that the command names but were not sent
+    mirror: bool = False  # what the task removes is removed at home, too
+    recipe: tuple[str, ...] = ()  # what leoronic_retry needs to read the inputs again
+
+
+class Needs(NamedTuple):
+    """What a task asks for. Tasks with equal needs share one object."""
+
+    memory: int = 0  # bytes
+    cores: int = 1
+    storage: int = 0  # bytes
+    concurrency: bool = True
+    conditions: tuple[str, ...] = ()
+    files: tuple[File, ...] = ()
+    keep_names: bool = False
+    timeout: float = 0.0  # seconds; 0: none
+    retries: int = 0
+    priority: int = 0
+    # For a task with a private directory: patterns for the results that go home, joined
+    # by ';'. None: the task runs in its node's working directory.
+    results: str | None = None
+    # None, while `results` is set: a task of format 2, whose `files` are tar archives.
+    workspace: Workspace | None = None
+    # An exit code by which the command says that it failed on a healthy node; 0: none.
+    own_failure: int = 0
+
+    @property
+    def disk(self) -> int:
+        """The bytes that must be free where the task runs: STORAGE and its files."""
+        return self.storage + sum([file.size for file in self.files])
+
+
+NO_NEEDS = Needs()
+
+
+class NewTask(NamedTuple):
+    """A task to add. It has been validated, and its files are in the store."""
+
+    command: str
+    needs: Needs
+    name: str = ""  # the user's own id
+    label: str = ""  # NAME starts a job; NAME/KEY joins an existing one
+    origin: str = ""  # of a retry: the key of the first try
+    home: str = ""  # NODE:DIRECTORY
+    value: str = ""  # of a map: the value that this task is for
+
+
+class Detail(TypedDict, total=False):
+    """What is known about a run. `at` and `end` are wall-clock times, for display."""
+
+    node: str  # the name of its worker
+    at: float
+    why: str  # why it was handed back
+    exit: int
+    cause: str  # why it failed
+    end: float
+    took: float  # seconds
+    out: Content
+    err: Content
+    left: Content  # the manifest of its results
+    large: tuple[File, ...]  # the contents that this manifest refers to, by path
+    cpu: float  # seconds of processor time
+    peak: int  # bytes of memory
+
+
+class Run(NamedTuple):
+    """One attempt at a task."""
+
+    worker: str  # the writer of the process that runs it
+    inc: int  # the incarnation: how often the worker has refuted LOST
+    phase: Phase
+    detail: Detail
+
+    @property
+    def is_good(self) -> bool:
+        """Whether it ended with exit code 0."""
+        return self.phase is Phase.ENDED and self.detail.get("exit") == 0
+
+    @property
+    def results(self) -> list[Content]:
+        """Its result manifest, if it has one, and the contents that this refers to."""
+        manifest = self.detail.get("left", NO_CONTENT)
+        if not manifest.digest:
+            return []
+        large = self.detail.get("large", ())
+        return [manifest, *(Content(file.size, file.digest) for file in large)]
+
+    @property
+    def outputs(self) -> list[Content]:
+        """All contents that it produced: what it printed, and its results."""
+        printed = self.detail.get("out", NO_CONTENT), self.detail.get("err", NO_CONTENT)
+        return [content for content in printed if content.digest] + self.results
+
+
+class Shape(NamedTuple):
+    """What a waiting task asks of a worker. Tasks of one shape wait in one line."""
+
+    priority: int
+    cores: int
+    memory: int
+    storage: int
+    conditions: tuple[str, ...]  # only the `worker:` ones
+    is_alone: bool
+    is_foreign: bool  # it is in the share of another side of a partition
+    is_private: bool  # it runs in a directory of its own
+    timeout: float
+    is_bulky: bool  # it has large inputs, and runs only where they are
+
+
+NO_RUNS: dict[str, Run] = {}  # shared by all tasks that never ran; never modified
+
+
+class Record:
+    """One task as this copy of the queue knows it. Only Queue changes one."""
+
+    __slots__ = (
+        "key order adder added name label origin home command needs value deleted "
+        "given_up brought undelivered runs state digest text same line"
+    ).split()
+
+    def __init__(self, key: str = "", order: int = 0) -> None:
+        # Fixed when the task is added; see NewTask.
+        self.key = key
+        self.order = order  # a Lamport counter; with the key, it orders tasks by age
+        self.adder = ""  # the name of the node that added it
+        self.added = 0.0  # wall clock, for display
+        self.name = self.origin = self.command = self.value = ""
+        self.label, self.home, self.needs = NO_LABEL, NO_HOME, NO_NEEDS
+        # These only ever grow.
+        self.deleted = False
+        self.given_up = ""  # why the leader gave up on it
+        self.brought = ""  # set once its results are delivered: HOME, or a remark
+        self.undelivered = ""  # why delivery failed; void once `brought` is set
+        self.runs: dict[str, Run] = NO_RUNS
+        # Local to this copy; never stored or sent.
+        self.state = State.WAITING
+        self.digest = 0  # the hash of its JSON text
+        self.text = ""  # that text, cached while it runs and is sent often
+        self.same: Sequence[str] = ()  # the keys of all tasks with its own id
+        self.line: Shape | None = None  # the scheduler's line in which it waits
+
+    def __lt__(self, other: Record) -> bool:
+        return (self.order, self.key) < (other.order, other.key)
+
+    @property
+    def root(self) -> str:
+        """The key of the first try."""
+        return self.origin or self.key
+
+    @property
+    def shown(self) -> str:
+        """The id that users see: their own, or a prefix of the key."""
+        if not self.name:
+            return self.key[: min(self.key.index("-") + 9, SHOWN_CHARS)]
+        if len(self.same) > 1:  # Each side of a partition added a task with this id.
+            return f"{self.name}-{self.key[-8:]}"
+        return self.name
+
+    def living(self) -> list[str]:
+        """Return the keys of the runs that are GRANTED or STARTED, smallest first."""
+        keys = [key for key, run in self.runs.items() if run.phase in LIVING]
+        return sorted(keys, key=run_order) if len(keys) > 1 else keys
+
+    def attempts(self, phase: Phase) -> set[int]:
+        """Return the attempts that are LOST (or VOID), or that ENDED with a failure."""
+        attempts = set()
+        for key, run in self.runs.items():
+            counts_as = Phase.LOST if run.phase is Phase.VOID else run.phase
+            if counts_as is phase and not run.is_good:
+                attempts.add(run_order(key)[0])
+        return attempts
+
+    def next_attempt(self) -> int:
+        """Return the number after the highest attempt that was lost or failed."""
+        used = self.attempts(Phase.LOST) | self.attempts(Phase.ENDED)
+        return min(max(used, default=0) + 1, NUMBER_MAX)
+
+    def telling_run(self) -> str | None:
+        """Return the key of the run that represents the task's state, if any does.
+
+        For a done task it is the smallest successful run, for a running one the
+        smallest live run, and otherwise the latest run that was not handed back.
+        """
+        runs = self.runs.items()
+        if self.state is State.DONE:
+            return min((key for key, run in runs if run.is_good), key=run_order)
+        if self.state is State.RUNNING:
+            return self.living()[0]
+        kept = (key for key, run in runs if run.phase is not Phase.RETURNED)
+        return max(kept, key=run_order, default=None)
+
+    def left(self) -> Content:
+        """Return the manifest of its results; NO_CONTENT if there are none."""
+        run = self.runs.get(self.telling_run() or "")
+        if run is None or run.phase is Phase.VOID:
+            return NO_CONTENT
+        return run.detail.get("left", NO_CONTENT)
+
+    @property
+    def is_away(self) -> bool:
+        """Whether it has results that belong at home and have not been delivered.
+
+        The results of a deleted task are delivered only on request.
+        """
+        if self.brought or self.state not in (State.DONE, State.FAILED):
+            return False
+        return bool(self.left().digest)
+
+    @property
+    def delivery_error(self) -> str:
+        """Why its results could not be delivered; '' if they were, or may still be."""
+        return self.undelivered if self.undelivered and self.is_away else ""
+
+    def is_alone(self) -> bool:
+        """Return whether it gets a node to itself: on request, or after two losses."""
+        if not self.needs.concurrency:
+            return True
+        if len(self.runs) < LOSSES_ALONE:
+            return False
+        return len(self.attempts(Phase.LOST)) >= LOSSES_ALONE
+
+
+def derive(record: Record) -> State:
+    """Compute a task's state: deleted, else done, else failed, else running."""
+    if record.deleted:
+        return State.DELETED
+    state, failures = State.WAITING, 0
+    for run in record.runs.values():
+        if run.phase in LIVING:
+            state = State.RUNNING
+        elif run.is_good:
+            return State.DONE
+        elif run.phase is Phase.ENDED and not failures:
+            failures = len(record.attempts(Phase.ENDED))
+    return State.FAILED if record.given_up or failures > record.needs.retries else state

@@ -1,0 +1,78 @@
+"""The records of a queue by key, with finished ones compressed. Pure (D6)."""
+
+from __future__ import annotations
+
+import zlib
+from itertools import chain
+from struct import Struct
+from typing import Iterator, Mapping, TypeVar, overload
+
+from records.encoding import decode, text_of
+from records.record import Record, State, derive
+
+T = TypeVar("T")
+
+_HEAD = Struct("!QB")  # of a packed record: its order and its state
+_STATES = list(State)
+_WINDOW = -10  # 1 KiB, no header: setting up zlib's usual 256 KiB is the main cost
+
+
+class Records(Mapping[str, Record]):
+    """The records by key. Each look-up of a packed one decodes a new object."""
+
+    def __init__(self, names: Mapping[str, list[str]]) -> None:
+        self.names = names  # a user's own id -> keys
+        self.live: dict[str, Record] = {}  # tasks that wait or run
+        self.packed: dict[str, bytes] = {}  # the others, in the order they finished
+        self._models: dict[int, bytes] = {}  # a zlib dictionary for each state
+
+    def __getitem__(self, key: str) -> Record:
+        record = self.live.get(key)
+        if record is None:
+            record = decode(self.text(key))
+            record.state, record.same = derive(record), self.names.get(record.name, ())
+        return record
+
+    @overload
+    def get(self, key: str) -> Record | None: ...
+
+    @overload
+    def get(self, key: str, default: T) -> Record | T: ...
+
+    def get(self, key: str, default: object = None) -> object:
+        """Return a record or `default`, without the exception that Mapping catches."""
+        return self[key] if key in self.packed else self.live.get(key, default)
+
+    def __contains__(self, key: object) -> bool:
+        return key in self.live or key in self.packed
+
+    def __len__(self) -> int:
+        return len(self.live) + len(self.packed)
+
+    def __iter__(self) -> Iterator[str]:
+        return chain(self.packed, self.live)
+
+    def text(self, key: str) -> str:
+        """Return a record as its JSON text."""
+        if key in self.live:
+            return self.live[key].text or text_of(self.live[key])
+        _, state = _HEAD.unpack_from(self.packed[key])
+        unpacker = zlib.decompressobj(_WINDOW, self._models[state])
+        return unpacker.decompress(self.packed[key][_HEAD.size :]).decode("ascii")
+
+    def pack(self, key: str, text: str) -> None:
+        """Keep a record as compressed text: 100,000 of them take about 25 MiB."""
+        record, data = self.live.pop(key), text.encode("ascii")
+        state = _STATES.index(record.state)
+        model = self._models.setdefault(state, data[-1000:])
+        packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW, 2, zlib.Z_FIXED, model)
+        head = _HEAD.pack(record.order, state)
+        self.packed[key] = head + packer.compress(data) + packer.flush()
+
+    def heads(self) -> Iterator[tuple[int, str, State]]:
+        """Yield the order, key and state of each record, without unpacking any."""
+        for key, packed in self.packed.items():
+            order, state = _HEAD.unpack_from(packed)
+            yield order, key, _STATES[state]
+        for key, record in self.live.items():
+            yield record.order, key, record.state

@@ -1,0 +1,28 @@
+"""What a pilot, borrow and the comrade must agree on about a borrowed node."""
+
+from __future__ import annotations
+
+from typing import Sequence
+
+BORROWED = "borrowed"  # the tag of every pilot
+JOB_TAG = "slurm-"  # followed by the job id
+MARGIN_S_MIN, MARGIN_S_MAX = 10.0, 60.0  # a pilot stops this long before its limit
+
+
+def is_borrowed(tags: Sequence[str]) -> bool:
+    """Return whether these are the tags of a pilot."""
+    return BORROWED in tags and any(tag.startswith(JOB_TAG) for tag in tags)
+
+
+def usable_s(allocated_s: float) -> float:
+    """Return how much of an allocation's time is for tasks."""
+    return allocated_s - min(max(allocated_s / 20, MARGIN_S_MIN), MARGIN_S_MAX)
+
+
+def parse_time_left(text: str) -> int:
+    """Read squeue's [[DAYS-]HOURS:]MINUTES:SECONDS, or raise ValueError."""
+    days, _, rest = text.strip().rpartition("-")
+    seconds = 0
+    for part in rest.split(":"):
+        seconds = 60 * seconds + int(part)
+    return 86400 * int(days or 0) + seconds

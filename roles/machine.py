@@ -1,0 +1,263 @@
+"""What a comrade and a ghost have in common: one process with a disk, tasks and files.
+
+    core -- effects (cluster/effects.py) -->  store, sandbox, transfers, links
+    core <-- on_written, on_started, on_ended, on_frame, ... --
+
+The core decides and this class performs; it makes no decision about tasks. Nothing here
+blocks the event loop. A subclass creates its core and its links, then calls `equip`.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from typing import Generic, TypeVar
+
+import net
+import sandbox
+from cluster import effects
+from cluster.node import Node
+from cluster.worker import Identity
+from commands.control import Control
+from commands.web.launch import resume_metrics
+from node import beacons, settings, wire
+from node.files.transfer import Transfers
+from node.futures import spawn
+from node.keyring import Keyring
+from node.log import LogFile
+from node.loop import CLOSE_S, STOP_S, Loop, clock
+from node.running import resources
+from node.store import Store
+from node.streams import Streams
+from node.terminal import say
+from node.version import VERSION
+from records.ended import Ended
+from roles.files import TaskFiles
+from roles.requests import Requests
+from roles.sharing import Sharing
+
+CoreT = TypeVar("CoreT", bound=Node)
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+class Machine(Generic[CoreT]):
+    """The process of one node."""
+
+    core: CoreT
+    control: Control
+    keyring: Keyring
+
+    def __init__(self, config: settings.Settings) -> None:
+        self.user_umask = os.umask(0o077)
+        self.config = config
+        self.log = LogFile(os.path.join(config.home, "log"))
+        self.loop = Loop(self.tick, self.log.write)
+        self.store = Store(config.home, self.loop, self._on_store_trouble)
+        self.is_detached = False  # True once stderr is the log
+        self.stop_by: float | None = None  # the deadline, once it is stopping
+        self._stuck = ""  # why this node takes no tasks, as the user was last told
+        notices = [settings.place_notice(config), *self.store.open(config.former_homes)]
+        for notice in filter(None, notices):
+            self.tell(notice)
+
+    def identity(self, node_id: str, writer: str, starts: int = 1) -> Identity:
+        """Return who this process is, and what it offers to tasks."""
+        config, (cores, memory, _) = self.config, resources.measure()
+        address = next((own for own, _ in beacons.networks()), "127.0.0.1")
+        return Identity(
+            node_id=node_id,
+            writer=writer,
+            name=config.hostname,
+            address=config.address or address,
+            starts=starts,
+            cores=config.cores or cores,
+            memory=config.memory or memory,
+            tags=config.tags,
+            is_whole=not (config.cores or config.address),
+            version=VERSION,
+        )
+
+    def equip(self, links: dict[str, net.Link]) -> None:
+        """Create the parts that run tasks and move files."""
+        core, config, loop = self.core, self.config, self.loop
+        self._links = links
+        loop.on_wake = lambda: core.wake(clock())
+        self.streams = Streams(core.me.node_id, loop, links, self)
+        self.files = Transfers(loop, self.streams, self.store, self, core)
+        self.task_files = TaskFiles(self, core.me.node_id)
+        self.sandbox = sandbox.Sandbox(
+            loop, config, core.executor, self.store.contents, self.task_files.runs, self
+        )
+        self.sharing = Sharing(loop, config, core, self.sandbox, self.tell)
+        self.streams.verbs.update(pause=self.sharing.on_pause)
+        self.streams.verbs.update(Requests(self).verbs(), cookie=self.keyring.status)
+
+    # --- what each role supplies ------------------------------------------------------
+
+    def holders(self, node: str) -> list[str]:
+        """Return the nodes that may have a content, starting with the given one."""
+        raise NotImplementedError
+
+    def ways_to_files_of(self, node: str) -> list[str]:
+        """Return the nodes to ask for that node's files; itself comes last."""
+        return [node]
+
+    def fetch(self, effect: effects.Fetch) -> None:
+        """Copy a content, as the leader has ordered."""
+        self.files.fetch(effect.digest, effect.size, effect.source, effect.is_spare)
+
+    def shown_name(self) -> str:
+        """Return this node's name as users see it."""
+        raise NotImplementedError
+
+    def perform_as_ghost(self, effect: effects.Dial | effects.Push) -> None:
+        """Perform an effect that only a ghost's core emits."""
+        raise NotImplementedError
+
+    # --- the event loop ---------------------------------------------------------------
+
+    def begin(self) -> None:
+        """Start accepting commands and signals."""
+        self.control.open(self.config.home)
+        address = self.core.executor.offer["address"]
+        self.loop.in_thread(resume_metrics, self.config, address)
+        # A signal that was ignored at the start, as under nohup, stays ignored.
+        heard = [n for n in STOP_SIGNALS if signal.getsignal(n) != signal.SIG_IGN]
+        self.loop.on_signals(heard, self.stop)
+
+    def tick(self) -> float:
+        """Perform what the core decides, and return when it next wants a turn."""
+        for effect in self.core.tick(clock())[0]:
+            self._perform(effect)
+        self.sharing.apply()
+        self._report_if_stuck()
+        self.control.flush()
+        net.flush(self._links.values())
+        return self.core.next_at  # An effect may have been answered at once.
+
+    def _perform(self, effect: effects.Effect) -> None:
+        if isinstance(effect, effects.Send):
+            self.send(effect.peer, effect.kind, effect.fields)
+        elif isinstance(effect, effects.Persist):
+            self.store.persist(effect, self.core.on_written)
+        elif isinstance(effect, effects.Acked):
+            effect.ticket(effect)
+        elif isinstance(effect, (effects.Start, effects.Kill, effects.Check)):
+            self._perform_in_sandbox(effect)
+        elif isinstance(effect, (effects.Dial, effects.Push)):
+            self.perform_as_ghost(effect)
+        elif isinstance(effect, effects.Log):
+            self.log.write(effect.text)
+        elif isinstance(effect, effects.Stopped):
+            self._end_loop()
+        else:
+            self._move_files(effect)
+
+    def _perform_in_sandbox(
+        self, effect: effects.Start | effects.Kill | effects.Check
+    ) -> None:
+        if isinstance(effect, effects.Start):
+            self.sandbox.start(effect.run, effect.record, effect.attempt)
+        elif isinstance(effect, effects.Kill):
+            self.sandbox.kill(effect.run, effect.cause, effect.grace_s)
+        else:
+            spawn(self.sandbox.check(effect.conditions))
+
+    def _move_files(
+        self, effect: effects.Want | effects.Fetch | effects.Abandon | effects.Bring
+    ) -> None:
+        if isinstance(effect, effects.Want):
+            self.files.want(effect.digest, effect.size, effect.peer, effect.is_file)
+        elif isinstance(effect, effects.Fetch):
+            self.fetch(effect)
+        elif isinstance(effect, effects.Abandon):
+            self.files.abandon(effect.digest)
+        else:
+            spawn(self.task_files.bring(effect.record, effect.run, effect.node))
+
+    def _report_if_stuck(self) -> None:
+        stuck = self.core.executor.offer["stuck"]
+        if stuck == self._stuck:
+            return
+        self._stuck = stuck
+        if stuck:
+            self.tell("this node takes no tasks: " + stuck)
+        else:
+            self.tell("the disk works again; this node takes tasks")
+
+    def tell(self, text: str) -> None:
+        """Print a message for the user, and log it."""
+        self.log.write(text)
+        if not self.is_detached:
+            say(text)
+
+    # --- what the parts report --------------------------------------------------------
+
+    def _on_store_trouble(self, why: str) -> None:
+        self.core.executor.on_disk(why, "state")
+
+    def on_run_ended(self, ended: Ended, small: dict[str, bytes]) -> None:
+        """Store a finished run's small contents, by digest, and tell the core."""
+        self.store.printed.update(small)
+        self.core.executor.on_ended(ended)
+
+    # --- other nodes ------------------------------------------------------------------
+
+    def peers(self) -> list[str]:
+        """Return the names of all links."""
+        return list(self._links)
+
+    def way_to(self, node: str) -> str | None:
+        """Return the peer that leads to a node: '' for this node, None for no way."""
+        return self.core.way_to(node)
+
+    def send(self, peer: str, kind: str, fields: net.Fields) -> None:
+        """Send a frame to a peer, if it is still linked. BYE ends the link."""
+        if peer in self._links:
+            self._links[peer].send(kind, fields)
+
+    def take(self, peer: str, kind: str, fields: net.Fields) -> None:
+        """Handle a frame from a peer. A malformed one ends the link."""
+        try:
+            if kind in wire.STREAMS:
+                self.streams.on_frame(peer, kind, fields)
+            elif kind == "COOKIE":
+                self.keyring.on_frame(peer, fields)
+            elif kind == "OUTPUT":
+                self.store.keep_output(fields["body"])
+            else:
+                self.core.on_frame(peer, kind, fields)
+        except (AttributeError, KeyError, TypeError, ValueError) as error:
+            self.log.write(f"{kind} of {peer}: {error!r}")
+            self.core.close(peer, "bad frame")
+
+    def health(self) -> dict[str, object]:
+        """Return this node's report for leoronic_doctor."""
+        return {
+            "version": VERSION,
+            "wall": time.time(),
+            "stuck": self.core.executor.offer["stuck"],
+            "problems": self.store.problems()
+            + self.keyring.problems()
+            + self.sharing.problems(),
+        }
+
+    # --- stopping ---------------------------------------------------------------------
+
+    def stop(self) -> None:
+        """Requeue the running tasks, and end the loop within STOP_S."""
+        if self.stop_by is None:
+            self.stop_by = self.loop.timers[self._end_loop] = clock() + STOP_S
+            self.core.stop()
+
+    def _end_loop(self) -> None:
+        self.loop.is_over = True
+
+    def close(self) -> None:
+        """End all tasks and finish writing, without waiting long for a hanging disk."""
+        self.control.close()
+        self.sandbox.close()
+        self.store.close(CLOSE_S)
+        self.log.write("stopped")
+        self.log.close(CLOSE_S)

@@ -1,0 +1,100 @@
+"""The small requests that any node answers for other nodes, each over a stream."""
+
+from __future__ import annotations
+
+from typing import Awaitable, Callable, Mapping
+
+from cluster.node import Node
+from net import Fields
+from node import usage
+from node.files.serving import piece_of
+from node.files.transfer import Transfers
+from node.loop import Loop
+from node.settings import Settings
+from node.store import Store
+from node.streams import Stream
+from records.compat import Protocol
+from sandbox import Sandbox
+
+
+class Owner(Protocol):
+    """The parts of a comrade or a ghost that requests concern."""
+
+    config: Settings
+    files: Transfers
+    loop: Loop
+    sandbox: Sandbox
+    store: Store
+
+    @property
+    def core(self) -> Node:
+        """The decisions of this node."""
+
+    def health(self) -> Mapping[str, object]:
+        """Return this node's report for leoronic_doctor."""
+
+    def stop(self) -> None:
+        """Begin to stop this node."""
+
+
+class Requests:
+    """One node's answers."""
+
+    def __init__(self, owner: Owner) -> None:
+        self._owner = owner
+
+    def verbs(self) -> dict[str, Callable[..., Awaitable[Fields | None]]]:
+        """Return the handlers, by the name of their stream verb."""
+        return {
+            "drain": self._drain,
+            "health": self._health,
+            "live": self._live_output,
+            "memory": self._memory,
+            "stop": self._stop,
+            "transfers": self._transfers,
+            "update": self._update,
+            "usage": self._usage,
+        }
+
+    async def _drain(self, stream: Stream, is_on: bool) -> Fields:
+        self._owner.core.executor.offer["draining"] = bool(is_on)
+        return {"ok": True}
+
+    async def _stop(self, stream: Stream) -> Fields:
+        self._owner.loop.call_soon(self._owner.stop)  # The answer leaves first.
+        return {"ok": True}
+
+    async def _update(self, stream: Stream, action: str, ticket: str) -> Fields:
+        from node.update.receiving import Receiver  # An idle node does without it.
+
+        owner = self._owner
+        receiver = Receiver(owner.config, owner.loop, owner.stop)
+        return await receiver.serve(stream, action, ticket)
+
+    async def _health(self, stream: Stream) -> Fields:
+        await self._owner.sandbox.disks.refresh()
+        await self._owner.store.inspect()
+        return dict(self._owner.health())
+
+    async def _usage(self, stream: Stream) -> Fields:
+        owner = self._owner
+        sample = await owner.store.disk.submit(usage.sample, owner.config.home)
+        return sample._asdict()
+
+    async def _memory(self, stream: Stream) -> Fields:
+        """Return the bytes that each run uses now, by its key."""
+        return dict(self._owner.sandbox.memory_in_use())
+
+    async def _transfers(self, stream: Stream, since: float) -> Fields:
+        """List the files that this node has received since a time, or is receiving."""
+        recent = [
+            d for d in self._owner.files.recent if not d.ended or d.ended >= since
+        ]
+        return {"transfers": [(d.began, d.ended, d.size, d.source) for d in recent]}
+
+    async def _live_output(
+        self, stream: Stream, run: str, which: str, offset: int
+    ) -> Fields:
+        """Return a piece of the output of a task that is running here."""
+        output = self._owner.sandbox.live_output(run, which)
+        return await piece_of(output, offset, self._owner.store.disk)

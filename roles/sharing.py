@@ -1,0 +1,122 @@
+"""Connects cluster/pausing.py with this machine: its clock, sensors and tasks.
+
+A node without any of the settings measures nothing and loads no psutil.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from typing import TYPE_CHECKING, Callable
+
+from cluster.node import Node
+from cluster.pausing import Reading
+from net import Fields
+from node.futures import spawn
+from node.loop import Loop
+from node.settings import Settings
+from node.streams import Stream
+from sandbox import Sandbox
+
+if TYPE_CHECKING:
+    from node.running.sensors import OtherLoad
+
+BUSY_S, IDLE_S = 2.0, 10.0  # between two readings, with and without tasks
+
+
+class Sharing:
+    """Feeds the core with readings, and freezes the tasks while it says so."""
+
+    def __init__(
+        self,
+        loop: Loop,
+        config: Settings,
+        core: Node,
+        sandbox: Sandbox,
+        tell: Callable[[str], None],
+    ) -> None:
+        self._loop, self._config, self._core = loop, config, core
+        self._sandbox, self._tell = sandbox, tell
+        self._reason = ""
+        self._problem: tuple[str, str] | None = None
+        self._load: OtherLoad | None = None
+        wanted = {
+            "LEORONIC_YIELD": config.yields,
+            "LEORONIC_BATTERY": not config.battery,
+            "LEORONIC_MAX_TEMP": config.max_temp is not None,
+        }
+        self._sensed = [name for name, is_set in wanted.items() if is_set]
+        if self._sensed or config.hours:
+            core.pausing.on_reading(Reading(self._is_off_hours()))  # before any grant
+            spawn(self._watch())
+
+    def apply(self) -> None:
+        """Freeze or continue the tasks, if the core's decision has changed."""
+        reason = self._core.executor.offer["paused"]
+        if reason != self._reason:
+            self._reason = reason
+            self._sandbox.pause(reason)
+            self._tell("this node is paused: " + reason if reason else "resumed")
+
+    async def on_pause(self, stream: Stream, seconds: float | None) -> Fields:
+        """Answer the stream verb "pause"; 0 seconds resumes."""
+        if seconds == 0:
+            self._core.pausing.resume()
+        else:
+            self._core.pausing.pause(None if seconds is None else float(seconds))
+        self.apply()
+        return {"paused": self._reason, "running": len(self._core.executor.mine)}
+
+    def problems(self) -> list[tuple[str, str]]:
+        """Return the setting that has no effect, and the fix, for leoronic_doctor."""
+        return [self._problem] if self._problem else []
+
+    def _is_off_hours(self) -> bool:
+        hours, now = self._config.hours, time.localtime()
+        minute = now.tm_hour * 60 + now.tm_min
+        return hours is not None and not hours.contains(now.tm_wday, minute)
+
+    async def _watch(self) -> None:
+        thread = self._loop.thread()
+        while self._sensed or self._config.hours:
+            reading, problem = Reading(), self._problem
+            if self._sensed:
+                reading, problem = await thread.submit(self._sense)
+            if problem and problem != self._problem:
+                self._tell("%s. %s" % problem)
+            self._problem = problem
+            self._core.pausing.on_reading(
+                reading._replace(is_off_hours=self._is_off_hours())
+            )
+            await self._loop.sleep(BUSY_S if self._core.executor.mine else IDLE_S)
+
+    def _sense(self) -> tuple[Reading, tuple[str, str] | None]:
+        """In a thread: read the sensors that the settings ask for."""
+        names = " and ".join(self._sensed)
+        try:
+            return self._read_sensors()
+        except ImportError:
+            self._sensed = []
+            install = f"apt install python3-psutil, or {sys.executable} -m pip install"
+            remedy = f"Install it ({install} psutil) and restart this node"
+            return Reading(), (f"without psutil, {names} can't work", remedy)
+        except Exception as error:  # Drivers report all sorts of things to psutil.
+            remedy = "Update psutil, or unset that"
+            return Reading(), (f"{names} can't work: psutil failed ({error})", remedy)
+
+    def _read_sensors(self) -> tuple[Reading, tuple[str, str] | None]:
+        from node.running import sensors
+
+        config, problem = self._config, None
+        reading = Reading(is_on_battery=not config.battery and sensors.is_on_battery())
+        if config.yields:
+            self._load = self._load or sensors.OtherLoad()
+            reading = reading._replace(other_cores=self._load.cores())
+        if config.max_temp is not None:
+            temperature = sensors.temperature_c()
+            if temperature is None:
+                what = "LEORONIC_MAX_TEMP can't work: no temperature sensor was found"
+                problem = what, "Load its driver (see sensors-detect), or unset that"
+            else:
+                reading = reading._replace(excess_c=temperature - config.max_temp)
+        return reading, problem

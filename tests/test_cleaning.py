@@ -1,0 +1,37 @@
+"""leoronic_clean frees the files of the cleaned tasks on every node, and no others."""
+
+import os
+
+from haunts import Haunted
+from helpers import until
+
+from node.files.contents import digest_of
+
+
+def test_clean_frees_inputs_outputs_and_results_on_comrades_and_ghosts():
+    with Haunted(2, 1) as cluster:
+        first, second = cluster.nodes
+        (ghost,) = cluster.ghosts
+        inputs = {name: os.urandom(400_000) for name in ("own", "shared")}
+        for name, data in inputs.items():
+            (first.directory / name).write_bytes(data)
+        waiting = first.add("cat shared", "worker:tag later", "shared")
+        printing = first.add("cat own shared", "worker:tag spooky", "own;shared")
+        assert first.wait(printing) == 0
+        assert second.output(printing) == inputs["own"] + inputs["shared"]
+        first.call("leoronic_run", "--on", "spooky", "tac own >result")
+
+        def stored():
+            folders = [node.home / "files" for node in (first, second, ghost)]
+            return {name for folder in folders for name in os.listdir(str(folder))}
+
+        assert len(stored()) >= 4
+        second.call("leoronic_clean")
+        until(
+            "only the shared one is left",
+            lambda: stored() == {digest_of(inputs["shared"])},
+        )
+        second.call("leoronic_add_tag", "later")
+        assert second.wait(waiting) == 0 and second.output(waiting) == inputs["shared"]
+        first.call("leoronic_clean")
+        until("nothing is left", lambda: not stored())

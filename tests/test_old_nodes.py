@@ -1,0 +1,43 @@
+"""Today's functions with a released node that was started before the upgrade."""
+
+import pytest
+from helpers import CHECKOUT, until
+from nodes import Member
+from releases import RELEASES, checkout
+
+TASK = "1K 1 1K true '' ''"
+SESSION = f"""
+set -e
+echo "{TASK} 'echo file' a" >../tasks
+leoronic_add_tasks_from_file ../tasks
+leoronic_add_tasks_from_file <(echo "{TASK} 'echo pipe' b")
+leoronic_add_tasks_from_str "{TASK} 'echo text' c"
+leoronic_add_task {TASK} 'echo é' d
+leoronic_wait a b c "$LEORONIC_ID"
+for id in a b c d; do leoronic_get_output $id; done
+"""
+SWEEP = f"leoronic_add_sweep {TASK} 'echo {{}} >{{}}.out' >/dev/null; leoronic_wait"
+FROM_STDIN = {1: SWEEP, 2: "leoronic_map 'echo {} >{}.out'"}
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.commit)
+def test_a_node_at_its_default_place_is_found_used_and_stopped(release):
+    with Member(program=checkout(release.commit), env={"LEORONIC_HOME": ""}) as node:
+        node.program = CHECKOUT
+        code, out, err = node.sh(SESSION)
+        assert (code, out.decode().split()) == (
+            0,
+            [*"abcd", "file", "pipe", "text", "é"],
+        )
+
+        assert node.sh(FROM_STDIN[release.format], stdin=b"x\r\ny z\n")[0] == 0
+        assert (node.directory / "x.out").read_text() == "x\n"
+        assert (node.directory / "y z.out").read_text() == "y z\n"
+
+        for too_new in ("echo a | leoronic_run sort", "leoronic_map echo ::: a b"):
+            code, out, err = node.sh(too_new)
+            assert (code, out) == (2, b"") and b"leoronic_stop; bash leoronic" in err
+        assert node.sh("leoronic_add_tasks_from_file missing")[0] == 2
+
+        assert node.sh("leoronic_stop")[0] == 0
+        until("the node has stopped", lambda: not node.is_up())

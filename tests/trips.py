@@ -1,0 +1,135 @@
+"""A task's round trip in one process: snapshot, workspace, capture and placement."""
+
+import os
+import subprocess
+import time
+from itertools import count
+from pathlib import Path
+from typing import NamedTuple
+
+from node.files.capture import Capture
+from node.files.conflicts import Origin
+from node.files.contents import ContentStore, pieces_of
+from node.files.destination import Home
+from node.files.journal import Journal
+from node.files.layout import EarlierResult, Layout
+from node.files.legacy import load_manifest
+from node.files.manifest import Manifest
+from node.files.placement import Placement
+from node.files.protected import Protected
+from node.files.snapshot import Snapshot
+from node.files.staging import Staging
+from node.files.workspace import Workspace
+
+
+class Task(NamedTuple):
+    """A task that has been added."""
+
+    layers: tuple
+    origin: Origin
+
+
+class Ended(NamedTuple):
+    """A task that has run."""
+
+    manifest: Manifest
+    origin: Origin
+    printed: str
+
+
+def tree(top):
+    """Return the text of each file below a directory, and the target of each link."""
+    found = {}
+    for path in Path(top).rglob("*"):
+        name = str(path.relative_to(top))
+        if path.is_symlink():
+            found[name] = "-> " + os.readlink(str(path))
+        elif path.is_file():
+            found[name] = path.read_text(errors="replace")
+    return found
+
+
+def write(top, **files):
+    """Write files; `__` in a name stands for a slash."""
+    for name, text in files.items():
+        path = top / name.replace("__", "/")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+
+
+def next_tick(directory):
+    """Wait until files in a directory get a time that is later than now."""
+    now = time.time_ns()
+    while directory.stat().st_mtime_ns <= now:
+        os.utime(str(directory))
+
+
+class Trips:
+    """One machine that adds tasks in `directory`, runs them and takes their results."""
+
+    def __init__(self, top):
+        self.top, self.directory = top, top / "home"
+        self.state, self.work, self.program = (
+            top / "state",
+            top / "work",
+            top / "program",
+        )
+        for path in (self.directory, self.state / "files", self.work, self.program):
+            path.mkdir(parents=True)
+        self.contents = ContentStore(str(self.state))
+        self.protected = Protected(str(self.program), str(self.state), [])
+        self.home = Home(Journal(str(self.state / "delivered.db")), self.protected)
+        self._numbers = count(1)
+
+    def add(self, *paths, **origin):
+        (inputs,) = Snapshot(self.contents, str(self.directory)).take(paths, [[]])
+        number = next(self._numbers)
+        names = f"run {number}", f"task {number}"
+        usual = Origin(*names, number, "", (), time.time_ns(), True, True, False)
+        return Task(inputs.layers, usual._replace(**origin))
+
+    def layout(self, layers):
+        layout = Layout()
+        for layer in layers:
+            manifest = load_manifest(self.contents.path(layer.manifest))
+            layout.add_inputs(manifest, layer.only)
+        return layout
+
+    def workspace(self):
+        return Workspace(str(self.work / str(next(self._numbers))), self.contents)
+
+    def run(self, task, command, after=(), named=(), results=("*",)):
+        """Run a line of bash, or a function that is given the workspace's path."""
+        layout, workspace = self.layout(task.layers), self.workspace()
+        layout.add_results([EarlierResult(ended.manifest) for ended in after], named)
+        workspace.build(layout, bool)
+        origin, printed = task.origin, ""
+        if callable(command):
+            command(Path(workspace.path))
+        else:
+            words = ["bash", "-c", command]
+            done = subprocess.run(words, cwd=workspace.path, stdout=subprocess.PIPE)
+            origin = origin._replace(succeeded=done.returncode == 0)
+            printed = done.stdout.decode()
+        capture = Capture(self.contents, workspace.path, str(self.state))
+        result = capture.store(workspace.changes(), list(results), layout.notes)
+        workspace.remove()
+        manifest = Manifest(b"", {})
+        if result.digest:
+            manifest = load_manifest(result.small or self.contents.path(result.digest))
+        earlier = [ended.origin.task for ended in after]
+        return Ended(manifest, origin._replace(after=earlier), printed)
+
+    def deliver(self, ended, overwrite=True, directory=None):
+        def copies(digest):
+            yield pieces_of(self.contents.path(digest))
+
+        top = str(directory or self.directory)
+        placement = Placement(self.home, top, ended.manifest, ended.origin, overwrite)
+        with Staging(ended.origin.run, copies) as staging:
+            placement.run(staging)
+        return placement
+
+    def trip(self, command, *paths, **origin):
+        """Add a task, run it and deliver its result."""
+        return self.deliver(self.run(self.add(*paths, **origin), command))
