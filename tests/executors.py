@@ -1,7 +1,7 @@
 """The standard library's own tests of process pools, run on a Cluster.
 
-Left out is what no cluster has: max_workers, a pool's own processes, semaphores that
-they share. Nodes must have the same Python: the functions are those of its tests.
+Tests that inspect a pool's own processes or share semaphores with them are left out.
+Nodes must have the same Python, because the functions are those of its tests.
 """
 
 import sys
@@ -35,8 +35,10 @@ if sys.version_info < (3, 9):
 
 class Mine(Cluster):
     def shutdown(self, wait=True, cancel_futures=False):
-        if cancel_futures:
-            time.sleep(0.4)  # Nothing runs in its first moment.
+        while cancel_futures and not any(
+            c.running() for c in self._backlog.open_calls()
+        ):
+            time.sleep(0.01)  # The test expects some calls to have started.
         super().shutdown(wait, cancel_futures=cancel_futures)
 
 

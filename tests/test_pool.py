@@ -1,4 +1,4 @@
-"""python/leoronic: Python functions on the cluster, and what becomes of them."""
+"""python/leoronic: the Executor interface, named pools, and failures."""
 
 import os
 import subprocess
@@ -7,8 +7,9 @@ import time
 from pathlib import Path
 
 import pytest
+import releases
 from haunts import Haunted
-from helpers import CHECKOUT
+from helpers import CHECKOUT, PATIENCE_S
 from nodes import Cluster, until
 
 VERSIONS = {}  # the oldest Python, the newest and one between, if they are here
@@ -16,6 +17,10 @@ for version in "3.7", "3.11", "3.13":
     for path in Path("~/.pyenv/versions").expanduser().glob(version + ".*/bin/python3"):
         VERSIONS[version] = str(path)
 HERE = VERSIONS.get("3.11", sys.executable)
+NEWEST = VERSIONS.get("3.13", HERE)
+if sys.version_info >= (3, 14):  # The tests' own Python is the one that is meant.
+    VERSIONS.pop("3.13", None)
+    HERE = NEWEST = VERSIONS["%d.%d" % sys.version_info[:2]] = sys.executable
 
 SQUARES = """
 import time
@@ -35,6 +40,16 @@ if __name__ == "__main__":
     with Cluster("squares") as pool:
         show(list(pool.map(square, range(COUNT))))
 """
+# Otherwise a named pool chooses by how long its imports happen to take.
+AS_TASKS = """
+from leoronic import router
+
+router.Router._prefers_workers = lambda *_: False
+"""
+
+
+def minor(version):
+    return int(version.partition(".")[2])
 
 
 def start(cluster):
@@ -56,23 +71,23 @@ def three():
         cluster.close()
 
 
-def begin(node, folder, text, python=HERE, **names):
+def begin(node, folder, text, python=HERE, program=CHECKOUT, **names):
     """Start a script of a user of that node."""
     for name, value in names.items():
         text = text.replace(name, repr(value))
     (folder / "script.py").write_text(text)
-    env = dict(node.env, PYTHONPATH=str(CHECKOUT / "python"))
+    env = dict(node.env, PYTHONPATH=str(program / "python"))
     env["PYTHONDONTWRITEBYTECODE"] = "1"
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     words = [python, "script.py"]
     return subprocess.Popen(words, cwd=str(folder), env=env, text=True, **pipes)
 
 
-def run(node, folder, text, **more):
+def run(node, folder, text, seconds=50, **more):
     """Run a script, and give what it prints; it must succeed."""
     script = begin(node, folder, text, **more)
     try:
-        out, err = script.communicate(timeout=50)
+        out, err = script.communicate(timeout=seconds)
     finally:
         script.kill()
     assert script.returncode == 0, err
@@ -85,10 +100,12 @@ def script(three, tmp_path):
 
 
 @pytest.mark.timeout(200)
-@pytest.mark.parametrize("version", ["3.7", "3.13"])
+@pytest.mark.parametrize("version", ["3.7", max([*VERSIONS, "3.13"], key=minor)])
 def test_it_passes_the_tests_of_the_standard_library(version):
     python = VERSIONS.get(version)
-    if not python or subprocess.call([python, "-c", "import test.test_support"]):
+    probe = "import pkgutil, test; [m[1] for m in pkgutil.iter_modules(test.__path__)]"
+    probe += ".index('test_concurrent_futures')"
+    if not python or subprocess.call([python, "-c", probe]):
         pytest.skip("this machine has no Python %s with its tests" % version)
     path = os.path.dirname(python) + ":" + os.environ["PATH"]
     with Cluster(1, first=85, env={"PATH": path}) as cluster:
@@ -111,7 +128,7 @@ def version(item):
 
 if __name__ == "__main__":
     for address in ADDRESSES:
-        with Cluster(on=address) as pool:
+        with Cluster(on=address, python="python3") as pool:
             found = list(pool.map(version, ["é", [1.5]]))
             print(found[0][0])
             assert [item for _, item in found] == ["éé", [1.5, 1.5]]
@@ -123,8 +140,9 @@ if __name__ == "__main__":
 
 def test_what_is_done_comes_back_and_the_rest_is_joined(three, tmp_path):
     node, ledger = three.nodes[0], tmp_path / "ledger"
+    text = AS_TASKS + SQUARES
     names = {"LEDGER": str(ledger), "PAUSE": 0.7, "COUNT": 12}
-    first, other = (begin(node, tmp_path, SQUARES, **names) for _ in range(2))
+    first, other = (begin(node, tmp_path, text, **names) for _ in range(2))
     until(
         "some are done", lambda: ledger.exists() and len(ledger.read_text().split()) > 6
     )
@@ -134,19 +152,37 @@ def test_what_is_done_comes_back_and_the_rest_is_joined(three, tmp_path):
     first.kill()
     first.communicate()
     expected = "%s\n" % [x * x for x in range(12)]
-    assert other.communicate(timeout=50)[0] == expected
-    assert run(node, tmp_path, SQUARES, **names) == expected
+    assert other.communicate(timeout=PATIENCE_S)[0] == expected
+    assert run(node, tmp_path, text, **names) == expected
     for python in VERSIONS.values():
-        again = run(three.nodes[1], tmp_path, SQUARES, python=python, **names)
+        again = run(three.nodes[1], tmp_path, text, python=python, **names)
         assert again == expected
-    changed = SQUARES.replace("print(found)", "print(found)  # a better picture")
+    changed = text.replace("print(found)", "print(found)  # a better picture")
     assert run(node, tmp_path, changed, **names) == expected
     assert sorted(map(int, ledger.read_text().split())) == list(range(12))
-    changed = SQUARES.replace("x * x", "x * x + 1")
+    changed = text.replace("x * x", "x * x + 1")
     assert run(node, tmp_path, changed, **names) == "%s\n" % [
         x * x + 1 for x in range(12)
     ]
     assert len(ledger.read_text().split()) == 24
+
+
+def test_the_package_of_the_previous_release_still_works(script, tmp_path):
+    text = """
+from leoronic import Cluster
+
+def copy(x):
+    with open("in") as file, open("out%d" % x, "w") as made:
+        return made.write(file.read() * x)
+
+if __name__ == "__main__":
+    with Cluster("released", send=["in"]) as pool:
+        print(list(pool.map(copy, [1, 2])), type(pool.submit(copy, None).exception()))
+"""
+    (tmp_path / "in").write_text("ab")
+    found = script(text, program=releases.checkout("da2bdfe"))
+    assert found == "[2, 4] <class 'TypeError'>\n"
+    assert (tmp_path / "out2").read_text() == "abab"
 
 
 def test_a_comrade_dies_amid_a_map(tmp_path):
@@ -170,7 +206,7 @@ if __name__ == "__main__":
         until("some are done", lambda: list(node.states().values()).count("done") > 2)
         cluster.nodes[2].kill9()
         cluster.nodes[0].restart()  # that of the script itself
-        out, err = script.communicate(timeout=50)
+        out, err = script.communicate(timeout=PATIENCE_S)
         assert script.returncode == 0, err
         assert len(out.split()) == 40
 
@@ -205,7 +241,7 @@ if __name__ == "__main__":
     until("it went on", file.exists)
     file.unlink()
     script = begin(node, tmp_path, text, WHAT="interrupt", FILE=str(file))
-    assert "KeyboardInterrupt" in script.communicate(timeout=20)[1]
+    assert "KeyboardInterrupt" in script.communicate(timeout=PATIENCE_S)[1]
     script = begin(node, tmp_path, text, WHAT="leave", FILE=str(file))
     until("it runs", lambda: "running" in node.states().values())
     script.kill()
@@ -214,7 +250,7 @@ if __name__ == "__main__":
     assert not file.exists()
     file = tmp_path / "other"
     script = begin(node, tmp_path, named, WHAT="interrupt", FILE=str(file))
-    assert "KeyboardInterrupt" in script.communicate(timeout=20)[1]
+    assert "KeyboardInterrupt" in script.communicate(timeout=PATIENCE_S)[1]
     until("it went on", file.exists)
 
 
@@ -320,7 +356,7 @@ if __name__ == "__main__":
     ]
 
 
-def test_functions_of_a_notebook_go_as_text(script):
+def test_functions_without_a_file_are_sent(script):
     cells = [
         "import math, collections\nfrom math import sqrt\nfrom leoronic import Cluster",
         "factor = 2\nPoint = dict\n%magic",
@@ -330,7 +366,7 @@ def test_functions_of_a_notebook_go_as_text(script):
         "pool = Cluster('notebook')\nprint(list(pool.map(f, [4, 9])))",
         "factor = 3\ndef helper(x, n=factor):\n    return x * n",
         "print(list(pool.map(f, [4, 9])))",
-        "lock = __import__('threading').Lock()\ndef g(x):\n    with lock: return x",
+        "rows = (x for x in 'ab')\ndef g(x):\n    return next(rows)",
         "try: pool.submit(g, 1)\nexcept Exception as problem: print(problem)",
         "print(pool.submit(lambda: 1).result())",
     ]
@@ -346,8 +382,8 @@ for cell in %r:
     text = "import subprocess, sys\nsubprocess.check_call([sys.executable, '-c', CODE])"
     first, second, refused, unnamed = script(text, CODE=program % cells).splitlines()
     assert (first, second) == ("[8.0, 10.0]", "[16, 31]")
-    assert "lock" in refused and "can't be sent" in refused
-    assert "lambda" in unnamed and "def ..." in unnamed
+    assert "the value of rows can't be sent" in refused and "initializer" in refused
+    assert unnamed == "1"
 
 
 def test_what_is_wrong_is_said_where_it_is(three, script, tmp_path):
@@ -371,13 +407,18 @@ def attempt(what, *args):
 if __name__ == "__main__":
     attempt(Cluster, "a b")
     pool = Cluster("wrong")
-    attempt(pool.submit, lambda: 1)
+    attempt(pool.submit, list, (x for x in "ab"))
     attempt(pool.submit, fail, threading.Lock())
     attempt(pool.submit(fail, 0).result)
     attempt(pool.submit(fail, 1).result)
     future = Cluster(on="nowhere").submit(fail, 0)
     attempt(future.result, 0.5)
     future.cancel()
+    attempt(lambda: Cluster(colour="red"))
+    attempt(lambda: Cluster(memory="much"))
+    attempt(lambda: Cluster(max_workers=0))
+    attempt(lambda: Cluster(alone=True).submit(abs, -1).result())
+    attempt(Cluster(initializer=fail, initargs=[0]).submit(abs, 1).result)
 """
     lines = script(text).splitlines()
     assert lines[0].startswith("ValueError: name can't be 'a b'")
@@ -386,13 +427,18 @@ if __name__ == "__main__":
     assert lines[3] == "KeyError: 'x'"
     assert lines[4] == "RuntimeError: Odd: odd"
     assert lines[5] == "TimeoutError: "
-    bare = (
-        "from leoronic import Cluster\ndef f(): 1\nCluster('bare').submit(f).result()"
-    )
-    failed = begin(three.nodes[0], tmp_path, bare).communicate(timeout=20)[1]
+    assert lines[6].startswith("TypeError: Cluster has no option 'colour'")
+    assert lines[7].startswith("ValueError: ") and "much" in lines[7]
+    assert lines[8:10] == ["ValueError: max_workers must be greater than 0", "1"]
+    assert lines[10] == "TaskDied: the initializer failed: KeyError: 'x'"
+    # A global that cannot be pickled makes a node run the script's top level.
+    bare = "from leoronic import Cluster\nrows = (x for x in 'ab')\n"
+    bare += "Cluster('bare').submit(lambda: next(rows)).result()"
+    failed = begin(three.nodes[0], tmp_path, bare).communicate(timeout=PATIENCE_S)[1]
     assert 'if __name__ == "__main__"' in failed.splitlines()[-1]
 
 
+@pytest.mark.timeout(200)
 def test_short_calls_are_put_together_and_found_again(three, script, tmp_path):
     text = """
 from leoronic import Cluster
@@ -444,5 +490,5 @@ def test_a_pool_goes_on_where_a_ghost_has_lost_its_comrade(tmp_path):
         script = begin(haunted.ghosts[0], tmp_path, SQUARES, **names)
         until("it has begun", (tmp_path / "ledger").exists)
         haunted.nodes[0].kill9()
-        out, err = script.communicate(timeout=50)
+        out, err = script.communicate(timeout=PATIENCE_S)
     assert out == "[0, 1, 4, 9, 16, 25, 36, 49]\n", err

@@ -1,143 +1,174 @@
-"""What calls need elsewhere: themselves as pickles, and the source that those name.
+"""Makes code objects portable between versions of Python.
 
-Rules. Source travels, never bytecode: nodes may have other versions of Python. What is
-installed doesn't travel: a node has it, or the call says what is missing.
-
-How it works. All modules of the user's own that are loaded go along; __main__ is run
-there as multiprocessing does it. The digest says whether the source is the same as in
-another run of the script. So it leaves out functions that aren't needed, and what
-stands below `if __name__ == "__main__"`. A notebook has no file: of that functions go
-as text, and what else they use as values.
+Bytecode is what the script really runs, but only the same version can load it. Source
+works everywhere, but may have been edited since it was loaded. So code travels as both,
+and its source is included only if compiling that source reproduces the live bytecode.
 """
 
 from __future__ import annotations
+import __future__
 
 import ast
-import contextlib
-import dis
-import io
+import linecache
+import marshal
 import pickle
-import re
 import sys
-import sysconfig
+import warnings
 from functools import lru_cache
-from types import CodeType, FunctionType, ModuleType
-from typing import Any, Dict, Iterable
+from importlib.util import MAGIC_NUMBER
+from types import CodeType
+from typing import Iterator, NamedTuple
 
-from .task import PROTOCOL
+from .messages import PROTOCOL, digest_of
 
-LIBRARY = sysconfig.get_paths()["stdlib"] + "/"
-# What a pickle only names: functions, also those with a cache, and classes.
-NAMED = (FunctionType, type(lru_cache()(len)), type)
-Files = Dict[str, bytes]  # by path, or values by name
-MAIN = "__mp_main__"  # what multiprocessing calls __main__ in other processes
+PYTHON = "%d.%d" % sys.version_info[:2]
+ANNOTATIONS_FLAG = __future__.annotations.compiler_flag
 
 
-class Pickler(pickle.Pickler):
-    """Notes the words of which the names of functions and classes consist."""
+class Excerpt(NamedTuple):
+    """The top-level statement that contains a function, and where in it that is."""
 
-    words: set[str]
-
-    def persistent_id(self, item: Any) -> None:
-        """Look at each thing that is pickled."""
-        if isinstance(item, NAMED):
-            module = MAIN if item.__module__ == "__main__" else item.__module__
-            self.words.update(module.split("."), item.__qualname__.split("."))
+    text: str
+    first_line: int
+    ordinal: int  # among the functions with the same name that start on the same line
 
 
-def dumps(item: Any, words: set[str]) -> bytes:
-    """Pickle a thing, and note the words that it names; or say what to do instead."""
-    file = io.BytesIO()
-    pickler = Pickler(file, PROTOCOL)
-    pickler.words = words
+class Portable(NamedTuple):
+    """A code object in the form in which it is sent."""
+
+    magic: bytes
+    bytecode: bytes
+    filename: str
+    name: str
+    line: int
+    postpones_annotations: bool
+    excerpt: Excerpt | None
+
+
+class Exported(NamedTuple):
+    """A pickled Portable, and what the script needs to know about it."""
+
+    data: bytes
+    digest: str  # unchanged by edits elsewhere in the file
+    has_source: bool
+
+
+def nested_code(code: CodeType) -> Iterator[CodeType]:
+    """Yield a code object and all that it contains."""
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from nested_code(constant)
+
+
+def export_code(code: CodeType) -> Exported:
+    """Prepare a code object for sending."""
+    return _export(code, code.co_filename)  # Equality of code ignores the file.
+
+
+@lru_cache(maxsize=4096)
+def _export(code: CodeType, filename: str) -> Exported:
+    postpones = bool(code.co_flags & ANNOTATIONS_FLAG)
+    candidates = (_find_in(text, code, postpones) for text in _texts_of(filename))
+    excerpt = next(filter(None, candidates), None)
+    name, line = code.co_name, code.co_firstlineno
+    portable = Portable(
+        MAGIC_NUMBER, marshal.dumps(code), filename, name, line, postpones, excerpt
+    )
+    if excerpt is None:
+        # Version 2 of marshal does not depend on reference counts.
+        digest = digest_of(MAGIC_NUMBER, marshal.dumps(code, 2))
+    else:
+        position = f"{name} {line - excerpt.first_line} {excerpt.ordinal}"
+        digest = digest_of(excerpt.text, position)
+    return Exported(pickle.dumps(portable, PROTOCOL), digest, excerpt is not None)
+
+
+def _texts_of(filename: str) -> Iterator[str]:
+    """Yield texts that code from this file may have been compiled from."""
+    yield "".join(linecache.getlines(filename))
+    linecache.checkcache(filename)  # The module may have been reloaded.
+    yield "".join(linecache.getlines(filename))
+    cells = getattr(sys.modules["__main__"], "In", None)
+    if filename.startswith("<") and isinstance(cells, list):
+        yield from (cell for cell in reversed(cells) if isinstance(cell, str))
+
+
+def _find_in(text: str, code: CodeType, postpones: bool) -> Excerpt | None:
+    """Return the statement of `text` that compiles to exactly this code."""
     try:
-        pickler.dump(item)
-    except Exception as problem:
-        remedy = "Write a function that stands by itself (def ...), and make what it "
-        what = "this can't be sent: %s. %sneeds within it" % (problem, remedy)
-        raise pickle.PicklingError(what) from problem
-    return file.getvalue()
+        starts = _statement_starts(text)
+        first = max(start for start in starts if start <= code.co_firstlineno)
+        after = min((start for start in starts if start > first), default=sys.maxsize)
+        lines = text.split("\n")[first - 1 : after - 1]
+        while lines and lines[-1].strip()[:1] in ("", "#"):
+            lines.pop()
+        statement = "\n".join(lines) + "\n"
+        alone = _compile("\n" * (first - 1) + statement, code.co_filename, postpones)
+        # Modules are compiled whole and notebook cells statement by statement, which
+        # gives slightly different bytecode.
+        for unit in alone, _compile(text, code.co_filename, postpones):
+            namesakes = _namesakes(unit, code.co_name, code.co_firstlineno)
+            if code in namesakes:
+                return Excerpt(statement, first, namesakes.index(code))
+    except (SyntaxError, ValueError):
+        pass  # The text is not the source of this code.
+    return None
 
 
-@lru_cache(maxsize=100)
-def gather(words: frozenset[str], state: Any) -> tuple[Files, Files, list[str]]:
-    """Give files of source, values for __main__, and the texts that words lead to.
-
-    They are looked for again when the `state` of this process is another.
-    """
-    left_out = {"__main__"} if MAIN in words else {"__main__", MAIN}
-    files: Files = {MAIN + ".py": b""}
-    parts: list[tuple[str, str]] = []
-    for name, module in sorted(sys.modules.items()):
-        path = getattr(module, "__file__", None) or ""
-        is_ours = name.partition(".")[0] == "leoronic"
-        is_there = not is_ours and (path.startswith(LIBRARY) or "-packages/" in path)
-        if path.endswith(".py") and not is_there and name not in left_out:
-            place = name.replace(".", "/") + "/__init__" * hasattr(module, "__path__")
-            with open(path, "rb") as file:
-                source = files[place + ".py"] = file.read()
-            text = source.decode("utf-8", "replace")
-            parts += [] if is_ours else _split(text, name.rpartition(".")[2])
-    files["__main__.py"] = files["leoronic/task.py"]
-    values = {"__package__": dumps(sys.modules["__main__"].__package__, set())}
-    if MAIN in words and not files[MAIN + ".py"]:
-        words, text, values = _of_notebook(words)
-        parts.append((MAIN, text + repr(values)))
-        files[MAIN + ".py"] = text.encode()
-    texts = _needed(parts, words)
-    if any("argv" in text or "parse_args" in text for text in texts):
-        texts += sys.argv[1:]
-    return files, values, texts
+@lru_cache(maxsize=64)
+def _statement_starts(text: str) -> list[int]:
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        body = ast.parse(text).body
+    return [
+        min(node.lineno for node in [statement, *_decorators(statement)])
+        for statement in body
+    ]
 
 
-@lru_cache(maxsize=1000)
-def _split(source: str, module: str) -> list[tuple[str, str]]:
-    """Give name and text of functions and classes, and of the rest, as the module's."""
-    lines, body, found = source.split("\n"), ast.parse(source).body, []
-    above = [getattr(node, "decorator_list", []) for node in body]
-    starts = [min(n.lineno for n in [node, *d]) - 1 for node, d in zip(body, above)]
-    for node, start, after in zip(body, starts, [*starts[1:], len(lines)]):
-        text = "\n".join(lines[start : getattr(node, "end_lineno", after)]).rstrip()
-        if not (isinstance(node, ast.If) and "__name__" in text.split("\n")[0]):
-            found.append((getattr(node, "name", module), text))
-    return found
+def _decorators(statement: ast.stmt) -> list[ast.stmt]:
+    return getattr(statement, "decorator_list", [])
 
 
-def _needed(parts: Iterable[tuple[str, str]], words: frozenset[str]) -> list[str]:
-    """Give the texts that some words lead to."""
-    kept: set[str] = set()
-    while True:
-        new = {text for name, text in parts if name in words} - kept
-        if not new:
-            return [text for _, text in parts if text in kept]
-        kept |= new
-        words = words.union(*(re.findall(r"\w+", text) for text in new))
+@lru_cache(maxsize=64)
+def _compile(text: str, filename: str, postpones_annotations: bool) -> CodeType:
+    flags = ANNOTATIONS_FLAG if postpones_annotations else 0
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # The user has already seen these warnings.
+        code: CodeType = compile(text, filename, "exec", flags, dont_inherit=True)
+    return code
 
 
-def _of_notebook(words: frozenset[str]) -> tuple[frozenset[str], str, Any]:
-    """Give all words, the text of functions and classes, and the values they use."""
-    there = vars(sys.modules["__main__"])
-    if "In" not in there:
-        what = "what was typed into Python itself can't be sent. Write it into a file"
-        raise pickle.PicklingError(what)
-    texts: dict[str, str] = {}
-    for cell in there["In"]:
-        with contextlib.suppress(SyntaxError):
-            texts.update(_split(cell, ""))
-    texts.pop("", None)
-    text = "\n\n".join(_needed(texts.items(), words))
-    values, more = {}, set(words)
-    for name in sorted(_globals(compile(text, MAIN, "exec")) & set(there) - set(texts)):
-        if isinstance(there[name], ModuleType):
-            text = "import %s as %s\n%s" % (there[name].__name__, name, text)
-        else:
-            values[name] = dumps(there[name], more)
-    return _of_notebook(frozenset(more)) if more - words else (words, text, values)
+def _namesakes(unit: CodeType, name: str, line: int) -> list[CodeType]:
+    return [
+        code
+        for code in nested_code(unit)
+        if code.co_name == name and code.co_firstlineno == line
+    ]
 
 
-def _globals(code: CodeType) -> set[str]:
-    """Give the names that code looks up outside of itself."""
-    steps = dis.get_instructions(code)
-    found = {s.argval for s in steps if s.opname == "LOAD_NAME" or "GLOBAL" in s.opname}
-    inner = (one for one in code.co_consts if isinstance(one, CodeType))
-    return found.union(*map(_globals, inner))
+@lru_cache(maxsize=4096)
+def import_code(data: bytes) -> CodeType:
+    """Rebuild a code object from Exported.data."""
+    portable: Portable = pickle.loads(data)
+    excerpt = portable.excerpt
+    if excerpt is not None:
+        _show_in_tracebacks(portable.filename, excerpt)
+    if portable.magic == MAGIC_NUMBER:
+        code: CodeType = marshal.loads(portable.bytecode)
+        return code
+    if excerpt is None:
+        raise ImportError(f"{portable.name} has no source, and this is Python {PYTHON}")
+    text = "\n" * (excerpt.first_line - 1) + excerpt.text
+    unit = _compile(text, portable.filename, portable.postpones_annotations)
+    return _namesakes(unit, portable.name, portable.line)[excerpt.ordinal]
+
+
+def _show_in_tracebacks(filename: str, excerpt: Excerpt) -> None:
+    lines = list(linecache.getlines(filename))
+    new = [line + "\n" for line in excerpt.text.split("\n")[:-1]]
+    start = excerpt.first_line - 1
+    lines += ["\n"] * (start - len(lines))
+    lines[start : start + len(new)] = new
+    linecache.cache[filename] = (0, None, lines, filename)

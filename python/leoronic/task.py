@@ -1,88 +1,147 @@
-"""The other end of a pool: runs calls, in a task on some node.
+"""On a node: the entry point of a pool's task.
 
-    python3 -B pi.pool trial ID     the calls of a task; `trial` is for whoever looks
+    sh .leoronic-pool/start FUNCTION ID[:CALLS]
 
-Rules. It starts quickly, and imports nothing of ours. stdout is for results alone: what
-functions print goes to stderr. It ends with 1 if a call has failed: the queue shows it.
-
-pi.pool is a folder: this file as __main__.py, the user's modules, of which __mp_main__
-is his script, and calls.pickle: also the function, and what a notebook has. For each
-call it prints a pickle: digest, is all well, seconds, and the result or an exception.
+The folder holds this package and a Plan. If the plan lists calls for ID, they are run
+in order and standard output carries their Reports, which the queue stores. Otherwise
+the task is a warm worker. FUNCTION and CALLS are for those who read the queue.
 """
 
 from __future__ import annotations
 
-import contextlib
 import os
 import pickle
 import sys
+import threading
 import time
-import traceback
-import types
-from typing import Any, Iterator
+from typing import BinaryIO
 
-PROTOCOL = 4  # the newest that Python 3.7 reads
+from .messages import (
+    CALL_RAISED,
+    PROGRAM,
+    Broken,
+    Plan,
+    Request,
+    Result,
+    Setup,
+    Unfit,
+    encode,
+)
+from .runner import InitializerError, Runner, UnfitError
+
+OUTPUT_S = 0.5  # how often a long call's output is copied to the task's stderr
+FILE_CHECK_S = 0.2  # looking at the files after every short call would be too slow
 
 
-def read(file: Any) -> Iterator[Any]:
-    """Give what was pickled, one thing after the other, up to where it breaks off."""
-    with contextlib.suppress(EOFError, pickle.UnpicklingError):
+class Journal:
+    """Writes a task's reports to stdout, and what its calls print to stderr."""
+
+    def __init__(self, runner: Runner) -> None:
+        self._runner, self._lock = runner, threading.Lock()
+        self._stdout: BinaryIO = open(runner.stdout.original, "wb", closefd=False)
+        self._stderr: BinaryIO = open(runner.stderr.original, "wb", closefd=False)
+        self._next_file_check = 0.0
+        threading.Thread(target=self._follow_output, daemon=True).start()
+
+    def _follow_output(self) -> None:
         while True:
-            yield pickle.load(file)
+            time.sleep(OUTPUT_S)
+            with self._lock:
+                report = self._runner.report([], is_quiet=False, checks_files=False)
+                if report.stdout or report.stderr or report.logged:
+                    self._write(report, report.stdout + report.stderr)
+
+    def _write(self, message: object, printed: bytes) -> None:
+        self._stdout.write(encode(message))
+        self._stdout.flush()
+        if printed:
+            self._stderr.write(printed)
+            self._stderr.flush()
+
+    def add_result(self, result: Result, is_last: bool) -> None:
+        """Record a result at once, so that it survives a crash of the next call."""
+        with self._lock:
+            checks_files = is_last or time.monotonic() >= self._next_file_check
+            if checks_files:
+                self._next_file_check = time.monotonic() + FILE_CHECK_S
+            report = self._runner.report([result], True, checks_files)
+            self._write(report, report.stdout + report.stderr + _text(result.traceback))
+
+    def add_failure(self, message: Unfit | Broken, text: str) -> None:
+        """Record why the remaining calls were not run."""
+        with self._lock:
+            self._write(message, _text(text + "\n"))
 
 
-def prepare(path: str, values: dict[str, bytes]) -> None:
-    """Make the user's script, or what a notebook has, __main__: as multiprocessing."""
-    main: Any = types.ModuleType("__mp_main__")
-    sys.modules["__main__"] = sys.modules["__mp_main__"] = main
-    main.__file__, main._is_starting = path, True  # `Cluster` looks at that.
-    with open(path, "rb") as file:
-        source = file.read()
-    for text in source, b"":  # Some values are of classes that the source makes.
-        for name, value in values.items():
-            with contextlib.suppress(AttributeError):
-                setattr(main, name, pickle.loads(value))
-        exec(compile(text, path, "exec"), vars(main))
-    del main._is_starting
+def _text(text: str) -> bytes:
+    return text.encode("utf-8", "replace")
 
 
-def answer(function: Any, data: bytes) -> tuple[bool, bytes]:
-    """Do a call; say whether it succeeded, and give what comes of it."""
-    try:
-        args, named = pickle.loads(data)
-        return True, pickle.dumps(function(*args, **named), PROTOCOL)
-    except BaseException as problem:  # It is the caller's, whatever it is.
-        from concurrent.futures.process import _ExceptionWithTraceback as Remote
-
-        traceback.print_exc()
-        tb: Any = problem.__traceback__
+def run_calls(runner: Runner, requests: list[Request]) -> int:
+    """Run calls in order, and return the task's exit code."""
+    journal, code = Journal(runner), 0
+    for request in requests:
         try:
-            data = pickle.dumps(Remote(problem, tb), PROTOCOL)
-            pickle.loads(data)
-        except Exception:  # Some can be written, but not read.
-            what = RuntimeError("%s: %s" % (type(problem).__name__, problem))
-            data = pickle.dumps(Remote(what, tb), PROTOCOL)
-        return False, data
-
-
-def main(folder: str, _: str, name: str) -> int:
-    """Run some calls; give the exit code."""
-    out, code = os.fdopen(os.dup(1), "wb"), 0
-    os.dup2(2, 1)
-    sys.path[0] = folder = os.path.abspath(folder)  # A function may leave this place.
-    with open(folder + "/calls.pickle", "rb") as file:
-        sys.argv, values, function, calls = pickle.load(file)
-    prepare(folder + "/__mp_main__.py", values)
-    function = pickle.loads(function)
-    for digest, data in calls[name]:
-        began = time.perf_counter()
-        is_good, result = answer(function, data)
-        took = time.perf_counter() - began
-        pickle.dump((digest, is_good, took, result), out, PROTOCOL)
-        out.flush()
-        code = code if is_good else 1
+            result = runner.run(request)
+        except UnfitError as problem:
+            node = os.environ.get("LEORONIC_NODE", "")
+            # Only a task that has run nothing can be repeated as it is.
+            successor = _try_elsewhere(node) if request is requests[0] else ""
+            unfit = Unfit(request.id, node, str(problem), successor)
+            journal.add_failure(unfit, f"{node} can't run this: {problem}")
+            return CALL_RAISED
+        except InitializerError as problem:
+            journal.add_failure(Broken(str(problem)), str(problem))
+            return CALL_RAISED
+        journal.add_result(result, is_last=request is requests[-1])
+        if result.traceback:
+            code = CALL_RAISED
     return code
 
 
-if __name__ == "__main__":
-    sys.exit(main(*sys.argv))
+def _try_elsewhere(node: str) -> str:
+    """Queue this task again for the other nodes, since its script may have ended."""
+    from .control import ask
+
+    try:
+        return ask("pool_move", os.environ["LEORONIC_TASK_ID"], node).strip()
+    except (ConnectionError, ValueError):
+        return ""
+
+
+def _enter_environment(setup: Setup) -> str:
+    """Return why this node lacks the chosen interpreter or requirements; "" if not."""
+    if setup.interpreter:
+        import shutil
+
+        if not shutil.which(setup.interpreter):
+            return f"{setup.interpreter} is not installed"
+    if setup.requirements:
+        from . import environments
+
+        return environments.enter(setup.requirements)
+    return ""
+
+
+def main() -> int:
+    """Run the task that the command line names."""
+    workspace = os.getcwd()
+    sys.path[0] = folder = os.path.join(
+        workspace, PROGRAM
+    )  # Calls may change directory.
+    name = sys.argv[2].partition(":")[0]
+    with open(os.path.join(folder, "plan"), "rb") as file:
+        plan: Plan = pickle.load(file)
+    problem = _enter_environment(plan.setup)
+    if plan.script_node:
+        from . import worker
+
+        return worker.serve_from_node(plan, workspace, problem)
+
+    def read_blob(digest: str) -> bytes:
+        if digest in plan.blobs:
+            return plan.blobs[digest]
+        with open(os.path.join(folder, "blobs", digest), "rb") as blob:
+            return blob.read()
+
+    return run_calls(Runner(plan, workspace, read_blob, problem), plan.calls[name])

@@ -1,0 +1,113 @@
+"""A submitted call, its Future, and the errors that a pool itself can raise."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from concurrent import futures
+from concurrent.futures.process import BrokenProcessPool
+from typing import TYPE_CHECKING, Callable, Iterable, NamedTuple, TextIO
+
+from .files import Interest
+from .messages import Request
+from .uses import Blob
+
+if TYPE_CHECKING:
+    BaseFuture = futures.Future[object]
+else:
+    BaseFuture = futures.Future
+
+# The cause that a process pool gives to a call's exception; some tools look for it.
+RemoteTraceback = getattr(futures.process, "_RemoteTraceback", Exception)
+
+
+class TaskDied(BrokenProcessPool):
+    """A call's process ended before the call did: killed, out of memory or deleted."""
+
+
+class NoFitNode(TaskDied, ImportError):
+    """No node has the packages or the version of Python that a call needs."""
+
+
+class Captured(NamedTuple):
+    """A call as it was at submit, with everything that it needs."""
+
+    request: Request
+    name: str  # of the function, for the queue and for estimating durations
+    blobs: dict[str, Blob]
+    needs: str  # equal for calls that the same nodes can run
+    files: Interest
+
+
+class Future(BaseFuture):
+    """A call and its outcome; see concurrent.futures.Future."""
+
+    def __init__(self, captured: Captured, withdraw: Callable[[Future], bool]) -> None:
+        super().__init__()
+        self.id, self.name = captured.request.id, captured.name
+        self.needs, self.files = captured.needs, captured.files
+        self.request, self.blobs = captured.request, captured.blobs
+        self.submitted_at = time.monotonic()
+        self.task = ""  # that has been given the call
+        self.is_open = True  # False once its outcome has been decided
+        self.runs_alone = False  # it was in a batch whose process died
+        self.losses = 0  # how often a node was lost while running it
+        self.failures = 0  # on warm workers, for the option `retries`
+        self.avoids: tuple[str, ...] = ()  # the nodes of those failures
+        self._withdraw = withdraw
+
+    def own_bytes(self, below: int) -> int:
+        """Return the size of its request, with the blobs smaller than `below`."""
+        sizes = (
+            len(blob.data)
+            for d, blob in self.blobs.items()
+            if d != self.request.definitions
+        )
+        return len(self.request.data) + sum(size for size in sizes if size < below)
+
+    def running(self) -> bool:
+        """Return whether the cluster has the call and has not finished it."""
+        return bool(self.task) and not self.done()
+
+    def cancel(self) -> bool:
+        """Cancel the call, even if it is running. Return False if it has finished."""
+        if self._withdraw(self) and super().cancel():
+            self.set_running_or_notify_cancel()
+        return self.cancelled()
+
+
+def explain(error: BaseException, traceback: str) -> BaseException:
+    """Attach the node's traceback to a call's exception, with a hint if one applies."""
+    path = getattr(error, "filename", None)
+    if isinstance(error, FileNotFoundError) and isinstance(path, str):
+        if os.path.exists(path):
+            remedy = f"Cluster(send=[{os.path.relpath(path)!r}])"
+            traceback += f"{path} exists here but was not sent. Use {remedy}\n"
+    error.__cause__ = RemoteTraceback(f'\n"""\n{traceback}"""')
+    return error
+
+
+def show_output(stdout: bytes, stderr: bytes) -> None:
+    """Print what calls have printed."""
+    _write(sys.stdout, stdout)
+    _write(sys.stderr, stderr)
+
+
+def show_notes(notes: Iterable[str]) -> None:
+    """Print messages of the node, such as that a result had to be renamed."""
+    _write(sys.stderr, os.fsencode("".join(f"leoronic: {note}\n" for note in notes)))
+
+
+def _write(stream: TextIO | None, data: bytes) -> None:
+    if not data or stream is None:
+        return
+    try:
+        if hasattr(stream, "buffer"):
+            stream.flush()
+            stream.buffer.write(data)
+        else:  # such as a notebook's
+            stream.write(data.decode("utf-8", "replace"))
+        stream.flush()
+    except (OSError, ValueError):
+        pass  # A closed stream must not cost the results.

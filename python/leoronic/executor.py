@@ -1,0 +1,234 @@
+"""Cluster: the concurrent.futures.Executor interface."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import subprocess
+import sys
+import threading
+import time
+from collections import deque
+from concurrent import futures
+from html import escape
+from typing import Callable, Dict, Iterable, Iterator, List, Sequence, cast
+
+from . import ambience, logs, options
+from .backlog import Backlog
+from .calls import Captured, Future
+from .capture import Arguments, Capturer
+from .control import ask
+from .files import check_sendable
+from .messages import Setup, digest_of
+from .options import PathLike
+from .progress import ProgressBar
+from .session import Session
+from .source import PYTHON
+from .status import Status
+
+# Iterating over these runs none of the user's code.
+PLAIN_ITERABLES = (list, tuple, range, itertools.repeat)
+
+
+class Table(List[Dict[str, object]]):
+    """A list of dicts, which a notebook shows as a table."""
+
+    def _repr_html_(self) -> str:
+        rows = [*self[:1], *(row.values() for row in self)]
+        lines = ("".join(f"<td>{escape(str(cell))}" for cell in row) for row in rows)
+        return "<table><tr>%s</table>" % "<tr>".join(lines)
+
+
+class Cluster(futures.Executor):
+    """Runs calls on the nodes of a cluster. This machine must be one: bash leoronic.
+
+    name          With a name, calls go on after the script has ended, and another run
+                  of the script gets their results. Without, they end with the pool.
+    send          Files and directories that calls read, besides those that Leoronic
+                  finds by itself. Files that calls write come back here.
+    max_workers   At most this many calls run at once. By default, one for each core.
+    initializer   Is called with `initargs` in each process, before its first call.
+    requirements  Arguments for pip. Each node builds a virtual environment from them.
+    python        The interpreter on the nodes. By default the script's, or python3.
+    progress      Show a progress bar on stderr.
+
+    Other options are those of leoronic_run, such as cores=2, memory="1G", on="old1",
+    alone=True or timeout="10m".
+    """
+
+    def __init__(
+        self,
+        name: str | int | None = "",
+        send: PathLike | Iterable[PathLike] = (),
+        *,
+        max_workers: int | None = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[object] = (),
+        requirements: PathLike | Iterable[PathLike] = (),
+        python: PathLike = "",
+        progress: bool = False,
+        **run_options: object,
+    ) -> None:
+        if hasattr(sys.modules["__main__"], "_is_starting"):
+            remedy = 'Put what is not a definition under if __name__ == "__main__":'
+            raise RuntimeError(f"a node had to run this script's top level. {remedy}")
+        if isinstance(name, int):  # as in ProcessPoolExecutor(4)
+            max_workers = name
+            name = None
+        if initializer is not None and not callable(initializer):
+            raise TypeError("initializer must be a callable")
+        self._options = options.parse(
+            name or "", send, max_workers, python, requirements, run_options
+        )
+        self._initializer, self._initargs = initializer, tuple(initargs)
+        self._backlog = Backlog(ProgressBar() if progress else None)
+        self._session = Session(self._options, self._backlog)
+        sends_files = "no-send" not in self._options.given
+        self._capturer = Capturer(bool(name), sends_files)
+        self._setup_lock = threading.Lock()
+        self._setup: tuple[Setup, Captured | None] | None = None
+
+    @property
+    def _max_workers(self) -> int:
+        """How many calls can run at once now. dask asks for this by name."""
+        known = self._options.max_workers or self._session.slots
+        if known:
+            return known
+        status = Status(self._options)
+        status.update(ask("pool_status"))
+        return status.slots
+
+    def submit(*args: object, **kwargs: object) -> Future:  # type: ignore[override]
+        """Schedule a call, fn(*args, **kwargs), and return its Future."""
+        if len(args) < 2:
+            raise TypeError("submit needs a function")
+        self, function = cast("Cluster", args[0]), args[1]  # kwargs may have a `self`
+        return self._submit(function, [(args[2:], kwargs)], is_stable=True)[0]
+
+    def map(  # type: ignore[override]
+        self,
+        fn: Callable[..., object],
+        *iterables: Iterable[object],
+        timeout: float | None = None,
+        chunksize: int = 1,
+        buffersize: int | None = None,
+    ) -> Iterator[object]:
+        """Yield the results in order. Short calls go together, whatever chunksize is.
+
+        With `buffersize`, the iterables are read only that far ahead of the results.
+        """
+        if chunksize < 1:
+            raise ValueError("chunksize must be >= 1.")
+        if buffersize is not None and not isinstance(buffersize, int):
+            raise TypeError("buffersize must be an integer or None")
+        if buffersize is not None and buffersize < 1:
+            raise ValueError("buffersize must be None or > 0")
+        deadline = None if timeout is None else time.monotonic() + timeout
+        calls: Iterator[Arguments] = ((args, {}) for args in zip(*iterables))
+        is_stable = all(type(iterable) in PLAIN_ITERABLES for iterable in iterables)
+        first = self._submit(fn, itertools.islice(calls, buffersize), is_stable)
+        return self._results(fn, deque(first), calls if buffersize else None, deadline)
+
+    def _results(
+        self,
+        function: Callable[..., object],
+        submitted: deque[Future],
+        later: Iterator[Arguments] | None,
+        deadline: float | None,
+    ) -> Iterator[object]:
+        try:
+            while submitted:
+                following = list(itertools.islice(later, 1)) if later else []
+                if following and not self._session.is_shut:
+                    submitted.extend(self._submit(function, following, is_stable=True))
+                submitted[0].exception(deadline and deadline - time.monotonic())
+                yield submitted.popleft().result()  # No reference to it stays here.
+        finally:
+            for future in () if self._options.name else submitted:
+                future.cancel()
+
+    def shell(self, command: str, send: PathLike | Iterable[PathLike] = ()) -> Future:
+        """Schedule a line for bash. The result is a subprocess.CompletedProcess.
+
+        A failure raises CalledProcessError. Both hold the output. `send` names files
+        and directories that the command needs; what it writes comes back.
+        """
+        kwargs = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "check": True}
+        call: Arguments = ((["bash", "-c", command],), dict(kwargs))
+        paths = [check_sendable(path) for path in options.as_paths(send)]
+        return self._submit(subprocess.run, [call], True, paths, command)[0]
+
+    def _submit(
+        self,
+        function: object,
+        calls: Iterable[Arguments],
+        is_stable: bool,
+        send: Sequence[str] = (),
+        command: str = "",
+    ) -> list[Future]:
+        self._session.check_open()
+        with self._setup_lock:
+            if self._setup is None:
+                self._setup = self._capture_setup()
+        paths, is_burst = [*self._options.send, *send], bool(self._backlog.open)
+        captured = self._capturer.capture(
+            function, calls, paths, is_burst, is_stable, command
+        )
+        return self._session.add(captured, *self._setup)
+
+    def _capture_setup(self) -> tuple[Setup, Captured | None]:
+        """Note the state that a process pool would fork with at its first call."""
+        given = self._options
+        variables = ambience.assigned_variables()
+        context = [given.interpreter, *given.requirements, *given.given.get("env", [])]
+        self._capturer.context = digest_of(
+            *context, *map(repr, sorted(variables.items()))
+        )
+        plain, initializer = self._capturer.capture_setup(
+            self._initializer, self._initargs
+        )
+        setup = Setup(
+            argv=list(sys.argv),
+            python=PYTHON,
+            interpreter=given.interpreter,
+            requirements=given.requirements,
+            path=[path for path in map(str, sys.path) if path.startswith("/")],
+            recursion_limit=sys.getrecursionlimit(),
+            warning_filters=ambience.warning_filters(),
+            variables=variables,
+            settings=plain,
+            loggers=logs.loggers(),
+            initializer=initializer.request if initializer else None,
+        )
+        return setup, initializer
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        """Take no more calls, and wait until the open ones have finished."""
+        self._session.shut()
+        if cancel_futures:
+            running = {row["id"] for row in self.queue() if row["state"] == "running"}
+            for call in self._backlog.open_calls():
+                if call.task not in running:
+                    call.cancel()
+        if wait:
+            self._session.join()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: object, traceback: object
+    ) -> None:
+        """Wait. After Ctrl-C, a named pool's calls go on and the others are stopped."""
+        is_interrupted = kind is not None and not issubclass(kind, Exception)
+        self._session.is_interrupted = is_interrupted
+        try:
+            self.shutdown(wait=not is_interrupted)
+        except KeyboardInterrupt:
+            self._session.is_interrupted = True
+            raise
+
+    def queue(self) -> Table:
+        """Return the tasks of the cluster."""
+        return Table(json.loads(ask("get_queue", "--json")))
+
+    def nodes(self) -> Table:
+        """Return the nodes of the cluster."""
+        return Table(json.loads(ask("nodes", "--json")))

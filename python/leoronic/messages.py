@@ -1,0 +1,213 @@
+"""What a script and its tasks send each other.
+
+Both ends run the same copy of this package, so messages are pickled named tuples.
+The user's objects appear in them only as bytes, which keeps a message readable even
+when those objects cannot be loaded.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import pickle
+import struct
+from typing import NamedTuple
+
+PROTOCOL = 4  # the newest that Python 3.7 reads
+LENGTH = struct.Struct("!Q")  # precedes each message
+LARGE_BYTES = 64 << 10  # a blob of this size is sent to each node only once
+PROGRAM = ".leoronic-pool"  # the folder in a task's workspace that holds this package
+OUTSIDE = ".leoronic-outside"  # holds files from outside the script's directory
+IN_CALL = "LEORONIC_POOL_CALL"  # tells a pool that it was created inside a call
+LINK_LOST = b"lost its script\n"  # what a worker prints if that is why it ends
+ON_BORROWED = b"a borrowed node has no warm workers\n"  # likewise
+CALL_RAISED = 1  # a task's exit code when one of its calls raised an exception
+
+
+def digest_of(*parts: str | bytes) -> str:
+    """Return a 128-bit hash of a sequence of strings."""
+    hasher = hashlib.blake2b(digest_size=16)
+    for part in parts:
+        data = part.encode("utf-8", "surrogatepass") if isinstance(part, str) else part
+        hasher.update(LENGTH.pack(len(data)))
+        hasher.update(data)
+    return hasher.hexdigest()
+
+
+def dumps(message: object) -> bytes:
+    """Pickle one of the classes below."""
+    return pickle.dumps(message, PROTOCOL)
+
+
+def encode(message: object) -> bytes:
+    """Return a message with its length in front."""
+    data = dumps(message)
+    return LENGTH.pack(len(data)) + data
+
+
+def identity_of(directory: str) -> str:
+    """Return what tells a directory from any other, even on a cloned machine."""
+    try:
+        status = os.stat(directory)
+        with open("/proc/sys/kernel/random/boot_id") as file:
+            return f"{file.read().strip()} {status.st_dev} {status.st_ino}"
+    except OSError:
+        return ""
+
+
+class Root(NamedTuple):
+    """A directory of the script's machine that a workspace mirrors."""
+
+    path: str
+    identity: str  # tells whether a node sees this very directory at that path
+    place: str  # where the mirror is, relative to the workspace
+
+
+class Source(NamedTuple):
+    """One of the user's own modules."""
+
+    text: str
+    path: str  # on the script's machine
+    place: str  # its __file__, relative to the workspace
+    is_package: bool
+    is_loaded: bool  # False if the script has not imported it
+
+
+class Definitions(NamedTuple):
+    """The functions, classes and global values that some calls use."""
+
+    sources: dict[str, Source]
+    packages: tuple[str, ...]  # installed packages that the node must have
+    python: str  # the version that the node must have, such as "3.11"; "" for any
+    variables: dict[str, str]  # environment variables that the code names
+    roots: tuple[Root, ...]
+    runs_script: bool  # something can only be made by running the script's top level
+    unsent: tuple[tuple[str, str, str], ...]  # module, name, type: made by an import
+    absent: tuple[
+        tuple[str, str], ...
+    ]  # globals that the code names and the script lacks
+    versions: dict[str, str]  # of each binding in `bindings`
+    bindings: bytes
+
+
+class Request(NamedTuple):
+    """One call. `data` is a pickle of (function, args, kwargs)."""
+
+    id: str
+    definitions: str  # the digest of a blob that holds pickled Definitions
+    data: bytes
+
+
+class Filter(NamedTuple):
+    """The arguments of warnings.filterwarnings."""
+
+    action: str
+    message: str
+    category: str  # its full name
+    module: str
+    line: int
+
+
+class LoggerState(NamedTuple):
+    """One of the script's loggers."""
+
+    name: str
+    level: int
+    propagates: bool
+    is_handled: bool  # it has handlers in the script
+
+
+class Setup(NamedTuple):
+    """What every process of a pool is given before its first call."""
+
+    argv: list[str]
+    python: str  # the script's version
+    interpreter: str  # the command that the user chose; "" for any
+    requirements: tuple[str, ...]  # arguments for pip
+    path: list[str]  # the script's sys.path
+    recursion_limit: int
+    warning_filters: list[Filter]
+    variables: dict[str, str]  # environment variables that the script has set
+    settings: list[tuple[str, bytes]]  # a package, and a pickled settings.Setting
+    loggers: list[LoggerState]
+    initializer: Request | None
+
+
+class Result(NamedTuple):
+    """The outcome of one call. `data` is a pickle of its value or its exception."""
+
+    id: str
+    data: bytes
+    traceback: str  # "" if the call returned
+    seconds: float
+
+
+class Report(NamedTuple):
+    """What has happened in a process since its previous report."""
+
+    results: list[Result]
+    stdout: bytes
+    stderr: bytes
+    files_read: dict[str, str]  # path in the workspace -> digest when it was sent
+    originals_read: dict[str, str]  # likewise, for Plan.originals
+    has_written: bool  # files have changed; they go home when the task ends
+    setup_seconds: float  # spent on starting, imports and the initializer so far
+    returned: tuple[str, ...] = ()  # calls that were handed back without being started
+    logged: tuple[bytes, ...] = ()  # records; see logs.py
+
+
+class Unfit(NamedTuple):
+    """This node cannot run the call `id`, and has not started it."""
+
+    id: str
+    node: str
+    reason: str
+    successor: str = ""  # the task that will try another node
+
+
+class Broken(NamedTuple):
+    """The pool's initializer raised an exception."""
+
+    traceback: str
+
+
+class Plan(NamedTuple):
+    """The input of a task, stored in its program folder."""
+
+    setup: Setup
+    files: dict[str, str]  # files whose use is reported: path -> digest
+    originals: dict[str, str]  # those that calls name by an absolute path: that path
+    blobs: dict[str, bytes]  # the small ones; each large one is a file of its own
+    calls: dict[str, list[Request]]  # by task id; empty for warm workers
+    script_node: str  # for warm workers: the id of the node that the script is at
+
+
+# Only between a script and its warm workers:
+
+
+class Hello(NamedTuple):
+    """A worker's first message."""
+
+    run: str
+    node: str
+
+
+class Batch(NamedTuple):
+    """Calls for a worker, with their small blobs. An empty batch tells it to end."""
+
+    requests: list[Request]
+    blobs: dict[str, bytes]
+
+
+class WantBlob(NamedTuple):
+    """A worker asks for a large blob."""
+
+    digest: str
+    may_share: bool  # False once reading a neighbour's copy has failed
+
+
+class BlobAt(NamedTuple):
+    """A path at which the workers of one node can read a blob. Sent both ways."""
+
+    digest: str
+    path: str
