@@ -1,0 +1,121 @@
+"""What this plugin uses of Snakemake's objects, which have no types of their own.
+
+The interface for executors assumes that every node runs Snakemake, so it does not tell
+a job's command or prepare its outputs. Most of what follows therefore lies outside that
+interface, and may change in any release. VERSION is the one that the tests use.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import AbstractSet, Awaitable, Callable, Iterable, Mapping
+
+from typing import Protocol  # isort: skip  # novermin
+
+VERSION = "9.27"
+
+
+class File(Protocol):
+    """An input, output or log. It is also a string."""
+
+    is_storage: bool
+    flags: Mapping[str, object]
+
+    def __fspath__(self) -> str: ...
+
+
+class Resource(Protocol):
+    """A resource as a rule states it."""
+
+    raw: object
+    _evaluator: Callable[..., object]
+
+    def is_evaluable(self) -> bool: ...
+
+
+class Source(Protocol):
+    """A file or a directory of the workflow, here or on a server."""
+
+    def get_path_or_uri(self, secret_free: bool) -> str: ...
+
+
+class Rule(Protocol):
+    """A rule of the Snakefile."""
+
+    name: str
+    resources: Mapping[str, Resource]
+    basedir: Source
+    script: str | None
+    notebook: str | None
+
+
+class Job(Protocol):
+    """A job, or a group of jobs."""
+
+    name: str
+    threads: int
+    resources: Mapping[str, object]
+    input: Iterable[File]
+    jobs: Iterable[Job]  # of a group; the rest is for single jobs only
+    rule: Rule
+    output: Iterable[File]
+    log: Iterable[File]
+    benchmark: File | None
+    params: Iterable[object]
+    shellcmd: str
+    is_shell: bool
+    is_shadow: bool
+    conda_env_spec: object
+    container_img_url: object
+    env_modules: object
+
+    def is_group(self) -> bool: ...
+    def check_protected_output(self) -> Awaitable[None]: ...
+    def remove_existing_output(self) -> Awaitable[None]: ...
+
+
+class Dag(Protocol):
+    """All jobs."""
+
+    def get_sources(self) -> Iterable[str]: ...
+
+
+class Persistence(Protocol):
+    """The bookkeeping in .snakemake."""
+
+    def backup_output(self, path: Path) -> None: ...
+
+
+class SourceCache(Protocol):
+    """Copies of the workflow's files, as `workflow.source_path` returns them."""
+
+    runtime_cache_path: str
+
+
+class Deployment(Protocol):
+    """The settings for conda, containers and modules."""
+
+    deployment_method: AbstractSet[object]
+
+
+class Storage(Protocol):
+    """The settings for file systems."""
+
+    shared_fs_usage: AbstractSet[object]
+
+
+class Workflow(Protocol):
+    """A Snakefile that has been read, with its settings."""
+
+    main_snakefile: str
+    included: Iterable[Source]
+    rules: Iterable[Rule]
+    configfiles: Iterable[str]
+    config: Mapping[str, object]
+    dag: Dag
+    persistence: Persistence
+    sourcecache: SourceCache
+    deployment_settings: Deployment
+    storage_settings: Storage
+
+    def async_run(self, coroutine: Awaitable[None]) -> None: ...
