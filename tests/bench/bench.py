@@ -3,6 +3,8 @@
     bash tests/run --bench [NAME...]          all quick ones, or the named ones
     bash tests/run --bench --long [NAME...]   those that take many minutes, too
     ... --rounds N                            of each (5)
+    ... --machines N --by comrades,parallel   for the work with files (work.py)
+    ... --shrink N                            its files and links, to spare the cores
 
 Nothing here asserts: absolute times mean little on shared machines. It prints a table
 in Markdown. A floor is measured right before the figure it stands beside; a ratio is
@@ -13,10 +15,12 @@ import argparse
 import os
 import platform
 import re
+import shutil
 import socket
 import statistics
 import subprocess
 import sys
+import tempfile
 import time
 from contextlib import ExitStack
 from functools import partial
@@ -24,8 +28,11 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent.parent))
+import pools
+import releases
+import work
 from haunts import Haunted
-from helpers import free_port, processes_of, stat_of
+from helpers import CHECKOUT, free_port, processes_of, stat_of
 from nodes import Member
 
 ADDRESSES = ["127.14.0.%d" % n for n in range(31, 39)]
@@ -56,11 +63,11 @@ def beside(floor, measure):
     return values, floors
 
 
-def cluster(stack, count, cores):
+def cluster(stack, count, cores, program=CHECKOUT):
     """Start comrades that know each other."""
     addresses = ADDRESSES[:count]
     port, env = free_port(addresses), {"LEORONIC_CORES": str(cores)}
-    nodes = [Member(a, port, addresses, python=PYTHON, env=env) for a in addresses]
+    nodes = [Member(a, port, addresses, program, PYTHON, env) for a in addresses]
     return [stack.enter_context(node) for node in nodes]
 
 
@@ -118,6 +125,90 @@ def one_node():
             if command == "true":
                 count = options.tasks * options.rounds
                 row(f"idle comrade after {count:,} tasks, MiB", [pss(*all_of(node))])
+
+
+def beside_parallel():
+    """Short tasks by leoronic_map on one node, beside a local GNU parallel."""
+    if not shutil.which("parallel"):
+        print("| beside GNU parallel: it is not installed | | | | |")
+        return
+    parallel = "parallel --will-cite -j2"
+    with ExitStack() as stack:
+        (node,) = cluster(stack, 1, cores=2)
+
+        def echoes(program):
+            return 1000 / timed(node, "seq 1000 | %s 'echo {}'" % program)
+
+        def gzips(program):
+            folder = Path(tempfile.mkdtemp(dir=str(node.top)))
+            for number in range(500):
+                (folder / ("%d.txt" % number)).write_text(os.urandom(5000).hex())
+            script = "cd '%s'; %s 'gzip -k {}' %s *.txt"
+            mark = ":::" if program == parallel else "--"
+            took = timed(node, script % (folder, program, mark))
+            assert len(list(folder.glob("*.gz"))) == 500
+            return 500 / took
+
+        for what, measure in (("`echo {}`", echoes), ("`gzip` of 10 kB", gzips)):
+            found = beside(partial(measure, parallel), partial(measure, "leoronic_map"))
+            row("`leoronic_map` of %s, tasks/s" % what, *found, "GNU parallel")
+
+
+def many_values():
+    """Adding a map of many values, beside as many seven-field tasks."""
+
+    def adding(script):
+        with ExitStack() as stack:
+            (node,) = cluster(stack, 1, cores=1)
+            line = "1K 1 1K true '' '' 'echo %d'\n"
+            (node.directory / "list").write_text("".join(line % n for n in range(MANY)))
+            run(node, "leoronic_drain")
+            return timed(node, script)
+
+    values = "seq %d | leoronic_map --no-wait 'echo {}'"
+    fields = partial(adding, "leoronic_add_tasks_from_file list")
+    found = beside(fields, partial(adding, values % MANY))
+    row(f"adding a map of {MANY:,} values, s", *found, "seven fields", is_cost=True)
+    tenths = [adding(values % (MANY // 10)) for _ in range(options.rounds)]
+    row(f"adding a map of {MANY // 10:,} values, s", tenths)
+
+
+def beside_release():
+    """The queue's own speed, beside the last release on the same machine."""
+    commit = releases.RELEASES[-1].commit
+    waiting = "1K 1 1K true 'worker:tag none' '' "
+    loop = "for ((i = 0; i < 100; i++)); do leoronic_add_task %s; done"
+    at_once = "1K 1 1K true '' '' true; leoronic_wait $LEORONIC_ID"
+
+    def from_file(node):
+        lines = ("%s'echo %d'\n" % (waiting, n) for n in range(MANY // 5))
+        (node.directory / "list").write_text("".join(lines))
+        return timed(node, "leoronic_add_tasks_from_file list")
+
+    def each_ms(node, words):
+        return timed(node, loop % words) * 10
+
+    def one_round(program):
+        with ExitStack() as stack:
+            (node,) = cluster(stack, 1, 2, program)
+            figures = [1000 / rate(node), 1000 / rate(node, "echo $HOME")]
+            figures += [each_ms(node, at_once), each_ms(node, waiting + "true")]
+            figures.append(from_file(node))
+        with ExitStack() as stack:
+            return [*figures, 1000 / rate(cluster(stack, 3, 1, program)[0])]
+
+    names = (
+        "one node, `true`, ms for each task",
+        "one node, `echo $HOME`, ms for each task",
+        "from adding a task to its end seen, ms",
+        "`leoronic_add_task` in a loop, ms",
+        f"{MANY // 5:,} tasks from a file, s",
+        "three comrades, `true`, ms for each task",
+    )
+    old = partial(one_round, releases.checkout(commit))
+    values, floors = beside(old, partial(one_round, CHECKOUT))
+    for name, ours, theirs in zip(names, zip(*values), zip(*floors)):
+        row(name, ours, theirs, commit, is_cost=True)
 
 
 def one_node_full():
@@ -307,18 +398,37 @@ def idle():
 
 # The very first start in a folder compiles the program, and has 2 MiB more for that.
 QUICK = (first_task, one_node, one_node_full, three_nodes, one_at_a_time, many, idle)
-QUICK += (large_file,)
+QUICK += (large_file, beside_parallel, many_values, beside_release)
 BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
 
-if __name__ == "__main__":
+
+def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("names", nargs="*", choices=[[], *BENCHES], default=[])
+    choices = [[], *BENCHES, *work.WORKS, "pools"]
+    parser.add_argument("names", nargs="*", choices=choices, default=[])
     parser.add_argument("--rounds", type=int, default=options.rounds)
     parser.add_argument("--long", action="store_true")
+    parser.add_argument("--machines", type=int, default=4)
+    parser.add_argument("--shrink", type=int, default=1)
+    parser.add_argument("--by", default="comrades,ghosts,parallel")
     parser.parse_args(namespace=options)
     options.tasks *= 5 if options.long else 1
+    usual = BENCHES if options.long else [bench.__name__ for bench in QUICK]
+    names = options.names or [*usual, *work.WORKS, *["pools"] * options.long]
     print("%d x %s, %s" % (os.cpu_count(), platform.machine(), platform.platform()))
-    print("\n| what | median | least .. greatest | floor | ratio |\n|%s" % ("---|" * 5))
-    quick = [bench.__name__ for bench in QUICK]
-    for name in options.names or (BENCHES if options.long else quick):
-        BENCHES[name]()
+    benches = [BENCHES[name] for name in names if name in BENCHES]
+    if benches:
+        print("\n| what | median | least .. greatest | floor | ratio |")
+        print("|" + "---|" * 5)
+    for bench in benches:
+        bench()
+    works = [name for name in names if name in work.WORKS]
+    if works:
+        work.measure(works, options.machines, options.by.split(","), options.shrink)
+    if "pools" in names:
+        print()
+        pools.measure(options.rounds)
+
+
+if __name__ == "__main__":
+    main()

@@ -60,7 +60,6 @@ def test_full_disks_refuse_adds_and_end_tasks_and_lose_nothing_43_44(lab, count)
 
 @pytest.mark.parametrize("how", ["no inodes", "cleaned away"])
 def test_a_disk_that_fails_hands_its_tasks_back_and_says_why(lab, how):
-    """FIELD F23."""
     lan = lab(2, is_up=False)
     bad, good = lan.nodes
     with small_disk(bad, "64m,nr_inodes=200") as disk:
@@ -165,6 +164,70 @@ def test_large_outputs_get_the_room_of_old_ones(lab):
             assert len(node.run("head -c 20000000 /dev/urandom")) == 20000000
             for path in (node.home / "files").iterdir():
                 os.utime(str(path), (0, path.stat().st_mtime - 3600))
+
+
+def new_file(folder, name, megabytes):
+    data = os.urandom(megabytes * 10**6)
+    (folder / name).write_bytes(data)
+    return data
+
+
+@pytest.mark.parametrize("command", ["wc -c <in", "(echo; cat in) >out; wc -c <in"])
+def test_new_inputs_and_results_get_the_room_of_finished_ones(lab, command):
+    lan = lab(1, is_up=False)
+    (node,) = lan.nodes
+    with small_disk(node, "200m"):
+        lan.start()
+        for _ in range(14):
+            new_file(node.directory, "in", 20)
+            assert node.call("leoronic_run", command) == "20000000\n"
+        assert node.ask("doctor")[0] == 0
+
+
+def test_an_add_that_does_not_fit_leaves_the_room_to_the_next_one(lab):
+    lan = lab(1, is_up=False)
+    (node,) = lan.nodes
+    with small_disk(node, "100m"):
+        lan.start()
+        for name in "abcde":
+            new_file(node.directory, name, 30)
+        code, _, err = node.ask("run", "cat a b c d | wc -c")
+        assert code != 0 and b"No space left" in err
+        assert node.call("leoronic_run", "cat d e | wc -c") == "60000000\n"
+
+
+def test_a_comrade_with_a_small_disk_keeps_working_through_a_large_job(lab):
+    lan = lab(3, is_up=False)
+    first, small, _ = lan.nodes
+    for node in lan.nodes:
+        node.env["LEORONIC_CORES"] = "2"
+    with small_disk(small, "100m") as disk:
+        small.directory = disk / "work"  # its tasks write to the same disk
+        small.directory.mkdir()
+        lan.start()
+        names = ["%d.in" % number for number in range(80)]
+        inputs = {name: new_file(first.directory, name, 3) for name in names}
+        command = "sleep 1; head -c 1000000 {} >{.}.out"
+        first.call("leoronic_map", command, "--", *names, timeout=170)
+        for name, data in inputs.items():
+            result = (first.directory / name).with_suffix(".out")
+            assert result.read_bytes() == data[:1000000]
+        assert sum(row["node"] == small.name for row in first.rows()) >= 10
+        assert "takes no tasks" not in small.printed()
+        assert (
+            first.call("leoronic_run", "--on", small.name, "wc -c <0.in") == "3000000\n"
+        )
+
+
+def test_the_doctor_reports_a_disk_before_it_is_full(lab):
+    lan = lab(2, is_up=False)
+    first, small = lan.nodes
+    with small_disk(small, "100m") as disk:
+        lan.start()
+        assert first.ask("doctor")[0] == 0
+        new_file(disk, "filler", 80)
+        code, out, _ = first.ask("doctor")
+        assert code == 1 and b"old2" in out and b"is nearly full" in out
 
 
 USER = 61307  # nobody else's: the limit is one on all processes of a user

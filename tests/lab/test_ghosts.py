@@ -86,7 +86,6 @@ def carried(machine):
 
 
 def test_a_comrade_and_a_ghost_of_one_machine_share_its_cores(lab):
-    """FIELD F16."""
     lan = lab(1, is_up=False)
     (comrade,), ghost = lan.nodes, lan.ghost()
     ghost.prefix = comrade.prefix

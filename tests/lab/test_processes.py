@@ -189,6 +189,7 @@ time.time = _wrong_time
 
 # All copies look at one file each: from when it is there they have slept for an hour.
 SLEPT = """
+import os
 _awake_clock, _slept = time.clock_gettime, [0.0]
 
 def _clock(which):

@@ -12,8 +12,8 @@ from helpers import COOKIE, cpu_of, memory_of, until
 from netlab import NEVER, PORT
 from nodes import at_once, await_component
 
-import net
-from node.discovery import BEACON, HERE
+from node import wire
+from node.beacons import BEACON, HERE
 
 
 def test_two_halves_with_a_thousand_waiting_tasks_each_72(lab):
@@ -94,7 +94,9 @@ def collect(lan, meanwhile, most_mb):
         meanwhile()
         time.sleep(0.2)
     assert done.read_text() == "0\n", (first.directory / "out").read_text()
-    assert memory_of(first.pid) - memory < most_mb
+    grown = memory_of(first.pid) - memory
+    note("the collecting node grows by", "%d MiB" % most_mb, "%.0f MiB" % grown)
+    assert grown < most_mb
 
 
 @pytest.mark.parametrize(
@@ -156,8 +158,8 @@ print(sent)
 def test_ten_thousand_forged_beacons_a_second_keep_nobody_out_and_cost_little_68(lab):
     lan = lab(2)
     stranger, newcomer, node = lan.machine(), lan.machine(), lan.nodes[0]
-    cluster = net.fingerprint(COOKIE.strip().encode())
-    beacon = BEACON.pack(net.MAGIC, HERE, cluster, bytes(8), PORT)
+    cluster = wire.fingerprint(COOKIE.strip().encode())
+    beacon = BEACON.pack(wire.MAGIC, HERE, cluster, bytes(8), PORT)
     words = [beacon.hex(), str(PORT), str(RATE), "%d" % SECONDS]
     command = [*stranger.prefix, sys.executable, "-c", FLOOD, *words]
     flood = subprocess.Popen(command, stdout=subprocess.PIPE)
