@@ -42,6 +42,10 @@ class Adder:
         """Start adding tasks. The list is emptied, which saves 10 MiB for 100,000."""
         self._lists.append(self._add(tasks, wall, then))
 
+    def is_reserved(self, name: str) -> bool:
+        """Return whether a task with this id is in one of the lists."""
+        return name in self._reserved
+
     def step(self) -> None:
         """Advance each list by one slice."""
         for steps in list(self._lists):

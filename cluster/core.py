@@ -269,6 +269,10 @@ class Core(Node):
         self._adder.add(tasks, wall, on_added)
         return adding
 
+    def is_being_added(self, name: str) -> bool:
+        """Return whether a task with this id is on its way into the queue."""
+        return self._adder.is_reserved(name)
+
     def delete(self, keys: Iterable[str], callback: OnAcked | None = None) -> None:
         """Delete tasks, which stops those that are running."""
         keys = [key for key in keys if key in self.queue.records]

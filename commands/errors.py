@@ -35,6 +35,10 @@ class UsageError(CommandError):
     code = 2
 
 
+class IdTaken(UsageError):
+    """Another task has an id that a new one was to get."""
+
+
 class Unreachable(CommandError):
     """This node is a ghost, and it cannot reach a comrade."""
 

@@ -13,7 +13,7 @@ import conditions
 from commands import lookup, reasons, waiting
 from commands.adding.enqueue import add_to_queue
 from commands.call import ANY_NUMBER, Call
-from commands.errors import Refused, invalid_argument, parse_seconds
+from commands.errors import IdTaken, Refused, invalid_argument, parse_seconds
 from commands.output import STDOUT
 from commands.short.verbs import make_tasks
 from node.futures import NEVER
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from cluster.core import Core
 
 CALL_RAISED = 1  # a pool task's exit code when the user's function raised an exception
+RIVAL_S = 0.05  # between two looks at ids that another call is adding
 LOOKS_PER_S = 100000  # at a pool's tasks; a large pool looks at them less often
 
 
@@ -62,15 +63,27 @@ def calls_of(record: Record) -> str:
 
 
 async def _add_missing(call: Call, tasks: list[NewTask]) -> None:
-    names = [task.name for task in tasks]
-    new = [
-        task._replace(needs=task.needs._replace(own_failure=CALL_RAISED))
-        for task in tasks
-        if task.name not in call.core.queue.names
-    ]
-    if new:
-        await add_to_queue(call, new, wait_for_files=False)
-    _follow(call, names)
+    """Add the tasks whose ids are new, and follow all of them.
+
+    Another run of the same script may be adding some of them at this moment. If the
+    pool were refused for that, it would add their calls again under other ids.
+    """
+    core = call.core
+    needs = (task.needs._replace(own_failure=CALL_RAISED) for task in tasks)
+    new = [task._replace(needs=own) for task, own in zip(tasks, needs)]
+    while True:
+        new = [task for task in new if task.name not in core.queue.names]
+        try:
+            if new:
+                await add_to_queue(call, list(new), wait_for_files=False)
+            break
+        except IdTaken:
+            ids = [task.name for task in new]
+            if not any(i in core.queue.names or core.is_being_added(i) for i in ids):
+                raise  # The list has an id twice.
+            while any(map(core.is_being_added, ids)):
+                await call.sleep(RIVAL_S)
+    _follow(call, [task.name for task in tasks])
 
 
 def _follow(call: Call, names: Iterable[str]) -> None:

@@ -383,6 +383,28 @@ def test_what_is_being_added_when_its_caller_goes_is_stopped(desk):
     assert desk.states() == ["deleted"] * 2
 
 
+@pytest.mark.parametrize("error", ["", "No space left on device"])
+def test_two_pools_that_add_the_same_id_at_once_share_its_task(desk, error):
+    desk.disk = "later"
+    words = ["submit", "--name", "p", "--no-send", "--ids"]
+    first = desk.client(*words, "f {}", "--", "a", "b")
+    desk.settle()
+    second = desk.client(*words, "g {}", "--", "b", "c")
+    desk.settle()
+    desk.disk = "at once"
+    desk.written(error)
+    desk.advance(1)
+    assert (first.answer.code, second.answer.code) == (1 if error else 0, 0)
+    expected = ["g b", "g c"] if error else ["f a", "f b", "g c"]
+    assert sorted(record.command for record in desk.records()) == expected
+
+
+def test_a_pool_may_not_give_two_tasks_the_same_id(desk):
+    words = ["pool_add", "--no-send", "f", "{}", "--", "a:1", "a:2"]
+    assert "belongs to another task" in refused(desk, *words)
+    assert not desk.records()
+
+
 def test_a_retry_is_another_task_and_what_waits_waits_for_it(desk):
     desk.end(desk.add("p", ID="p"), 3)
     second = desk.add("q", CONDITIONS="queue:done p")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Mapping
 
 from commands import lookup, reasons
 from commands.call import Call
-from commands.errors import CommandError, Refused, UsageError
+from commands.errors import CommandError, IdTaken, Refused, UsageError
 from commands.wording import amount
 from node.futures import Future, spawn
 from records.keys import is_name
@@ -96,9 +96,7 @@ async def add_to_queue(
         progress.cancel()
     if acked.error:
         is_id_taken = "belongs to another task" in acked.error  # by a concurrent call
-        raise (UsageError if is_id_taken else Refused)(
-            f"nothing was added: {acked.error}"
-        )
+        raise (IdTaken if is_id_taken else Refused)(f"nothing was added: {acked.error}")
     if acked.note and not is_quiet:
         call.err(acked.note)
     call.unwaited.update(acked.keys)
