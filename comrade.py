@@ -55,7 +55,7 @@ from node.version import VERSION
 from roles.machine import Machine
 
 JOIN_S = 0.4  # how long a start listens for other comrades before it is ready
-JOINING_S = 3.0  # ... and how long while it is joining one
+JOINING_S = 3.0  # ... and how long while it is joining one, or measuring its disk
 
 USAGE = """usage: bash leoronic [OPTION | VERB ...]
 
@@ -188,8 +188,10 @@ class Comrade(Machine[Core]):
         self.close()
 
     def _joining_s(self) -> float:
-        """Return how long this start waits for other comrades before it is ready."""
+        """Return how long this start waits before it is ready."""
         core, links = self.core, self.core.members.links
+        if not core.executor.is_measured:
+            return JOINING_S
         if all(i in core.members.members and core.replicas.is_sent(i) for i in links):
             may_come = self.links.beacons is not None or self.links.targets
             return JOIN_S if may_come and not links else 0.0

@@ -136,7 +136,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
         """Do what is due, and tell the user when the clairvoyant changes."""
         due, core = super().tick(), self.core
         place = "%s at %s" % (core.clairvoyant, self.choice.at)
-        if core.clairvoyant and place != self._announced:
+        if core.clairvoyant and core.executor.is_measured and place != self._announced:
             cores = counted(core.executor.offer["cores"], "core")
             memory = format_size(core.executor.offer["memory"])
             what = (self.config.hostname, place, cores, memory)

@@ -121,6 +121,7 @@ class Executor:
         self.is_stopping = False
         self.hindrance = ""  # why the grants received so far must not start
         self.changed: set[str] = set()  # tasks for the next `look`
+        self.is_measured = False  # Until then, it offers no disk space.
         self.check_at = 0.0  # when the last measurement of this machine expires
         self._troubles: dict[str, str] = {}  # a disk -> how it fails, or ''
         self._lacked: dict[str, float] = {}  # digest -> when a grant first needed it
@@ -151,6 +152,7 @@ class Executor:
     def on_found(self, holds: Iterable[str], memory: int | None, disk: int) -> None:
         """Learn which conditions hold here, and what is free (None: all memory)."""
         self._checked, self._asked = self._asked or frozenset(), None
+        self.is_measured = True
         self._owner.turn_by(self._owner.now)
         self.offer["holds"] = clipped(holds)
         self.offer["free_memory"] = None if memory is None else _rounded(memory)

@@ -79,6 +79,22 @@ def test_the_ready_line_names_node_address_cores_memory_and_comrades(node):
     assert abs(row["disk_free"] - free) < free // 2 + (64 << 20) and row["memory_free"]
 
 
+SLOW_DISK = """
+import time
+def free_bytes(directory, _free=free_bytes):
+    time.sleep(1)
+    return _free(directory)
+"""
+
+
+def test_it_is_ready_only_when_it_has_measured_a_slow_disk(new, tmp_path):
+    new.program = copy_program(tmp_path / "program")
+    with open(str(new.program / "node/running/disks.py"), "a") as file:
+        file.write(SLOW_DISK)
+    new.start()
+    assert new.members()["127.0.0.1"]["disk_free"] > 0
+
+
 def test_help_and_version_say_what_is_in_force_and_start_nothing(new):
     new.env.update(LEORONIC_TAGS="has_gpu fast", LEORONIC_MEMORY="512M")
     code, out, err = program(new, "--help")
