@@ -15,14 +15,19 @@ PATIENCE_S = 60.0  # until a test concludes that something hangs; not a measure
 
 
 def until(what, holds, seconds=PATIENCE_S):
-    """Wait until `holds` gives something true, and give it; fail with `what`."""
-    deadline = time.monotonic() + seconds
+    """Wait until `holds` gives something true, and give it; fail with `what`.
+
+    A look often starts a shell. The pauses grow, so that a long wait leaves the
+    processor to the nodes that it waits for.
+    """
+    began = time.monotonic()
     while True:
         found = holds()
         if found:
             return found
-        assert time.monotonic() < deadline, "not within %g s: %s" % (seconds, what)
-        time.sleep(0.02)
+        waited = time.monotonic() - began
+        assert waited < seconds, "not within %g s: %s" % (seconds, what)
+        time.sleep(min(0.02 + waited / 10, 0.25))
 
 
 class Told(list):
