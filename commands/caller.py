@@ -6,6 +6,7 @@ such as <(...), and its keyboard. A verb asks for them with one of these answer 
     I MARK           send your standard input
     F MARK PATH      send this file
     V MARK NAME      send this variable's value
+    D MARK           send the command as typed, and a line of the exported names
     Q MARK TEXT      show this question, and send the line that the user types
     K MARK SECONDS   send the next key, if one is pressed in time
 
@@ -52,8 +53,8 @@ class Level(IntEnum):
 class Caller:
     """What a request says about its client.
 
-    `description` is "TERMINALS SHELL LINES LEVEL STDIN". Older clients send only the
-    first word, or the first three.
+    `description` is "TERMINALS SHELL LINES LEVEL STDIN [=]". Older clients send only
+    the first word, or the first three.
     """
 
     def __init__(
@@ -66,6 +67,7 @@ class Caller:
         self.lines = _screen_size(lines, DEFAULT_LINES)
         # "own": redirected for this very command; "shared": inherited; or "none".
         self.stdin_kind = stdin_kind or "none"
+        self.has_assignments = words[5:] == ["="]  # as in SEED=1 leoronic_run ...
         if level:
             self.level = Level.CURRENT
         else:
@@ -112,6 +114,13 @@ class Caller:
                 chunk = await reply.read()
         return size > 0
 
+    async def environment(self) -> tuple[str, set[str]]:
+        """Return the start of the call as it was typed, and the exported names."""
+        reply = self._ask("D", "", "its variables")
+        text = await _text_of(reply, COMMAND_BYTES_MAX) or ""
+        typed, _, names = text.rpartition("\n")
+        return typed, set(names.split())
+
     async def confirm(self, question: str) -> bool:
         """Ask a yes-or-no question. Anything but "y" or "yes" means no."""
         reply = self._ask("Q", printable(question) + " [y/N]", "the answer")
@@ -130,7 +139,7 @@ class Caller:
                 "Source leoronic_utilities again"
             )
         mark = os.urandom(MARK_BYTES).hex()
-        self._outbox.put_line(kind, f"{mark} {argument}" if kind != "I" else mark)
+        self._outbox.put_line(kind, f"{mark} {argument}" if kind not in "ID" else mark)
         return Reply(self._inbox, mark.encode(), subject)
 
 

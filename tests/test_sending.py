@@ -168,6 +168,54 @@ def test_a_variable_that_only_the_caller_has_is_pointed_out(anywhere):
     assert said("run 'for size in 1; do echo $size; done'") == ""
     assert said("run 'echo \\$size $unset $HOME $RANDOM $1 $π'") == ""
     assert said("run echo '$size'") == ""
+    for use in "${size:-1}", "${#size}", "${size%.x}", "$((2 * size))", "${size[0]}":
+        assert said(f"run 'echo {use}'") == warning
+    assert said("run '((size > 1)) || true'") == warning
+    assert said("run 'for ((size = 0; size < 2; size++)); do echo $size; done'") == ""
+    assert said("run 'echo $(($(echo size | wc -l) + 1))'") == ""
+
+
+def unsent(user, line):
+    """Run a line that succeeds, and return the variables that it is warned about."""
+    code, _, err = user(line)
+    assert code == 0, err
+    return [text.split()[-1] for text in err.splitlines() if "is set here" in text]
+
+
+def test_a_variable_that_is_set_for_the_call_is_pointed_out(anywhere):
+    assert unsent(anywhere, "LC_ALL=C leoronic_run sort /dev/null") == ["LC_ALL"]
+    line = "A='x y' B=$(echo C=1) leoronic_map true -- D=1"
+    assert unsent(anywhere, line) == ["A", "B"]
+    assert unsent(anywhere, "set -eu; A=1 leoronic_add true | cat") == ["A"]
+    assert unsent(anywhere, "A=1 COLUMNS=90 leoronic_run --env A true") == []
+    assert unsent(anywhere, "A=1; leoronic_run true B=2") == []
+    assert unsent(anywhere, "A=$(leoronic_run true)") == []
+
+
+def test_an_exported_variable_that_the_code_reads_is_pointed_out(anywhere):
+    anywhere.write(
+        {
+            "run.sh": "# $NOTE\nN=${N:-1}; OWN=2; echo $N $OWN $PLAIN $HOME\n",
+            "main.py": "import config\n",
+            "config.py": "import os\nos.environ.get('SEED', 1)\n",
+            "other.py": "import os\nos.getenv('OTHER')\n",
+            "Makefile": "OWN = 1\nN ?= 1\nall:\n\t@echo $(N) $(OWN)\n",
+        }
+    )
+    start = "export N=2 SEED=2 OWN=2 NOTE=2 OTHER=2 CFLAGS=-O2; PLAIN=2; leoronic_run "
+    for command, names in {
+        "bash run.sh": ["N"],
+        "python3 main.py": ["SEED"],
+        "--dry-run make": ["N", "CFLAGS"],
+        "bash -c 'echo $N $PLAIN'": ["N"],
+        "python3 -c 'import os; os.getenv(\"SEED\")'": ["SEED"],
+        "--env SEED python3 main.py": [],
+        "'N=3 bash run.sh'": [],
+        "wc run.sh config.py": [],
+    }.items():
+        assert unsent(anywhere, start + command) == names, command
+    err = anywhere(start + "python3 main.py")[2]
+    assert "$SEED is set here and read by config.py, but is not sent." in err
 
 
 def test_one_line_says_what_is_sent_and_left_out(user):

@@ -152,7 +152,6 @@ async def build(
     fields.check_needs(needs._replace(workspace=workspace))
     fields.check_command(values.command)
     await _template(call, values, ())  # refuses a mistake before any file is read
-    await warn_of_unsent(call, values.command, variables)
     is_dry_run, given = "--dry-run" in options, stdin.Stdin()
     if stdin.is_wanted(call, options):
         if is_dry_run:
@@ -185,6 +184,8 @@ async def build(
     builder = Builder(call, values, reading, NewTask("", needs, home=home), recipe)
     try:
         tasks = await builder.first_tasks()
+        by_files = reading.reply.variables_read
+        await warn_of_unsent(call, values.command, variables, by_files)
     except BaseException:
         builder.close()
         raise

@@ -10,11 +10,12 @@ from __future__ import annotations
 import glob
 import os
 from contextlib import suppress
+from itertools import chain, islice
 from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from commands.adding.remote import Json, Site, Unavailable
 from commands.errors import UsageError, invalid_argument
-from commands.short import syntax
+from commands.short import code_variables, syntax
 from commands.short.mentions import Extent, Mention, Mentions, find_mentions
 from commands.short.placeholders import Fields, Template
 from commands.short.scanner import MARKER
@@ -72,6 +73,7 @@ class Reply(NamedTuple):
     size: int  # of all files, in bytes
     small_files: Sequence[str]  # sent only because the command runs code
     versions: Mapping[str, str]  # by path, if the request asked for them
+    variables_read: Mapping[str, str]  # by the code that is sent -> a file that does
 
 
 def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
@@ -100,7 +102,15 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
     small_files = [path for path in plan.small_files if os.path.isfile(tree.full(path))]
     versions = versions if request.wants_versions else {}
     yield Reply(
-        tree.roots, shared, parts, inputs, plan.indexes, size, small_files, versions
+        tree.roots,
+        shared,
+        parts,
+        inputs,
+        plan.indexes,
+        size,
+        small_files,
+        versions,
+        plan.variables_read(),
     )
     yield from batches
 
@@ -174,6 +184,15 @@ class _Plan:
     def shared_part(self) -> Part:
         """Return what every task gets."""
         return _part_of(self._shared, self._shared_wanted)
+
+    def variables_read(self) -> dict[str, str]:
+        """Return the variables that the chosen code reads, each with a file."""
+        if not self._shared.runs_code:
+            return {}
+        own = (path for part in self.parts for path in part.named)
+        named = islice(chain(self._shared.named, own), code_variables.FILES_MAX)
+        command, nearby = self._request.commands[0], sorted(self.small_files)
+        return code_variables.read_by_files(self._tree, command, named, nearby)
 
     def _send(self, path: str) -> None:
         try:

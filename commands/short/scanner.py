@@ -35,6 +35,7 @@ _ENDS_PLAIN = r"""'"\\$`(){}/\ud800-\udbff"""
 _PLAIN = re.compile(rf"(?:(?![?*+@!]\()[^{_ENDS_PLAIN} \t\n;&|<>])*")
 _PLAIN_QUOTED = re.compile(rf"[^{_ENDS_PLAIN}\[\]]*")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_OPERAND = re.compile(r"(?<![\w#])([A-Za-z_][A-Za-z0-9_]*)( ?=(?!=))?")  # in arithmetic
 _PARAMETER = re.compile(r"[#!]?(?:[A-Za-z0-9_]+|[@*#?$!-])?")
 _SUBSCRIPTED = re.compile(r"[A-Za-z_][A-Za-z0-9_]*\[(?=[^\]\n]{0,200}\]\+?=)")
 _BACKQUOTED = re.compile(r"(?:[^`\\]|\\.)*", re.DOTALL)
@@ -90,6 +91,8 @@ class Scanner:
         self.end = len(text)  # is moved in while a part of the text is read
         self.places: dict[str, Place] = {}  # by marker
         self.is_complete = True
+        self.variables_read: dict[str, None] = {}  # an ordered set
+        self.counters: set[str] = set()  # variables that arithmetic assigns to
         self._spots = spots
         self._depth = 0
         self._in_backquotes = False
@@ -176,9 +179,22 @@ class Scanner:
                 elif self.take(closer):
                     depth -= 1
                 else:
-                    self._read_quoted_piece(Quoting.DOUBLE)
+                    piece = self._read_quoted_piece(Quoting.DOUBLE)
+                    if quoting is Quoting.ARITHMETIC:
+                        self._note_operands(piece)
         if depth:
             self.is_complete = False
+
+    def _note_operands(self, arithmetic: str) -> None:
+        for name, assignment in _OPERAND.findall(arithmetic):
+            if assignment:
+                self.counters.add(name)
+            else:
+                self._note_read(name)
+
+    def _note_read(self, name: str) -> None:
+        if _NAME.fullmatch(name):
+            self.variables_read[name] = None
 
     def _read_placeholder(self, quoting: Quoting) -> str:
         """Return the marker of the placeholder that begins here, or ''."""
@@ -247,6 +263,7 @@ class Scanner:
             self.position += 1
         else:
             name = self.match(_NAME)
+            self._note_read(name)
             return "${%s}" % name if name else escape("$")
         return UNKNOWN
 
@@ -269,6 +286,7 @@ class Scanner:
     def _read_parameter(self) -> str:
         """Read ${...} after its opening brace."""
         name = self.match(_PARAMETER)
+        self._note_read(name.lstrip("#!"))
         if self.take("}"):
             return "${%s}" % name if _NAME.fullmatch(name) else UNKNOWN
         if self.take("["):

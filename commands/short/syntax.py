@@ -72,6 +72,8 @@ class Line(NamedTuple):
     places: Mapping[str, Place]  # by marker
     delimiters: list[str]  # of the here-documents whose text is not expanded
     is_complete: bool  # False if a quote or bracket is left open
+    variables_read: list[str]
+    counters: set[str]  # variables that arithmetic assigns to
 
 
 class _Document(NamedTuple):
@@ -91,7 +93,13 @@ def parse(text: str, spots: Mapping[int, Spot] | None = None) -> Line:
     except TooDeep:
         parser.is_complete = False
     return Line(
-        text, parser.commands, parser.places, parser.delimiters, parser.is_complete
+        text,
+        parser.commands,
+        parser.places,
+        parser.delimiters,
+        parser.is_complete,
+        list(parser.variables_read),
+        parser.counters,
     )
 
 

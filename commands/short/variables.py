@@ -1,51 +1,87 @@
 """Warnings about variables that a command reads and only the caller's shell has.
 
-A task would expand them to nothing, and might still succeed.
+A task would find them unset, and might still succeed.
 """
 
 from __future__ import annotations
 
 import re
 from functools import partial
-from typing import Container
+from typing import Container, Mapping
 
 from commands.call import Call
-from commands.short import syntax
+from commands.short import code_variables, programs, syntax
 from commands.short.values import parse_aside
-from commands.short.words import variables_in
+from commands.wording import quoted
 
 ASKED_MAX = 10  # each is a round trip to the caller's shell
+WARNINGS_MAX = 10
+# These are meant for Leoronic's own command.
+_OURS = re.compile(r"LEORONIC_.*|COLUMNS|LINES")
 # Bash, a login or the node sets these for every task.
 _PROVIDED = re.compile(
-    r"[0-9_].*|BASH.*|LEORONIC_.*|LC_.*|LANG|HOME|PATH|PWD|OLDPWD|USER|LOGNAME|SHELL"
+    r"[0-9_].*|BASH.*|LC_.*|LANG|HOME|PATH|PWD|OLDPWD|USER|LOGNAME|SHELL"
     r"|HOSTNAME|HOSTTYPE|OSTYPE|MACHTYPE|E?UID|GROUPS|PPID|S?RANDOM|SECONDS|EPOCH.*"
     r"|LINENO|PIPESTATUS|FUNCNAME|SHLVL|SHELLOPTS|IFS|REPLY|MAPFILE|OPTARG|OPTIND"
-    r"|TERM|TMPDIR|OMP_NUM_THREADS"
+    r"|TERM|TMPDIR|OMP_NUM_THREADS|DISPLAY|XDG_.*|SSH_.*|" + _OURS.pattern
 )
 _SETTERS = frozenset(
-    "declare export getopts let local mapfile printf read readarray readonly".split()
+    "declare env export getopts let local mapfile printf read readarray "
+    "readonly".split()
 )
 
 
-def _read_but_never_set(line: str) -> list[str]:
-    """Return the variables that a line expands and does not seem to set itself."""
-    read: list[str] = []
-    assigned: set[str] = set()
-    for command in syntax.parse(line).commands:
-        read += (name for word in command.all_words for name in variables_in(word))
-        assigned.update(name for name, _ in command.assignments)
-        if _SETTERS.intersection(command.words[:1]):
-            assigned.update(word.partition("=")[0] for word in command.words[1:])
-    names = (name for name in dict.fromkeys(read) if name not in assigned)
-    return [name for name in names if not _PROVIDED.fullmatch(name)]
+class _Use:
+    """The variables of a command line, including the lines that it hands to shells."""
+
+    def __init__(self, text: str) -> None:
+        lines = list(programs.lines_within(syntax.parse(text)))
+        self.expanded = lines[0].variables_read  # by the task's own bash
+        # Other programs see only the variables that are exported.
+        self.inherited = [name for line in lines[1:] for name in line.variables_read]
+        self.assigned = {name for line in lines for name in line.counters}
+        for command in (command for line in lines for command in line.commands):
+            self.assigned.update(name for name, _ in command.assignments)
+            if _SETTERS.intersection(command.words[:1]):
+                self.assigned.update(w.partition("=")[0] for w in command.words[1:])
+            for words in programs.invocations(command.words) if command.words else ():
+                code = programs.inline_code(words) or programs.input_text(command)
+                self.inherited += code_variables.looked_up_in(code or "")
 
 
-async def warn_of_unsent(call: Call, command: str, sent: Container[str]) -> None:
+def _assigned_before(typed: str) -> list[str]:
+    """Return the variables of a call such as SEED=1 leoronic_run ./simulate."""
+    commands = [each for each in syntax.parse(typed).commands if not each.subshells]
+    # In a trap, bash gives the text of the command that was interrupted.
+    calls = [each for each in commands[:1] if "leoronic_" in "".join(each.words[:1])]
+    names = (name for command in calls for name, _ in command.assignments)
+    return [name for name in names if not _OURS.fullmatch(name)]
+
+
+async def warn_of_unsent(
+    call: Call, command: str, sent: Container[str], read_by_files: Mapping[str, str]
+) -> None:
     """Say which of the caller's variables the command reads without being given."""
-    if "$" not in command or not call.caller.can_ask:
+    caller = call.caller
+    if not caller.can_ask:
         return
-    names = await parse_aside(call, command, partial(_read_but_never_set, command))
-    names = [name for name in names if name.isascii() and name not in sent][:ASKED_MAX]
-    for name in names:
-        if await call.caller.has_variable(name):
-            call.err(f"${name} is set here, but is not sent. Add: --env {name}")
+    may_read = read_by_files or re.search(r"\$|\(\(|env|ENV", command)
+    use = await parse_aside(call, command, partial(_Use, command if may_read else ""))
+
+    def is_lacking(name: str) -> bool:
+        return not (name in sent or name in use.assigned or _PROVIDED.fullmatch(name))
+
+    unsent: dict[str, str] = {}  # with the file that reads it, if there is one
+    for name in list(filter(is_lacking, use.expanded))[:ASKED_MAX]:
+        if await caller.has_variable(name):
+            unsent[name] = ""
+    readers = {**read_by_files, **dict.fromkeys(use.inherited, "")}
+    if caller.has_assignments or any(map(is_lacking, readers)):
+        typed, exported = await caller.environment()
+        unsent.update((n, "") for n in _assigned_before(typed) if n not in sent)
+        for name in filter(is_lacking, readers):
+            if name in exported:
+                unsent.setdefault(name, readers[name])
+    for name, path in list(unsent.items())[:WARNINGS_MAX]:
+        where = f" and read by {quoted(path)}" if path else ""
+        call.err(f"${name} is set here{where}, but is not sent. Add: --env {name}")

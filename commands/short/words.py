@@ -76,7 +76,7 @@ def _as_glob(token: str) -> str:
     return token
 
 
-def variables_in(word: str) -> list[str]:
+def _variables_in(word: str) -> list[str]:
     """Return the names of the variables that a word expands."""
     return [name for name in _VARIABLE.findall(word) if name]
 
@@ -91,7 +91,7 @@ def expand(word: str, variables: Mapping[str, Sequence[str]], most: int) -> list
         if expanded == alternatives:
             break
         alternatives = expanded
-    for name in dict.fromkeys(variables_in(word)):
+    for name in dict.fromkeys(_variables_in(word)):
         values = variables.get(name, ())
         is_few = len(alternatives) * len(values) <= most
         alternatives = _substitute(alternatives, name, values if is_few else ())
