@@ -338,8 +338,9 @@ def test_no_more_runs_at_once_than_the_node_has(node):
         ({"memory": "30M"}, 2),
     ):
         node.add(GATE, concurrency="false")
+        meet = f"until [ $(grep -c begin log) -ge {most} ]; do sleep 0.02; done"
         for _ in range(4):
-            node.add("echo begin >>log; sleep 0.2; echo end >>log", **needs)
+            node.add(f"echo begin >>log; {meet}; sleep 0.2; echo end >>log", **needs)
         open_gate(node)
         assert node.wait() == 0
         words = text_in(node, "log").split()
