@@ -6,7 +6,7 @@ the output is a content that any holder can supply. One offset covers both.
 
 from __future__ import annotations
 
-from typing import Sequence, Tuple
+from typing import Callable, Sequence, Tuple
 
 from commands.call import Call
 from commands.errors import Refused
@@ -20,6 +20,7 @@ Streams = Sequence[Tuple[str, str]]
 STDOUT: Streams = (("out", "O"),)
 STDERR_AS_DATA: Streams = (("err", "O"),)
 BOTH: Streams = (("out", "O"), ("err", "R"))
+OnStderr = Callable[[bytes], None]  # is shown each piece that is printed
 
 ANSWER_S = 5.0  # a working node sends a piece within this time, even at 26 kbit/s
 # A running task is asked for new output at intervals that double between these two.
@@ -30,10 +31,16 @@ UNKNOWN_SIZE = -1
 class OutputPrinter:
     """Prints one task's output piece by piece, and continues with its next run."""
 
-    def __init__(self, call: Call, record: Record, streams: Streams) -> None:
+    def __init__(
+        self,
+        call: Call,
+        record: Record,
+        streams: Streams,
+        on_stderr: OnStderr | None = None,
+    ) -> None:
         self.is_caught_up = False  # everything printed so far has been passed on
         self.is_complete = False  # and the run that counts has ended
-        self._call, self._streams = call, streams
+        self._call, self._streams, self._on_stderr = call, streams, on_stderr
         self._run_key = record.telling_run() or ""
         self._offsets = {which: 0 for which, _ in streams}
         # Most tasks of a map end before the first poll, which spares their workers.
@@ -71,6 +78,8 @@ class OutputPrinter:
                 self._call, record, self._run_key, which, offset
             )
             self._call.raw(data, kind)
+            if data and which == "err" and self._on_stderr is not None:
+                self._on_stderr(data)
             self._offsets[which] += len(data)
             has_printed |= bool(data)
             self.is_caught_up &= self._offsets[which] == size

@@ -6,7 +6,7 @@ from commands import lookup, output, reasons
 from commands.call import ANY_NUMBER, Call
 from commands.errors import TIMED_OUT, parse_seconds
 from commands.lookup import is_awaited, title
-from commands.output import OutputPrinter, Streams
+from commands.output import OnStderr, OutputPrinter, Streams
 from commands.progress import Progress
 from commands.wording import counted
 from node.files.report import split_report
@@ -109,7 +109,11 @@ async def _split_off_retried(
 
 
 async def attend(
-    call: Call, remaining: list[Record], streams: Streams, until: float = NEVER
+    call: Call,
+    remaining: list[Record],
+    streams: Streams,
+    until: float = NEVER,
+    on_stderr: OnStderr | None = None,
 ) -> list[Record]:
     """Wait until tasks have finished and any results due here have been delivered.
 
@@ -132,7 +136,7 @@ async def attend(
         if record.state is not State.DONE or record.is_away:  # More may be known now.
             record = core.queue.records.get(record.key, record)
         is_finished = not is_awaited(core, record)
-        printer = printer or OutputPrinter(call, record, streams)
+        printer = printer or OutputPrinter(call, record, streams, on_stderr)
         has_printed = await printer.print_more(record)
         is_unchanged = version == core.queue.version
         is_all_printed = printer.is_complete or (is_unchanged and not has_printed)

@@ -84,6 +84,11 @@ def omitted(top, command):
         ("ffmpeg -i p%d.dat", "p1.dat p2.dat"),
         ("python3 -c 'print(open(\"a.txt\").read())'", "a.txt"),
         ("python3 --version; bash -c date", ""),
+        ("python3 -c 'import sys; open(sys.argv[1]).read()' a.txt", "a.txt"),
+        ("cat ${f:-a}.txt ${g:?c.csv}", "a.txt b.txt"),
+        ("f=b; cat ${f:-p1.dat}", "p1.dat"),
+        ("x='*'; printf '%s %d\\n' a 1 | xargs -I{} echo {}", ""),
+        ("!(cat a.txt)", "a.txt"),
     ],
 )
 def test_a_task_gets_what_its_command_names(tmp_path, command, expected):

@@ -218,6 +218,23 @@ def test_an_exported_variable_that_the_code_reads_is_pointed_out(anywhere):
     assert "$SEED is set here and read by config.py, but is not sent." in err
 
 
+def test_a_task_that_succeeds_without_a_file_from_here_is_pointed_out(anywhere):
+    anywhere.write({"a.txt": "1\n"})
+    hint = "leoronic: the result may be wrong: a.txt was not sent. Add: --send a.txt\n"
+    line = "'echo txt.a | rev | xargs cat | wc -l'"
+    for call in f"run {line}", f"map {line}'; : {{}}' -- 1 2":
+        code, _, err = anywhere("leoronic_" + call)
+        assert code == 0 and err.endswith(hint), err
+    assert anywhere.ok(f"leoronic_run --send a.txt {line}") == "1\n"
+    for other in (
+        "cat nowhere | wc",
+        "cat new || echo 1 >new",
+        "rm a.txt; cat a.txt | wc",
+    ):
+        code, _, err = anywhere(f"leoronic_run '{other}'")
+        assert code == 0 and "No such file" in err and "may be wrong" not in err
+
+
 def test_one_line_says_what_is_sent_and_left_out(user):
     user.write({"main.py": "print(open('big').read(3))", "util.py": "", "in": "12"})
     user.write({"big": "x" * 2_000_000})

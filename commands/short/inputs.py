@@ -8,7 +8,9 @@ rest is looked up for each row.
 from __future__ import annotations
 
 import glob
+import math
 import os
+import time
 from contextlib import suppress
 from itertools import chain, islice
 from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
@@ -20,7 +22,7 @@ from commands.short.mentions import Extent, Mention, Mentions, find_mentions
 from commands.short.placeholders import Fields, Template
 from commands.short.scanner import MARKER
 from commands.short.selection import Choice, Omission, Reason, Selector
-from commands.short.tree import Outside, Tree
+from commands.short.tree import SHELL_OPTIONS, Outside, Tree
 from commands.wording import quoted
 from node.files.snapshot import Inputs, Snapshot
 from records.record import File, Layer
@@ -143,15 +145,19 @@ def _parse_part(fields: Json) -> Part:
 
 
 def existing_paths(site: Site, request: Json) -> Json:
-    """A job: of some paths, map those that exist in a directory to their plain form."""
-    directory, paths = request
-    existing = {}
+    """A job: of some paths, map those that exist in a directory to their plain form.
+
+    If `age_s` is given, only what has not changed for so many seconds counts.
+    """
+    directory, paths, age_s = request
+    existing, before = {}, time.time() - age_s if age_s else math.inf
     with suppress(OSError):
         tree = Tree(directory, site.is_protected)
         for path in paths:
             with suppress(Outside):
                 location = tree.locate(path)
-                if location.status is not None and location.path:
+                status = location.status
+                if status is not None and status.st_ctime <= before and location.path:
                     existing[path] = location.path
     return existing
 
@@ -161,8 +167,8 @@ class _Plan:
 
     def __init__(self, request: Request, tree: Tree) -> None:
         self._request, self._tree = request, tree
-        has_globstar = any("globstar" in command for command in request.commands)
-        self._selector = Selector(tree, has_globstar)
+        options = [o for o in SHELL_OPTIONS if any(o in c for c in request.commands)]
+        self._selector = Selector(tree, options)
         self._shared = Choice()
         self._shared_wanted: list[str] | None = []
         self.parts: dict[Part, int] = {}

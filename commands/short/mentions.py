@@ -29,6 +29,11 @@ _IMPORT = re.compile(
     r"(?:\bimport|\bfrom|\brequire|\buse)[ (]+['\"./]*(\w+(?:, *\w+)*)"
 )
 _LISTS_FILES = re.compile(r"glob|listdir|scandir|iterdir|walk|readdir|list\.files")
+# A call such as open("part" + n), open(f"part{n}") or exists(join(a, b)).
+_BUILDS_PATH = re.compile(
+    r"(?:open|exists|isfile|load\w{0,9}|read_\w{1,9}|Path)\("
+    r"""(?:f['"]|[\w.]{0,20}join\(|(?:'[^']{0,200}'|"[^"]{0,200}"|\w{1,40}) ?[+%])"""
+)
 _MODULE_SUFFIXES = ("", ".py", ".pm", ".rb", ".js", ".lua")
 
 
@@ -74,6 +79,22 @@ def fragments(text: str) -> list[str]:
     return [piece for piece in pieces if piece.strip("./") and piece != text]
 
 
+def _changing_variables(line: syntax.Line) -> set[str]:
+    """Return the variables that a loop may advance, as in i=$((i + 1)) or ((i++))."""
+    names = set(line.counters)
+    assigned: set[str] = set()
+    for command in line.commands:
+        for name, value in command.assignments:
+            if name in assigned and UNKNOWN in value:
+                names.add(name)
+        assigned.update(name for name, _ in command.assignments)
+    return names
+
+
+def _unquoted_wildcards(word: str) -> str:
+    return re.sub(r"\\([*?])", r"\1", word)
+
+
 class _Reader:
     def __init__(self, variables: Mapping[str, str]) -> None:
         self.paths: dict[Mention, None] = {}
@@ -88,6 +109,8 @@ class _Reader:
         """Read a line that starts in one of `directories`."""
         # For each subshell, the directories that cd has led to, the latest last.
         history: dict[tuple[int, ...], list[list[str]]] = {(): [directories]}
+        for name in _changing_variables(line):
+            self._variables.setdefault(name, []).append(UNKNOWN)
         for command in line.commands:
             shell = command.subshells
             while shell not in history:
@@ -124,6 +147,8 @@ class _Reader:
             return
         self.reads_lists |= programs.takes_names_from_data(command.words)
         invocations = list(programs.invocations(command.words))
+        for word in programs.words_completed_by_xargs(command.words):
+            self._add(word, Mention("", Extent.GUESS))
         for words in invocations:
             self._read_program(words, command)
         for word in command.words[: len(command.words) - len(invocations[0])]:
@@ -141,6 +166,8 @@ class _Reader:
                 extent = Extent.ENTRY if literal(piece) == "." else Extent.WHOLE
                 self._add(piece, Mention("", extent, is_code=is_code))
             self._add_fragments(value)
+            if re.search(r"[\w.]", value):  # As $name, it is a glob after all.
+                self._add(_unquoted_wildcards(value), Mention("", Extent.GUESS))
 
     def _read_program(self, words: Sequence[str], command: syntax.Command) -> None:
         """Note whether a program runs code from here, or reads the directory."""
@@ -151,7 +178,7 @@ class _Reader:
         program = programs.program_of(words[0])
         if programs.is_only_asking(words):
             return
-        if program in programs.BUILD_TOOLS:
+        if program in programs.BUILD_TOOLS or programs.is_awk_opening_files(words):
             self.runs_code = True
         elif program in programs.INTERPRETERS:
             self._read_interpreter(words, command)
@@ -166,7 +193,7 @@ class _Reader:
         elif code is None:
             self.runs_code = True
         elif programs.program_of(words[0]) not in programs.SHELLS:
-            self.runs_code |= _LISTS_FILES.search(code) is not None
+            self.runs_code |= any(p.search(code) for p in (_LISTS_FILES, _BUILDS_PATH))
             for names in _IMPORT.findall(code):
                 for name in names.split(","):
                     for suffix in _MODULE_SUFFIXES:
@@ -189,8 +216,11 @@ class _Reader:
             extent = _extent_of(program, words, index)
             self._add_word(word, extent, is_code_if_source=is_code_if_source)
             self._add_parts(word)
+            if program == "printf" and "%" in word:
+                for piece in re.split(r"\s|\\\\[nt0]", word):
+                    self._add(re.sub(r"%[\d.]*[dis]", UNKNOWN, piece), Mention(""))
             if has_own_globs:
-                self._add(re.sub(r"\\([*?])", r"\1", word), Mention("", Extent.ENTRY))
+                self._add(_unquoted_wildcards(word), Mention("", Extent.ENTRY))
 
     def _add_parts(self, word: str) -> None:
         """Add the paths in --option=PATH, if=PATH, -IPATH and longer texts."""
@@ -234,6 +264,8 @@ class _Reader:
 
     def _anchored(self, word: str) -> Iterator[str]:
         """Yield a word as seen from the caller's directory."""
+        if word.startswith("~+/"):
+            word = word[3:]
         if word.startswith(("/", "~")) or self._expanded >= EXPANDED_CHARS_MAX:
             yield word
             return

@@ -12,7 +12,7 @@ import re
 from typing import Iterator, Sequence
 
 from commands.short import syntax
-from commands.short.scanner import MARKER, Spot
+from commands.short.scanner import MARKER, UNKNOWN, Spot, escape
 from commands.short.words import literal
 
 SCRIPTS_MAX = 4  # levels of bash -c within bash -c
@@ -70,6 +70,7 @@ _INLINE_OPTION = {
     "perl": "-[a-z0-9]*[eE]",
     "php": "-r",
 }
+_AWK_OPENS = re.compile(r'\bgetline[ \w]{0,40}< ?[^" ]|\bsystem ?\(|\| ?getline')
 _LIST_OPTION = re.compile(
     r"--files0?-from.*|--check|--input-file.*|--from-file.*|concat|-@|@.+"
 )
@@ -173,7 +174,8 @@ def reads_current_directory(words: Sequence[str]) -> bool:
     if is_only_asking(words):
         return False
     if program in ("ls", "dir", "du", "tree"):
-        return all(word.isdigit() for word in operands(words))
+        rest = [word for before, word in zip(words, words[1:]) if before != "-I"]
+        return all(word.isdigit() for word in operands([program, *rest]))
     if program == "find":
         return len(words) == 1 or re.match(r"[!(]|-\w\w", words[1]) is not None
     if program in ("grep", "egrep", "fgrep"):
@@ -196,11 +198,32 @@ def takes_names_from_data(words: Sequence[str]) -> bool:
     return any(_LIST_OPTION.fullmatch(word) for word in words[1:])
 
 
+def words_completed_by_xargs(words: Sequence[str]) -> list[str]:
+    """Return the arguments after xargs -I TEXT that have TEXT in them, as unknown."""
+    if "xargs" not in map(program_of, words[:4]):
+        return []
+    for index, (word, following) in enumerate(zip(words, words[1:])):
+        if word.startswith(("-I", "-i")):
+            text = literal(word[2:] or (following if word == "-I" else "{}"))
+            later = (literal(each) for each in words[index + 1 :])
+            split = (each.split(text) for each in later if text and text in each)
+            return [UNKNOWN.join(map(escape, pieces)) for pieces in split]
+    return []
+
+
+def is_awk_opening_files(words: Sequence[str]) -> bool:
+    """Return whether an awk program reads files whose names it computes."""
+    is_awk = program_of(words[0]) in ("awk", "gawk", "mawk")
+    return is_awk and any(_AWK_OPENS.search(literal(word)) for word in words[1:])
+
+
 def expands_patterns_itself(words: Sequence[str]) -> bool:
     """Return whether a program treats even a quoted * as a glob."""
     program = program_of(words[0])
     is_magick = program in ("convert", "magick", "mogrify", "montage", "identify")
-    return is_magick or (program == "ffmpeg" and "glob" in words)
+    return (
+        is_magick or program == "compgen" or (program == "ffmpeg" and "glob" in words)
+    )
 
 
 def changes_directory(words: Sequence[str]) -> bool:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import re
 import shlex
+from itertools import islice
 from typing import Iterable, Iterator, Sequence
 
 from commands.adding import remote
@@ -15,6 +18,8 @@ from commands.wording import amount, counted, listed
 from node.terminal import printable
 
 NAMES_SHOWN = 3
+COMPLAINTS_MAX, COMPLAINT_BYTES_MAX = 20, 5000
+_MISSING = re.compile(rb"No such file|[Cc]an(?:not|'t) open")
 WORDS_TRIED_MAX = 200  # of the last error messages of failed tasks
 
 
@@ -63,6 +68,30 @@ def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
         yield f"{listed(paths, NAMES_SHOWN)} ({reason.value}{advice})"
 
 
+class Complaints:
+    """The lines of tasks' stderr which say that a file is missing."""
+
+    def __init__(self, began: float) -> None:
+        self.began = began  # when the call began, by the core's clock
+        self.lines: list[str] = []
+
+    def read(self, stderr: bytes) -> None:
+        """Look through a piece of a task's stderr."""
+        if len(self.lines) < COMPLAINTS_MAX and _MISSING.search(stderr):
+            lines = islice(filter(_MISSING.search, stderr.splitlines()), COMPLAINTS_MAX)
+            self.lines += (os.fsdecode(line[:COMPLAINT_BYTES_MAX]) for line in lines)
+
+
+async def success_hint(call: Call, reply: Reply, complaints: Complaints) -> str:
+    """Return what to add if tasks succeeded although they missed a file, or ''.
+
+    A pipeline such as `cat "$f" | wc -l` does that.
+    """
+    age_s = call.core.now - complaints.began  # A newer file may be a result.
+    hint = await _unsent_hint(call, call.cwd, reply, complaints.lines, age_s)
+    return hint and "the result may be wrong: " + hint
+
+
 async def failure_hint(
     call: Call, directory: str, reply: Reply, causes: Iterable[str]
 ) -> str:
@@ -70,21 +99,10 @@ async def failure_hint(
 
     `causes` are their last error messages, which often name the file.
     """
-    sent = {path for part in _parts(reply) for path in part.paths}
+    hint = await _unsent_hint(call, directory, reply, causes)
+    if hint:
+        return hint
     left_out = omissions(reply)
-    words = [w.rstrip(".") for cause in causes for w in fragments(_plain_quotes(cause))]
-    candidates = list(dict.fromkeys(words))[:WORDS_TRIED_MAX]
-    existing: dict[str, str] = {}
-    try:
-        if candidates:
-            request = [directory, candidates]
-            existing = await remote.run_job(call, call.ghost, existing_paths, request)
-    except CommandError:
-        pass  # The hint is optional; the failure itself has been reported.
-    unsent = [path for path in dict.fromkeys(existing.values()) if path not in sent]
-    if unsent:
-        verb = "was" if len(unsent) == 1 else "were"
-        return f"{listed(unsent, NAMES_SHOWN)} {verb} not sent. Add: {_options(unsent)}"
     sendable = [each.path for each in left_out if each.reason.can_be_sent]
     if sendable:
         return f"if it needed something that was left out, add: {_options(sendable)}"
@@ -95,6 +113,30 @@ async def failure_hint(
             "Run it from a directory that contains them, or link to them from here"
         )
     return ""
+
+
+async def _unsent_hint(
+    call: Call,
+    directory: str,
+    reply: Reply,
+    errors: Iterable[str],
+    age_s: float | None = None,
+) -> str:
+    """Name the files in error messages that are here and were not sent, or give ''."""
+    words = [w.rstrip(".") for error in errors for w in fragments(_plain_quotes(error))]
+    if not words:
+        return ""
+    request = [directory, list(dict.fromkeys(words))[:WORDS_TRIED_MAX], age_s]
+    try:
+        existing = await remote.run_job(call, call.ghost, existing_paths, request)
+    except CommandError:
+        return ""  # The hint is optional; the error itself has been shown.
+    sent = {path for part in _parts(reply) for path in part.paths}
+    unsent = [path for path in dict.fromkeys(existing.values()) if path not in sent]
+    if not unsent:
+        return ""
+    verb = "was" if len(unsent) == 1 else "were"
+    return f"{listed(unsent, NAMES_SHOWN)} {verb} not sent. Add: {_options(unsent)}"
 
 
 def _plain_quotes(message: str) -> str:

@@ -166,7 +166,7 @@ class _Comparison:
         if not paths:
             return {}
         call = self._call
-        request = [call.cwd, paths]
+        request = [call.cwd, paths, None]
         here = await remote.run_job(call, call.ghost, existing_paths, request)
         gone = {
             row: [p for p in each if p not in here] for row, each in results.items()

@@ -35,10 +35,17 @@ _ENDS_PLAIN = r"""'"\\$`(){}/\ud800-\udbff"""
 _PLAIN = re.compile(rf"(?:(?![?*+@!]\()[^{_ENDS_PLAIN} \t\n;&|<>])*")
 _PLAIN_QUOTED = re.compile(rf"[^{_ENDS_PLAIN}\[\]]*")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-_OPERAND = re.compile(r"(?<![\w#])([A-Za-z_][A-Za-z0-9_]*)( ?=(?!=))?")  # in arithmetic
+_OPERAND = re.compile(
+    r"(?<![\w#])([A-Za-z_][A-Za-z0-9_]*)( ?(?:[-+*/]?=(?!=)|\+\+|--))?"
+)
+_DEFAULT = re.compile(r":?[-=+]")
+# Without blanks or operators, it stays one word if an inner shell reads it again.
+_SIMPLE_DEFAULT = re.compile(r"(?:[\w./*?+-]|\$\{\w*\}){1,200}")
+_PWD = re.compile(r"\$\(pwd(?: -[LP])?\)|`pwd`")
 _PARAMETER = re.compile(r"[#!]?(?:[A-Za-z0-9_]+|[@*#?$!-])?")
 _SUBSCRIPTED = re.compile(r"[A-Za-z_][A-Za-z0-9_]*\[(?=[^\]\n]{0,200}\]\+?=)")
 _BACKQUOTED = re.compile(r"(?:[^`\\]|\\.)*", re.DOTALL)
+_EXTENDED_GLOBS = ("?(", "*(", "+(", "@(", "!(")
 _ANSI_ESCAPES = {"n": "\n", "t": "\t", "r": "\r"}
 
 
@@ -80,6 +87,13 @@ class TooDeep(Exception):
 def escape(text: str) -> str:
     """Return the normal form of quoted text."""
     return _SPECIAL.sub(r"\\\g<0>", text)
+
+
+def _either(name: str, default: str) -> str:
+    """Return the normal form of ${name:-default}, as two alternatives."""
+    if not _SIMPLE_DEFAULT.fullmatch(default):
+        return UNKNOWN
+    return "{%s,%s}" % ("${%s}" % name if _NAME.fullmatch(name) else UNKNOWN, default)
 
 
 class Scanner:
@@ -139,7 +153,7 @@ class Scanner:
         self._depth -= 1
         self._evaluated = outer
 
-    def read_word(self) -> str:
+    def read_word(self, is_argument: bool = False) -> str:
         """Read up to the next unquoted blank or operator."""
         pieces = [self.match(_SUBSCRIPTED)]
         if pieces[0]:
@@ -148,7 +162,7 @@ class Scanner:
             if self.take("<(") or self.take(">("):
                 self._read_substitution()
                 pieces.append("/dev/fd/63")
-            elif self.peek(2) in ("?(", "*(", "+(", "@(", "!(") and any(pieces):
+            elif self.peek(2) in _EXTENDED_GLOBS and (is_argument or any(pieces)):
                 self.position += 2
                 self._read_extended_glob()
                 pieces.append("*")
@@ -246,6 +260,8 @@ class Scanner:
 
     def _read_expansion(self) -> str:
         """Read what begins with $ or a backquote; return '' if nothing does."""
+        if self.match(_PWD):
+            return "${PWD}"
         if self.take("`"):
             self._read_backquotes()
         elif not self.take("$"):
@@ -293,16 +309,18 @@ class Scanner:
             self.read_expression("[", "]", Quoting.EVALUATED)
         is_slice = self.peek() == ":" and self.peek(2)[1:] not in "-=?+"
         evaluated = Quoting.ARITHMETIC if is_slice else None
+        has_default = bool(name and self.match(_DEFAULT))
+        pieces: list[str] = []
         with self.nested(self._evaluated or evaluated if name else Quoting.EVALUATED):
             while self.position < self.end:
                 if self.take("}"):
-                    return UNKNOWN
+                    return _either(name, "".join(pieces)) if has_default else UNKNOWN
                 if self.take("'"):
                     # Whether these quote anything depends on the quotes around them.
                     with self.nested(Quoting.EVALUATED):
-                        self.read_quoted(Quoting.SINGLE, "'")
+                        pieces.append(self.read_quoted(Quoting.SINGLE, "'"))
                 else:
-                    self._read_bare(Quoting.PARAMETER)
+                    pieces.append(self._read_bare(Quoting.PARAMETER))
         self.is_complete = False
         return UNKNOWN
 

@@ -97,9 +97,9 @@ class _TooLarge(Exception):
 class Selector:
     """Applies the rules to one tree."""
 
-    def __init__(self, tree: Tree, has_globstar: bool = False) -> None:
+    def __init__(self, tree: Tree, shell_options: Collection[str] = ()) -> None:
         self.tree = tree
-        self._has_globstar = has_globstar
+        self._shell_options = shell_options
         self._forced: list[str] = []  # the directories of --send
         self._walked: dict[str, Choice] = {}  # by directory
 
@@ -147,7 +147,7 @@ class Selector:
         return not _SYSTEM.fullmatch(path) and os.path.exists(os.path.expanduser(path))
 
     def _add_matches(self, choice: Choice, mention: Mention) -> None:
-        paths = self.tree.glob(mention.path, self._has_globstar)
+        paths = self.tree.glob(mention.path, self._shell_options)
         matches = [self.tree.locate(path) for path in paths]
         if mention.extent is Extent.GUESS:
             size = sum(match.size for match in matches)

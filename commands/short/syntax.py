@@ -17,6 +17,7 @@ _BLANKS = re.compile(r"(?:[ \t]|\\\n)+")
 _REDIRECTION = re.compile(r"&>>?|[0-9]{0,4}(?:<<<|<<-?|<[&>]|>[>&|]|[<>](?!\())")
 _OPERATOR = re.compile(r";;&?|;&|&&|\|[|&]?|[;&]")
 _ASSIGNMENT = re.compile(r"([A-Za-z_][A-Za-z0-9_]*)(?:\[.*?\])?\+?=")
+_KEY = re.compile(r"^\[[^]]*\]=")  # of an item of an array
 _TEST_OPERATOR = re.compile(r"[\n&|()<>]+")
 # After these reserved words the next word is still the start of a command.
 _TRANSPARENT = frozenset("! { } if then elif else fi do done coproc".split())
@@ -182,7 +183,7 @@ class _Parser(Scanner):
                 self._read_subshell(")")
             command.words.clear()  # A word before it was the name of a function.
         elif command.words:
-            command.words.append(self.read_word())
+            command.words.append(self.read_word(is_argument=True))
         else:
             return self._read_first_word(command)
         return None
@@ -223,7 +224,7 @@ class _Parser(Scanner):
         while True:
             self._skip_blanks()
             start = self.position
-            word = self.read_word()
+            word = self.read_word(is_argument=not last)
             if self.position == start:
                 if not self.match(skipped):
                     return words
@@ -235,7 +236,8 @@ class _Parser(Scanner):
     def _read_assignment(self, command: Command, name: str, value: str) -> None:
         values = [value]
         if not value and self.take("("):
-            values = self._read_words(skipped=re.compile("\n"))
+            words = self._read_words(skipped=re.compile("\n"))
+            values = [_KEY.sub("", word) for word in words]
             self.is_complete &= self.take(")")
         command.assignments += [(name, value) for value in values]
 

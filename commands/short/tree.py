@@ -16,11 +16,13 @@ import stat
 from collections import deque
 from contextlib import suppress
 from fnmatch import filter as filter_names
-from typing import Callable, Iterator, NamedTuple
+from fnmatch import fnmatchcase
+from typing import Callable, Container, Iterator, NamedTuple
 
 LINK_HOPS_MAX = 40  # as in Linux
 # Workspaces and unfinished transfers, where a node works in the caller's directory.
 _TRANSIENT = re.compile(r"leoronic-[0-9a-f]{12}|\.leoronic[-_]")
+SHELL_OPTIONS = ("dotglob", "globstar", "nocaseglob")  # that widen a glob
 _WILDCARD = re.compile(r"[*?\[]")
 
 
@@ -183,38 +185,45 @@ class Tree:
             self._listings[directory] = [n for n in names if not _TRANSIENT.match(n)]
         return self._listings[directory]
 
-    def glob(self, pattern: str, has_globstar: bool = False) -> list[str]:
+    def glob(self, pattern: str, options: Container[str] = ()) -> list[str]:
         """Return the paths that an fnmatch pattern matches, as bash would.
 
+        `options` are those of SHELL_OPTIONS that are set.
         Raises Outside.
         """
         paths = [""]
         for part in self.relative(pattern).split("/"):
             if part == ".." and paths == [""]:
                 raise Outside
-            if part == "**" and has_globstar:
-                paths = [below for path in paths for below in self._recurse(path)]
+            if part == "**" and "globstar" in options:
+                paths = [p for path in paths for p in self._recurse(path, options)]
             elif _WILDCARD.search(part):
-                paths = [match for path in paths for match in self._match(path, part)]
+                paths = [p for path in paths for p in self._match(path, part, options)]
             elif part not in ("", "."):
                 paths = [join(path, part) for path in paths]
         if pattern.endswith("/"):
             paths = [path for path in paths if os.path.isdir(self.full(path))]
         return paths
 
-    def _match(self, directory: str, pattern: str) -> list[str]:
+    def _match(
+        self, directory: str, pattern: str, options: Container[str]
+    ) -> list[str]:
         try:
-            names = filter_names(self._listing(directory), pattern)
+            names = self._listing(directory)
+            if "nocaseglob" in options:
+                names = [n for n in names if fnmatchcase(n.lower(), pattern.lower())]
+            else:
+                names = filter_names(names, pattern)
         except (OSError, ValueError, re.error):
             return []
-        shows_hidden = pattern.startswith(".")
+        shows_hidden = pattern.startswith(".") or "dotglob" in options
         return [join(directory, n) for n in names if shows_hidden or n[0] != "."]
 
-    def _recurse(self, directory: str) -> Iterator[str]:
+    def _recurse(self, directory: str, options: Container[str]) -> Iterator[str]:
         pending = [directory]
         while pending:
             path = pending.pop()
             yield path
             status = self._lstat(path)
             if status is not None and stat.S_ISDIR(status.st_mode):
-                pending += self._match(path, "*")
+                pending += self._match(path, "*", options)

@@ -59,16 +59,18 @@ async def run(call: Call) -> int:
         return 0
     if "--everywhere" in options:
         return await run_everywhere(call, built.tasks[0])
+    complaints = report.Complaints(call.core.now)
     (record,) = await add_to_queue(
         call, built.tasks, wait_for_files=False, is_tied=True
     )
     try:
-        problems = await waiting.attend(call, [record], BOTH)
+        problems = await waiting.attend(call, [record], BOTH, on_stderr=complaints.read)
     except (Cancelled, Refused):  # The caller has left, or the task can never start.
         call.core.delete([record.key])
         raise
     call.forget([record.key])
     if not problems:
+        _say(call, await report.success_hint(call, built.reply, complaints))
         return 0
     (record,) = problems
     detail = reasons.detail(record)
@@ -171,6 +173,7 @@ async def _run_job(
     built.tasks.clear()
     waits = "--no-wait" not in options
     added: list[Record] = []
+    complaints = report.Complaints(call.core.now)
     if built.rest is not None:
         added = await growing.add_while_reading(call, new, built.rest)
         count = len(added)
@@ -190,10 +193,12 @@ async def _run_job(
     keys = [record.key for record in (*added, *continuation.reused.values())]
     keys += [record.key for record in continuation.replaced.values()]
     del added
-    problems = await waiting.attend(call, records, BOTH)
+    problems = await waiting.attend(call, records, BOTH, on_stderr=complaints.read)
     call.forget(keys)
     code = reasons.report(call, [reasons.ending(record) for record in problems])
     await _hint(call, built.reply, problems)
+    if not problems:
+        _say(call, await report.success_hint(call, built.reply, complaints))
     failed = sum(record.state is State.FAILED for record in problems)
     if failed:
         call.err(
