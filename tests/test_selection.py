@@ -89,6 +89,10 @@ def omitted(top, command):
         ("f=b; cat ${f:-p1.dat}", "p1.dat"),
         ("x='*'; printf '%s %d\\n' a 1 | xargs -I{} echo {}", ""),
         ("!(cat a.txt)", "a.txt"),
+        ("python3 -c 'import json; json.load(open(\"a.txt\"))'", "a.txt"),
+        ("awk '{ print >> \"a.txt\" }'; perl -pe 's/<b>//' b.txt", "a.txt b.txt"),
+        ("grep -r -A 1 -e x d/e; grep -rie x a.txt; ls -B d/e", "a.txt d/e/y.txt"),
+        ("cd d/e; cat *", "d/e/y.txt"),
     ],
 )
 def test_a_task_gets_what_its_command_names(tmp_path, command, expected):

@@ -28,12 +28,6 @@ _QUOTED = re.compile(r"""'([^'\n]+)'|"([^"\n]+)\"""")
 _IMPORT = re.compile(
     r"(?:\bimport|\bfrom|\brequire|\buse)[ (]+['\"./]*(\w+(?:, *\w+)*)"
 )
-_LISTS_FILES = re.compile(r"glob|listdir|scandir|iterdir|walk|readdir|list\.files")
-# A call such as open("part" + n), open(f"part{n}") or exists(join(a, b)).
-_BUILDS_PATH = re.compile(
-    r"(?:open|exists|isfile|load\w{0,9}|read_\w{1,9}|Path)\("
-    r"""(?:f['"]|[\w.]{0,20}join\(|(?:'[^']{0,200}'|"[^"]{0,200}"|\w{1,40}) ?[+%])"""
-)
 _MODULE_SUFFIXES = ("", ".py", ".pm", ".rb", ".js", ".lua")
 
 
@@ -104,6 +98,7 @@ class _Reader:
         self._variables.update({"HOME": ["~"], "PWD": ["."], WORKSPACE: ["."]})
         self._expanded = 0  # characters
         self._directories = [""]  # where the current command may be running
+        self._earlier: list[str] = []  # where it runs if a cd was skipped or has failed
 
     def read(self, line: syntax.Line, directories: list[str], depth: int) -> None:
         """Read a line that starts in one of `directories`."""
@@ -121,6 +116,7 @@ class _Reader:
             if inner is not None and depth < programs.SCRIPTS_MAX:
                 self.read(inner, visited[-1], depth + 1)
                 self._directories = visited[-1]
+            self._earlier = [*visited[0], *visited[-2]] if visited[1:] else []
             self._read_command(command, has_inner_line=inner is not None)
             self._follow_cd(command.words, visited)
 
@@ -193,7 +189,7 @@ class _Reader:
         elif code is None:
             self.runs_code = True
         elif programs.program_of(words[0]) not in programs.SHELLS:
-            self.runs_code |= any(p.search(code) for p in (_LISTS_FILES, _BUILDS_PATH))
+            self.runs_code |= programs.finds_files_itself(code)
             for names in _IMPORT.findall(code):
                 for name in names.split(","):
                     for suffix in _MODULE_SUFFIXES:
@@ -255,6 +251,13 @@ class _Reader:
         for alternative in self._expand(word):
             self.has_unknown |= not is_known(alternative)
             self._add(alternative, model)
+            if is_known(alternative) and not alternative.startswith(("/", "~")):
+                self._add_in_earlier_directories(literal(alternative))
+
+    def _add_in_earlier_directories(self, path: str) -> None:
+        for directory in self._earlier if self._expanded < EXPANDED_CHARS_MAX else ():
+            self._expanded += len(directory) + len(path)
+            self.paths[Mention(literal(directory) + path, Extent.GUESS)] = None
 
     def _expand(self, word: str) -> list[str]:
         most = ALTERNATIVES_MAX if self._expanded < EXPANDED_CHARS_MAX else 0

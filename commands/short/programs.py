@@ -70,7 +70,28 @@ _INLINE_OPTION = {
     "perl": "-[a-z0-9]*[eE]",
     "php": "-r",
 }
-_AWK_OPENS = re.compile(r'\bgetline[ \w]{0,40}< ?[^" ]|\bsystem ?\(|\| ?getline')
+# Options whose value is the next word.
+_LS_VALUES = re.compile(r"-[IP]|--(?:sort|hide|ignore|exclude|time-style|threshold)")
+_GREP_VALUES = re.compile(
+    r"-[a-zA-Z]*[ABCDdefm]|--(?:include|exclude(?:-dir|-from)?|regexp|file|max-count"
+    r"|(?:after-|before-)?context|directories)"
+)
+_RG_VALUES = re.compile(_GREP_VALUES.pattern + r"|-[gtTj]|--(?:glob|type|sort)")
+_RECURSIVE = re.compile(r"-[a-zA-Z]*[rR]|--(?:dereference-)?recursive|recurse$")
+_PATTERN_OPTION = re.compile(r"-[a-zA-Z]*[ef]$|-[ef]|--regexp|--file(?:=|$)")
+_FINDS_FILES = re.compile(
+    r"glob|listdir|scandir|iterdir|walk|readdir|list\.files"
+    r"|\b(?:system|subprocess|popen|shutil)\b"
+    # A path that is neither a plain string nor an argument of the command.
+    r"|\b(?:open|exists|isfile|getsize|stat|load\w{0,9}|read_\w{1,9}|Path)\((?!"
+    r"""\)|open\(|sys\.|input\(|(?:'[^'$]{0,200}'|"[^"$]{0,200}") ?[,)])"""
+    # Perl: open F, "part$i", -s $name and <*.txt>.
+    r"|\bopen [^;]{0,200}\$|-[efs] \$|<[\w./]{0,200}\*[\w./*]{0,200}>"
+)
+_AWK_OPENS = re.compile(
+    r"""(?:\bgetline[ \w]{0,40}<|>>) ?(?:[^" ]|"[^"]{0,200}" ?[\w$])"""
+    r"|\bsystem ?\(|\| ?getline"
+)
 _LIST_OPTION = re.compile(
     r"--files0?-from.*|--check|--input-file.*|--from-file.*|concat|-@|@.+"
 )
@@ -173,17 +194,32 @@ def reads_current_directory(words: Sequence[str]) -> bool:
     program = program_of(words[0])
     if is_only_asking(words):
         return False
-    if program in ("ls", "dir", "du", "tree"):
-        rest = [word for before, word in zip(words, words[1:]) if before != "-I"]
-        return all(word.isdigit() for word in operands([program, *rest]))
+    if program in ("ls", "dir", "vdir", "du", "tree"):
+        return all(word.isdigit() for word in _without_options(words, _LS_VALUES))
     if program == "find":
         return len(words) == 1 or re.match(r"[!(]|-\w\w", words[1]) is not None
-    if program in ("grep", "egrep", "fgrep"):
-        is_recursive = any(re.match("-[a-zA-Z]*[rR]|--recursive", w) for w in words[1:])
-        return is_recursive and len(operands(words)) < 2
     if program == "git":
         return operands(words)[:1] not in (["clone"], ["init"], ["ls-remote"])
-    return program == "rg" and len(operands(words)) < 2
+    if program not in ("grep", "egrep", "fgrep", "rg"):
+        return False
+    is_recursive = program == "rg" or any(map(_RECURSIVE.match, words[1:]))
+    has_pattern_option = any(map(_PATTERN_OPTION.match, words[1:]))
+    count = len(
+        _without_options(words, _RG_VALUES if program == "rg" else _GREP_VALUES)
+    )
+    return is_recursive and count < (1 if has_pattern_option else 2)
+
+
+def _without_options(words: Sequence[str], takes_value: re.Pattern[str]) -> list[str]:
+    """Return the operands, but not those that are the values of options."""
+    pairs = zip(words, words[1:])
+    rest = [word for before, word in pairs if not takes_value.fullmatch(before)]
+    return operands([words[0], *rest])
+
+
+def finds_files_itself(code: str) -> bool:
+    """Return whether inline code may use files that it does not name in full."""
+    return _FINDS_FILES.search(code) is not None
 
 
 def takes_names_from_data(words: Sequence[str]) -> bool:
@@ -212,7 +248,7 @@ def words_completed_by_xargs(words: Sequence[str]) -> list[str]:
 
 
 def is_awk_opening_files(words: Sequence[str]) -> bool:
-    """Return whether an awk program reads files whose names it computes."""
+    """Return whether an awk program opens files whose names it computes."""
     is_awk = program_of(words[0]) in ("awk", "gawk", "mawk")
     return is_awk and any(_AWK_OPENS.search(literal(word)) for word in words[1:])
 
