@@ -7,6 +7,7 @@ such as <(...), and its keyboard. A verb asks for them with one of these answer 
     F MARK PATH      send this file
     V MARK NAME      send this variable's value
     D MARK           send the command as typed, and a line of the exported names
+    A MARK           send the names of your functions
     Q MARK TEXT      show this question, and send the line that the user types
     K MARK SECONDS   send the next key, if one is pressed in time
 
@@ -32,6 +33,7 @@ MARK_BYTES = 16
 COMPLETE, NOT_AVAILABLE = b"0", b"1"  # any other status: reading failed midway
 TYPED_BYTES_MAX = 4096  # a terminal's own limit for a line
 DEFAULT_COLUMNS, DEFAULT_LINES = 80, 24
+_OCTAL = re.compile("[0-7]{1,4}")
 
 
 class Unavailable(UsageError):
@@ -53,8 +55,8 @@ class Level(IntEnum):
 class Caller:
     """What a request says about its client.
 
-    `description` is "TERMINALS SHELL LINES LEVEL STDIN [=]". Older clients send only
-    the first word, or the first three.
+    `description` is "TERMINALS SHELL LINES LEVEL STDIN [UMASK [=]]". Older clients send
+    only the first word, or the first three.
     """
 
     def __init__(
@@ -67,7 +69,10 @@ class Caller:
         self.lines = _screen_size(lines, DEFAULT_LINES)
         # "own": redirected for this very command; "shared": inherited; or "none".
         self.stdin_kind = stdin_kind or "none"
-        self.has_assignments = words[5:] == ["="]  # as in SEED=1 leoronic_run ...
+        umask = "".join(words[5:6])
+        # The owner's bits stay clear, or the node could not read the results.
+        self.umask = int(umask, 8) & 0o077 if _OCTAL.fullmatch(umask) else None
+        self.has_assignments = words[6:] == ["="]  # as in SEED=1 leoronic_run ...
         if level:
             self.level = Level.CURRENT
         else:
@@ -121,6 +126,11 @@ class Caller:
         typed, _, names = text.rpartition("\n")
         return typed, set(names.split())
 
+    async def functions(self) -> set[str]:
+        """Return the names of the shell's functions."""
+        reply = self._ask("A", "", "its functions")
+        return set((await _text_of(reply, COMMAND_BYTES_MAX) or "").split())
+
     async def confirm(self, question: str) -> bool:
         """Ask a yes-or-no question. Anything but "y" or "yes" means no."""
         reply = self._ask("Q", printable(question) + " [y/N]", "the answer")
@@ -139,7 +149,7 @@ class Caller:
                 "Source leoronic_utilities again"
             )
         mark = os.urandom(MARK_BYTES).hex()
-        self._outbox.put_line(kind, f"{mark} {argument}" if kind not in "ID" else mark)
+        self._outbox.put_line(kind, f"{mark} {argument}" if kind not in "IDA" else mark)
         return Reply(self._inbox, mark.encode(), subject)
 
 

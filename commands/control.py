@@ -12,7 +12,7 @@ which are the verb and its arguments. The answer is a series of lines:
     O n, R n    n raw bytes follow, for stdout or stderr
     P text      the progress line, redrawn on stderr; an empty one clears it
     N text      a note to print if the user interrupts the call
-    I F V D Q K a question, which the client replies to (caller.py)
+    I, F, V...  a question, which the client replies to (caller.py)
     X code      the exit code. An answer without it was cut short
 
 A client without the token is dropped before anything is parsed. A ghost answers the

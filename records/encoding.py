@@ -107,7 +107,7 @@ def _layer(value: object) -> Layer:
 
 
 def _workspace(value: object) -> Workspace:
-    layers, stdin, env, named, withheld, mirror, recipe = sequence(value)
+    layers, stdin, env, named, withheld, mirror, recipe, umask = sequence(value)
     return Workspace(
         layers=many(_layer, 10000)(layers),
         stdin=_optional_digest(stdin),
@@ -116,6 +116,7 @@ def _workspace(value: object) -> Workspace:
         withheld=_long_texts(withheld),
         mirror=flag(mirror),
         recipe=_long_texts(recipe),
+        umask=None if umask is None else _mode(umask),
     )
 
 

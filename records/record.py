@@ -105,6 +105,7 @@ class Workspace(NamedTuple):
     withheld: tuple[str, ...] = ()  # paths that the command names but were not sent
     mirror: bool = False  # what the task removes is removed at home, too
     recipe: tuple[str, ...] = ()  # what leoronic_retry needs to read the inputs again
+    umask: int | None = None  # the caller's; None if that is unknown
 
 
 class Needs(NamedTuple):

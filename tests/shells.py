@@ -116,7 +116,7 @@ class FakeControl:
                 assert head[0] == TOKEN and head[5].endswith(b"\0")
                 cwd, columns, caller, arguments = map(bytes, head[2:])
                 words = arguments.split(b"\0")[:-1]
-                terminals, shell, _, level, stdin = caller.split(b" ")
+                terminals, shell, _, level, stdin = caller.split(b" ")[:5]
                 assert level == b"3"
                 return Request(cwd, columns, terminals, shell, words, stdin)
             more = link.recv(1 << 20)

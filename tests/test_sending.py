@@ -235,6 +235,15 @@ def test_a_task_that_succeeds_without_a_file_from_here_is_pointed_out(anywhere):
         assert code == 0 and "No such file" in err and "may be wrong" not in err
 
 
+def test_what_exists_only_in_the_callers_shell_is_explained(anywhere):
+    hint = 'f is a function of this shell. To send it, write: "$(declare -f f); f ..."'
+    for call, code in ("run f", 127), ("map f -- 1", 1), ("run 'f | cat'", 0):
+        answer = anywhere("f() { :; }; leoronic_" + call)
+        assert answer[0] == code and hint in answer[2], answer
+    assert "function" not in anywhere("leoronic_run f")[2]
+    assert "Put the whole line in quotes" in anywhere("leoronic_run cat <(echo 1)")[2]
+
+
 def test_one_line_says_what_is_sent_and_left_out(user):
     user.write({"main.py": "print(open('big').read(3))", "util.py": "", "in": "12"})
     user.write({"big": "x" * 2_000_000})

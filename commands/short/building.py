@@ -148,7 +148,9 @@ async def build(
     home, needs = home_of(call, options), options.needs(call)
     variables = await options.variables(call)
     env = tuple(f"{name}={value}" for name, value in variables.items())
-    workspace = Workspace(env=env, mirror="--mirror" in options)
+    workspace = Workspace(
+        env=env, mirror="--mirror" in options, umask=call.caller.umask
+    )
     fields.check_needs(needs._replace(workspace=workspace))
     fields.check_command(values.command)
     await _template(call, values, ())  # refuses a mistake before any file is read

@@ -19,7 +19,9 @@ from node.terminal import printable
 
 NAMES_SHOWN = 3
 COMPLAINTS_MAX, COMPLAINT_BYTES_MAX = 20, 5000
-_MISSING = re.compile(rb"No such file|[Cc]an(?:not|'t) open")
+_MISSING = re.compile(rb"No such file|[Cc]an(?:not|'t) open|: command not found")
+_NO_COMMAND = re.compile(r"([\w.:-]{1,100}): command not found")
+_DESCRIPTOR = re.compile(r"/dev/fd/[1-9][0-9]\b")
 WORDS_TRIED_MAX = 200  # of the last error messages of failed tasks
 
 
@@ -69,7 +71,7 @@ def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
 
 
 class Complaints:
-    """The lines of tasks' stderr which say that a file is missing."""
+    """The lines of tasks' stderr which say that a file or a command is missing."""
 
     def __init__(self, began: float) -> None:
         self.began = began  # when the call began, by the core's clock
@@ -93,7 +95,7 @@ async def success_hint(call: Call, reply: Reply, complaints: Complaints) -> str:
 
 
 async def failure_hint(
-    call: Call, directory: str, reply: Reply, causes: Iterable[str]
+    call: Call, directory: str, reply: Reply, causes: Sequence[str]
 ) -> str:
     """Return what to add if tasks may have failed for lack of a file, or ''.
 
@@ -119,13 +121,16 @@ async def _unsent_hint(
     call: Call,
     directory: str,
     reply: Reply,
-    errors: Iterable[str],
+    errors: Sequence[str],
     age_s: float | None = None,
 ) -> str:
-    """Name the files in error messages that are here and were not sent, or give ''."""
+    """Name what error messages miss and the caller has, or give ''."""
     words = [w.rstrip(".") for error in errors for w in fragments(_plain_quotes(error))]
     if not words:
         return ""
+    hint = await _shell_hint(call, "\n".join(errors))
+    if hint:
+        return hint
     request = [directory, list(dict.fromkeys(words))[:WORDS_TRIED_MAX], age_s]
     try:
         existing = await remote.run_job(call, call.ghost, existing_paths, request)
@@ -137,6 +142,21 @@ async def _unsent_hint(
         return ""
     verb = "was" if len(unsent) == 1 else "were"
     return f"{listed(unsent, NAMES_SHOWN)} {verb} not sent. Add: {_options(unsent)}"
+
+
+async def _shell_hint(call: Call, errors: str) -> str:
+    """Explain a missing function or <(...), which exist only in the caller's shell."""
+    if _DESCRIPTOR.search(errors):
+        return (
+            "<(...) runs in this shell, and is not sent. Put the whole line in quotes"
+        )
+    missing = _NO_COMMAND.findall(errors)
+    functions = await call.caller.functions() if missing and call.caller.can_ask else ()
+    for name in missing:
+        if name in functions:
+            line = f'"$(declare -f {name}); {name} ..."'
+            return f"{name} is a function of this shell. To send it, write: {line}"
+    return ""
 
 
 def _plain_quotes(message: str) -> str:

@@ -236,11 +236,12 @@ class PrivateRun:
                 files.contents.release(self._fetched)
         path, given = slot.workspace.path, record.needs.workspace
         variables = {"LEORONIC_WORKSPACE": path}
-        stdin = os.devnull
+        stdin, umask = os.devnull, None
         if given is not None:
             variables.update(text.partition("=")[::2] for text in given.env)
             stdin = files.contents.path(given.stdin) if given.stdin else stdin
-        return Prepared(path, record.command, stdin, variables)
+            umask = given.umask
+        return Prepared(path, record.command, stdin, variables, umask)
 
     async def collect(self, wanted: bool, notes: Sequence[str]) -> Collected:
         """Capture the result if it is wanted, then clear or remove the workspace."""

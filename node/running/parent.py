@@ -168,8 +168,8 @@ def children() -> list[int]:
 class Parent:
     """Runs one task after another."""
 
-    def __init__(self, bash: str, mark: int) -> None:
-        self._bash, self._mark = bash, mark
+    def __init__(self, bash: str, mark: int, umask: int) -> None:
+        self._bash, self._mark, self._umask = bash, mark, umask
         self._node = socket.socket(fileno=0)
         self._environ = original_environ()
         self._is_reaper = become_reaper()
@@ -212,7 +212,8 @@ class Parent:
     def _start(self) -> bool:
         """Wait for a request and start its bash; return whether that worked."""
         request, fds = self._receive()
-        command, directory, stdin, variables = marshal.loads(request)
+        command, directory, stdin, variables, umask = marshal.loads(request)
+        os.umask(self._umask if umask is None else umask)
         self._cpu_s, self._peak_bytes = 0.0, 0
         self._received_signals()  # Earlier ones are not this task's doing.
         soft, hard = resource.getrlimit(RLIMIT_LOCKS)
@@ -290,11 +291,10 @@ class Parent:
 
 def main(bash: str, ionice: str, mark: str, nice: str, umask: str) -> None:
     """Set up what every task inherits, then serve."""
-    os.umask(int(umask))
     if int(nice):
         lower_priority(int(nice), ionice)
     protect_node()
-    Parent(bash, int(mark)).serve()
+    Parent(bash, int(mark), int(umask)).serve()
 
 
 if __name__ == "__main__":

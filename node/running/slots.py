@@ -71,7 +71,7 @@ class Slot:
             for name, text in task.variables.items()
         }
         fields = os.fsencode(task.command), task.directory, task.stdin, variables
-        request = marshal.dumps(fields, MARSHAL_VERSION)
+        request = marshal.dumps((*fields, task.umask), MARSHAL_VERSION)
         request = LENGTH.pack(len(request)) + request
         rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, DESCRIPTORS.pack(*outputs)
         self._unsent = request[self._socket.sendmsg([request], [rights]) :]

@@ -16,6 +16,7 @@ class Prepared(NamedTuple):
     command: str
     stdin: str = os.devnull  # a path
     variables: Mapping[str, str] = {}  # laid over the node's environment
+    umask: int | None = None  # None for the node's
 
 
 class Collected(NamedTuple):
