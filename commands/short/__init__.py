@@ -8,7 +8,7 @@ A command line becomes tasks in these steps:
     placeholders       the command for each value, quoted so that values stay text
     mentions           the paths that the command may use
     selection, tree    the files that those paths mean on the caller's machine
-    report             what the user is told about them
+    report, hints      what the user is told about them, before and after the run
     verbs              the commands themselves
 
 Everything down to `mentions` is pure.

@@ -9,7 +9,7 @@ from commands.adding.enqueue import add_and_print_ids, add_to_queue
 from commands.call import Call
 from commands.errors import Refused, UsageError
 from commands.output import BOTH
-from commands.short import building, growing, report, resuming, values
+from commands.short import building, growing, hints, report, resuming, values
 from commands.short.building import Built
 from commands.short.everywhere import run_everywhere
 from commands.short.inputs import Reply
@@ -59,7 +59,7 @@ async def run(call: Call) -> int:
         return 0
     if "--everywhere" in options:
         return await run_everywhere(call, built.tasks[0])
-    complaints = report.Complaints(call.core.now)
+    complaints = hints.Complaints(call.core.now)
     (record,) = await add_to_queue(
         call, built.tasks, wait_for_files=False, is_tied=True
     )
@@ -70,7 +70,7 @@ async def run(call: Call) -> int:
         raise
     call.forget([record.key])
     if not problems:
-        _say(call, await report.success_hint(call, built.reply, complaints))
+        _say(call, await hints.success_hint(call, built.reply, complaints))
         return 0
     (record,) = problems
     detail = reasons.detail(record)
@@ -173,7 +173,7 @@ async def _run_job(
     built.tasks.clear()
     waits = "--no-wait" not in options
     added: list[Record] = []
-    complaints = report.Complaints(call.core.now)
+    complaints = hints.Complaints(call.core.now)
     if built.rest is not None:
         added = await growing.add_while_reading(call, new, built.rest)
         count = len(added)
@@ -198,7 +198,7 @@ async def _run_job(
     code = reasons.report(call, [reasons.ending(record) for record in problems])
     await _hint(call, built.reply, problems)
     if not problems:
-        _say(call, await report.success_hint(call, built.reply, complaints))
+        _say(call, await hints.success_hint(call, built.reply, complaints))
     failed = sum(record.state is State.FAILED for record in problems)
     if failed:
         call.err(
@@ -283,4 +283,4 @@ async def _hint(call: Call, reply: Reply, problems: list[Record]) -> None:
     if failed:
         details = map(reasons.detail, failed[:CAUSES_MAX])
         causes = [detail.get("cause", "") for detail in details]
-        _say(call, await report.failure_hint(call, call.cwd, reply, causes))
+        _say(call, await hints.failure_hint(call, call.cwd, reply, causes))
