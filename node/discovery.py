@@ -48,6 +48,7 @@ BACKLOG = 512  # connections waiting to be accepted; beyond it a dial loses a se
 REDIAL_S = 2.0  # from a failed dial to the next; this bounds a takeover (D12)
 BROKEN_S = 0.5  # from a broken link to the next dial
 UNMET_S = 150.0  # a failed dial is shown this long
+UNANSWERED = ("silent", "eof")
 REPORTED = ("wrong_cookie", "wrong_version", "copy")  # ends that the user is told about
 
 ALONE_S = 30.0  # without company; then the user is told the likely reasons
@@ -274,9 +275,12 @@ class Links:
 
     def _note(self, address: str, how: str, why: str) -> None:
         """Remember why an address has no link. Report a node that cannot join, once."""
-        former = self._unmet.get(address)
+        former, now = self._unmet.get(address), self._loop.clock()
+        if former and former.how in REPORTED and now < former.at + UNMET_S:
+            if how in UNANSWERED:
+                return  # A busy node misses a dial, and is still the same node.
         if former or len(self._unmet) < ADDRESSES_MAX:
-            self._unmet[address] = Unmet(self._loop.clock(), how, why)
+            self._unmet[address] = Unmet(now, how, why)
             if how in REPORTED and (former is None or former.how not in REPORTED):
                 self._owner.tell("%s: %s" % (address, why))
 

@@ -3,13 +3,12 @@
 import os
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 import releases
 from haunts import Haunted
-from helpers import CHECKOUT, PATIENCE_S
+from helpers import CHECKOUT, PATIENCE_S, is_alive
 from nodes import Cluster, until
 
 VERSIONS = {}  # the oldest Python, the newest and one between, if they are here
@@ -213,11 +212,13 @@ if __name__ == "__main__":
 
 def test_it_ends_as_it_should_when_nobody_waits(three, tmp_path):
     text = """
-import sys, time
+import os, sys, time
 from leoronic import Cluster
 
 def write(name):
-    time.sleep(1)
+    while os.path.exists(os.path.dirname(name) + "/hold"):
+        time.sleep(0.02)
+    time.sleep(0.5)
     open(name, "w").close()
 
 if __name__ == "__main__":
@@ -236,22 +237,26 @@ if __name__ == "__main__":
     assert file.exists()  # A pool without a name has waited, as one of processes does.
     file.unlink()
     named = text.replace("*sys.argv[1:]", '"named"')
+    hold = tmp_path / "hold"
+    hold.touch()
     run(node, tmp_path, named, WHAT="leave", FILE=str(file))
-    assert not file.exists()
+    hold.unlink()
     until("it went on", file.exists)
     file.unlink()
+    hold.touch()
     script = begin(node, tmp_path, text, WHAT="interrupt", FILE=str(file))
     assert "KeyboardInterrupt" in script.communicate(timeout=PATIENCE_S)[1]
     script = begin(node, tmp_path, text, WHAT="leave", FILE=str(file))
     until("it runs", lambda: "running" in node.states().values())
     script.kill()
     script.communicate()
-    time.sleep(1.5)
-    assert not file.exists()
+    until("its call is stopped", lambda: "running" not in node.states().values())
     file = tmp_path / "other"
     script = begin(node, tmp_path, named, WHAT="interrupt", FILE=str(file))
     assert "KeyboardInterrupt" in script.communicate(timeout=PATIENCE_S)[1]
+    hold.unlink()
     until("it went on", file.exists)
+    assert not (tmp_path / "made").exists()
 
 
 def test_a_call_that_kills_its_task_fails_alone(script):
@@ -305,9 +310,10 @@ import time
 from leoronic import Cluster
 
 def write(name):
-    open(name, "w").close()
-    time.sleep(2)
-    open(name + " is over", "w").close()
+    with open(name + " new", "w") as file:
+        file.write(str(os.getpid()))
+    os.rename(name + " new", name)
+    time.sleep(600)
 
 if __name__ == "__main__":
     pool = Cluster()
@@ -315,13 +321,13 @@ if __name__ == "__main__":
     while not glob.glob(FILE):
         time.sleep(0.02)
     assert future.running() and future.cancel() and future.cancelled()
+    while os.path.exists("/proc/" + open(FILE).read()):
+        time.sleep(0.02)
     pool.shutdown()
-    time.sleep(2)
 """
-    text = text.replace("import time", "import glob, time")
+    text = text.replace("import time", "import glob, os, time")
     script(text, FILE=str(tmp_path / "file"))
-    assert (tmp_path / "file").exists()
-    assert not (tmp_path / "file is over").exists()
+    assert not is_alive(int((tmp_path / "file").read_text()))
 
 
 def test_a_command_and_its_files(script, tmp_path):

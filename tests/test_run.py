@@ -67,7 +67,11 @@ def test_files_go_along_and_what_is_made_or_changed_comes_home(three, user, tmp_
 
 def test_nothing_of_the_users_is_overwritten(user, tmp_path):
     (tmp_path / "x").write_text("first")
-    script = "leoronic_run 'sleep 1; echo task >> x' & sleep 0.5; printf user > x; wait"
+    script = """
+        leoronic_add --if 'worker:tag edited' 'echo task >> x'
+        printf user > x
+        leoronic_add_tag edited; leoronic_wait; leoronic_del_tag edited
+    """
     assert "the result is in x.1" in user(script)[2]
     assert (tmp_path / "x").read_text() == "user"
     assert (tmp_path / "x.1").read_text() == "firsttask\n"
@@ -107,10 +111,10 @@ def test_a_map_prints_in_the_order_of_its_values(user, tmp_path):
 
 
 def test_a_command_waits_for_all_of_a_name(user):
-    script = (
-        "leoronic_map --name a --no-send 'sleep 0.5; test {} != 2' -- 1 2 & sleep 0.2;"
-    )
-    script += "leoronic_add --after a true; leoronic_wait $LEORONIC_ID; echo $?; wait"
+    script = """
+        leoronic_map --no-wait --name a --no-send 'sleep 0.5; test {} != 2' -- 1 2
+        leoronic_add --after a true; leoronic_wait $LEORONIC_ID; echo $?
+    """
     code, out, err = user(script)
     assert out.endswith("\n1\n") and "can't start" in err
 

@@ -13,6 +13,7 @@ from helpers import copy_program, free_port, until
 from nodes import Member
 
 from node import wire
+from node.discovery import ALONE
 
 OLD, NEW = "127.0.0.91", "127.0.0.92"
 QUIET_S = 12.0  # long enough for several more dials
@@ -46,7 +47,9 @@ def scene(tmp_path_factory):
 
 
 def told(node, about=""):
-    lines = [x for x in node.printed().splitlines() if "Leoronic's protocol" in x]
+    # A comrade that stays alone for long sums up the reasons once more.
+    printed = node.printed().partition(ALONE[:20])[0]
+    lines = [x for x in printed.splitlines() if "Leoronic's protocol" in x]
     return [line for line in lines if about in line]
 
 

@@ -154,12 +154,7 @@ async def build(
     fields.check_needs(needs._replace(workspace=workspace))
     fields.check_command(values.command)
     await _template(call, values, ())  # refuses a mistake before any file is read
-    is_dry_run, given = "--dry-run" in options, stdin.Stdin()
-    if stdin.is_wanted(call, options):
-        if is_dry_run:
-            call.err("standard input would be sent")
-        else:
-            given = await stdin.store(call)
+    is_dry_run, given = "--dry-run" in options, await _stdin(call, options)
     recipe = Recipe("--no-send" in options, options.all("--send"), ())
     placeholders = values.fields or Fields()
     request = Request(
@@ -195,6 +190,14 @@ async def build(
     verb = "would send" if is_dry_run else "sends"
     summary = report.summary(reading.reply, stdin_bytes, verb)
     return Built(tasks, reading.reply, summary, builder if builder.remaining else None)
+
+
+async def _stdin(call: Call, options: Options) -> stdin.Stdin:
+    if stdin.is_wanted(call, options):
+        if "--dry-run" not in options:
+            return await stdin.store(call)
+        call.err("standard input would be sent")
+    return stdin.Stdin()
 
 
 async def _template(call: Call, values: Values, roots: Sequence[str]) -> Template:
