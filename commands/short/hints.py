@@ -27,8 +27,7 @@ WORDS_TRIED_MAX = 200  # of the last error messages of failed tasks
 class Complaints:
     """The lines of tasks' stderr which say that a file or a command is missing."""
 
-    def __init__(self, began: float) -> None:
-        self.began = began  # when the call began, by the core's clock
+    def __init__(self) -> None:
         self.lines: list[str] = []
 
     def read(self, stderr: bytes) -> None:
@@ -43,8 +42,8 @@ async def success_hint(call: Call, reply: Reply, complaints: Complaints) -> str:
 
     A pipeline such as `cat "$f" | wc -l` does that.
     """
-    age_s = call.core.now - complaints.began  # A newer file may be a result.
-    hint = await _unsent_hint(call, call.cwd, reply, complaints.lines, age_s)
+    since = reply.chosen_at  # A newer file may be a result.
+    hint = await _unsent_hint(call, call.cwd, reply, complaints.lines, since)
     return hint and "the result may be wrong: " + hint
 
 
@@ -76,7 +75,7 @@ async def _unsent_hint(
     directory: str,
     reply: Reply,
     errors: Sequence[str],
-    age_s: float | None = None,
+    since: float | None = None,
 ) -> str:
     """Name what error messages miss and the caller has, or give ''."""
     words = [w.rstrip(".") for error in errors for w in fragments(_plain_quotes(error))]
@@ -85,7 +84,7 @@ async def _unsent_hint(
     hint = await _shell_hint(call, "\n".join(errors))
     if hint:
         return hint
-    request = [directory, list(dict.fromkeys(words))[:WORDS_TRIED_MAX], age_s]
+    request = [directory, list(dict.fromkeys(words))[:WORDS_TRIED_MAX], since]
     try:
         existing = await remote.run_job(call, call.ghost, existing_paths, request)
     except CommandError:

@@ -76,11 +76,12 @@ class Reply(NamedTuple):
     small_files: Sequence[str]  # sent only because the command runs code
     versions: Mapping[str, str]  # by path, if the request asked for them
     variables_read: Mapping[str, str]  # by the code that is sent -> a file that does
+    chosen_at: float  # by the wall clock of the caller's machine
 
 
 def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
     """A long job: take a Request, and yield a Reply and then its remaining inputs."""
-    request = Request(*fields)
+    request, chosen_at = Request(*fields), time.time()
     try:
         tree = Tree(request.directory, site.is_protected)
     except OSError as error:
@@ -113,6 +114,7 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
         small_files,
         versions,
         plan.variables_read(),
+        chosen_at,
     )
     yield from batches
 
@@ -147,10 +149,10 @@ def _parse_part(fields: Json) -> Part:
 def existing_paths(site: Site, request: Json) -> Json:
     """A job: of some paths, map those that exist in a directory to their plain form.
 
-    If `age_s` is given, only what has not changed for so many seconds counts.
+    If a time is given, only what has not changed since then counts.
     """
-    directory, paths, age_s = request
-    existing, before = {}, time.time() - age_s if age_s else math.inf
+    directory, paths, since = request
+    existing, before = {}, since or math.inf
     with suppress(OSError):
         tree = Tree(directory, site.is_protected)
         for path in paths:

@@ -59,7 +59,7 @@ async def run(call: Call) -> int:
         return 0
     if "--everywhere" in options:
         return await run_everywhere(call, built.tasks[0])
-    complaints = hints.Complaints(call.core.now)
+    complaints = hints.Complaints()
     (record,) = await add_to_queue(
         call, built.tasks, wait_for_files=False, is_tied=True
     )
@@ -173,7 +173,7 @@ async def _run_job(
     built.tasks.clear()
     waits = "--no-wait" not in options
     added: list[Record] = []
-    complaints = hints.Complaints(call.core.now)
+    complaints = hints.Complaints()
     if built.rest is not None:
         added = await growing.add_while_reading(call, new, built.rest)
         count = len(added)
