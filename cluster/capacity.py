@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from typing import Dict, NamedTuple
 
-import conditions
 from cluster.frames import Facts
-from records.record import Needs, Record, Shape
-
-LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
+from records.record import Record, Shape
 
 Runs = Dict[str, Record]  # the keys of live runs -> their tasks
 
@@ -27,22 +24,6 @@ class Refusal(NamedTuple):
     until: float
     delay: float  # doubles with each refusal
     why: str
-
-
-def short_of(what: str, needed: int, available: int, where: str) -> list[str]:
-    """Describe a shortage in a list of one text; the list is empty if there is none."""
-    if needed <= available:
-        return []
-    if what == "cores":
-        unit, scale = "", 1
-    elif needed < 1 << 20:
-        unit, scale = "K", 1 << 10
-    elif needed < 1 << 30:
-        unit, scale = "M", 1 << 20
-    else:
-        unit, scale = "G", 1 << 30
-    sizes = ["%g%s" % (round(n / scale, 1), unit) for n in (needed, max(available, 0))]
-    return ["%s: needs %s, %s %s" % (what, *sizes, where)]
 
 
 class Worker:
@@ -86,34 +67,10 @@ class Worker:
             memory = min(memory, self.free_memory - fresh)
         return Room(cores, memory, disk)
 
-    def lacks(self, needs: Needs) -> list[str]:
-        """Return why such a task could not run here even if the node were idle."""
-        wanted = filter(conditions.is_worker, needs.conditions)
-        reasons = [text for text in wanted if text not in self.holds]
-        if self.awaits:
-            awaited = (file for file in needs.files if file.digest in self.awaits)
-            reasons += ["waits for " + file.name for file in awaited]
-        if self.lease and needs.results is None:
-            reasons.append("it runs in a node's own working directory")
-        if self.lease and needs.timeout > self.lease:
-            reasons.append(LEASE_TOO_SHORT)
-        reasons += short_of("cores", needs.cores, self.cores, "there")
-        reasons += short_of("memory", needs.memory, self.memory, "there")
-        return reasons + short_of("disk", needs.disk, self.free_disk, "free")
-
-    def busy_with(self, needs: Needs, is_alone: bool) -> list[str]:
-        """Return what such a task would have to wait for here now."""
-        room, reasons = self.free(), []
-        if self.runs and is_alone:
-            reasons.append("wants the node for itself: %d there" % len(self.runs))
-        if any(map(Record.is_alone, self.runs.values())):
-            reasons.append("a task has the node for itself")
-        reasons += short_of("cores", needs.cores, room.cores, "free")
-        reasons += short_of("memory", needs.memory, room.memory, "free")
-        return reasons + short_of("disk", needs.disk, room.disk, "free")
+    def is_taken(self) -> bool:
+        """Return whether one task has it for itself."""
+        return any(map(Record.is_alone, self.runs.values()))
 
     def is_full(self) -> bool:
         """Return whether it can take no task at all now."""
-        if not self.is_open or len(self.runs) >= self.cores:
-            return True
-        return any(map(Record.is_alone, self.runs.values()))
+        return not self.is_open or len(self.runs) >= self.cores or self.is_taken()

@@ -71,7 +71,7 @@ class Core(Node):
         self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
         self.ghosts = self._clairvoyance.ghosts
         self._adder = Adder(queue, self.disk, me.writer, me.name, self)
-        self._releases = Releases(self.pausing, self)
+        self._releases = Releases(self.pausing, self.scheduler, self)
         self._awaited: dict[str, float] = {}  # a comrade's id -> until when
         self._forget_at = 0.0
         self._malformed = 0  # how many of Queue.malformed have been logged

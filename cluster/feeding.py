@@ -18,6 +18,7 @@ from itertools import islice
 
 from cluster.backlog import SCAN
 from cluster.capacity import Worker
+from cluster.eligibility import FIT, HISTORY, ROOM, SPEED, Pairing
 from cluster.scheduling import Scheduler
 from cluster.transfers import Transfers, Urgency
 from records.record import File, Record
@@ -25,6 +26,9 @@ from records.record import File, Record
 AHEAD = 2  # tasks for each core whose inputs are fetched before the core is free
 SPARE_TASKS = 16  # examined beyond the workers' appetite, in case some do not fit
 BUSY_MAX = 8  # tasks in a row that find no free link, before a pass gives up
+
+FOR_LATER = (*FIT, *HISTORY, SPEED)
+FOR_NOW = (*ROOM, *FOR_LATER)
 
 
 class Candidate:
@@ -73,7 +77,7 @@ class Round:
                 files = scheduler.inputs.bulky[record.key]
                 if not all(scheduler.is_available(file.digest) for file in files):
                     scheduler.place(record)  # It leaves its line until they are back.
-                elif any(not worker.lacks(record.needs) for worker in workers):
+                elif any(scheduler.fits(worker, record) for worker in workers):
                     records.append(record)
             if len(records) >= SCAN:
                 break
@@ -114,14 +118,8 @@ class Round:
         return self._examined[record.key]
 
     def _would_run(self, worker: Worker, record: Record) -> bool:
-        scheduler, needs = self._scheduler, record.needs
-        if self._is_for_now and worker.busy_with(needs, record.is_alone()):
-            return False
-        return (
-            not worker.lacks(needs)
-            and scheduler.may_go(worker, record, self._now)
-            and not scheduler.is_outpaced(worker, record, self._now)
-        )
+        pairing = Pairing(self._scheduler, worker, record, self._now)
+        return pairing.passes(FOR_NOW if self._is_for_now else FOR_LATER)
 
     def _claim(self, worker: Worker, record: Record) -> None:
         cores = worker.cores if record.is_alone() else record.needs.cores

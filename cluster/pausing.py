@@ -15,11 +15,12 @@ from typing import Callable, Iterable, Mapping, NamedTuple
 
 import conditions
 from cluster.capacity import Worker
+from cluster.eligibility import CONDITIONS, FIT, Board, Pairing
 from cluster.frames import Facts, Fields
 from cluster.owner import NEVER, Owner
 from cluster.worker import KILL_GRACE_S, Executor
 from records.checks import sequence, string
-from records.record import Needs
+from records.record import Record
 
 RELEASE_S = 600.0  # a task is kept frozen this long before it may move
 RECHECK_S = 5.0  # after that, the other nodes are considered this often
@@ -107,8 +108,8 @@ class Pausing:
 class Releases:
     """Finds the tasks that should leave a paused comrade or its paused ghosts."""
 
-    def __init__(self, pausing: Pausing, owner: Owner) -> None:
-        self._pausing, self._owner = pausing, owner
+    def __init__(self, pausing: Pausing, board: Board, owner: Owner) -> None:
+        self._pausing, self._board, self._owner = pausing, board, owner
         self._due: dict[str, float] = {}  # a paused worker's writer -> its next check
 
     def step(
@@ -130,12 +131,20 @@ class Releases:
             movable = [
                 run_key
                 for run_key, record in sorted(worker.runs.items())
-                if any(_could_run(w, facts_of(w.node_id), record.needs) for w in others)
+                if any(self._could_run(w, facts_of(w.node_id), record) for w in others)
             ]
             if movable and local[worker.writer]:
                 self._owner.send(local[worker.writer], "RELEASE", {"runs": movable})
             else:
                 self._pausing.release(movable)
+
+    def _could_run(self, worker: Worker, facts: Facts, record: Record) -> bool:
+        pairing = Pairing(self._board, worker, record, self._owner.now)
+        wanted = filter(conditions.is_worker, record.needs.conditions)
+        return pairing.passes(rule for rule in FIT if rule is not CONDITIONS) and all(
+            text in worker.holds or conditions.holds(text, facts, _UnknownDisk())
+            for text in wanted
+        )
 
 
 class _UnknownDisk:
@@ -145,12 +154,3 @@ class _UnknownDisk:
         return False
 
     has_command = may_place = has_file
-
-
-def _could_run(worker: Worker, facts: Facts, needs: Needs) -> bool:
-    unproven = tuple(
-        text
-        for text in filter(conditions.is_worker, needs.conditions)
-        if not conditions.holds(text, facts, _UnknownDisk())
-    )
-    return not worker.lacks(needs._replace(conditions=unproven))

@@ -185,15 +185,15 @@ class Placement:
         self, key: str, missing: list[File], keepers: dict[File, set[str]]
     ) -> list[Worker]:
         """Return the comrades best suited to a second copy, the least loaded first."""
-        needs = self._scheduler.queue.records.live[key].needs
+        record = self._scheduler.queue.records.live[key]
         ranked: dict[tuple[bool, int], list[Worker]] = {}
         for writer, worker in self._comrades.items():
             lacking = [file for file in missing if writer not in keepers[file]]
             if lacking and self._may_send(lacking, worker, Urgency.SECOND):
-                cannot_run = not worker.is_open or bool(worker.lacks(needs))
+                can_run = worker.is_open and self._scheduler.fits(worker, record)
                 # Keep a task's own files together, whoever has the shared ones.
                 held = sum(file.size for file, by in keepers.items() if writer in by)
-                ranked.setdefault((cannot_run, -held), []).append(worker)
+                ranked.setdefault((not can_run, -held), []).append(worker)
         paces = self._scheduler.speeds.paces(self._owner.now)
 
         def load(worker: Worker) -> float:

@@ -2,6 +2,7 @@
 
 Pure (D6). Only this module writes GRANTED, LOST and `given_up`, and only when the core
 says that this node leads. It remembers nothing that would matter after a restart.
+Whether a task may run on a worker is decided by the table in eligibility.py.
 
 The policy:
 1. Priority, then age. Smaller tasks may pass a big one that has no room; after
@@ -22,11 +23,12 @@ from itertools import chain, islice
 from typing import Callable, Iterator, Mapping
 
 from cluster.backlog import SCAN, Backlog, Matcher, Rank, rank
-from cluster.capacity import LEASE_TOO_SHORT, Refusal, Runs, Worker
+from cluster.capacity import Refusal, Runs, Worker
+from cluster.eligibility import FAVOUR, FIT, HISTORY, INPUTS, OPEN, ROOM, SPEED, Pairing
 from cluster.frames import Ballot, Facts
 from cluster.inventory import Inventory
 from cluster.speeds import Speeds, job_of
-from records.ended import CROWDED, LEASE_ENDED
+from records.ended import CROWDED
 from records.record import LIVING, UNFINISHED, Phase, Record, Run, Shape, State
 from taskqueue import Queue
 
@@ -35,11 +37,13 @@ REFUSED_FIRST_S, REFUSED_MOST_S = 1.0, 600.0
 STREAK, DOUBT_S = 5, 10.0  # after so many failures in a row: one task each 10 s
 LOSSES_MAX = 5  # attempts that lost their worker before a task is given up, as in Slurm
 RUNS_MOST = 300  # of one task; each refusal adds one
-LEASES_MAX = 2  # borrowed nodes that left during a task, before it avoids them
 CHOICES = 64  # tasks with their inputs at hand, among which a worker chooses
 FASTER = 1.25  # smaller differences in speed are ignored
 OVERDUE = 3.0  # a run that takes this many times the usual may never end ...
 OVERDUE_S = 600.0  # ... or this long, if no task like it has finished yet
+
+FOR_A_GRANT = (*FIT, *HISTORY, *ROOM, SPEED)  # `_at_hand` has seen to the inputs
+FOR_A_RIVAL = (*OPEN, *FAVOUR, INPUTS, *FIT, *HISTORY)  # a faster worker, maybe busy
 
 
 class Scheduler(Backlog):
@@ -121,7 +125,7 @@ class Scheduler(Backlog):
             else:
                 worker.know(facts, name)
             kept = self.queue.records.live.get(worker.kept_for)
-            if kept is not None and (not worker.is_open or worker.lacks(kept.needs)):
+            if kept is not None and not (worker.is_open and self.fits(worker, kept)):
                 worker.kept_for = ""  # Another one may be kept free instead.
             machine = facts["address"] if facts["whole"] else writer
             worker.machine = machines.setdefault(machine, [])
@@ -129,6 +133,10 @@ class Scheduler(Backlog):
         self._on_workers(has_newcomer)
 
     # --- picking ----------------------------------------------------------------------
+
+    def fits(self, worker: Worker, record: Record) -> bool:
+        """Return whether a worker could run a task if it were idle."""
+        return Pairing(self, worker, record, 0.0).passes(FIT)  # None reads the time.
 
     def pick(self, worker: Worker, now: float) -> Record | None:
         """Return the task that a worker should get now, if any."""
@@ -159,25 +167,23 @@ class Scheduler(Backlog):
 
     def _first_for(self, worker: Worker, shape: Shape, now: float) -> Record | None:
         """Return the first task of a line that may go to a worker."""
+        candidates: Iterator[Record] = islice(self.lines[shape], SCAN)
         if shape.is_bulky:
+            first = Pairing(self, worker, self.lines[shape][0], now)
+            rule = first.first_against(FIT)
+            if rule is not None and rule.covers_line(first):
+                return None
             candidates = self._at_hand(worker, shape, now)
-        else:
-            candidates = islice(self.lines[shape], SCAN)
         for record in candidates:
-            if not self.may_go(worker, record, now):
-                continue
-            # Only their files make the tasks of a line differ in size.
-            is_smallest = record.needs.disk == shape.storage
-            if worker.lacks(record.needs):
-                if is_smallest:
-                    break
-            elif worker.busy_with(record.needs, shape.is_alone):
-                self._be_patient(worker, record.key, now)
-                if is_smallest or worker.kept_for == record.key:
-                    break
-            elif not self.is_outpaced(worker, record, now):
+            pairing = Pairing(self, worker, record, now)
+            rule = pairing.first_against(FOR_A_GRANT)
+            if rule is None:
                 return record
-            elif not shape.is_bulky:
+            if rule in ROOM:
+                self._be_patient(worker, record.key, now)
+                if worker.kept_for == record.key:
+                    break
+            if rule.covers_line(pairing):
                 break
         return None
 
@@ -196,7 +202,7 @@ class Scheduler(Backlog):
             copies = min(len(inventory.copies(file.digest)) for file in files)
             if copies == 1 or record.key == worker.kept_for:
                 yield record
-            elif self.may_go(worker, record, now):
+            elif Pairing(self, worker, record, now).passes(HISTORY):
                 copied.append((copies, record))
                 if len(copied) == CHOICES:
                     break
@@ -205,28 +211,15 @@ class Scheduler(Backlog):
             worker.fruitless_scans = {**current, shape: versions}
         yield from (record for _, record in sorted(copied))
 
-    def may_go(self, worker: Worker, record: Record, now: float) -> bool:
-        """Return whether a task's history allows offering it to a worker now."""
-        refusal = worker.refused.get(record.key)
-        if refusal is not None and refusal.until > now:
-            return False
-        if worker.awaits and any(f.digest in worker.awaits for f in record.needs.files):
-            return False  # `lacks` says so too, but is too slow to ask of a whole line.
-        if worker.lease and self._outlasts_lease(worker, record):
-            return False
+    def should_try_another(self, worker: Worker, record: Record, now: float) -> bool:
+        """Return whether a task failed on a worker, and waits for a different one."""
         failed = self._failed_on(record) if record.runs or record.origin else ()
         if worker.writer not in failed:
-            return True
+            return False
         others = [w for w in self.workers.values() if w.writer not in failed]
-        if all(not w.is_open or w.lacks(record.needs) for w in others):
-            return True
-        return now >= self.passed.setdefault(record.key, now) + PATIENCE_S
-
-    def _outlasts_lease(self, worker: Worker, record: Record) -> bool:
-        """Return whether a borrowed node would probably leave during a task."""
-        whys = [run.detail.get("why") for run in record.runs.values()]
-        expected = self.speeds.expected_s(record, worker.name) or 0.0
-        return whys.count(LEASE_ENDED) >= LEASES_MAX or expected > worker.lease
+        if not any(w.is_open and self.fits(w, record) for w in others):
+            return False
+        return now < self.passed.setdefault(record.key, now) + PATIENCE_S
 
     def _failed_on(self, record: Record) -> set[str]:
         """Return the workers on which a task, or an earlier try of it, has failed."""
@@ -275,28 +268,16 @@ class Scheduler(Backlog):
         capacity = 0
         for other in self.workers.values():
             ratio = paces.get(worker.name, 1.0) / paces.get(other.name, 1.0)
-            if ratio >= FASTER and self._could_take(other, record, now):
+            rival = Pairing(self, other, record, now)
+            if ratio >= FASTER and rival.passes(FOR_A_RIVAL):
                 idle, busy = self._slots_for(other, record, now)
                 capacity += idle * int(ratio) + busy * (int(ratio) - 1)
         return self.in_line <= capacity and capacity > 0
 
-    def _could_take(self, worker: Worker, record: Record, now: float) -> bool:
-        return (
-            worker.is_open
-            and not (worker.kept_for or self.is_failing(worker))
-            and self.inventory.has_all(
-                worker.writer, self.inputs.bulky.get(record.key, ())
-            )
-            and not worker.lacks(record.needs)
-            and self.may_go(worker, record, now)
-        )
-
     def _slots_for(self, worker: Worker, record: Record, now: float) -> tuple[int, int]:
         """Count a worker's idle slots for a task, and those busy with tasks like it."""
         idle = 0
-        if not worker.is_full() and not worker.busy_with(
-            record.needs, record.is_alone()
-        ):
+        if not worker.is_full() and Pairing(self, worker, record, now).passes(ROOM):
             room, needs = worker.free(), record.needs
             idle = 1 if record.is_alone() else room.cores // needs.cores
             if needs.memory:
@@ -309,22 +290,6 @@ class Scheduler(Backlog):
             for run_key, task in worker.runs.items()
         )
         return idle, busy
-
-    def obstacle(self, worker: Worker, record: Record, now: float) -> str:
-        """Return why a worker with room is not given a waiting task, or ''."""
-        if worker.lease and self._outlasts_lease(worker, record):
-            return LEASE_TOO_SHORT
-        if not self.may_go(worker, record, now):
-            return "it failed there; another node is to try it"
-        files = self.inputs.bulky.get(record.key, ())
-        if not self.inventory.has_all(worker.writer, files):
-            incoming = self.inventory.incoming
-            if any((worker.writer, file.digest) in incoming for file in files):
-                return "its input files are on their way there"
-            return "its input files are not there yet"
-        if self.is_outpaced(worker, record, now):
-            return "faster nodes will finish it sooner"
-        return ""
 
     # --- what a leader decides --------------------------------------------------------
 

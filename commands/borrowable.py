@@ -8,16 +8,18 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Iterator
 
 import conditions
-from cluster.scheduling import LEASES_MAX
+from cluster.capacity import Worker
+from cluster.eligibility import FIT, HISTORY, Pairing
 from commands.call import Call
 from commands.errors import parse_argument
 from commands.wording import counted
-from records.ended import LEASE_ENDED
+from records.keys import NUMBER_MAX
 from records.record import Record, State
 from roles.lease import BORROWED, usable_s
 
 if TYPE_CHECKING:
     from cluster.backlog import Backlog
+    from cluster.core import Core
 
 SCAN_MAX = 2000  # tasks that are examined one by one, in a line or outside all lines
 NAMING = ("worker:tag", "worker:is", conditions.ON)  # They choose among nodes.
@@ -36,8 +38,9 @@ async def borrowable(call: Call) -> None:
     )
     core, tasks, wanted = call.core, 0, 0
     reasons: Counter[str] = Counter()
+    pilot = _future_pilot(core, cores, memory, int(usable_s(seconds)))
     for record, count in _ready(core.scheduler):
-        why = misfit(record, cores, memory, usable_s(seconds))
+        why = _misfit(Pairing(core.scheduler, pilot, record, core.now))
         if why:
             reasons[why] += count
         else:
@@ -70,23 +73,22 @@ def _ready(backlog: Backlog) -> Iterator[tuple[Record, int]]:
             yield record, 1
 
 
-def misfit(record: Record, cores: int, memory: int, seconds: float) -> str:
-    """Return why a pilot of this size could not run a task, or ''."""
-    needs = record.needs
-    whys = [run.detail.get("why") for run in record.runs.values()]
-    if whys.count(LEASE_ENDED) >= LEASES_MAX:
-        return f"having outlasted {LEASES_MAX} pilots"
-    if needs.results is None:
-        return "needing a node's own working directory"
-    if needs.cores > cores:
-        return "needing more cores than -c"
-    if memory and needs.memory > memory:
-        return "needing more memory than -m"
-    if needs.timeout >= seconds:
-        return "with a timeout that does not fit into --time"
-    for text in filter(conditions.is_worker, needs.conditions):
-        verb, _, argument = text.partition(" ")
-        is_for_others = verb in NAMING and argument != BORROWED
-        if is_for_others or verb == "worker:has_file":
-            return f"needing {text}"
-    return ""
+def _future_pilot(core: Core, cores: int, memory: int, lease_s: int) -> Worker:
+    """Return a pilot as it may turn out at best: what is not known is in its favour."""
+    facts = core.members.facts.copy()
+    facts["id"] = facts["writer"] = BORROWED
+    facts["cores"], facts["memory"] = cores, memory or NUMBER_MAX
+    facts["free_disk"], facts["lease"] = NUMBER_MAX, max(lease_s, 1)
+    facts["holds"], facts["awaits"] = list(filter(_may_hold, core.scheduler.wanted)), []
+    return Worker(BORROWED, {}, facts, BORROWED)
+
+
+def _may_hold(condition: str) -> bool:
+    verb, _, argument = condition.partition(" ")
+    return argument == BORROWED if verb in NAMING else verb != "worker:has_file"
+
+
+def _misfit(pairing: Pairing) -> str:
+    """Return why a pilot could not run a task, or ''."""
+    rule = pairing.first_against((*FIT, *HISTORY))
+    return "" if rule is None else rule.for_borrow.format(rule.explain(pairing)[0])

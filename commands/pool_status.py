@@ -100,7 +100,7 @@ def _status(
     worker = next(filter(None, workers), None)
     rival, must_leave, is_paused = None, False, False
     if worker is not None:
-        fitting = (other for other in rivals if not worker.lacks(other.needs))
+        fitting = (other for other in rivals if core.scheduler.fits(worker, other))
         rival = max((other.needs.priority for other in fitting), default=None)
         must_leave, is_paused = not worker.is_open, bool(worker.paused)
     obstacle = _obstacle(core, record) if explains else ""
@@ -114,7 +114,7 @@ def _obstacle(core: Core, record: Record) -> str:
         return ""
     if core.missing_files(record):
         return "no node that can be reached has their input files"
-    needs = record.needs._replace(files=())  # Inputs that are on their way will arrive.
-    if all(worker.lacks(needs) for worker in core.scheduler.workers.values()):
+    workers = core.scheduler.workers.values()
+    if not any(core.scheduler.fits(worker, record) for worker in workers):
         return reasons.impossible(core, record) or reasons.reason(core, record)
     return reasons.impossible(core, record)

@@ -12,6 +12,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Iterator, NamedTuple
 
 import conditions
+from cluster.eligibility import FAVOUR, FIT, HISTORY, OPEN, ROOM, SIZE, TIMING, Pairing
 from commands import lookup
 from commands.call import Call
 from commands.lookup import title
@@ -207,15 +208,18 @@ def _cluster_checks(core: Core, record: Record) -> Iterator[Check]:
 
 def _oversized(core: Core, record: Record) -> Iterator[Check]:
     """Yield the needs of a task that exceed what any present node has."""
-    needs, workers = record.needs, core.scheduler.workers.values()
-    for resource, needed, offers in (
-        ("cores", needs.cores, [worker.cores for worker in workers]),
-        ("memory", needs.memory, [worker.memory for worker in workers]),
-        ("disk", needs.disk, [worker.free_disk for worker in workers]),
-    ):
-        if needed > max(offers, default=0) > 0:  # 0: no node has measured it yet
+    workers = core.scheduler.workers.values()
+    pairings = [_pairing(core, worker, record) for worker in workers]
+    for resource, rule in SIZE.items():
+        is_measured = resource != "disk" or any(w.free_disk for w in workers)
+        if is_measured and all(map(rule.forbids, pairings)):
+            needed = getattr(record.needs, resource)
             shown = str(needed) if resource == "cores" else format_size(needed)
             yield Check(resource, False, f"no node has {shown}")
+
+
+def _pairing(core: Core, worker: Worker, record: Record) -> Pairing:
+    return Pairing(core.scheduler, worker, record, core.now)
 
 
 def _condition_check(core: Core, record: Record, text: str) -> Check:
@@ -305,26 +309,13 @@ def _node_checks(core: Core, record: Record) -> list[Check]:
 
 
 def _obstacles(core: Core, worker: Worker, record: Record) -> Iterator[str]:
-    scheduler = core.scheduler
-    if worker.stuck:
-        yield worker.stuck
-    if worker.paused:
-        yield f"it is paused ({worker.paused})"
-    if worker.draining:
-        yield "the node is draining"
-    lacks = [shown_condition(core, text) for text in worker.lacks(record.needs)]
-    shortages = lacks or worker.busy_with(record.needs, record.is_alone())
-    yield from shortages
-    refusal = worker.refused.get(record.key)
-    if refusal is not None and refusal.until > core.now:
-        seconds = int(refusal.until - core.now) + 1
-        yield f"refused it ({refusal.why}); asked again in {seconds} s"
-    elif not shortages:
-        yield from filter(None, [scheduler.obstacle(worker, record, core.now)])
-    if worker.kept_for not in ("", record.key):
-        yield "it is reserved for a bigger task that has waited longer"
-    if scheduler.is_failing(worker):
-        yield "all its recent runs failed"
+    """Yield what the rules say, but nothing that follows from an earlier objection."""
+    pairing = _pairing(core, worker, record)
+    yield from pairing.objections(OPEN)
+    unfit = [shown_condition(core, text) for text in pairing.objections(FIT)]
+    texts = unfit or list(pairing.objections((*ROOM, *HISTORY)))
+    yield from texts or islice(pairing.objections(TIMING), 1)
+    yield from pairing.objections(FAVOUR)
 
 
 def _absent_nodes(core: Core) -> Iterator[Check]:

@@ -10,6 +10,7 @@ import pytest
 from test_membership import facts
 
 from cluster import backlog, scheduling
+from cluster.eligibility import HISTORY, Pairing
 from cluster.frames import Ballot
 from cluster.inventory import Inventory
 from cluster.scheduling import DOUBT_S, PATIENCE_S, Scheduler
@@ -127,7 +128,7 @@ def expected(bench, worker):
             and needs.disk + sum(n.disk for n in running) <= worker.free_disk
             and all(t in worker.holds for t in needs.conditions if t[0] == "w")
             and all(is_met(bench, record, t) for t in needs.conditions if t[0] == "q")
-            and bench.scheduler.may_go(worker, record, bench.now)
+            and Pairing(bench.scheduler, worker, record, bench.now).passes(HISTORY)
         ):
             return record
     return None

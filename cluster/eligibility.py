@@ -1,0 +1,281 @@
+"""The one table of rules that answers "may this task run on this worker?". Pure (D6).
+
+The scheduler, the prefetch, `why`, `doctor` and `borrow` all read it. A rule has a
+predicate, which must be cheap, and a message, which is built only for a user. The table
+is in sections, so that each reader can ask its own question:
+
+    OPEN      Does the worker take tasks at all?
+    FIT       Could it run this task if it were idle?
+    HISTORY   Do the task's earlier runs speak against it?
+    ROOM      Do its running tasks leave room?
+    FAVOUR    Is it held back, so that it gets only some tasks?
+    TIMING    Are the inputs there, and would no other worker be sooner?
+
+To add a rule, add a row. If its verdict depends on a field of the task, either that
+field is part of the Shape or the row says `covers_line=_never`. Otherwise one task that
+may not run would hide others in its line that may.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
+
+import conditions
+from cluster.capacity import Worker
+from cluster.inputs import Inputs
+from cluster.inventory import Inventory
+from cluster.speeds import Speeds
+from records.compat import Protocol
+from records.ended import LEASE_ENDED
+from records.record import File, Record
+
+LEASES_MAX = 2  # borrowed nodes that left during a task, before it avoids them
+LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
+
+
+class Board(Protocol):
+    """What the rules need to know beyond one task and one worker: the scheduler."""
+
+    inputs: Inputs
+    inventory: Inventory
+    speeds: Speeds
+
+    def is_failing(self, worker: Worker) -> bool:
+        """Return whether a worker's last runs all failed while another's succeed."""
+
+    def should_try_another(self, worker: Worker, record: Record, now: float) -> bool:
+        """Return whether a task failed on a worker, and waits for a different one."""
+
+    def is_outpaced(self, worker: Worker, record: Record, now: float) -> bool:
+        """Return whether faster workers can finish all waiting tasks sooner."""
+
+
+class Pairing:
+    """A task and a worker, at some moment."""
+
+    __slots__ = ("board", "worker", "record", "needs", "now")
+
+    def __init__(self, board: Board, worker: Worker, record: Record, now: float):
+        self.board, self.worker, self.record, self.now = board, worker, record, now
+        self.needs = record.needs
+
+    def first_against(self, rules: Iterable[Rule]) -> Rule | None:
+        """Return the first of some rules that forbids it."""
+        for rule in rules:
+            if rule.forbids(self):
+                return rule
+        return None
+
+    def passes(self, rules: Iterable[Rule]) -> bool:
+        """Return whether none of some rules forbids it."""
+        return self.first_against(rules) is None
+
+    def objections(self, rules: Iterable[Rule]) -> Iterator[str]:
+        """Yield the messages of all of some rules that forbid it."""
+        for rule in rules:
+            if rule.forbids(self):
+                yield from rule.explain(self)
+
+
+Test = Callable[[Pairing], object]  # only the truth of its result counts
+
+
+def _never(pairing: Pairing) -> bool:
+    return False
+
+
+def _always(pairing: Pairing) -> bool:
+    return True
+
+
+class Rule(NamedTuple):
+    """One reason why a task may not run on a worker."""
+
+    forbids: Test
+    message: str | Callable[[Pairing], str | list[str]]
+    # Whether a rule that forbids this task also forbids all others in its line.
+    covers_line: Test = _always
+    # How `borrow` describes such tasks, as in "3 tasks needing ..."; {} is the message.
+    for_borrow: str = "held back: {}"
+
+    def explain(self, pairing: Pairing) -> list[str]:
+        """Return the messages for a pairing that it forbids."""
+        text = self.message if isinstance(self.message, str) else self.message(pairing)
+        return [text] if isinstance(text, str) else text
+
+
+# --- what the rules look at -----------------------------------------------------------
+
+
+def _unmet_conditions(pairing: Pairing) -> list[str]:
+    wanted = filter(conditions.is_worker, pairing.needs.conditions)
+    return [text for text in wanted if text not in pairing.worker.holds]
+
+
+def _awaited_files(pairing: Pairing) -> list[str]:
+    awaits, files = pairing.worker.awaits, pairing.needs.files
+    return ["waits for " + file.name for file in files if file.digest in awaits]
+
+
+def _has_no_files(pairing: Pairing) -> bool:
+    """Only their files make the tasks of a line differ in size."""
+    return pairing.needs.disk == pairing.needs.storage
+
+
+def _is_refused(pairing: Pairing) -> bool:
+    refusal = pairing.worker.refused.get(pairing.record.key)
+    return refusal is not None and refusal.until > pairing.now
+
+
+def _refusal(pairing: Pairing) -> str:
+    refusal = pairing.worker.refused[pairing.record.key]
+    seconds = int(refusal.until - pairing.now) + 1
+    return f"refused it ({refusal.why}); asked again in {seconds} s"
+
+
+def _has_outlasted_pilots(record: Record) -> bool:
+    whys = [run.detail.get("why") for run in record.runs.values()]
+    return whys.count(LEASE_ENDED) >= LEASES_MAX
+
+
+def _is_longer_than_lease(pairing: Pairing) -> bool:
+    expected = pairing.board.speeds.expected_s(pairing.record, pairing.worker.name)
+    return (expected or 0.0) > pairing.worker.lease
+
+
+def _large_inputs(pairing: Pairing) -> Sequence[File]:
+    return pairing.board.inputs.bulky.get(pairing.record.key, ())
+
+
+def _absent_inputs(pairing: Pairing) -> str:
+    incoming, writer = pairing.board.inventory.incoming, pairing.worker.writer
+    if any((writer, file.digest) in incoming for file in _large_inputs(pairing)):
+        return "its input files are on their way there"
+    return "its input files are not there yet"
+
+
+def _short_of(what: str, needed: int, available: int, where: str) -> str:
+    if what == "cores":
+        unit, scale = "", 1
+    elif needed < 1 << 20:
+        unit, scale = "K", 1 << 10
+    elif needed < 1 << 30:
+        unit, scale = "M", 1 << 20
+    else:
+        unit, scale = "G", 1 << 30
+    sizes = ["%g%s" % (round(n / scale, 1), unit) for n in (needed, max(available, 0))]
+    return "%s: needs %s, %s %s" % (what, *sizes, where)
+
+
+# --- the table ------------------------------------------------------------------------
+
+OPEN = (
+    Rule(lambda p: p.worker.stuck, lambda p: p.worker.stuck),
+    Rule(lambda p: p.worker.paused, lambda p: f"it is paused ({p.worker.paused})"),
+    Rule(lambda p: p.worker.draining, "the node is draining"),
+)
+
+CONDITIONS = Rule(
+    lambda p: p.needs.conditions and _unmet_conditions(p),
+    _unmet_conditions,
+    for_borrow="needing {}",
+)
+SIZE = {  # by attribute of Needs
+    "cores": Rule(
+        lambda p: p.needs.cores > p.worker.cores,
+        lambda p: _short_of("cores", p.needs.cores, p.worker.cores, "there"),
+        for_borrow="needing more cores than -c",
+    ),
+    "memory": Rule(
+        lambda p: p.needs.memory > p.worker.memory,
+        lambda p: _short_of("memory", p.needs.memory, p.worker.memory, "there"),
+        for_borrow="needing more memory than -m",
+    ),
+    "disk": Rule(
+        lambda p: p.needs.disk > p.worker.free_disk,
+        lambda p: _short_of("disk", p.needs.disk, p.worker.free_disk, "free"),
+        covers_line=_has_no_files,
+    ),
+}
+FIT = (
+    CONDITIONS,
+    Rule(
+        lambda p: p.worker.lease and p.needs.results is None,
+        "it runs in a node's own working directory",
+        for_borrow="needing a node's own working directory",
+    ),
+    Rule(
+        lambda p: 0 < p.worker.lease < p.needs.timeout,
+        LEASE_TOO_SHORT,
+        for_borrow="with a timeout that does not fit into --time",
+    ),
+    *SIZE.values(),
+)
+
+HISTORY = (
+    Rule(
+        lambda p: p.worker.awaits and _awaited_files(p),
+        _awaited_files,
+        covers_line=_never,
+    ),
+    Rule(_is_refused, _refusal, covers_line=_never),
+    Rule(
+        lambda p: p.worker.lease and _has_outlasted_pilots(p.record),
+        LEASE_TOO_SHORT,
+        covers_line=_never,
+        for_borrow=f"having outlasted {LEASES_MAX} pilots",
+    ),
+    Rule(
+        lambda p: p.worker.lease and _is_longer_than_lease(p),
+        LEASE_TOO_SHORT,
+        covers_line=_never,
+        for_borrow="likely to take longer than --time",
+    ),
+    Rule(
+        lambda p: p.board.should_try_another(p.worker, p.record, p.now),
+        "it failed there; another node is to try it",
+        covers_line=_never,
+    ),
+)
+
+ROOM = (
+    Rule(
+        lambda p: p.worker.runs and p.record.is_alone(),
+        lambda p: "wants the node for itself: %d there" % len(p.worker.runs),
+    ),
+    Rule(lambda p: p.worker.is_taken(), "a task has the node for itself"),
+    Rule(
+        lambda p: p.needs.cores > p.worker.free().cores,
+        lambda p: _short_of("cores", p.needs.cores, p.worker.free().cores, "free"),
+    ),
+    Rule(
+        lambda p: p.needs.memory and p.needs.memory > p.worker.free().memory,
+        lambda p: _short_of("memory", p.needs.memory, p.worker.free().memory, "free"),
+    ),
+    Rule(
+        lambda p: p.needs.disk and p.needs.disk > p.worker.free().disk,
+        lambda p: _short_of("disk", p.needs.disk, p.worker.free().disk, "free"),
+        covers_line=_has_no_files,
+    ),
+)
+
+# The scheduler makes exceptions to these two (its policies 1 and 7).
+FAVOUR = (
+    Rule(
+        lambda p: p.worker.kept_for not in ("", p.record.key),
+        "it is reserved for a bigger task that has waited longer",
+    ),
+    Rule(lambda p: p.board.is_failing(p.worker), "all its recent runs failed"),
+)
+
+INPUTS = Rule(
+    lambda p: not p.board.inventory.has_all(p.worker.writer, _large_inputs(p)),
+    _absent_inputs,
+    covers_line=_never,
+)
+SPEED = Rule(
+    lambda p: p.board.is_outpaced(p.worker, p.record, p.now),
+    "faster nodes will finish it sooner",
+    covers_line=lambda p: not _large_inputs(p),
+)
+TIMING = (INPUTS, SPEED)
