@@ -159,4 +159,4 @@ class Deliveries:
         elif outcome is Delivery.FAILED:
             self._queue.change(key, "undelivered", text or "delivery failed")
         elif outcome is Delivery.LOST and run_key in record.runs:
-            self._queue.advance(key, run_key, Phase.VOID)
+            self._queue.advance(key, run_key, Phase.UNDONE)

@@ -249,6 +249,6 @@ class Placement:
             if digest in (result.left.digest, *(file.digest for file in result.large)):
                 inputs = filter(is_large, records[result.key].needs.files)
                 if all(scheduler.is_available(file.digest) for file in inputs):
-                    scheduler.queue.advance(result.key, result.run_key, Phase.VOID)
+                    scheduler.queue.advance(result.key, result.run_key, Phase.UNDONE)
                     scheduler.unstarve(digest)
                 return

@@ -7,7 +7,7 @@ may be merged in any order, any number of times:
     deleted, given_up, brought, undelivered   the greater value
     runs                                      joined key by key
 
-Of two copies of a run, a final one wins (RETURNED < ENDED < VOID). Otherwise the higher
+Of two copies of a run, a final one wins (RETURNED < ENDED < UNDONE). Otherwise the higher
 incarnation wins, and then the later phase (GRANTED < STARTED < LOST).
 """
 

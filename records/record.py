@@ -36,7 +36,7 @@ class Phase(IntEnum):
     LOST = 2  # its worker is gone
     RETURNED = 3  # handed back; this does not count as an attempt
     ENDED = 4
-    VOID = 5  # it ended, but its results were lost before they were used
+    UNDONE = 5  # it ended, but its results were lost before they were used
 
 
 UNFINISHED = (State.WAITING, State.RUNNING)
@@ -235,7 +235,7 @@ class Record:
         self.deleted = False
         self.given_up = ""  # why the leader gave up on it
         self.brought = ""  # set once its results are delivered: HOME, or a remark
-        self.undelivered = ""  # why delivery failed; void once `brought` is set
+        self.undelivered = ""  # why delivery failed; ignored once `brought` is set
         self.runs: dict[str, Run] = NO_RUNS
         # Local to this copy; never stored or sent.
         self.state = State.WAITING
@@ -267,10 +267,10 @@ class Record:
         return sorted(keys, key=run_order) if len(keys) > 1 else keys
 
     def attempts(self, phase: Phase) -> set[int]:
-        """Return the attempts that are LOST (or VOID), or that ENDED with a failure."""
+        """Return the attempts that are LOST (or UNDONE), or that ENDED with a failure."""
         attempts = set()
         for key, run in self.runs.items():
-            counts_as = Phase.LOST if run.phase is Phase.VOID else run.phase
+            counts_as = Phase.LOST if run.phase is Phase.UNDONE else run.phase
             if counts_as is phase and not run.is_good:
                 attempts.add(run_order(key)[0])
         return attempts
@@ -297,7 +297,7 @@ class Record:
     def left(self) -> Content:
         """Return the manifest of its results; NO_CONTENT if there are none."""
         run = self.runs.get(self.telling_run() or "")
-        if run is None or run.phase is Phase.VOID:
+        if run is None or run.phase is Phase.UNDONE:
             return NO_CONTENT
         return run.detail.get("left", NO_CONTENT)
 

@@ -155,8 +155,8 @@ class Judge:
 
     def _on_change(self, process, record, old, new):
         key, name = record.key, (process.writer, record.key)
-        is_void = any(run.phase is Phase.VOID for run in record.runs.values())
-        if old in FINISHED and not is_void:
+        is_undone = any(run.phase is Phase.UNDONE for run in record.runs.values())
+        if old in FINISHED and not is_undone:
             is_later = new in FINISHED[FINISHED.index(old) :]
             self.check(is_later, "S4", "%s: %s to %s", key, old, new)
         self.check(not covers(process, key), "S9", "%s is purged, and here", key)
@@ -204,7 +204,7 @@ class Judge:
         self.check(self.granted[run][0] == value.worker, "S11", "%s moves", run)
         if value.phase is Phase.LOST:
             self._on_lost(process, run, value)
-        if value.phase is Phase.VOID:
+        if value.phase is Phase.UNDONE:
             return
         if value.phase in BY_WORKER and (run, value.phase) not in self.said:
             is_own = value.worker == process.writer

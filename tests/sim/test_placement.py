@@ -343,5 +343,8 @@ def test_a_lost_result_that_a_task_waits_for_is_made_again():
     submit(world, second_step(world, 1, 1, home=""), name)
     assert world.until(lambda: not world.node(name).scheduler.unfinished, 30)
     first, second = sorted(records(world, name))
-    assert sorted(run.phase for run in first.runs.values()) == [Phase.ENDED, Phase.VOID]
+    assert sorted(run.phase for run in first.runs.values()) == [
+        Phase.ENDED,
+        Phase.UNDONE,
+    ]
     assert (first.state, second.state) == (State.DONE, State.DONE)
