@@ -41,6 +41,18 @@ class Disk(Protocol):
     def may_place(self, __digest_and_name: str) -> bool: ...
 
 
+class _UnknownDisk:
+    """Another node's disk, on which no condition is known to hold."""
+
+    def has_file(self, name: str) -> bool:
+        return False
+
+    has_command = may_place = has_file
+
+
+NO_DISK = _UnknownDisk()
+
+
 class WrongCondition(ValueError):
     """A text that is not a condition; str() is the message for the user."""
 
@@ -173,10 +185,21 @@ def holds(text: str, offer: Mapping[str, object], disk: Disk) -> bool:
         return disk.has_command(argument)
     if verb == MAY_PLACE:
         return disk.may_place(argument)
-    # Nodes that share a name are shown as name@address, so users may write that too.
-    names = "{name} {address} {name}@{address}".format(**offer).lower().split()
     if verb == IS_NOT:
-        return argument.lower() not in names
-    is_named = verb in ("worker:is", ON) and argument.lower() in names
+        return not is_called(argument, offer)
+    is_named = verb in ("worker:is", ON) and is_called(argument, offer)
     is_tagged = verb in ("worker:tag", ON) and argument in sequence(offer["tags"])
     return is_named or is_tagged
+
+
+def may_hold(text: str, offer: Mapping[str, object]) -> bool:
+    """Return whether a node's offer leaves it possible that a condition holds there."""
+    is_decidable = is_worker(text) and not text.startswith(ON_DISK)
+    return not is_decidable or holds(text, offer, NO_DISK)
+
+
+def is_called(word: str, offer: Mapping[str, object]) -> bool:
+    """Return whether a word is the name or the address of the node with this offer."""
+    # Nodes that share a name are shown as name@address, so users may write that too.
+    names = "{name} {address} {name}@{address}".format(**offer).lower().split()
+    return word.lower() in names

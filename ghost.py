@@ -40,6 +40,7 @@ from node.errors import Misuse
 from node.files.cleaning import serve_sweeps
 from node.files.serving import RELAY
 from node.futures import spawn
+from node.homes import is_same_place, place_of
 from node.keyring import Keyring
 from node.loop import clock
 from node.peers import Peers
@@ -106,10 +107,15 @@ class Ghost(Machine[ghostcore.GhostCore]):
         store = self.store
         writer = self.new_writer()
         former = store.meta.get("writers", "").split()[-FORMER_MAX:]
-        core = ghostcore.GhostCore(self.identity(writer, writer), self.choice)
+        me = self.identity(writer, writer)._replace(lasting_id=self.lasting_id(writer))
+        core = ghostcore.GhostCore(me, self.choice)
         store.follow(core, is_ghost=True)
         core.load(store.load(), former)
-        store.remember(writers=" ".join([*former, writer]))
+        store.remember(
+            writers=" ".join([*former, writer]),
+            lasting_id=me.lasting_id,
+            place=place_of(self.config.home),
+        )
         records = core.queue.records.values()
         runs = [run for record in records for run in record.runs.values()]
         kept = {digest: store.find(digest) for run in runs for _, digest in run.outputs}
@@ -118,6 +124,12 @@ class Ghost(Machine[ghostcore.GhostCore]):
 
     def _expects_more(self, record: Record) -> bool:
         return bool(record.label) or self.core.are_tasks_waiting
+
+    def lasting_id(self, writer: str) -> str:
+        """Return what identifies this ghost across restarts: its first writer."""
+        facts, place = self.store.meta, place_of(self.config.home)
+        is_copy = not is_same_place(facts.get("place", place), place)
+        return writer if is_copy else facts.get("lasting_id", writer)
 
     def new_writer(self) -> str:
         """Draw the random name of this process."""

@@ -11,6 +11,8 @@ only in threads.
     disks        says whether the disks work and how much room there is
     supervisor   starts, stops, pauses and measures the task's processes
     output       captures what the task prints
+
+node/software/sentry.py adds the submitter's variables, and notices missing programs.
 """
 
 from __future__ import annotations
@@ -32,6 +34,7 @@ from node.running.slots import Inherited, Slot
 from node.running.supervisor import Supervisor
 from node.running.workspace import Prepared, Workspace, Workspaces
 from node.settings import Settings
+from node.software.sentry import Sentry, Watch
 from node.units import format_size
 from records.compat import Protocol
 from records.ended import CROWDED, Ended
@@ -43,6 +46,7 @@ LEFT_RUNNING = (
 )
 CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
+VOID_GRACE_S = 0.2  # for a trap to clean up; a stub waits meanwhile
 PAGE_BYTES = 4096
 DELETED = "deleted"  # the executor's reason for stopping a run whose files are wanted
 
@@ -64,6 +68,9 @@ class Executor(Protocol):
 
 class Store(OutputStore, Evictor, Protocol):
     """The node's content store."""
+
+    def path(self, digest: str) -> str:
+        """Return where a content is."""
 
 
 class Owner(Protocol):
@@ -95,6 +102,11 @@ class Run:
         self.activity: Activity | None = None
         self.execution: Execution | None = None  # once it has been launched
         self.started_at = 0.0  # by the wall clock
+        self.watch = Watch(self._on_lack)
+
+    def _on_lack(self) -> None:
+        if self.execution is not None and not self.execution.is_gone:
+            self.execution.stop("it lacks " + self.watch.lack, VOID_GRACE_S)
 
     def refuse(self, why: str) -> None:
         """Interrupt the preparation of a run that has not been launched."""
@@ -125,6 +137,7 @@ class Sandbox:
         bash, ionice = which("bash", environ) or "/bin/bash", which("ionice", environ)
         inherited = Inherited(environ, bash, ionice, config.nice, owner.user_umask)
         self.supervisor = Supervisor(loop, inherited)
+        self.sentry = Sentry(loop, environ, executor.offer, store.path, bash)
         self.disks = DiskWatch(
             loop, config.directory, self._folder, store, self._on_trouble
         )
@@ -150,6 +163,7 @@ class Sandbox:
         self.disks.close(max(until - clock(), GATHER_S))
         self._writer.do(lambda: self._remove_outputs(os.listdir(self._folder)))
         self._workspaces.close(max(until - clock(), GATHER_S))
+        self.sentry.close(max(until - clock(), GATHER_S))
         self._writer.close(max(until - clock(), GATHER_S))
 
     # --- conditions and room ----------------------------------------------------------
@@ -228,9 +242,12 @@ class Sandbox:
 
     def live_output(self, run_key: str, which: str) -> bytes | str:
         """Return a run's "out" or "err" so far, or its file. KeyError: it has ended."""
-        self._runs[run_key].changed.set()  # Something may be waiting in its pipes.
-        capture = self._runs[run_key].capture
-        output = capture.err if which == "err" else capture.out
+        run = self._runs[run_key]
+        run.changed.set()  # Something may be waiting in its pipes.
+        self.sentry.drain(run.watch)
+        if run.watch.lack:  # What it prints from now on is wrong.
+            raise KeyError(run_key)
+        output = run.capture.err if which == "err" else run.capture.out
         return output.path if output.is_large else output.head
 
     # --- the life of a run ------------------------------------------------------------
@@ -245,6 +262,8 @@ class Sandbox:
                 await self.disks.refresh()
                 await self.disks.make_room(run.record.needs.disk)
             task = await run.workspace.prepare()
+            run.watch.parent_pid = slot.pid
+            task = await self.sentry.equip(run.watch, run.record.needs, task)
             await slot.ready
             await self._check_room(run.record)
             execution = self._launch(run, attempt, task, slot)
@@ -255,6 +274,7 @@ class Sandbox:
         finally:
             del self._runs[run.key]
             run.capture.close()
+            self.sentry.release(run.watch)
             if slot is not None:
                 self.supervisor.release(slot)
         if refusal:
@@ -296,6 +316,8 @@ class Sandbox:
             "LEORONIC_MEMORY": str(needs.memory),
             "LEORONIC_STORAGE": str(needs.storage),
         }
+        if run.watch.lack:  # It is void already, so only the formalities are needed.
+            task = task._replace(command="false")
         run.started_at = time.time()
         run.capture.connect(partial(slot.launch, task._replace(variables=variables)))
         run.execution = self.supervisor.execute(slot, run.changed.set)
@@ -343,6 +365,8 @@ class Sandbox:
         if execution.peak_bytes:  # Otherwise it killed the parent that measures it.
             cpu_s = round(execution.cpu_s, 3)
             ended = ended._replace(cpu=cpu_s, peak=execution.peak_bytes)
+        if run.watch.setting.catalog:
+            ended = await self._judge_software(run, ended)
         if code and await self._was_crowded_out(run.record, cause):
             self._executor.killed.setdefault(run.key, CROWDED)
         small: dict[str, bytes] = {}
@@ -361,6 +385,14 @@ class Sandbox:
                 self._executor.killed.setdefault(run.key, self.disks.trouble)
         self._owner.on_run_ended(ended, small)
 
+    async def _judge_software(self, run: Run, ended: Ended) -> Ended:
+        """Add what a run lacked, or how this machine differs. A lack is a failure."""
+        errors = run.capture.err.excerpt()
+        difference = await self.sentry.read_errors(run.watch, errors)
+        if run.watch.lack:
+            return ended._replace(exit=ended.exit or 1, lack=run.watch.lack)
+        return ended._replace(difference=difference)
+
     async def _was_crowded_out(self, record: Record, cause: str) -> bool:
         """Return whether a task deserves one more run because the store took its room.
 
@@ -375,7 +407,7 @@ class Sandbox:
         """Add a run's outputs and results to its end."""
         is_requeued = self._executor.killed.get(run.key, DELETED) != DELETED
         # The executor accepts a success that was quicker than the order to stop.
-        is_wanted = not is_requeued or not ended.exit
+        is_wanted = not ended.lack and (not is_requeued or not ended.exit)
         was_interrupted = run.execution is not None and run.execution.was_interrupted
         notes = [LEFT_RUNNING] if was_interrupted and not ended.exit else []
         try:

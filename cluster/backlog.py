@@ -14,7 +14,7 @@ A condition on another task always refers to that task's newest try.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections import deque
+from collections import Counter, deque
 from functools import lru_cache
 from itertools import chain, islice
 from operator import attrgetter
@@ -25,8 +25,10 @@ from cluster.capacity import Worker
 from cluster.chains import Chains, parents_of
 from cluster.inputs import Inputs
 from cluster.inventory import Holding, Inventory, Presence
+from cluster.verdicts import Verdicts
 from records.keys import hash64
 from records.record import UNFINISHED, Record, Shape, State
+from records.submitter import demands_of
 from taskqueue import Queue
 
 SCAN = 500  # tasks examined in one turn, or in one line for one worker
@@ -69,6 +71,8 @@ class Backlog:
         self.queue, self.search, self.inventory = queue, search, inventory
         self.chains = Chains(queue)
         self.inputs = Inputs(self.chains)
+        self.verdicts = Verdicts(self._on_verdict)
+        self.requirements: Counter[str] = Counter()  # of the unfinished tasks
         self.workers: dict[str, Worker] = {}  # those that are present, by writer
         self.unfinished: deque[Record] = deque()  # by age
         self.lines: dict[Shape, deque[Record]] = {}  # each by age
@@ -96,13 +100,16 @@ class Backlog:
         """Update the lines after one change of the queue."""
         self.chains.on_change(record, old, new)
         self.inputs.on_change(record, old, new)
+        self.verdicts.on_change(record, is_gone=new is None)
         if old is not new:
             for text in record.needs.conditions:
                 self._index_condition(text, record.key, new is State.WAITING)
             if new in UNFINISHED and old not in UNFINISHED:
                 _enter(self.unfinished, record)
+                self._count_requirements(record, 1)
             elif old in UNFINISHED and new not in UNFINISHED:
                 _leave(self.unfinished, record)
+                self._count_requirements(record, -1)
             # A done task is undone when its results are lost.
             for text in list(self.searches):
                 self._note(text, record, may_be_new=old is None or old is State.DONE)
@@ -125,6 +132,18 @@ class Backlog:
         if not keys:
             del index[text]
             self.searches.pop(text, None)
+
+    def _count_requirements(self, record: Record, step: int) -> None:
+        if record.needs.submitter is not None:
+            for text in record.needs.submitter.requirements:
+                self.requirements[text] += step
+                if not self.requirements[text]:
+                    del self.requirements[text]
+
+    def _on_verdict(self, record: Record, keys: list[str] | None) -> None:
+        """Place again some tasks of a job, or all of them."""
+        tasks = self.queue.labels.get(record.label, ()) if keys is None else keys
+        self._unplaced.extend(filter(None, map(self.queue.records.live.get, tasks)))
 
     def _on_workers(self, has_newcomer: bool) -> None:
         """Place the tasks that the workers, as they are now, may be able to run."""
@@ -196,6 +215,8 @@ class Backlog:
             needs.results is not None,
             needs.timeout,
             bool(large),
+            demands_of(needs.submitter),
+            self.verdicts.standing(record),
         )
         self._move(record, shape)
 
@@ -317,6 +338,11 @@ class Backlog:
         """Return the keys of all tries of some tasks."""
         retries = self.queue.tries
         return [key for root in roots for key in (root, *retries.get(root, ()))]
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether every waiting task is in the line where it belongs."""
+        return not self._unplaced
 
     def scan(self) -> bool:
         """Continue placing tasks and searching; return whether more remains."""

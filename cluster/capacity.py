@@ -50,7 +50,9 @@ class Worker:
         self.holds, self.awaits = frozenset(facts["holds"]), frozenset(facts["awaits"])
         self.draining, self.paused = facts["draining"], facts["paused"]
         self.stuck, self.is_stopping = facts["stuck"], facts["stopping"]
-        self.lease = facts["lease"]
+        self.lease, self.meets = facts["lease"], facts["meets"]
+        self.lasting_id, self.system = facts["lasting_id"], facts["system"]
+        # The rules in OPEN, which are asked too often to be looked up each time.
         self.is_open = not (self.draining or self.paused or self.stuck)
         self.fresh.clear()
 

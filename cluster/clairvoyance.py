@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import NamedTuple, Sequence
 
-from cluster.frames import Fields, News, parse_ghost_offer
+from cluster.frames import Fields, News, clipped, parse_ghost_offer
 from cluster.membership import Membership, in_order
 from cluster.node import Node
 from cluster.scheduling import Scheduler
-from cluster.worker import CLAIRVOYANT, clipped
+from cluster.worker import CLAIRVOYANT
 
 
 class Ghost(NamedTuple):
@@ -95,6 +95,7 @@ class Clairvoyance:
             addresses=in_order({facts["address"] for facts in comrades}),
             term=self._members.facts["ballot"].term,
             conditions=clipped(wanted),
+            requirements=clipped(self._scheduler.requirements),
             on=bool(wanted or self._scheduler.ready),
         )
         for peer, ghost in self.ghosts.items():

@@ -7,6 +7,7 @@ Pure (D6); node.py explains how a role drives it.
     replicas    what each peer lacks                           replication.py
     disk        what the disk lacks                            persistence.py
     scheduler   which task goes where                          scheduling.py
+    dead ends   which tasks wait in vain                       deadends.py
     executor    what this process offers, and what it runs     worker.py
     stock       the contents in this node's store              stock.py
     inventory   which node has which large content             inventory.py
@@ -29,6 +30,7 @@ from cluster.adding import Adder
 from cluster.backlog import Matcher
 from cluster.chains import Result, parents_of
 from cluster.clairvoyance import Clairvoyance
+from cluster.deadends import DeadEnds
 from cluster.delivery import Deliveries, Delivery
 from cluster.effects import Acked, Log, OnAcked, Want
 from cluster.frames import Fields, Order, first_facts, parse_order
@@ -70,6 +72,7 @@ class Core(Node):
         self.placement = Placement(self.scheduler, self._dispatch, self)
         self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
         self.ghosts = self._clairvoyance.ghosts
+        self._dead_ends = DeadEnds(self.scheduler, self.members, self)
         self._adder = Adder(queue, self.disk, me.writer, me.name, self)
         self._releases = Releases(self.pausing, self.scheduler, self)
         self._awaited: dict[str, float] = {}  # a comrade's id -> until when
@@ -165,6 +168,7 @@ class Core(Node):
 
     def _lead(self) -> None:
         members = self.members
+        self._dead_ends.close()
         self.scheduler.decide(self.now, members.is_gone, members.facts["ballot"])
         self.placement.plan(members.version)
         if self.now >= self._forget_at:
@@ -174,6 +178,7 @@ class Core(Node):
         """Gossip this node's offer, and tell the scheduler who is present."""
         if self.scheduler.wanted or self.scheduler.ready:
             self.executor.check(self.scheduler.wanted)
+        self.lookups.want(self.scheduler.requirements, bool(self.scheduler.ready))
         members = self.members
         members.tell(**self.executor.offer)
         if self._version == members.version:

@@ -37,6 +37,12 @@ class Check(NamedTuple):
     conditions: Sequence[str]
 
 
+class LookUp(NamedTuple):
+    """Find out which requirements this machine meets: `lookups.on_looked_up`."""
+
+    requirements: Sequence[str]
+
+
 class Start(NamedTuple):
     """Run a task here: `executor.on_refused`, or `on_started` and `on_ended`."""
 
@@ -139,6 +145,7 @@ Effect = Union[
     Fetch,
     Kill,
     Log,
+    LookUp,
     Persist,
     Push,
     Send,

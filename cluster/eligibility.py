@@ -5,8 +5,9 @@ predicate, which must be cheap, and a message, which is built only for a user. T
 is in sections, so that each reader can ask its own question:
 
     OPEN      Does the worker take tasks at all?
-    FIT       Could it run this task if it were idle?
-    HISTORY   Do the task's earlier runs speak against it?
+    FIT       Could it run this task if it were idle? That is HARDWARE, which includes
+              the user's conditions, and SOFTWARE.
+    HISTORY   Do earlier runs speak against it, for now?
     ROOM      Do its running tasks leave room?
     FAVOUR    Is it held back, so that it gets only some tasks?
     TIMING    Are the inputs there, and would no other worker be sooner?
@@ -25,9 +26,11 @@ from cluster.capacity import Worker
 from cluster.inputs import Inputs
 from cluster.inventory import Inventory
 from cluster.speeds import Speeds
+from cluster.verdicts import Verdicts
 from records.compat import Protocol
 from records.ended import LEASE_ENDED
-from records.record import File, Record
+from records.record import Checking, File, Record
+from records.submitter import MINE, shown_requirement
 
 LEASES_MAX = 2  # borrowed nodes that left during a task, before it avoids them
 LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
@@ -39,6 +42,7 @@ class Board(Protocol):
     inputs: Inputs
     inventory: Inventory
     speeds: Speeds
+    verdicts: Verdicts
 
     def is_failing(self, worker: Worker) -> bool:
         """Return whether a worker's last runs all failed while another's succeed."""
@@ -53,11 +57,19 @@ class Board(Protocol):
 class Pairing:
     """A task and a worker, at some moment."""
 
-    __slots__ = ("board", "worker", "record", "needs", "now")
+    __slots__ = ("board", "worker", "record", "now", "needs", "standing", "guest")
 
     def __init__(self, board: Board, worker: Worker, record: Record, now: float):
         self.board, self.worker, self.record, self.now = board, worker, record, now
-        self.needs = record.needs
+        self.needs, self.standing = record.needs, board.verdicts.standing(record)
+        # The task's submitter, unless this worker is the submitter's own node.
+        self.guest = None if self.is_at_home else record.needs.submitter
+
+    @property
+    def is_at_home(self) -> bool:
+        """Whether the worker is the task's last resort: the node that added it."""
+        submitter = self.needs.submitter
+        return submitter is not None and submitter.node == self.worker.lasting_id
 
     def first_against(self, rules: Iterable[Rule]) -> Rule | None:
         """Return the first of some rules that forbids it."""
@@ -115,6 +127,41 @@ def _unmet_conditions(pairing: Pairing) -> list[str]:
 def _awaited_files(pairing: Pairing) -> list[str]:
     awaits, files = pairing.worker.awaits, pairing.needs.files
     return ["waits for " + file.name for file in files if file.digest in awaits]
+
+
+def _requirements_for(pairing: Pairing) -> Sequence[str]:
+    """Return what a worker must meet. The submitter is known to meet its own part."""
+    submitter = pairing.needs.submitter
+    if submitter is None:
+        return ()
+    return submitter.requirements if pairing.guest else submitter.foreign
+
+
+def _unmet(pairing: Pairing) -> list[str]:
+    meets = pairing.worker.meets
+    return [text for text in _requirements_for(pairing) if meets.get(text) is False]
+
+
+def _is_looking_up(pairing: Pairing) -> bool:
+    return any(text not in pairing.worker.meets for text in _requirements_for(pairing))
+
+
+def _blamed(pairing: Pairing, blames: frozenset[str]) -> str:
+    """Return which of some blames applies to a worker, or ''."""
+    if blames and pairing.guest:
+        for blame in (pairing.worker.lasting_id, pairing.worker.system):
+            if blame in blames:
+                return blame
+    return ""
+
+
+def _finding(pairing: Pairing) -> str:
+    findings = pairing.board.verdicts.findings(pairing.record)
+    assert findings is not None
+    finding = findings.avoided[_blamed(pairing, pairing.standing.avoided)]
+    if finding.lack:
+        return f"it lacks {finding.lack}"
+    return f"the job fails with {finding.sign}, but not on {pairing.record.adder}"
 
 
 def _has_no_files(pairing: Pairing) -> bool:
@@ -197,7 +244,7 @@ SIZE = {  # by attribute of Needs
         covers_line=_has_no_files,
     ),
 }
-FIT = (
+HARDWARE = (
     CONDITIONS,
     Rule(
         lambda p: p.worker.lease and p.needs.results is None,
@@ -211,8 +258,34 @@ FIT = (
     ),
     *SIZE.values(),
 )
+SOFTWARE = (
+    Rule(
+        lambda p: p.guest and p.guest.programs == MINE,
+        lambda p: f"--programs mine keeps it on {p.record.adder}",
+        for_borrow="with --programs mine",
+    ),
+    Rule(
+        lambda p: p.worker.lease and p.guest and p.guest.variables_read,
+        "a borrowed node gets only the variables of --env",
+        for_borrow="needing variables that --env does not name",
+    ),
+    Rule(_unmet, lambda p: "it lacks " + ", ".join(map(shown_requirement, _unmet(p)))),
+    Rule(lambda p: _blamed(p, p.standing.avoided), _finding),
+    Rule(
+        lambda p: p.guest and p.standing.check is Checking.DUE,
+        lambda p: f"{p.record.adder} is to check its failure",
+    ),
+)
+FIT = (*HARDWARE, *SOFTWARE)
 
 HISTORY = (
+    Rule(_is_looking_up, "its programs are being looked up"),
+    Rule(
+        lambda p: (
+            p.standing.check is Checking.AWAITED or _blamed(p, p.standing.doubted)
+        ),
+        lambda p: f"{p.record.adder} is checking a failure of this job",
+    ),
     Rule(
         lambda p: p.worker.awaits and _awaited_files(p),
         _awaited_files,
@@ -265,7 +338,10 @@ FAVOUR = (
         lambda p: p.worker.kept_for not in ("", p.record.key),
         "it is reserved for a bigger task that has waited longer",
     ),
-    Rule(lambda p: p.board.is_failing(p.worker), "all its recent runs failed"),
+    Rule(
+        lambda p: p.board.is_failing(p.worker) and not p.is_at_home,
+        "all its recent runs failed",
+    ),
 )
 
 INPUTS = Rule(

@@ -7,7 +7,7 @@ encodes and authenticates frames.
 
 from __future__ import annotations
 
-from typing import Mapping, NamedTuple, Sequence
+from typing import Iterable, Mapping, NamedTuple, Sequence
 
 from cluster.inventory import Holding, Presence
 from records.checks import (
@@ -33,8 +33,23 @@ MEMBERS_MAX = 1000  # nodes known at once
 TERM_MAX = 1 << 50  # far more than elections can reach
 HOPS_MAX = 8  # an order is dropped after this many, in case routes form a loop
 TEXTS_BYTES_MAX = 200 << 10  # of a node's tags, and of the conditions that hold there
+CLIPPED_BYTES_MAX = 190 << 10  # of those that a node sends; peers accept a little more
 
 _word = text_to(1000)
+
+
+def clipped(texts: Iterable[str]) -> list[str]:
+    """Return the first texts, in sorted order, that fit into a frame.
+
+    A condition that is left out counts as false until earlier ones are not needed.
+    """
+    kept, size = [], 0
+    for text in sorted(texts):
+        size += len(canonical(text)) + 1
+        if size >= CLIPPED_BYTES_MAX:
+            break
+        kept.append(text)
+    return kept
 
 
 def _list_of(parse_item: Parser[T]) -> Parser[list[T]]:
@@ -91,6 +106,7 @@ class Offer(TypedDict):
     free_memory: int | None  # None: all that it offers
     free_disk: int
     holds: Sequence[str]  # the conditions that hold there, of those that tasks wait for
+    meets: Mapping[str, bool]  # requirements that were looked up there (lookups.py)
     tags: list[str]
     awaits: Sequence[str]  # digests of inputs that are slow to arrive
     draining: bool
@@ -98,6 +114,9 @@ class Offer(TypedDict):
     lease: int  # of a borrowed node: the seconds until it must leave; otherwise 0
     stuck: str  # how one of its disks fails, or ''
     whole: bool  # it offers the whole machine, shared with other nodes at its address
+    lasting_id: str  # outlasts a ghost's processes; the pilots of one borrow share one
+    architecture: str
+    system: str  # its operating system, release and architecture
 
 
 def parse_offer(value: object) -> Offer:
@@ -112,6 +131,7 @@ def parse_offer(value: object) -> Offer:
         free_memory=field(fields, "free_memory", _optional_number),
         free_disk=field(fields, "free_disk", NUMBER),
         holds=field(fields, "holds", _texts),
+        meets=field(fields, "meets", _dict_of(flag)),
         tags=field(fields, "tags", _texts),
         awaits=field(fields, "awaits", _ids),
         draining=field(fields, "draining", flag),
@@ -119,6 +139,9 @@ def parse_offer(value: object) -> Offer:
         lease=field(fields, "lease", NUMBER),
         stuck=field(fields, "stuck", _word),
         whole=field(fields, "whole", flag),
+        lasting_id=field(fields, "lasting_id", _word),
+        architecture=field(fields, "architecture", _word),
+        system=field(fields, "system", _word),
     )
 
 
@@ -200,6 +223,7 @@ class News(TypedDict):
     addresses: Sequence[str]  # of all comrades
     term: int
     conditions: Sequence[str]  # the `worker:` conditions that tasks wait for
+    requirements: Sequence[str]  # of the unfinished tasks
     on: bool  # whether any task waits
 
 
@@ -210,6 +234,7 @@ def parse_news(fields: Fields) -> News:
         addresses=field(fields, "addresses", _list_of(string)),
         term=field(fields, "term", NUMBER),
         conditions=field(fields, "conditions", _list_of(string)),
+        requirements=field(fields, "requirements", _list_of(string)),
         on=field(fields, "on", flag),
     )
 

@@ -53,6 +53,7 @@ class GhostCore(Node):
         self.former: list[str] = []  # the writers of its earlier processes
         self._session = 0
         self._wanted: Sequence[str] | None = None  # conditions; None: no task waits
+        self._requirements: Sequence[str] = ()
         self._offered: Offer | None = None  # on this link
         self._heard_at = self._beat_at = 0.0
 
@@ -86,6 +87,7 @@ class GhostCore(Node):
         self.turn_by(self.choice.due)
         if self._wanted is not None:
             self.executor.check(self._wanted)
+        self.lookups.want(self._requirements, self.are_tasks_waiting)
         self.executor.look()
         if self.peer:
             self._keep_ends()
@@ -204,7 +206,7 @@ class GhostCore(Node):
             self.replicas.on_lost(peer)
             self.reports.on_lost(peer)
             self.peer = self.clairvoyant = ""
-            self._wanted = None
+            self._wanted, self._requirements = None, ()
             self.choice.on_lost(self.now, why not in ("silent", "stopping"))
 
     def way_to(self, node_id: str) -> str | None:
@@ -229,5 +231,6 @@ class GhostCore(Node):
         self.executor.term = max(self.executor.term, news["term"])
         self.clairvoyant = news["name"]
         self._wanted = news["conditions"] if news["on"] else None
+        self._requirements = news["requirements"]
         if not self.choice.is_meant(news["addresses"]):
             self.close(self.peer, "closing")

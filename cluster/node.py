@@ -18,6 +18,7 @@ from typing import Mapping
 from cluster.effects import Effect, Log, Persist, Rows, Send, Stopped
 from cluster.frames import Fields
 from cluster.inventory import Inventory
+from cluster.lookups import Lookups
 from cluster.pausing import Pausing
 from cluster.persistence import Persistence
 from cluster.replication import Replication
@@ -47,6 +48,7 @@ class Node:
         files = self.stock.files
         self.replicas = Replication(self.queue, self.disk, files, self)
         self.executor = Executor(self.queue, me, files, self.replicas.is_shared, self)
+        self.lookups = Lookups(self.executor.offer, self)
         self.reports = Reports(me.writer, self.inventory, self.replicas, self)
         self.pausing = Pausing(self.executor, self)
         self._bye_at: float | None = None

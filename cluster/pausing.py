@@ -140,17 +140,9 @@ class Releases:
 
     def _could_run(self, worker: Worker, facts: Facts, record: Record) -> bool:
         pairing = Pairing(self._board, worker, record, self._owner.now)
+        # Nodes report on conditions only for tasks that are waiting.
         wanted = filter(conditions.is_worker, record.needs.conditions)
         return pairing.passes(rule for rule in FIT if rule is not CONDITIONS) and all(
-            text in worker.holds or conditions.holds(text, facts, _UnknownDisk())
+            text in worker.holds or conditions.holds(text, facts, conditions.NO_DISK)
             for text in wanted
         )
-
-
-class _UnknownDisk:
-    """Another node's disk. Nodes report on it only for tasks that are waiting."""
-
-    def has_file(self, name: str) -> bool:
-        return False
-
-    has_command = may_place = has_file

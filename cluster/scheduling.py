@@ -13,8 +13,11 @@ The policy:
 4. During a partition each side starts with its own share of the tasks.
 5. A task that a worker refused is not offered to it for 1 s, then 2 s, and so on.
 6. A task that failed goes to a worker where it has not failed, if there is one.
-7. A worker whose runs all fail, while others succeed, gets one task each DOUBT_S.
+7. A worker whose runs all fail, while others succeed, gets one task each DOUBT_S,
+   besides those that were added there: they fail as they would in the caller's shell.
 8. A task that lost its worker twice runs alone; after LOSSES_MAX it is given up.
+
+Void runs and suspect failures (verdicts.py) count for neither 6 nor 7.
 """
 
 from __future__ import annotations
@@ -54,6 +57,7 @@ class Scheduler(Backlog):
         self.runs: dict[str, Runs] = {}  # by writer, even of absent workers
         self.speeds = Speeds()
         self.passed: dict[str, float] = {}  # task -> since when others pass it
+        self.last_pilot: Worker | None = None  # the next one will have its software
         self._granted_at: dict[str, float] = {}  # live run -> when it was first seen
         self._grants = 0  # counts run keys (D8)
 
@@ -85,6 +89,8 @@ class Scheduler(Backlog):
     def _on_run_over(
         self, worker: Worker, record: Record, run: Run, now: float
     ) -> None:
+        if "blame" in run.detail:
+            return
         if run.phase is Phase.RETURNED:
             # With many workers, refusals would otherwise use up RUNS_MOST in minutes.
             is_hopeless = len(record.runs) > RUNS_MOST / 6
@@ -127,6 +133,8 @@ class Scheduler(Backlog):
             kept = self.queue.records.live.get(worker.kept_for)
             if kept is not None and not (worker.is_open and self.fits(worker, kept)):
                 worker.kept_for = ""  # Another one may be kept free instead.
+            if worker.lease and (worker.meets or self.last_pilot is None):
+                self.last_pilot = worker
             machine = facts["address"] if facts["whole"] else writer
             worker.machine = machines.setdefault(machine, [])
             worker.machine.append(worker)
@@ -150,12 +158,15 @@ class Scheduler(Backlog):
 
     def _first_of_all(self, worker: Worker, now: float) -> Record | None:
         is_doubted = self.is_failing(worker) and (worker.runs or now < worker.next_at)
-        if is_doubted or worker.is_full():
+        if worker.is_full():
             return None
         best: tuple[Rank, Record] | None = None
         for line_rank, shape in self.ready:
             if best is not None and best[0] < line_rank:
                 break
+            is_own = shape.demands and shape.demands.node == worker.lasting_id
+            if is_doubted and not is_own:
+                continue
             record = self._first_for(worker, shape, now)
             if record is not None:
                 candidate = rank(shape, record), record
@@ -231,7 +242,7 @@ class Scheduler(Backlog):
         return {
             run.worker
             for run in runs
-            if (run.phase is Phase.ENDED and not run.is_good)
+            if (run.phase is Phase.ENDED and not (run.is_good or run.is_suspect))
             or run.detail.get("why") == CROWDED
         }
 

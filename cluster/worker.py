@@ -22,12 +22,13 @@ from __future__ import annotations
 from typing import Callable, Iterable, NamedTuple, Sequence
 
 from cluster.effects import Check, Kill, Start, Want
-from cluster.frames import Offer
+from cluster.frames import Offer, clipped
 from cluster.owner import Owner
-from records.checks import canonical
+from cluster.verdicts import verdict_on
 from records.ended import Ended
 from records.keys import run_order
 from records.record import File, Phase, Record, State
+from records.submitter import VARIABLES_NAME
 from taskqueue import Queue
 
 KILL_GRACE_S = 5.0  # between TERM and KILL (D13)
@@ -37,7 +38,6 @@ AWAITED_MAX = 100  # inputs that take longer, and that the leader is told about
 FOUND_S = 1.0  # while tasks wait, this machine is measured this often
 MUCH_MEMORY = 64 << 20  # a task that frees this much causes a measurement at once
 SIZE_STEP = 1 << 20  # free space is rounded to this, or it would change all the time
-TEXTS_BYTES_MAX = 190 << 10  # of tags, or of conditions; peers accept a little more
 CLAIRVOYANT = "clairvoyant"  # the tag of a comrade that has ghosts
 
 # Why a run was stopped or handed back.
@@ -50,6 +50,9 @@ STALE = "granted by a leader of an older term"
 ELSEWHERE = "granted by a leader that did not know of another run"
 NO_ROOM = "granted by a leader that did not know what runs there"
 NO_FILE = "an input file has not arrived yet"
+VOID = "it lacks "  # and what
+
+UNRECORDED = ("run", "lack", "difference")  # the fields of Ended that Detail omits
 
 
 class Identity(NamedTuple):
@@ -65,20 +68,9 @@ class Identity(NamedTuple):
     tags: Sequence[str] = ()
     is_whole: bool = False  # it offers the whole machine
     version: str = ""  # of the program
-
-
-def clipped(texts: Iterable[str]) -> list[str]:
-    """Return the first texts, in sorted order, that fit into a frame.
-
-    A condition that is left out counts as false until earlier ones are not needed.
-    """
-    kept, size = [], 0
-    for text in sorted(texts):
-        size += len(canonical(text)) + 1
-        if size >= TEXTS_BYTES_MAX:
-            break
-        kept.append(text)
-    return kept
+    lasting_id: str = ""  # by default its node id; a ghost's outlasts its processes
+    architecture: str = ""
+    system: str = ""
 
 
 class Executor:
@@ -98,6 +90,7 @@ class Executor:
     ) -> None:
         self._queue, self._is_shared, self._owner = queue, is_shared, owner
         self.writer, self.files = me.writer, files
+        self.given_tags = clipped(me.tags)  # all but its architecture
         self.offer = Offer(
             name=me.name,
             address=me.address,
@@ -107,13 +100,17 @@ class Executor:
             free_memory=None,
             free_disk=0,
             holds=[],
-            tags=clipped(me.tags),
+            meets={},
+            tags=_with_architecture(self.given_tags, me.architecture),
             awaits=[],
             draining=False,
             paused="",
             lease=0,
             stuck="",
             whole=me.is_whole,
+            lasting_id=me.lasting_id or me.node_id,
+            architecture=me.architecture,
+            system=me.system,
         )
         self.mine: dict[str, str] = {}  # what runs here: run key -> task key
         self.killed: dict[str, str] = {}  # runs that are being stopped -> why
@@ -132,7 +129,10 @@ class Executor:
 
     def tag(self, add: Iterable[str] = (), remove: Iterable[str] = ()) -> None:
         """Add and remove tags of this node."""
-        self.offer["tags"] = clipped({*self.offer["tags"], *add} - {*remove})
+        self.given_tags = clipped({*self.given_tags, *add} - {*remove})
+        self.offer["tags"] = _with_architecture(
+            self.given_tags, self.offer["architecture"]
+        )
         self.check_at = 0.0
 
     def on_disk(self, trouble: str, which: str) -> None:
@@ -206,6 +206,8 @@ class Executor:
             why = self.hindrance or self.offer["stuck"] or self.offer["paused"]
             why = why or unwanted(record, run_key)
         lacked = [file for file in record.needs.files if file.digest not in self.files]
+        if self.offer["lease"]:  # A borrowed node does not get the caller's variables.
+            lacked = [file for file in lacked if file.name != VARIABLES_NAME]
         if lacked and not why and self._await_files(lacked):
             why = NO_FILE
         if why:
@@ -266,19 +268,23 @@ class Executor:
         self._advance(self.mine.pop(run_key), run_key, Phase.RETURNED, why=why)
 
     def on_ended(self, end: Ended) -> None:
-        """Learn that a run is over: ENDED, or RETURNED if this node stopped it."""
+        """Learn that a run is over: ENDED, or RETURNED if it is void or was stopped."""
         key = self.mine.pop(end.run)
         record = self._queue.records.get(key)
         if self._checked or record is None or record.needs.memory >= MUCH_MEMORY:
             self.check_at = 0.0  # It may have made a condition true, or freed memory.
         why = self.killed.pop(end.run, "")
+        submitter = record.needs.submitter if record and why != DELETED else None
+        phase, evidence = verdict_on(end, submitter, self.offer)
         has_succeeded = end.exit == 0 and not end.cause  # before TERM reached it
-        if why and why != DELETED and not has_succeeded:
+        if phase is Phase.RETURNED:
+            self._advance(key, end.run, phase, why=VOID + end.lack, **evidence)
+        elif why and why != DELETED and not (has_succeeded or end.lack):
             self._advance(key, end.run, Phase.RETURNED, why=why)
         else:
-            detail = {k: v for k, v in end._asdict().items() if v is not None}
-            del detail["run"]
-            self._advance(key, end.run, Phase.ENDED, **detail)
+            fields = end._asdict().items()
+            detail = {k: v for k, v in fields if v is not None and k not in UNRECORDED}
+            self._advance(key, end.run, Phase.ENDED, **{**detail, **evidence})
 
     def _advance(self, key: str, run_key: str, phase: Phase, **detail: object) -> None:
         """Record the next phase of one of our runs, unless its task is purged."""
@@ -286,6 +292,11 @@ class Executor:
         record = self._queue.records.get(key)
         if record is not None and run_key in record.runs:
             self._queue.advance(key, run_key, phase, **detail)
+
+
+def _with_architecture(tags: list[str], architecture: str) -> list[str]:
+    """The architecture comes last, so the user's tags are shown where room is short."""
+    return tags if architecture in ("", *tags) else [*tags, architecture]
 
 
 def _rounded(size: int) -> int:

@@ -20,6 +20,7 @@ from roles.lease import BORROWED, usable_s
 if TYPE_CHECKING:
     from cluster.backlog import Backlog
     from cluster.core import Core
+    from cluster.scheduling import Scheduler
 
 SCAN_MAX = 2000  # tasks that are examined one by one, in a line or outside all lines
 NAMING = ("worker:tag", "worker:is", conditions.ON)  # They choose among nodes.
@@ -27,18 +28,21 @@ NOT_READY = "waiting for other tasks or for input files"
 
 
 async def borrowable(call: Call) -> None:
-    """leoronic_borrowable CORES MEMORY SECONDS: count the tasks for such a pilot.
+    """leoronic_borrowable CORES MEMORY SECONDS [SESSION]: count a pilot's tasks.
 
     Prints JSON: this comrade's address and port, the tasks, the cores that they
     need, and why there are none. A MEMORY of 0 means that it is not known.
+    SESSION identifies the borrow that asks.
     """
+    words = call.parse(3, 4)[1]
     cores, memory, seconds = (
         parse_argument("a size", text, int, "Write a whole number")
-        for text in call.parse(3, 3)[1]
+        for text in words[:3]
     )
     core, tasks, wanted = call.core, 0, 0
     reasons: Counter[str] = Counter()
     pilot = _future_pilot(core, cores, memory, int(usable_s(seconds)))
+    _give_software(pilot, core.scheduler, "".join(words[3:]))
     for record, count in _ready(core.scheduler):
         why = _misfit(Pairing(core.scheduler, pilot, record, core.now))
         if why:
@@ -81,6 +85,15 @@ def _future_pilot(core: Core, cores: int, memory: int, lease_s: int) -> Worker:
     facts["free_disk"], facts["lease"] = NUMBER_MAX, max(lease_s, 1)
     facts["holds"], facts["awaits"] = list(filter(_may_hold, core.scheduler.wanted)), []
     return Worker(BORROWED, {}, facts, BORROWED)
+
+
+def _give_software(pilot: Worker, scheduler: Scheduler, session: str) -> None:
+    """Expect what this borrow's pilots have shown, so that none is started in vain."""
+    pilot.lasting_id, pilot.system = session, ""
+    pilot.meets = dict.fromkeys(scheduler.requirements, True)
+    last = scheduler.last_pilot
+    if last is not None and last.lasting_id == session:
+        pilot.system, pilot.meets = last.system, {**pilot.meets, **last.meets}
 
 
 def _may_hold(condition: str) -> bool:

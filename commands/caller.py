@@ -7,6 +7,8 @@ such as <(...), and its keyboard. A verb asks for them with one of these answer 
     F MARK PATH      send this file
     V MARK NAME      send this variable's value
     D MARK           send the command as typed, and a line of the exported names
+    D MARK values    the same with the values, as `env -0` prints them; the functions of
+                     version 1.2 ignore the last word
     A MARK           send the names of your functions
     Q MARK TEXT      show this question, and send the line that the user types
     K MARK SECONDS   send the next key, if one is pressed in time
@@ -31,6 +33,8 @@ from records.encoding import COMMAND_BYTES_MAX
 
 MARK_BYTES = 16
 COMPLETE, NOT_AVAILABLE = b"0", b"1"  # any other status: reading failed midway
+COMPLETE_BY_ENV = b"3"  # `env -0` has sent the status, and a NUL follows
+VARIABLES_BYTES_MAX = 8 << 20  # Linux passes a program at most 6 MiB
 TYPED_BYTES_MAX = 4096  # a terminal's own limit for a line
 DEFAULT_COLUMNS, DEFAULT_LINES = 80, 24
 _OCTAL = re.compile("[0-7]{1,4}")
@@ -126,6 +130,20 @@ class Caller:
         typed, _, names = text.rpartition("\n")
         return typed, set(names.split())
 
+    async def exported(self) -> tuple[str, dict[str, str]] | None:
+        """Return the start of the call as it was typed, and the exported variables.
+
+        Returns None if the client cannot tell.
+        """
+        if (
+            not self.can_ask or self.umask is None
+        ):  # It is not a user's run, map or add.
+            return None
+        reply = self._ask("D", "values", "its variables")
+        *entries, _ = (await _text_of(reply, VARIABLES_BYTES_MAX) or "").split("\0")
+        variables = dict(entry.partition("=")[::2] for entry in entries)
+        return (variables.pop("leoronic__line", ""), variables) if entries else None
+
     async def functions(self) -> set[str]:
         """Return the names of the shell's functions."""
         reply = self._ask("A", "", "its functions")
@@ -149,7 +167,9 @@ class Caller:
                 "Source leoronic_utilities again"
             )
         mark = os.urandom(MARK_BYTES).hex()
-        self._outbox.put_line(kind, f"{mark} {argument}" if kind not in "IDA" else mark)
+        self._outbox.put_line(
+            kind, f"{mark} {argument}" if argument or kind == "F" else mark
+        )
         return Reply(self._inbox, mark.encode(), subject)
 
 
@@ -166,10 +186,10 @@ class Reply:
         while self._status is None:
             received = self._held + await self._inbox.read()
             chunk, mark, status = received.partition(self._mark)
-            if status:
-                self._status = status
+            if status not in (b"", COMPLETE_BY_ENV):
+                self._status = COMPLETE if status[:1] == COMPLETE_BY_ENV else status
             elif mark:
-                self._held = mark
+                self._held = mark + status
             else:
                 keep = len(self._mark) - 1
                 chunk, self._held = received[:-keep], received[-keep:]

@@ -175,6 +175,8 @@ class SocketClient:
         try:
             data = self._sock.recv(CHUNK_BYTES)
             if data:
+                # Bash cannot turn off Nagle's algorithm, so it waits for this ACK.
+                self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
                 self.connection.feed(data)
                 self._watch()
             else:

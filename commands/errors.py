@@ -29,6 +29,16 @@ class Refused(CommandError):
     code = 1
 
 
+class NoSuchProgram(Refused):
+    """A line calls a program that no machine has, so nothing was added."""
+
+
+class WrongOutput(CommandError):
+    """Tasks have succeeded, but what was printed is not their output."""
+
+    code = 1
+
+
 class UsageError(CommandError):
     """The arguments are wrong, and nothing was changed."""
 

@@ -1,4 +1,4 @@
-"""Asking nodes how they are doing at this moment, for leoronic_top and the page."""
+"""Asking nodes side by side, for example how they are doing for leoronic_top."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Answer = Mapping[str, object]
 
 
 async def ask_nodes(
-    call: Call, node_ids: Iterable[str], verb: str, **args: float
+    call: Call, node_ids: Iterable[str], verb: str, **args: object
 ) -> dict[str, Answer]:
     """Ask nodes side by side, and return the answers that came in time."""
     answers: dict[str, Answer] = {}

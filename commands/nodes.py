@@ -59,6 +59,7 @@ class NodeRow(TypedDict):
     clairvoyant: str | None
     version: str
     paused: str | None  # why
+    architecture: str
 
 
 class Node(NodeRow):
@@ -156,6 +157,7 @@ def _node_row(core: Core, node_id: str, names: Mapping[str, str]) -> NodeRow:
         "clairvoyant": names.get(clairvoyant),
         "version": facts["version"],
         "paused": facts["paused"] or None,
+        "architecture": facts["architecture"],
     }
 
 
@@ -220,7 +222,7 @@ async def add_tag(call: Call) -> None:
 async def del_tag(call: Call) -> None:
     """leoronic_del_tag TAG...: remove tags from this node."""
     executor, tags = call.core.executor, _parse_tags(call)
-    unknown = [tag for tag in tags if tag not in executor.offer["tags"]]
+    unknown = [tag for tag in tags if tag not in executor.given_tags]
     executor.tag((), tags)
     await call.wait_for_room()
     if unknown:
@@ -239,9 +241,12 @@ def _parse_tags(call: Call) -> list[str]:
 
 
 async def get_tags(call: Call) -> None:
-    """leoronic_get_tags: print this node's tags, one on each line."""
+    """leoronic_get_tags: print the tags that this node was given, one on each line.
+
+    Its architecture, such as x86_64, is a tag too; leoronic_nodes shows it.
+    """
     call.parse(0, 0)
-    for tag in sorted(call.core.executor.offer["tags"]):
+    for tag in call.core.executor.given_tags:
         call.line(tag)
 
 

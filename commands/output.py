@@ -2,18 +2,24 @@
 
 While a run is in progress its output is read from its worker. After the run has ended,
 the output is a content that any holder can supply. One offset covers both.
+
+A run may be replaced after a part of its output was printed: its node is lost, or it is
+void. The next run usually begins with the same bytes, and those are not printed again.
+If it does not, what was printed cannot be taken back, and the caller must be told.
 """
 
 from __future__ import annotations
 
+from hashlib import sha256
 from typing import Callable, Sequence, Tuple
 
+from cluster.verdicts import QUICK_S
 from commands.call import Call
 from commands.errors import Refused
 from commands.lookup import title
 from node.files.serving import piece_of
 from node.running.output import CUT_MARK, KEPT_BYTES
-from records.record import LIVING, Phase, Record
+from records.record import LIVING, Phase, Record, Run
 
 # Which of a task's streams to print, each with the kind of answer line that carries it.
 Streams = Sequence[Tuple[str, str]]
@@ -28,6 +34,38 @@ POLL_FIRST_S, POLL_MAX_S = 0.1, 0.5
 UNKNOWN_SIZE = -1
 
 
+class _Progress:
+    """How far one stream has been read and printed."""
+
+    def __init__(self) -> None:
+        self.offset = 0  # in the current run's output
+        self._printed, self._printed_hash = 0, sha256()  # by all runs
+        self._repeated_hash = sha256()  # of the current run's output up to `_printed`
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether earlier runs have printed more than was read of the current one."""
+        return self.offset < self._printed
+
+    def restart(self) -> None:
+        """Continue with another run of the task."""
+        self.offset, self._repeated_hash = 0, sha256()
+
+    def take(self, data: bytes) -> bytes | None:
+        """Return the part of a piece that is new; None if it contradicts the past."""
+        repeated = data[: max(self._printed - self.offset, 0)]
+        self._repeated_hash.update(repeated)
+        self.offset += len(repeated)
+        if repeated and not self.is_behind:
+            if self._repeated_hash.digest() != self._printed_hash.digest():
+                return None
+        new = data[len(repeated) :]
+        self._printed_hash.update(new)
+        self._printed += len(new)
+        self.offset += len(new)
+        return new
+
+
 class OutputPrinter:
     """Prints one task's output piece by piece, and continues with its next run."""
 
@@ -40,9 +78,12 @@ class OutputPrinter:
     ) -> None:
         self.is_caught_up = False  # everything printed so far has been passed on
         self.is_complete = False  # and the run that counts has ended
+        self.may_hold_back = not call.caller.is_terminal(1)  # see `_is_on_probation`
+        self.is_spoiled = False  # stdout has a part that the run that counts lacks
         self._call, self._streams, self._on_stderr = call, streams, on_stderr
         self._run_key = record.telling_run() or ""
-        self._offsets = {which: 0 for which, _ in streams}
+        self._progress = {which: _Progress() for which, _ in streams}
+        self._followed_at = call.core.now  # since when that run is the current one
         # Most tasks of a map end before the first poll, which spares their workers.
         self._poll_s = POLL_FIRST_S
         self.poll_at = call.core.now + POLL_FIRST_S
@@ -52,10 +93,15 @@ class OutputPrinter:
         now, current_key = self._call.core.now, record.telling_run() or ""
         run = record.runs.get(self._run_key)
         if run is not None and run.phase in LIVING:
+            if self._is_on_probation(record, run):
+                self.poll_at = max(self.poll_at, self._followed_at + QUICK_S)
             if now < self.poll_at:
                 return False
         has_ended = run is None or run.phase not in LIVING
-        has_printed = await self._print_pieces(record)
+        if run is not None and record.is_excused(run):
+            self._switch_to(record, current_key)
+            return True
+        has_printed = await self._print_pieces(record, has_ended)
         if has_printed:
             self._poll_s, self.poll_at = POLL_FIRST_S, now
         elif now >= self.poll_at:
@@ -70,25 +116,60 @@ class OutputPrinter:
         self.is_complete = has_ended and self.is_caught_up
         return has_printed
 
-    async def _print_pieces(self, record: Record) -> bool:
+    def _is_on_probation(self, record: Record, run: Run) -> bool:
+        """Return whether output is held back, because a quick failure would not count.
+
+        A person can tell the output of two runs apart, and a program cannot.
+        """
+        submitter = record.needs.submitter
+        worker = self._call.core.scheduler.workers.get(run.worker)
+        if submitter is None or worker is None or not self.may_hold_back:
+            return False
+        may_be_checked = submitter.may_repeat and not submitter.is_for_one_machine
+        return may_be_checked and worker.system != submitter.system
+
+    def skip_errors(self) -> None:
+        """Print nothing on stderr, unless that has begun."""
+        if not ("err" in self._progress and self._progress["err"].offset):
+            self._streams = [stream for stream in self._streams if stream[1] != "R"]
+
+    async def _print_pieces(self, record: Record, has_ended: bool) -> bool:
         has_printed, self.is_caught_up = False, True
         for which, kind in self._streams:
-            offset = self._offsets[which]
+            progress = self._progress[which]
             data, size = await read_piece(
-                self._call, record, self._run_key, which, offset
+                self._call, record, self._run_key, which, progress.offset
             )
-            self._call.raw(data, kind)
-            if data and which == "err" and self._on_stderr is not None:
-                self._on_stderr(data)
-            self._offsets[which] += len(data)
+            new = progress.take(data)
+            is_all_read = progress.offset == size
+            if new is None or (has_ended and is_all_read and progress.is_behind):
+                self._begin_again(record, which, kind)
+                has_printed, self.is_caught_up = True, False
+                continue
+            self._call.raw(new, kind)
+            if new and which == "err" and self._on_stderr is not None:
+                self._on_stderr(new)
             has_printed |= bool(data)
-            self.is_caught_up &= self._offsets[which] == size
+            self.is_caught_up &= is_all_read
         return has_printed
 
-    def _switch_to(self, record: Record, run_key: str) -> None:
-        if any(self._offsets.values()):
+    def _begin_again(self, record: Record, which: str, kind: str) -> None:
+        self._progress[which] = _Progress()
+        if kind == "O":
             self._call.err(f"{title(record)} runs again; its new output follows")
-        self._run_key, self._offsets = run_key, dict.fromkeys(self._offsets, 0)
+            self.is_spoiled = not self._call.caller.is_terminal(1)
+
+    def _switch_to(self, record: Record, run_key: str) -> None:
+        former = record.runs.get(self._run_key)
+        if former and former.phase is Phase.ENDED and not record.is_excused(former):
+            # As in a local loop that retries, each attempt's output is printed.
+            if any(progress.offset for progress in self._progress.values()):
+                self._call.err(f"{title(record)} runs again; its new output follows")
+            self._progress = {which: _Progress() for which in self._progress}
+        for progress in self._progress.values():
+            progress.restart()
+        self._run_key, self._followed_at = run_key, self._call.core.now
+        self.poll_at = min(self.poll_at, self._followed_at + POLL_FIRST_S)
         self.is_caught_up = self.is_complete = False
 
 
@@ -137,7 +218,7 @@ async def print_so_far(call: Call, record: Record, streams: Streams) -> None:
         advice = f"See: leoronic_why {record.shown}"
         raise Refused(f"{title(record)} has not started yet. {advice}")
     printer = OutputPrinter(call, record, streams)
-    deadline = core.now + ANSWER_S
+    printer.may_hold_back, deadline = False, core.now + ANSWER_S
     while True:
         printer.poll_at = core.now
         has_printed = await printer.print_more(record)

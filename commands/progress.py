@@ -11,7 +11,7 @@ from collections import Counter
 from commands import reasons
 from commands.call import Call
 from commands.errors import Refused
-from commands.lookup import is_awaited, is_open
+from commands.lookup import is_awaited, is_open, title
 from commands.wording import counted
 from node.futures import NEVER
 from node.units import format_duration, format_size
@@ -38,6 +38,7 @@ class Progress:
         self._is_logged = is_logged and not call.caller.is_terminal(2)
         self._log_at = core.now + LOG_S
         self._counts = self._logged_counts = ""
+        self._has_explained = False
 
     @property
     def due_at(self) -> float:
@@ -64,7 +65,16 @@ class Progress:
         if call.caller.is_terminal(2) and left:
             call.progress(self._line(left, is_running=states[State.RUNNING] > 0))
         self._log()
+        self._explain_standstill(left)
         await self._check_hope(left)
+
+    def _explain_standstill(self, left: list[Record]) -> None:
+        """Say once if the next task waits for a machine that has its programs."""
+        if left and left[-1].state is State.WAITING and not self._has_explained:
+            why = reasons.unequipped(self._call.core, left[-1])
+            if why:
+                self._has_explained = True
+                self._call.err(f"{title(left[-1])} waits for another machine. {why}")
 
     def _line(self, left: list[Record], is_running: bool) -> str:
         core = self._call.core

@@ -12,14 +12,27 @@ from itertools import islice
 from typing import TYPE_CHECKING, Iterator, NamedTuple
 
 import conditions
-from cluster.eligibility import FAVOUR, FIT, HISTORY, OPEN, ROOM, SIZE, TIMING, Pairing
+from cluster.eligibility import (
+    CONDITIONS,
+    FAVOUR,
+    FIT,
+    HARDWARE,
+    HISTORY,
+    OPEN,
+    ROOM,
+    SIZE,
+    SOFTWARE,
+    TIMING,
+    Pairing,
+)
 from commands import lookup
 from commands.call import Call
 from commands.lookup import title
 from commands.nodes import node_state
 from commands.wording import counted, listed
 from node.units import format_size
-from records.record import UNFINISHED, Detail, Phase, Record, State
+from records.keys import run_order
+from records.record import PROFILE_NAMES, UNFINISHED, Detail, File, Phase, Record, State
 
 if TYPE_CHECKING:
     from cluster.capacity import Worker
@@ -75,8 +88,8 @@ def _headline(name: str, record: Record) -> str:
 
 
 def _explanation(core: Core, record: Record) -> Iterator[str]:
-    if record.state is State.FAILED and _cause(record):
-        yield _cause(record) + _memory_advice(record)
+    if record.state is State.FAILED and cause(record):
+        yield cause(record) + _memory_advice(record)
     if record.delivery_error:
         yield "its results were not delivered: " + record.delivery_error
         yield f"fetch them with: leoronic_get {record.shown} [DEST]"
@@ -88,6 +101,7 @@ def _explanation(core: Core, record: Record) -> Iterator[str]:
     losses = len(record.attempts(Phase.LOST))
     if losses:
         yield "lost its node " + counted(losses, "time")
+    yield from _repeats(record)
     retry = lookup.retry_of(core, record)
     if retry is not None:
         yield f"retried as {retry.shown}, which is {retry.state.value}"
@@ -102,6 +116,23 @@ def _explanation(core: Core, record: Record) -> Iterator[str]:
         yield f"{line}; {check.remedy}" if check.remedy else line
 
 
+def _repeats(record: Record) -> Iterator[str]:
+    """Describe the void runs and the failures that were blamed on their machines."""
+    for key in sorted(record.runs, key=run_order):
+        run = record.runs[key]
+        node = run.detail.get("node", "")
+        if run.phase is Phase.RETURNED and "lack" in run.detail:
+            yield f"a run on {node} was void: that machine lacks {run.detail['lack']}"
+        elif run.is_suspect:
+            outcome = "does not count" if record.is_excused(run) else "counts"
+            if record.is_excused(run) and record.state in UNFINISHED:
+                outcome = f"is checked by running it on {record.adder}"
+            elif record.state is State.FAILED and not record.upheld:
+                outcome = f"was checked on {record.adder}, where it failed too"
+            what = run.detail.get("cause") or f"exit {run.detail.get('exit')}"
+            yield f"a failure on {node} ({run.detail['sign']}) {outcome}: {what}"
+
+
 # --- how a task ended -----------------------------------------------------------------
 
 
@@ -111,13 +142,14 @@ def detail(record: Record) -> Detail:
     return run.detail if run is not None and record.state is not State.WAITING else {}
 
 
-def _cause(record: Record) -> str:
+def cause(record: Record) -> str:
+    """Return why a task failed: our own words, or the last line of its stderr."""
     return record.given_up or detail(record).get("cause", "")
 
 
 def _memory_advice(record: Record) -> str:
     """Suggest a size if a task was killed for lack of memory, or return ""."""
-    if not _cause(record).startswith(OUT_OF_MEMORY):
+    if not cause(record).startswith(OUT_OF_MEMORY):
         return ""
     option = "-m" if record.home else "MEMORY"
     peak = detail(record).get("peak", 0)
@@ -132,16 +164,20 @@ def is_unsuccessful(record: Record) -> bool:
     return record.state in UNSUCCESSFUL or bool(record.delivery_error)
 
 
+def failure(record: Record, machines: str) -> str:
+    """Say how a task failed, as in "failed on old1 (exit 3): no such sensor"."""
+    text, run = f"failed on {machines}" if machines else "failed", detail(record)
+    if "exit" in run:
+        text += f" (exit {run['exit']})"
+    return f"{text}: {cause(record)}{_memory_advice(record)}" if cause(record) else text
+
+
 def ending(record: Record) -> str:
     """Say in one line what state a task is in, or how it ended."""
     name, run = title(record), detail(record)
     where = f" on {run['node']}" if "node" in run else ""
     if record.state is State.FAILED:
-        text = f"{name} failed{where}"
-        if "exit" in run:
-            text += f" (exit {run['exit']})"
-        if _cause(record):
-            text += f": {_cause(record)}{_memory_advice(record)}"
+        text = f"{name} {failure(record, run.get('node', ''))}"
     elif record.state is State.DELETED:
         text = f"{name} was deleted"
     else:
@@ -165,7 +201,7 @@ def report(call: Call, problems: list[str], state: str = "failed") -> int:
 def reason(core: Core, record: Record) -> str:
     """Say in a few words why a task is waiting, failed, or was not delivered."""
     if record.state is State.FAILED:
-        return _cause(record) or f"exit {detail(record).get('exit')}"
+        return cause(record) or f"exit {detail(record).get('exit')}"
     if record.delivery_error:
         return "not delivered: " + record.delivery_error
     if record.state is not State.WAITING:
@@ -196,14 +232,45 @@ def shown_condition(core: Core, text: str) -> str:
     return f"{verb} {record.shown}" if record is not None else text
 
 
+def shown_input(file: File) -> str:
+    """Return the name of a task's input for a message."""
+    return (
+        f"(the caller's {file.name[2:]})" if file.name in PROFILE_NAMES else file.name
+    )
+
+
 def _cluster_checks(core: Core, record: Record) -> Iterator[Check]:
     for text in record.needs.conditions:
         yield _condition_check(core, record, text)
     yield from _oversized(core, record)
-    missing = [file.name for file in core.missing_files(record)]
+    missing = [shown_input(file) for file in core.missing_files(record)]
     if missing:
         text = f"no reachable node has {listed(missing)} yet; added at {record.adder}"
         yield Check("FILES", False, text)
+    missing_software = unequipped(core, record)
+    if missing_software:
+        yield Check("programs", False, missing_software)
+
+
+def unequipped(core: Core, record: Record) -> str:
+    """Say why none of the nodes that take tasks has a task's software, or return ""."""
+    submitter = record.needs.submitter
+    if submitter is None or core.scheduler.verdicts.standing(record).check:
+        return ""
+    machines: dict[str, list[str]] = {}  # by what the rules say about them
+    home = f"{record.adder}, where it was added, is not connected"
+    for worker in sorted(core.scheduler.workers.values(), key=lambda w: w.name):
+        pairing = _pairing(core, worker, record)
+        closed = next(pairing.objections((*OPEN, *HARDWARE)), "")
+        objection = next(pairing.objections(SOFTWARE), "")
+        if not (closed or objection):
+            return ""
+        if not closed:
+            machines.setdefault(objection, []).append(worker.name)
+        if pairing.is_at_home:
+            home = closed and f"{worker.name}: {shown_condition(core, closed)}"
+    clauses = [f"{listed(names, 3)}: {text}" for text, names in machines.items()]
+    return "; ".join(filter(None, [*clauses[:PROBLEMS_SHOWN], home])) if clauses else ""
 
 
 def _oversized(core: Core, record: Record) -> Iterator[Check]:
@@ -291,7 +358,7 @@ def impossible(core: Core, record: Record) -> str:
     if record.state is not State.WAITING:
         return ""
     oversized = (f"{c.subject}: {c.text}" for c in _oversized(core, record))
-    return hopeless(core, record) or "; ".join(oversized)
+    return hopeless(core, record) or "; ".join(oversized) or unequipped(core, record)
 
 
 # --- what each node lacks -------------------------------------------------------------
@@ -299,12 +366,14 @@ def impossible(core: Core, record: Record) -> str:
 
 def _node_checks(core: Core, record: Record) -> list[Check]:
     """Return a check for each present node, the most promising first."""
-    checks = []
+    checks, unfit = [], set()
     for worker in core.scheduler.workers.values():
         text = "; ".join(_obstacles(core, worker, record))
         checks.append(Check(worker.name, not text, text or "fits"))
+        if not _pairing(core, worker, record).passes((CONDITIONS, *SOFTWARE)):
+            unfit.add(worker.name)
     # A node that is merely busy says more than one that could never run the task.
-    checks.sort(key=lambda c: (not c.is_met, c.text.startswith("worker:"), c.subject))
+    checks.sort(key=lambda c: (not c.is_met, c.subject in unfit, c.subject))
     return checks
 
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from commands import lookup, output, reasons
+from commands import causes, lookup, output, reasons
 from commands.call import ANY_NUMBER, Call
-from commands.errors import TIMED_OUT, parse_seconds
+from commands.errors import TIMED_OUT, WrongOutput, parse_seconds
 from commands.lookup import is_awaited, title
 from commands.output import OnStderr, OutputPrinter, Streams
 from commands.progress import Progress
@@ -12,7 +12,7 @@ from commands.wording import counted
 from node.files.report import split_report
 from node.futures import NEVER
 from node.units import format_size
-from records.record import HOME, Record, State
+from records.record import HOME, NO_CONTENT, Record, State
 
 # While many tasks remain, their output is collected for this long and sent as one
 # block, because each block can cost the caller's shell a fork.
@@ -63,7 +63,7 @@ async def wait(call: Call) -> int:
     if acked.error:
         call.err(f"the tasks finished, but a restart may forget that: {acked.error}")
     call.forget(covered)
-    return reasons.report(call, [reasons.ending(record) for record in failures])
+    return await causes.report_failures(call, failures)
 
 
 async def _everything(call: Call, unwaited: set[str]) -> list[Record]:
@@ -118,7 +118,8 @@ async def attend(
     """Wait until tasks have finished and any results due here have been delivered.
 
     Meanwhile print their `streams`, one task after the other. Return the tasks that
-    failed, were deleted or could not deliver. Raise Refused if the rest cannot start.
+    failed, were deleted or could not deliver. Raise Refused if the rest cannot start,
+    and WrongOutput if all succeeded but a replaced run has left a part on stdout.
 
     Tasks are removed from `remaining` as they finish, because each holds 1.5 KB. Those
     still in it on return were unfinished at the deadline.
@@ -126,7 +127,7 @@ async def attend(
     core = call.core
     failures: list[Record] = []
     progress = Progress(call, remaining, is_logged=not streams)
-    notes = DeliveryNotes(call)
+    notes = Notes(call)
     remaining.reverse()
     printer: OutputPrinter | None = None
     is_batching = False
@@ -137,14 +138,16 @@ async def attend(
             record = core.queue.records.get(record.key, record)
         is_finished = not is_awaited(core, record)
         printer = printer or OutputPrinter(call, record, streams, on_stderr)
+        if notes.has_same_errors(record):
+            printer.skip_errors()
         has_printed = await printer.print_more(record)
         is_unchanged = version == core.queue.version
         is_all_printed = printer.is_complete or (is_unchanged and not has_printed)
         if is_finished and is_all_printed and not is_awaited(core, record):
             remaining.pop()
+            notes.report(record, printer.is_spoiled)
             printer = None
             is_batching = bool(streams) and len(remaining) >= BATCH_FROM_TASKS
-            notes.report(record)
             if reasons.is_unsuccessful(record):
                 failures.append(record)
             await call.checkpoint()
@@ -160,24 +163,59 @@ async def attend(
         else:
             poll_at = printer.poll_at if streams and record.living() else NEVER
             await call.wait_for_change(min(until, progress.due_at, poll_at))
+    notes.conclude(has_failures=bool(failures or remaining))
     return failures
 
 
-class DeliveryNotes:
-    """Tells the user what delivery has renamed, kept or left out."""
+class Notes:
+    """Tells the user what else became of the tasks of a wait, and repeats nothing."""
 
     def __init__(self, call: Call) -> None:
         self._call = call
         self._has_reported_removal = False  # once for a call is enough
+        self._avoidances = causes.Avoidances(call)
+        self._errors: set[str] = set()  # digests of failed tasks' stderr
+        self._spoiled: Record | None = None
 
-    def report(self, record: Record) -> None:
-        """Print the notes of a finished task."""
+    def has_same_errors(self, record: Record) -> bool:
+        """Return whether a task has failed with the very stderr of an earlier one."""
+        return bool(self._errors) and _errors_of(record) in self._errors
+
+    def conclude(self, has_failures: bool) -> None:
+        """Print what concerns all tasks. A spoiled output must not pass for success."""
+        self._avoidances.report()
+        record = self._spoiled
+        if record is None:
+            return
+        problem = (
+            f"the output is wrong: it includes a part from a run of {title(record)} "
+            "that did not count. For the right one, see: leoronic_get_output "
+            + (record.label.name or record.shown)
+        )
+        if not has_failures:
+            raise WrongOutput(problem)
+        self._call.err(problem)
+
+    def report(self, record: Record, is_spoiled: bool) -> None:
+        """Print what delivery has renamed, kept or left out of a finished task."""
+        self._avoidances.note(record)
+        if is_spoiled:
+            self._spoiled = record
+        if _errors_of(record):
+            self._errors.add(_errors_of(record))
         notes, removal = split_report(record.brought)
         if notes:
             self._call.err(f"{title(record)}: {notes}")
         if removal and not self._has_reported_removal:
             self._has_reported_removal = True
             self._call.err(f"{title(record)}: {removal}")
+
+
+def _errors_of(record: Record) -> str:
+    """Return the digest of a failed task's stderr, or ''."""
+    if record.state is not State.FAILED:
+        return ""
+    return reasons.detail(record).get("err", NO_CONTENT).digest
 
 
 async def get_output(call: Call) -> int:

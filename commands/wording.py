@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Sequence
+from typing import Mapping, Sequence
 
 from commands.layout import cut
 from node.terminal import printable
@@ -28,6 +28,15 @@ def listed(names: Sequence[str], most: int = 5) -> str:
     if len(names) > most:
         text += f" and {len(names) - most} more"
     return text
+
+
+def lacking(machines: Mapping[str, Sequence[str]]) -> str:
+    """Return "old1, old2 lack convert; old3 lacks R", given the machines by lack."""
+    clauses = [
+        f"{listed(names, 4)} {'lacks' if len(names) == 1 else 'lack'} {what}"
+        for what, names in machines.items()
+    ]
+    return "; ".join(clauses[:4]) + (", and others lack more" if clauses[4:] else "")
 
 
 def amount(size: int) -> str:

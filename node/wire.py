@@ -33,7 +33,7 @@ from hmac import compare_digest
 from typing import Any, Callable, Dict, NamedTuple, Sequence, Tuple
 
 MAGIC = b"Leoronic"
-VERSION = 10  # of the protocol; nodes of different versions refuse each other
+VERSION = 11  # of the protocol; nodes of different versions refuse each other
 HELLO = struct.Struct("!8sH16s8s8s32s")  # the same in every version
 HEAD = struct.Struct("!IB")
 FINGERPRINT_BYTES, PROOF_BYTES, SEAL_BYTES = 16, 32, 16

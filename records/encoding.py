@@ -1,8 +1,9 @@
 """Records as JSON, on disk and between nodes. Pure (D6).
 
-FIELDS, NEEDS and DETAIL list the JSON names with their parsers; encoding, decoding and
-validation all use these tables. A record has exactly one text: keys are sorted and
-default values are left out. So a field can be added without changing older records.
+FIELDS, NEEDS, SUBMITTER and DETAIL list the JSON names with their parsers; encoding,
+decoding and validation all use these tables. A record has exactly one text: keys are
+sorted and default values are left out. So a field can be added without changing older
+records. Older nodes refuse it, so it needs a new protocol version and storage format.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 import json
 from functools import lru_cache
 from operator import attrgetter
-from typing import Mapping, cast
+from typing import Iterable, Mapping, cast
 
 import conditions
 from records.checks import (
@@ -43,6 +44,7 @@ from records.record import (
     Run,
     Workspace,
 )
+from records.submitter import MINE, NODE, REQUIREMENTS_MAX, Submitter
 
 COMMAND_BYTES_MAX = 120000  # one argument of execve holds 128 KiB; files add names
 NEEDS_BYTES_MAX = 600000  # as JSON; a record must fit into one frame
@@ -52,6 +54,7 @@ CONDITION_BYTES_MAX = 10000
 PATH_BYTES_MAX = 5000
 RUNS_MAX = 1000  # of one task; far more than retries and losses can produce
 RETRIES_MAX = 100
+GIVEN_UP_BYTES_MAX = 300
 WORDS_CHARS = 500  # of a message in a record; a longer one is cut
 
 parse_writer = matching(WRITER)
@@ -120,6 +123,25 @@ def _workspace(value: object) -> Workspace:
     )
 
 
+def _build(value: object) -> tuple[str, int]:
+    name, size = sequence(value)
+    return _path(name), NUMBER(size)
+
+
+def _link(value: object) -> tuple[str, str]:
+    path, target = sequence(value)
+    if not conditions.relative_inside(_path(path)):
+        raise ValueError("not a path in a workspace")
+    return _path(path), _path(target)
+
+
+def _submitter(value: object) -> Submitter:
+    values: dict[str, object] = dict(zip(SUBMITTER, Submitter()))
+    for name, each in mapping(value).items():
+        values[name] = SUBMITTER[name](each)
+    return Submitter._make(values.values())
+
+
 def _condition(value: object) -> str:
     text = text_to(CONDITION_BYTES_MAX)(value)
     verb, argument = conditions.split(text)
@@ -153,10 +175,20 @@ def parse_detail(detail: Mapping[str, object]) -> Detail:
 @lru_cache(maxsize=256)
 def encode_needs(needs: Needs) -> str:
     """Return the JSON text of needs, or raise ValueError if they exceed a limit."""
-    fields = zip(NEEDS.items(), needs, NO_NEEDS)
-    return canonical(
-        {name: parse(value) for (name, parse), value, usual in fields if value != usual}
-    )
+    fields = _unusual(NEEDS, needs._replace(submitter=None), NO_NEEDS)
+    if needs.submitter is not None:
+        fields["by"] = _unusual(SUBMITTER, needs.submitter, Submitter())
+    return canonical(fields)
+
+
+def _unusual(
+    table: Mapping[str, Parser[object]],
+    values: Iterable[object],
+    defaults: Iterable[object],
+) -> dict[str, object]:
+    """Check the values that differ from their defaults; return them by JSON name."""
+    fields = zip(table.items(), values, defaults)
+    return {name: parse(each) for (name, parse), each, usual in fields if each != usual}
 
 
 @lru_cache(maxsize=256)
@@ -182,6 +214,20 @@ NEEDS: dict[str, Parser[object]] = {  # in the order of the fields of Needs
     "res": _path,
     "ws": _workspace,
     "own": number_to(255),
+    "by": _submitter,
+}
+SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter
+    "id": text_to(1000),
+    "os": text_to(1000),
+    "use": matching(f"{MINE}|{NODE}"),
+    "one": flag,
+    "req": many(_path, REQUIREMENTS_MAX),
+    "far": many(_path, REQUIREMENTS_MAX),
+    "size": many(_build, REQUIREMENTS_MAX),
+    "exe": flag,
+    "ln": many(_link, REQUIREMENTS_MAX),
+    "var": text_to(64),
+    "rep": flag,
 }
 DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "node": _shared(_message),
@@ -197,6 +243,9 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "large": many(_file, 1000),
     "cpu": real,
     "peak": NUMBER,
+    "lack": _message,
+    "sign": _message,
+    "blame": _message,
 }
 FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of Record
     "k": ("key", _key),
@@ -210,7 +259,8 @@ FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of R
     "c": ("command", text_to(COMMAND_BYTES_MAX, 1)),
     "n": ("needs", decode_needs),
     "del": ("deleted", flag),
-    "gu": ("given_up", text_to(300)),
+    "gu": ("given_up", text_to(GIVEN_UP_BYTES_MAX)),
+    "up": ("upheld", flag),
     "got": ("brought", _message),
     "fail": ("undelivered", _message),
     "val": ("value", text_to(COMMAND_BYTES_MAX)),

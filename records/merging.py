@@ -4,11 +4,12 @@ A record is a point in a join semilattice (a CRDT: Shapiro and others, 2011), so
 may be merged in any order, any number of times:
 
     what was fixed when it was added          that of the older copy
-    deleted, given_up, brought, undelivered   the greater value
+    deleted, given_up, upheld                 the greater value
+    brought, undelivered                      the greater value
     runs                                      joined key by key
 
-Of two copies of a run, a final one wins (RETURNED < ENDED < UNDONE). Otherwise the higher
-incarnation wins, and then the later phase (GRANTED < STARTED < LOST).
+Of two copies of a run, a final one wins (RETURNED < ENDED < UNDONE). Otherwise the
+higher incarnation wins, and then the later phase (GRANTED < STARTED < LOST).
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ def absorb(one: Record, other: Record) -> Record:
     older, newer = (other, one) if birth(other) < birth(one) else (one, other)
     older.deleted = older.deleted or newer.deleted
     older.given_up = max(older.given_up, newer.given_up)
+    older.upheld = older.upheld or newer.upheld
     older.brought = max(older.brought, newer.brought)
     older.undelivered = max(older.undelivered, newer.undelivered)
     runs = dict(older.runs)

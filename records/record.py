@@ -7,10 +7,12 @@ from typing import NamedTuple, Sequence
 
 from records.compat import TypedDict
 from records.keys import NUMBER_MAX, run_order
+from records.submitter import CATALOG_NAME, VARIABLES_NAME, Submitter
 
 SHOWN_CHARS = 16  # the longest generated id
 LOSSES_ALONE = 2  # after this many lost attempts a task gets a node to itself
 SMALL_BYTES = 65536  # a content up to this size is copied to every comrade at once
+PROFILE_NAMES = (CATALOG_NAME, VARIABLES_NAME)  # inputs that are not put in place
 
 
 class State(Enum):
@@ -34,7 +36,7 @@ class Phase(IntEnum):
     GRANTED = 0
     STARTED = 1
     LOST = 2  # its worker is gone
-    RETURNED = 3  # handed back; this does not count as an attempt
+    RETURNED = 3  # handed back, or void; this does not count as an attempt
     ENDED = 4
     UNDONE = 5  # it ended, but its results were lost before they were used
 
@@ -128,11 +130,18 @@ class Needs(NamedTuple):
     workspace: Workspace | None = None
     # An exit code by which the command says that it failed on a healthy node; 0: none.
     own_failure: int = 0
+    # None: the task has its node's programs and variables, whatever they are.
+    submitter: Submitter | None = None
 
     @property
     def disk(self) -> int:
         """The bytes that must be free where the task runs: STORAGE and its files."""
-        return self.storage + sum([file.size for file in self.files])
+        sizes = [file.size for file in self.files if file.name not in PROFILE_NAMES]
+        return self.storage + sum(sizes)
+
+    def file(self, name: str) -> File | None:
+        """Return the file with this name, if it has one."""
+        return next((file for file in self.files if file.name == name), None)
 
 
 NO_NEEDS = Needs()
@@ -166,6 +175,10 @@ class Detail(TypedDict, total=False):
     large: tuple[File, ...]  # the contents that this manifest refers to, by path
     cpu: float  # seconds of processor time
     peak: int  # bytes of memory
+    # The evidence of void runs and suspect failures; see cluster/verdicts.py.
+    lack: str  # what it lacked
+    sign: str  # what its machine has that may have made it fail
+    blame: str  # what the job is to avoid: a node's lasting id, or a system
 
 
 class Run(NamedTuple):
@@ -180,6 +193,11 @@ class Run(NamedTuple):
     def is_good(self) -> bool:
         """Whether it ended with exit code 0."""
         return self.phase is Phase.ENDED and self.detail.get("exit") == 0
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether it failed with a sign that its machine was the cause."""
+        return "sign" in self.detail and self.phase is Phase.ENDED and not self.is_good
 
     @property
     def results(self) -> list[Content]:
@@ -197,6 +215,25 @@ class Run(NamedTuple):
         return [content for content in printed if content.digest] + self.results
 
 
+class Checking(IntEnum):
+    """A waiting task's part in checking the failures of its job."""
+
+    NONE = 0
+    DUE = 1  # the submitter's machine is to run it
+    AWAITED = 2  # it has failed too, and waits for the outcome of another task
+
+
+class Standing(NamedTuple):
+    """What the runs of its job mean for a waiting task; see cluster/verdicts.py."""
+
+    avoided: frozenset[str] = frozenset()  # blames
+    doubted: frozenset[str] = frozenset()  # blames that wait for a check
+    check: Checking = Checking.NONE
+
+
+UNRESTRICTED = Standing()
+
+
 class Shape(NamedTuple):
     """What a waiting task asks of a worker. Tasks of one shape wait in one line."""
 
@@ -210,6 +247,8 @@ class Shape(NamedTuple):
     is_private: bool  # it runs in a directory of its own
     timeout: float
     is_bulky: bool  # it has large inputs, and runs only where they are
+    demands: Submitter | None
+    standing: Standing
 
 
 NO_RUNS: dict[str, Run] = {}  # shared by all tasks that never ran; never modified
@@ -220,7 +259,7 @@ class Record:
 
     __slots__ = (
         "key order adder added name label origin home command needs value deleted "
-        "given_up brought undelivered runs state digest text same line"
+        "given_up upheld brought undelivered runs state digest text same line"
     ).split()
 
     def __init__(self, key: str = "", order: int = 0) -> None:
@@ -234,6 +273,7 @@ class Record:
         # These only ever grow.
         self.deleted = False
         self.given_up = ""  # why the leader gave up on it
+        self.upheld = False  # its suspect failures count like any others
         self.brought = ""  # set once its results are delivered: HOME, or a remark
         self.undelivered = ""  # why delivery failed; ignored once `brought` is set
         self.runs: dict[str, Run] = NO_RUNS
@@ -266,12 +306,16 @@ class Record:
         keys = [key for key, run in self.runs.items() if run.phase in LIVING]
         return sorted(keys, key=run_order) if len(keys) > 1 else keys
 
+    def is_excused(self, run: Run) -> bool:
+        """Return whether a run has failed, but that does not count, or not yet."""
+        return run.is_suspect and not self.upheld
+
     def attempts(self, phase: Phase) -> set[int]:
-        """Return the attempts that are LOST (or UNDONE), or that ENDED with a failure."""
+        """Return the attempts that are LOST (or UNDONE), or that ENDED and failed."""
         attempts = set()
         for key, run in self.runs.items():
             counts_as = Phase.LOST if run.phase is Phase.UNDONE else run.phase
-            if counts_as is phase and not run.is_good:
+            if counts_as is phase and not (run.is_good or self.is_excused(run)):
                 attempts.add(run_order(key)[0])
         return attempts
 
@@ -284,14 +328,18 @@ class Record:
         """Return the key of the run that represents the task's state, if any does.
 
         For a done task it is the smallest successful run, for a running one the
-        smallest live run, and otherwise the latest run that was not handed back.
+        smallest live run, and otherwise the latest one that counts as an attempt.
         """
         runs = self.runs.items()
         if self.state is State.DONE:
             return min((key for key, run in runs if run.is_good), key=run_order)
         if self.state is State.RUNNING:
             return self.living()[0]
-        kept = (key for key, run in runs if run.phase is not Phase.RETURNED)
+        kept = (
+            key
+            for key, run in runs
+            if run.phase is not Phase.RETURNED and not self.is_excused(run)
+        )
         return max(kept, key=run_order, default=None)
 
     def left(self) -> Content:

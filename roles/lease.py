@@ -14,6 +14,11 @@ def is_borrowed(tags: Sequence[str]) -> bool:
     return BORROWED in tags and any(tag.startswith(JOB_TAG) for tag in tags)
 
 
+def session_of(writer: str) -> str:
+    """Return the borrow that a pilot belongs to, which is also its lasting id."""
+    return writer[8:]
+
+
 def usable_s(allocated_s: float) -> float:
     """Return how much of an allocation's time is for tasks."""
     return allocated_s - min(max(allocated_s / 20, MARGIN_S_MIN), MARGIN_S_MAX)

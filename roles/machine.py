@@ -28,6 +28,7 @@ from node.keyring import Keyring
 from node.log import LogFile
 from node.loop import CLOSE_S, STOP_S, Loop, clock
 from node.running import resources
+from node.software import system
 from node.store import Store
 from node.streams import Streams
 from node.terminal import say
@@ -76,6 +77,8 @@ class Machine(Generic[CoreT]):
             tags=config.tags,
             is_whole=not (config.cores or config.address),
             version=VERSION,
+            architecture=system.architecture(),
+            system=system.system_name(),
         )
 
     def equip(self, links: dict[str, net.Link]) -> None:
@@ -145,6 +148,8 @@ class Machine(Generic[CoreT]):
             effect.ticket(effect)
         elif isinstance(effect, (effects.Start, effects.Kill, effects.Check)):
             self._perform_in_sandbox(effect)
+        elif isinstance(effect, effects.LookUp):
+            spawn(self._look_up(effect))
         elif isinstance(effect, (effects.Dial, effects.Push)):
             self.perform_as_ghost(effect)
         elif isinstance(effect, effects.Log):
@@ -163,6 +168,10 @@ class Machine(Generic[CoreT]):
             self.sandbox.kill(effect.run, effect.cause, effect.grace_s)
         else:
             spawn(self.sandbox.check(effect.conditions))
+
+    async def _look_up(self, effect: effects.LookUp) -> None:
+        answers = await self.sandbox.sentry.look_up(effect.requirements)
+        self.core.lookups.on_looked_up(answers)
 
     def _move_files(
         self, effect: effects.Want | effects.Fetch | effects.Abandon | effects.Bring

@@ -33,7 +33,7 @@ from node.terminal import say
 from node.units import format_duration
 from records.ended import LEASE_ENDED, Ended
 from records.record import SMALL_BYTES
-from roles.lease import BORROWED, JOB_TAG, parse_time_left, usable_s
+from roles.lease import BORROWED, JOB_TAG, parse_time_left, session_of, usable_s
 from roles.machine import STOP_SIGNALS
 from roles.shared_inputs import CACHE_BYTES_MAX, SHARED_BYTES_MIN, SharedInputs
 
@@ -73,6 +73,10 @@ class Pilot(Ghost):
     def new_writer(self) -> str:
         """Draw a name that the gateway accepts: it ends with borrow's session."""
         return os.urandom(4).hex() + self._session
+
+    def lasting_id(self, writer: str) -> str:
+        """Return what all pilots of a borrow share: they have the same software."""
+        return session_of(writer)
 
     def begin(self) -> None:
         """Start accepting signals. There is no control port."""

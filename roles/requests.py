@@ -49,6 +49,7 @@ class Requests:
             "drain": self._drain,
             "health": self._health,
             "live": self._live_output,
+            "look_up": self._look_up,
             "memory": self._memory,
             "stop": self._stop,
             "transfers": self._transfers,
@@ -75,6 +76,12 @@ class Requests:
         await self._owner.sandbox.disks.refresh()
         await self._owner.store.inspect()
         return dict(self._owner.health())
+
+    async def _look_up(self, stream: Stream, requirements: list[str]) -> Fields:
+        """Say which requirements this machine meets, for tasks that are being added."""
+        answers = await self._owner.sandbox.sentry.look_up(requirements)
+        self._owner.core.lookups.learn(answers)
+        return dict(answers)
 
     async def _usage(self, stream: Stream) -> Fields:
         owner = self._owner

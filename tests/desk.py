@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import List, NamedTuple, Optional
 
 from cluster.core import Core
-from cluster.effects import Acked, Check, Kill, Persist, Start, Stopped
+from cluster.effects import Acked, Check, Kill, LookUp, Persist, Start, Stopped
 from cluster.worker import Identity
 from commands.control import Control
 from commands.verbs import of_comrade
@@ -94,6 +94,7 @@ class Desk:
         self.disk = "at once"  # or "later", or the text of an error
         self.pending, self.started, self.kills = [], {}, []  # effects of the core
         self.holds = lambda text: False
+        self.lacks = set()  # requirements
         self._state = TemporaryDirectory()
         self.directory = Path(self._state.name)  # for the user's files, too
         (self.directory / "files").mkdir()
@@ -164,6 +165,9 @@ class Desk:
             elif isinstance(effect, Check):
                 holds = [text for text in effect.conditions if self.holds(text)]
                 self.core.executor.on_found(holds, None, 100 * GIB)
+            elif isinstance(effect, LookUp):
+                answers = {text: text not in self.lacks for text in effect.requirements}
+                self.core.lookups.on_looked_up(answers)
             elif isinstance(effect, Start):
                 self.started[effect.run] = effect
             elif isinstance(effect, Kill):

@@ -22,7 +22,7 @@ class Faraway(Haunted):
         self.top = top
         self.worker, self.home = self.nodes
         cover = f'mount -t tmpfs none {shlex.quote(str(top))} && exec "$@"'
-        self.worker.prefix = [*_unshare(), "sh", "-c", cover, "sh"]
+        self.worker.prefix = [*unshare_command(), "sh", "-c", cover, "sh"]
         self.at_ghost = {"LEORONIC_HOME": str(self.ghosts[0].home)}
 
     def start(self):
@@ -40,7 +40,7 @@ class Faraway(Haunted):
         return code, out.decode(errors="surrogateescape"), err.decode(errors="replace")
 
 
-def _unshare():
+def unshare_command():
     for command in (["unshare", "-m"], ["unshare", "-rm"]):
         if not subprocess.call([*command, "true"], stderr=subprocess.DEVNULL):
             return command

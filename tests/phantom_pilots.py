@@ -28,6 +28,8 @@ class PhantomPilot(Phantom):
     def perform(self, effect):
         if isinstance(effect, effects.Check):  # The tests' conditions are `--on` a tag.
             self.core.executor.on_found(effect.conditions, None, 1 << 34)
+        elif isinstance(effect, effects.LookUp):
+            self.core.lookups.on_looked_up(dict.fromkeys(effect.requirements, True))
         else:
             super().perform(effect)
 

@@ -24,6 +24,7 @@ class Release(NamedTuple):
 
 
 RELEASES = (Release("aaea8d9", 1), Release("da2bdfe", 2))
+LATEST = Release("8dca517", 3)  # so far only in the tests of stored state and of update
 
 
 @functools.lru_cache(maxsize=None)

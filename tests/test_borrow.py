@@ -6,6 +6,7 @@ is about their end, and each step waits for the one before it.
 
 import json
 import os
+import shutil
 from hashlib import sha256
 
 import pytest
@@ -64,7 +65,8 @@ def test_results_come_home_despite_a_scancel_and_a_cut_tunnel(lab, home):
         add(home, "job", "--send", "input", task, "--", "1", "2")
         lab.await_starts(2)
         (job,), (pilot,) = lab.jobs(), until("it is listed", lambda: pilots(home))
-        assert (pilot["cores"], pilot["tags"]) == (3, ["borrowed", "slurm-" + job])
+        tags = ["borrowed", "slurm-" + job, pilot["architecture"]]
+        assert (pilot["cores"], pilot["tags"]) == (3, tags)
         assert pilot["memory_free"] <= 300 << 20
         assert lab.on("login", "grep -rsl %s /home || :" % COOKIE.strip()) == ""
         assert "1 of 1 nodes" in home.call("leoronic_new_cookie")
@@ -101,6 +103,27 @@ def test_an_idle_pilot_ends_and_is_missed_by_nobody(lab, home):
         doctor = shell(home, "leoronic_doctor 2>&1; true")
         assert not any(name + "-" in doctor for name in ("n1", "n2")), doctor
         assert [lab.on(name, "ls -A /tmp") for name in ("n1", "n2")] == ["", ""]
+    lab.await_clean()
+
+
+def test_a_pilot_gets_no_variables_and_none_is_started_for_what_pilots_lack(lab, home):
+    tools = home.top / "tools"
+    tools.mkdir()
+    shutil.copy("/bin/echo", str(tools / "own"))
+    begin = (
+        "export N=3 PATH=$HOME/tools:$PATH; echo 'own $1 | cat' >s.sh; leoronic_drain; "
+    )
+    with Borrowing(home, "--idle", "5s") as borrow:
+        shell(home, begin + "leoronic_add --name reads 'echo $N'")
+        borrow.await_saying("1 task needing variables that --env does not name")
+        shell(home, begin + "leoronic_add --name hides sh s.sh 4")
+        borrow.await_saying("1 task held back: it lacks own")
+        assert (
+            shell(home, begin + "leoronic_run -n 'printenv | grep -c ^N= || :'")
+            == "0\n"
+        )
+        line = "leoronic_undrain; leoronic_wait reads hides; leoronic_get_output "
+        assert shell(home, line + "reads; leoronic_get_output hides") == "3\n4\n"
     lab.await_clean()
 
 

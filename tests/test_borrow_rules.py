@@ -13,6 +13,7 @@ from commands.errors import UsageError
 from node.files.manifest import Entry, Kind, ManifestWriter
 from records.encoding import decode, text_of
 from records.record import File, Needs, NewTask, Phase
+from records.submitter import CATALOG_NAME, VARIABLES_NAME
 from roles.lease import parse_time_left
 from taskqueue import Queue
 
@@ -116,6 +117,28 @@ def test_a_pilot_cannot_claim_the_tags_of_other_nodes(guard):
     passed = guard.from_pilot("OFFER", frame).forward
     assert passed["offer"]["tags"] == ["borrowed", "slurm-7"]
     assert (passed["offer"]["holds"], passed["former"]) == (["worker:on borrowed"], [])
+
+
+def test_a_pilot_cannot_pass_for_the_submitter_or_turn_a_tag_into_its_architecture(
+    guard,
+):
+    me = Identity(
+        PILOT, PILOT, "n1-7", "10.0.0.1", lasting_id=COMRADE, architecture="gpu"
+    )
+    offer = Executor(granted(), me, set(), bool, None).offer
+    frame = {"offer": offer, "session": 1, "term": 0, "former": []}
+    passed = guard.from_pilot("OFFER", frame).forward["offer"]
+    assert (passed["lasting_id"], passed["tags"]) == (PILOT[8:], ["borrowed"])
+
+
+def test_a_pilot_may_read_the_catalog_of_a_task_but_not_its_variables(guard):
+    files = File(CATALOG_NAME, "c" * 64, 9, 0), File(VARIABLES_NAME, "d" * 64, 9, 0)
+    task = NewTask("true", Needs(files=files))
+    record = Queue(lambda *change: None).new("7-" + COMRADE, task, "old1", 1.0)
+    guard.from_home("RECORDS", {"n": 9, "r": [text_of(record)]})
+    asked = (request("small", digests=[file.digest]) for file in files)
+    refusals = [guard.from_pilot("OPEN", each).refusal for each in asked]
+    assert [refusal is None for refusal in refusals] == [True, False]
 
 
 def test_no_cookie_passes_in_either_direction(guard):

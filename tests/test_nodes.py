@@ -30,7 +30,9 @@ def test_nodes_are_a_table_or_json(desk):
     assert line.split()[7:] == ["1", "big", "gpu"]
     (node,) = json.loads("".join(whole))
     names = "address name role state cores cores_free memory_free disk_free running "
-    assert list(node) == (names + "tags clairvoyant version paused").split()
+    assert (
+        list(node) == (names + "tags clairvoyant version paused architecture").split()
+    )
     assert (node["cores_free"], node["disk_free"] >> 20) == (3, 100 * 1024 - 1)
 
 

@@ -119,7 +119,8 @@ def test_a_sweep_from_a_table_fails_is_fixed_and_retried(anywhere):
     code, _, err = anywhere(
         "leoronic_map --csv runs.csv 'python3 sim.py {rate} out/{name}.txt'"
     )
-    assert code == 1 and "3 of 9 tasks failed" in err and "[run 3 0]" in err
+    assert code == 1 and "3 of 9 tasks failed" in err
+    assert err.count("ZeroDivisionError") == 2 and " and 2 more failed on " in err
     name = err.split()[-1]
     anywhere.write({"lib.py": "def f(n): return 6 // n if n else 0"})
     code, out, err = anywhere(f"leoronic_retry {name} && leoronic_wait {name}")
@@ -182,17 +183,19 @@ def unsent(user, line):
     return [text.split()[-1] for text in err.splitlines() if "is set here" in text]
 
 
-def test_a_variable_that_is_set_for_the_call_is_pointed_out(anywhere):
-    assert unsent(anywhere, "LC_ALL=C leoronic_run sort /dev/null") == ["LC_ALL"]
-    line = "A='x y' B=$(echo C=1) leoronic_map true -- D=1"
-    assert unsent(anywhere, line) == ["A", "B"]
-    assert unsent(anywhere, "set -eu; A=1 leoronic_add true | cat") == ["A"]
-    assert unsent(anywhere, "A=1 COLUMNS=90 leoronic_run --env A true") == []
+def test_a_variable_that_is_set_for_the_call_is_sent_or_pointed_out(anywhere):
+    line = "A='x y' B=$(echo C=1) leoronic_map 'printenv A B; :' -- D=1"
+    assert anywhere(line) == (0, "x y\nC=1\n", "")
+    assert unsent(anywhere, "LC_ALL=C leoronic_run --no-send sort /dev/null") == [
+        "LC_ALL"
+    ]
+    assert unsent(anywhere, "set -eu; A_KEY=1 leoronic_add true | cat") == ["A_KEY"]
+    assert unsent(anywhere, "A_KEY=1 COLUMNS=90 leoronic_run --env A_KEY true") == []
     assert unsent(anywhere, "A=1; leoronic_run true B=2") == []
     assert unsent(anywhere, "A=$(leoronic_run true)") == []
 
 
-def test_an_exported_variable_that_the_code_reads_is_pointed_out(anywhere):
+def test_a_secret_that_the_code_reads_is_pointed_out(anywhere):
     anywhere.write(
         {
             "run.sh": "# $NOTE\nN=${N:-1}; OWN=2; echo $N $OWN $PLAIN $HOME\n",
@@ -202,7 +205,8 @@ def test_an_exported_variable_that_the_code_reads_is_pointed_out(anywhere):
             "Makefile": "OWN = 1\nN ?= 1\nall:\n\t@echo $(N) $(OWN)\n",
         }
     )
-    start = "export N=2 SEED=2 OWN=2 NOTE=2 OTHER=2 CFLAGS=-O2; PLAIN=2; leoronic_run "
+    start = "export {N,SEED,OWN,NOTE,OTHER,CFLAGS}=db://ann:hush@host; "
+    start += "PLAIN=2; leoronic_run "
     for command, names in {
         "bash run.sh": ["N"],
         "python3 main.py": ["SEED"],
@@ -237,7 +241,7 @@ def test_a_task_that_succeeds_without_a_file_from_here_is_pointed_out(anywhere):
 
 def test_what_exists_only_in_the_callers_shell_is_explained(anywhere):
     hint = 'f is a function of this shell. To send it, write: "$(declare -f f); f ..."'
-    for call, code in ("run f", 127), ("map f -- 1", 1), ("run 'f | cat'", 0):
+    for call, code in ("run f", 127), ("map f -- 1", 1), ("run 'f | cat || :'", 0):
         answer = anywhere("f() { :; }; leoronic_" + call)
         assert answer[0] == code and hint in answer[2], answer
     assert "function" not in anywhere("leoronic_run f")[2]

@@ -2,12 +2,15 @@
 
 import os
 import re
+import shutil
 
 import pytest
-from helpers import copy_program, until
+from helpers import CHECKOUT, copy_program, until
 from nodes import Cluster, Member
+from releases import LATEST, checkout
 
 from node.update.replacing import marked_lines, replace, with_marked_lines
+from node.version import VERSION
 
 pytestmark = pytest.mark.timeout(300)
 OWN_LINES = b"\tgreet() {\n\t\tleoronic_add_tag mine\n}\n\tgreet\n"
@@ -60,6 +63,27 @@ def with_own_folders(cluster):
 
 def is_new(comrade):
     return comrade.members()[comrade.address]["version"] == "9.9"
+
+
+def test_a_running_cluster_of_the_latest_release_is_updated_with_its_ghost():
+    cluster = Cluster(2, env={"LEORONIC_CORES": "1"})
+    ghost, first = cluster.node("127.0.0.31", kind=Ghost), cluster.nodes[0]
+    for node in cluster.all:
+        node.program = node.top / "program"
+        shutil.copytree(str(checkout(LATEST.commit)), str(node.program))
+    with cluster:
+        ghost.start()
+        line = cluster.ledger.task("t{}", gated=True) + "; echo {} >{}.out"
+        first.call("leoronic_map", "--no-wait", "--name", "job", line, "--", *"12345")
+        until("every node is busy", lambda: len(cluster.ledger.running()) == 3)
+        code, out, err = first.ask("update", str(CHECKOUT), timeout=200)
+        assert (code, out.count(b": updated")) == (0, 3), err
+        cluster.ledger.open_gate()
+        first.call("leoronic_wait", "job")
+        assert first.sh("cat *.out")[1] == b"1\n2\n3\n4\n5\n"
+        ready = [row for row in first.members().values() if row["state"] == "ready"]
+        assert [row["version"] for row in ready] == [VERSION] * 3
+        assert {row["attempt"] for row in first.rows()} == {1}
 
 
 def test_a_cluster_changes_its_protocol_in_the_middle_of_a_job(new):

@@ -11,7 +11,7 @@ import subprocess
 import pytest
 from helpers import CHECKOUT, until
 from nodes import Cluster, Member, await_component, await_equal
-from releases import RELEASES, checkout
+from releases import LATEST, RELEASES, checkout
 
 from node.store.directory import FORMAT
 
@@ -19,7 +19,9 @@ INPUT = random.Random(1).getrandbits(8 * 300_000).to_bytes(300_000, "big")
 LONG_LIST = 1200  # format 1 wrote a list of over 1,000 tasks in several parts
 DEFAULT_HOME = {"LEORONIC_HOME": ""}
 
-each_release = pytest.mark.parametrize("release", RELEASES, ids=lambda r: r.commit)
+each_release = pytest.mark.parametrize(
+    "release", [*RELEASES, LATEST], ids=lambda r: r.commit
+)
 each_place = pytest.mark.parametrize("env", [{}, DEFAULT_HOME], ids=["set", "default"])
 
 
@@ -127,8 +129,9 @@ def test_everything_that_a_release_stored_is_there_after_an_upgrade(release, env
         assert node.output(kept) == b"under its own name\n"
 
 
-def test_tasks_of_the_short_way_deliver_their_results_after_an_upgrade():
-    with Member(program=checkout("da2bdfe")) as node:
+@pytest.mark.parametrize("commit", ["da2bdfe", LATEST.commit])
+def test_tasks_of_the_short_way_deliver_their_results_after_an_upgrade(commit):
+    with Member(program=checkout(commit)) as node:
         here = node.top / "caller"
         (here / "data").mkdir(parents=True)
         (here / "data" / "in.bin").write_bytes(INPUT)
@@ -140,6 +143,18 @@ def test_tasks_of_the_short_way_deliver_their_results_after_an_upgrade():
         node.call("leoronic_add_tag", "go")
         assert node.ask("wait", "--timeout", "40", "job")[0] == 0
         assert (here / "data" / "out.bin").read_bytes() == INPUT
+
+
+def test_a_map_of_format_3_is_resumed_and_retried_with_its_variables_and_files():
+    line = "leoronic_map --name job --env N=5 'cat {}; echo $N; test {} = a' -- a b"
+    with Member(program=checkout(LATEST.commit)) as node:
+        assert node.sh("echo A >a; echo B >b; " + line)[:2] == (1, b"A\n5\nB\n5\n")
+        upgrade(node)
+        assert (node.home / "format").read_text() == "4\n"
+        (retried,) = node.call("leoronic_retry", "job").split()
+        assert node.wait(retried) == 1 and node.output(retried) == b"B\n5\n"
+        code, out, err = node.sh(line.replace("--name", "--resume --name"))
+        assert (code, out) == (1, b"B\n5\n") and b"skipping 1 value" in err
 
 
 def test_a_result_that_was_not_delivered_before_the_upgrade_is_delivered_after_it():
@@ -305,7 +320,7 @@ def test_a_release_that_is_started_on_todays_state_changes_nothing(release):
         files = snapshot(node.home, ignored=("lock", "db-wal"))
         code, said = refusal(node, checkout(release.commit))
         assert code in (100, 111), said
-        assert release.format == 1 or "a newer Leoronic has upgraded" in said
+        assert release.format == 1 or "a newer Leoronic" in said
         assert snapshot(node.home, ignored=("lock", "db-wal")) == files
         node.start()
         assert_unchanged(node, before)

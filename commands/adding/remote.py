@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import json
 from contextlib import closing
-from typing import TYPE_CHECKING, Any, Callable, Iterable, Iterator, NamedTuple
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Callable, Iterable, Iterator, Mapping, NamedTuple
 
 from commands.errors import Refused, UsageError
 from commands.wording import amount, quoted
@@ -19,6 +20,7 @@ from node.cookie import cookie_places
 from node.files.protected import Protected
 from node.files.snapshot import InputError
 from node.futures import NEVER, Future, spawn
+from node.running.environment import task_environ
 from records.record import File
 
 if TYPE_CHECKING:
@@ -30,6 +32,7 @@ STREAM_VERB, LONG_STREAM_VERB = "inputs", "long_inputs"
 NOTHING_ADDED = "nothing was added: "
 
 Json = Any
+_task_environ = lru_cache(maxsize=1)(task_environ)
 
 
 class Site(NamedTuple):
@@ -37,6 +40,9 @@ class Site(NamedTuple):
 
     contents: ContentStore
     is_protected: Callable[[str], bool]  # recognises Leoronic's own files
+    environ: Mapping[str, str]  # the variables that its tasks start with
+    lasting_id: str
+    system: str
 
 
 Job = Callable[[Site, Json], Json]
@@ -50,7 +56,12 @@ class Unavailable(Refused):
 def _site_of(role: Role) -> Site:
     config = role.config
     protected = Protected(config.program, config.home, cookie_places(config))
-    return Site(role.store.contents, protected.covers)
+    environ, offer = (
+        _task_environ(config.home, config.program),
+        role.core.executor.offer,
+    )
+    who = offer["lasting_id"], offer["system"]
+    return Site(role.store.contents, protected.covers, environ, *who)
 
 
 def perform(job: Job, role: Role, request: bytes) -> bytes:

@@ -1,9 +1,10 @@
 """What may pass between a pilot and the comrade. This module does no I/O.
 
 A pilot runs on a machine that other people administer. Its credential lets it receive
-tasks, read their inputs and report how its own runs ended, and nothing else. Both
-directions are allow lists, so a new kind of frame or stream is blocked until it is
-added here. In particular, a new cookie never reaches a pilot.
+tasks, read their inputs and report how its own runs ended, and nothing else. The
+caller's variables are not among those inputs. Both directions are allow lists, so a new
+kind of frame or stream is blocked until it is added here. In particular, a new cookie
+never reaches a pilot.
 """
 
 from __future__ import annotations
@@ -22,13 +23,16 @@ from cluster.frames import (
 from net import Fields
 from node.files.manifest import NOT_INLINE
 from records.encoding import decode, text_of
-from roles.lease import BORROWED, JOB_TAG
+from records.submitter import VARIABLES_NAME
+from roles.lease import BORROWED, JOB_TAG, session_of
 
 RECORDS_MAX = 5000  # remembered for each pilot; a ghost keeps fewer
 # How the answer to `chain` names a manifest, and how a manifest names a large file.
 # Other digests in either, such as those of an earlier task's inputs, give no right.
 MANIFEST = re.compile(rb'"([0-9a-f]{64})"')
 LARGE_FILE = re.compile(rb',%d,"([0-9a-f]{64})"' % NOT_INLINE)
+# Any other word could be a tag of the user's.
+ARCHITECTURE = re.compile(r"x86_64|i[3-6]86|aarch64|armv\dl|ppc64(le)?|riscv64|s390x")
 OVERLAP_BYTES = 80  # more than either, which may be split between two frames
 NOT_ALLOWED = "a borrowed node may not do that"
 NOT_AVAILABLE = "a borrowed node does not take part in that"
@@ -38,6 +42,7 @@ UNCHECKED_FROM_HOME = {"GOT", "HEARTBEAT", "MARKED", "MORE", "RELEASE"}
 VERBS_OF_PILOT = {  # streams that the home cluster may open
     *("content", "small", "live", "idle", "discard"),
     *("health", "usage", "memory", "transfers", "drain", "pause", "stop"),
+    "look_up",
 }
 
 
@@ -102,7 +107,8 @@ class Guard:
             record = decode(text)
             self._records.pop(record.key, None)
             self._records[record.key] = text
-            self._readable.update(file.digest for file in record.needs.files)
+            files = (f for f in record.needs.files if f.name != VARIABLES_NAME)
+            self._readable.update(file.digest for file in files)
             self.has_worked = True
         while len(self._records) > RECORDS_MAX:
             del self._records[next(iter(self._records))]
@@ -140,6 +146,9 @@ class Guard:
         jobs = [tag for tag in offer["tags"] if re.fullmatch(JOB_TAG + r"\d+", tag)]
         self.job = self.job or "".join(jobs[:1])[len(JOB_TAG) :]
         offer["tags"] = [BORROWED, *jobs[:1]]
+        if ARCHITECTURE.fullmatch(offer["architecture"]):
+            offer["tags"].append(offer["architecture"])
+        offer["lasting_id"] = session_of(self._writer)  # It is nobody's last resort.
         offer["holds"] = [text for text in offer["holds"] if _may_hold(text, offer)]
         offer["lease"], offer["whole"] = max(offer["lease"], 1), False
         return {**frame, "former": [], "term": min(frame["term"], self._term)}

@@ -66,7 +66,7 @@ class Borrower:
 
     def _ask_node(self) -> tuple[Demand, Home]:
         size = self._options.cores, self._options.memory, self._options.seconds
-        answer = json.loads(client.ask("borrowable", *map(str, size)))
+        answer = json.loads(client.ask("borrowable", *map(str, size), self._session))
         home = Home(answer["address"], answer["port"], self._cookie_file)
         return Demand(answer["tasks"], answer["cores"], answer["why_none"]), home
 

@@ -13,16 +13,18 @@ from commands import lookup
 from commands.adding import fields
 from commands.call import Call
 from commands.errors import UsageError
-from commands.short import programs, report, stdin, syntax
+from commands.short import machines, programs, report, stdin, syntax
 from commands.short.inputs import Reply, Request
 from commands.short.options import Options
 from commands.short.placeholders import Fields, PlaceholderError, Template
 from commands.short.reading import Reading
 from commands.short.recipe import FILES_MAX, Recipe
+from commands.short.survey import Shell, Survey
 from commands.short.values import Values, parse_aside
-from commands.short.variables import warn_of_unsent
+from commands.short.variables import describe_shell, warn_of_unsent
 from commands.wording import quoted
-from records.record import Needs, NewTask, Workspace
+from records.record import PROFILE_NAMES, Needs, NewTask, Workspace
+from records.submitter import Submitter
 
 VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
 WITHHELD_MAX = 20  # paths that a record lists
@@ -34,6 +36,7 @@ class Built(NamedTuple):
     tasks: list[NewTask]
     reply: Reply
     summary: str  # for the user
+    shell: Shell | None
     rest: Builder | None = None  # makes the remaining tasks, and must be closed
 
 
@@ -99,6 +102,13 @@ class Builder:
         """How many tasks have not been made yet."""
         return len(self._commands)
 
+    async def survey(self, wishes: Submitter) -> Sequence[str]:
+        """Give the tasks their submitter; return the variables that are too large."""
+        survey, needs = await self._reading.survey(), self._model.needs
+        submitter = await machines.settle(self._call, needs, wishes, survey)
+        self._model = self._model._replace(needs=with_profile(needs, submitter, survey))
+        return survey.too_large
+
     async def first_tasks(self) -> list[NewTask]:
         """Check the commands of all rows, and return the tasks of the first batch."""
         await self._reading.begin()
@@ -154,42 +164,68 @@ async def build(
     fields.check_needs(needs._replace(workspace=workspace))
     fields.check_command(values.command)
     await _template(call, values, ())  # refuses a mistake before any file is read
-    is_dry_run, given = "--dry-run" in options, await _stdin(call, options)
-    recipe = Recipe("--no-send" in options, options.all("--send"), ())
-    placeholders = values.fields or Fields()
-    request = Request(
-        directory=call.cwd,
-        commands=[values.command],
-        rows=values.rows,
-        is_map=values.fields is not None,
-        columns=placeholders.columns,
-        names=placeholders.names,
-        sends=recipe.sends,
-        no_send=recipe.no_send,
+    given, shell = await _stdin(call, options), None
+    if not options.uses_nodes_as_they_are:
+        sends_variables = not machines.is_for_borrowed(needs)
+        shell = await describe_shell(call, values.command, sends_variables)
+    request = _request(call, options, values, needs)._replace(
         variables=variables,
         stdin=given.text,
-        has_after=any(text.startswith("queue:after") for text in needs.conditions),
-        is_dry_run=is_dry_run,
         wants_versions=wants_versions,
         may_split=may_split,
+        shell=shell,
     )
     workspace = workspace._replace(stdin=given.file.digest if given.file else "")
     needs = needs._replace(
         files=(given.file,) if given.file else (), workspace=workspace
     )
     reading = Reading(call, call.ghost, request)
+    recipe = Recipe(request.no_send, request.sends, ())
     builder = Builder(call, values, reading, NewTask("", needs, home=home), recipe)
     try:
+        sent = set(variables)
+        if shell is not None:
+            too_large = await builder.survey(_wishes(call, options, needs))
+            sent.update(shell.variables if shell.sends_variables else ())
+            for name in too_large:
+                call.err(
+                    f"${name} is too large to be sent by itself. Add: --env {name}"
+                )
         tasks = await builder.first_tasks()
-        by_files = reading.reply.variables_read
-        await warn_of_unsent(call, values.command, variables, by_files)
+        await warn_of_unsent(call, values.command, sent, reading.reply.variables_read)
     except BaseException:
         builder.close()
         raise
     stdin_bytes = given.file.size if given.file else 0
-    verb = "would send" if is_dry_run else "sends"
+    verb = "would send" if request.is_dry_run else "sends"
     summary = report.summary(reading.reply, stdin_bytes, verb)
-    return Built(tasks, reading.reply, summary, builder if builder.remaining else None)
+    rest = builder if builder.remaining else None
+    return Built(tasks, reading.reply, summary, shell, rest)
+
+
+def _request(call: Call, options: Options, values: Values, needs: Needs) -> Request:
+    placeholders = values.fields or Fields()
+    return Request(
+        directory=call.cwd,
+        commands=[values.command],
+        rows=values.rows,
+        is_map=values.fields is not None,
+        columns=placeholders.columns,
+        names=placeholders.names,
+        sends=options.all("--send"),
+        no_send="--no-send" in options,
+        has_after=any(text.startswith("queue:after") for text in needs.conditions),
+        is_dry_run="--dry-run" in options,
+    )
+
+
+def _wishes(call: Call, options: Options, needs: Needs) -> Submitter:
+    """Return the part of the tasks' submitter that the options decide."""
+    return Submitter(
+        programs=options.get("--programs"),
+        is_for_one_machine=machines.is_for_one_machine(call.core, needs),
+        may_repeat=needs.retries > 0 or "--retries" not in options,
+    )
 
 
 async def _stdin(call: Call, options: Options) -> stdin.Stdin:
@@ -218,6 +254,12 @@ def _fill(template: Template, number: int, row: Sequence[str]) -> str:
     return command
 
 
+def with_profile(needs: Needs, submitter: Submitter, survey: Survey) -> Needs:
+    """Return needs with a submitter, and with its catalog and variables as inputs."""
+    others = [file for file in needs.files if file.name not in PROFILE_NAMES]
+    return needs._replace(files=(*others, *survey.files), submitter=submitter)
+
+
 def with_inputs(needs: Needs, recipe: Recipe, reply: Reply, index: int) -> Needs:
     """Return needs with the input files of one part of a reply, in place of others."""
     workspace = needs.workspace or Workspace()
@@ -234,6 +276,7 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: Reply, index: int) -> Needs
         recipe=recipe._replace(files=names).encode(),
     )
     files = [file for file in needs.files if file.digest == workspace.stdin][:1]
+    files += [file for file in needs.files if file.name in PROFILE_NAMES]
     needs = needs._replace(files=(*stored.files, *files), workspace=workspace)
     fields.check_needs(needs)
     return needs

@@ -1,6 +1,7 @@
-"""The environment variables that a command's own code appears to read.
+"""The variables that a command's own code appears to read, and the paths that it names.
 
-This is a search for the usual spellings, not a parser. Its results only cause warnings.
+This is a search for the usual spellings, not a parser. A variable that it misses is
+sent all the same. The paths matter because no stub can stand in for /usr/bin/convert.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections import deque
-from typing import Iterable
+from typing import Iterable, Mapping, NamedTuple, Sequence
 
 from commands.short import programs
 from commands.short.tree import Tree
@@ -34,6 +35,21 @@ _SET = re.compile(
 )
 _SHELL_START = re.compile(r"#!.{0,100}\b(?:ba|da|z|k)?sh\b")
 _COMMENT = re.compile(r"^[ \t]*#.*", re.MULTILINE)
+_PATH = re.compile(r"(?<![\w./$})-])(~|\$HOME|\$\{HOME\})?((?:/[\w.+-]{1,100}){2,20})")
+
+
+class Code(NamedTuple):
+    """What was found in the code that a command runs."""
+
+    is_run: bool = False  # the command runs code from the caller's directory
+    variables: Mapping[str, str] = {}  # each with a file that reads it
+    paths: Sequence[str] = ()  # absolute, or beginning with ~/
+
+
+def paths_in(code: str) -> list[str]:
+    """Return the absolute paths in some code, outside its comments."""
+    found = _PATH.findall(_COMMENT.sub("", code))
+    return [(home and "~") + rest for home, rest in found]
 
 
 def _names(pattern: re.Pattern[str], text: str) -> list[str]:
@@ -78,10 +94,10 @@ def _code_in(tree: Tree, path: str, most_bytes: int) -> str:
     return ""
 
 
-def read_by_files(
+def search(
     tree: Tree, command: str, named: Iterable[str], nearby: Iterable[str]
-) -> dict[str, str]:
-    """Return variables, each with a file that reads it. Blocks on the disk.
+) -> Code:
+    """Search the code that a command runs. Blocks on the disk.
 
     It searches the `named` files, and those `nearby` that the command or a searched
     file mentions, as an import does.
@@ -97,6 +113,7 @@ def read_by_files(
         return [path for word in words for path in by_word.pop(word)]
 
     readers: dict[str, str] = {}
+    paths: dict[str, None] = {}
     waiting, left_bytes = deque([*mentioned_in(command), *named]), BYTES_MAX
     for _ in range(FILES_MAX):
         if not waiting or left_bytes <= 0:
@@ -107,5 +124,6 @@ def read_by_files(
         for name in _read_by(path, code) if code else ():
             if len(readers) < NAMES_MAX:
                 readers.setdefault(name, path)
+        paths.update(dict.fromkeys(paths_in(code)))
         waiting.extendleft(mentioned_in(code))
-    return readers
+    return Code(True, readers, list(paths)[:NAMES_MAX])

@@ -8,6 +8,7 @@ import shlex
 from itertools import islice
 from typing import Sequence
 
+from commands import live
 from commands.adding import remote
 from commands.call import Call
 from commands.errors import CommandError
@@ -15,10 +16,16 @@ from commands.short.inputs import Reply, existing_paths
 from commands.short.mentions import fragments
 from commands.short.report import NAMES_SHOWN, omissions
 from commands.short.selection import Reason
+from commands.short.survey import Shell, installed_programs
 from commands.wording import listed
+from node.running.environment import not_found_in
+from records.record import Record
+from records.submitter import PROGRAM, requirement
 
 COMPLAINTS_MAX, COMPLAINT_BYTES_MAX = 20, 5000
-_MISSING = re.compile(rb"No such file|[Cc]an(?:not|'t) open|: command not found")
+_MISSING = re.compile(
+    rb"No such file|[Cc]an(?:not|'t) open|: (?:[Cc]ommand )?not found"
+)
 _NO_COMMAND = re.compile(r"(?<!\S)([\w.:-]{1,100}): command not found")
 _DESCRIPTOR = re.compile(r"/dev/fd/[1-9][0-9]\b")
 WORDS_TRIED_MAX = 200  # of the last error messages of failed tasks
@@ -45,6 +52,39 @@ async def success_hint(call: Call, reply: Reply, complaints: Complaints) -> str:
     since = reply.chosen_at  # A newer file may be a result.
     hint = await _unsent_hint(call, call.cwd, reply, complaints.lines, since)
     return hint and "the result may be wrong: " + hint
+
+
+async def program_hint(
+    call: Call, shell: Shell | None, record: Record, complaints: Complaints
+) -> str:
+    """Return a warning if a task for one machine missed a program that is here."""
+    submitter, errors = record.needs.submitter, "\n".join(complaints.lines)
+    names = not_found_in(errors)[:WORDS_TRIED_MAX]
+    if not (names and shell and submitter and submitter.is_for_one_machine):
+        return ""
+    request = [shell.variables.get("PATH"), names]
+    try:
+        found = await remote.run_job(call, call.ghost, installed_programs, request)
+    except CommandError:
+        return ""  # The hint is optional; the error itself has been shown.
+    worker = call.core.scheduler.workers.get(_worker_of(record))
+    if found and worker is not None:  # It may be a file that has a program's name.
+        texts = [requirement(PROGRAM, name) for name in found]
+        asked = live.ask_nodes(call, [worker.node_id], "look_up", requirements=texts)
+        answer = (await asked).get(worker.node_id, {})
+        found = [name for name, text in zip(found, texts) if not answer.get(text)]
+    if not found:
+        return ""
+    where = worker.name if worker is not None else "that machine"
+    return (
+        f"the result may be wrong: {where} lacks {listed(found, NAMES_SHOWN)}, which "
+        "this machine has. Install it there, or let any machine run the command"
+    )
+
+
+def _worker_of(record: Record) -> str:
+    run = record.runs.get(record.telling_run() or "")
+    return "" if run is None else run.worker
 
 
 async def failure_hint(
@@ -103,7 +143,11 @@ async def _shell_hint(call: Call, errors: str) -> str:
         return (
             "<(...) runs in this shell, and is not sent. Put the whole line in quotes"
         )
-    missing = _NO_COMMAND.findall(errors)
+    return await function_hint(call, _NO_COMMAND.findall(errors))
+
+
+async def function_hint(call: Call, missing: Sequence[str]) -> str:
+    """Explain a missing program if it is a function of the caller's shell."""
     functions = await call.caller.functions() if missing and call.caller.can_ask else ()
     for name in missing:
         if name in functions:

@@ -22,9 +22,11 @@ from commands.short.mentions import Extent, Mention, Mentions, find_mentions
 from commands.short.placeholders import Fields, Template
 from commands.short.scanner import MARKER
 from commands.short.selection import Choice, Omission, Reason, Selector
+from commands.short.survey import Shell, Surveyor
 from commands.short.tree import SHELL_OPTIONS, Outside, Tree
 from commands.wording import quoted
 from node.files.snapshot import Inputs, Snapshot
+from node.software.setting import OF_ONE_MACHINE
 from records.record import File, Layer
 
 NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier results
@@ -49,6 +51,14 @@ class Request(NamedTuple):
     is_dry_run: bool = False
     wants_versions: bool = False
     may_split: bool = False  # whether the inputs may be stored in several batches
+    shell: Shell | None = None  # None: the tasks have their nodes' software, as it is
+
+    def known_variables(self) -> dict[str, str]:
+        """Return the variables with which the command's words are expanded."""
+        shell = Shell(*self.shell or ())
+        exported = shell.variables if shell.sends_variables else {}
+        names = (name for name in shell.referred if not OF_ONE_MACHINE.fullmatch(name))
+        return {**{n: exported[n] for n in names if n in exported}, **self.variables}
 
 
 class Part(NamedTuple):
@@ -77,10 +87,14 @@ class Reply(NamedTuple):
     versions: Mapping[str, str]  # by path, if the request asked for them
     variables_read: Mapping[str, str]  # by the code that is sent -> a file that does
     chosen_at: float  # by the wall clock of the caller's machine
+    outside: Sequence[str]  # directories outside that the command may write to
 
 
 def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
-    """A long job: take a Request, and yield a Reply and then its remaining inputs."""
+    """A long job: take a Request, and yield a Reply and then its remaining inputs.
+
+    If the request has a shell, a Survey comes first, since it may end the call.
+    """
     request, chosen_at = Request(*fields), time.time()
     try:
         tree = Tree(request.directory, site.is_protected)
@@ -89,6 +103,11 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
         raise Unavailable(message) from None
     plan = _Plan(request, tree)
     shared, parts = plan.shared_part(), list(plan.parts)
+    code = plan.code()
+    if request.shell is not None:
+        given, sent = request.variables, set(shared.paths)
+        surveyor = Surveyor(site, tree, Shell(*request.shell), given, sent)
+        yield surveyor.survey(request.commands, code, stores=not request.is_dry_run)
     batches: Iterator[list[Inputs]] = iter(())
     if request.is_dry_run:
         paths = set(shared.paths).union(*(part.paths for part in parts))
@@ -113,8 +132,9 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
         size,
         small_files,
         versions,
-        plan.variables_read(),
+        code.variables,
         chosen_at,
+        plan.outside,
     )
     yield from batches
 
@@ -193,14 +213,19 @@ class _Plan:
         """Return what every task gets."""
         return _part_of(self._shared, self._shared_wanted)
 
-    def variables_read(self) -> dict[str, str]:
-        """Return the variables that the chosen code reads, each with a file."""
+    @property
+    def outside(self) -> list[str]:
+        """The directories outside the tree that the command may write to."""
+        return list(self._selector.outside)
+
+    def code(self) -> code_variables.Code:
+        """Search the chosen code."""
         if not self._shared.runs_code:
-            return {}
+            return code_variables.Code()
         own = (path for part in self.parts for path in part.named)
         named = islice(chain(self._shared.named, own), code_variables.FILES_MAX)
         command, nearby = self._request.commands[0], sorted(self.small_files)
-        return code_variables.read_by_files(self._tree, command, named, nearby)
+        return code_variables.search(self._tree, command, named, nearby)
 
     def _send(self, path: str) -> None:
         try:
@@ -242,15 +267,15 @@ class _Plan:
 
     def _mentions_by_row(self) -> Iterator[Mentions]:
         """Yield what each row names for itself, after choosing what all rows name."""
-        request = self._request
+        request, variables = self._request, self._request.known_variables()
         if len(request.commands) > 1 or not request.is_map:
             for command, row in zip(request.commands, request.rows):
-                mentions = find_mentions(syntax.parse(command), request.variables)
+                mentions = find_mentions(syntax.parse(command), variables)
                 yield mentions._replace(paths=[*mentions.paths, *_of_values(row)])
             return
         fields = Fields(request.columns, request.names)
         template = Template(request.commands[0], fields)
-        mentions = find_mentions(template.lines[0], request.variables)
+        mentions = find_mentions(template.lines[0], variables)
         varying = [each for each in mentions.paths if MARKER.search(each.path)]
         fixed = [each for each in mentions.paths if not MARKER.search(each.path)]
         self._apply(self._shared, mentions._replace(paths=fixed))

@@ -12,15 +12,18 @@ from commands.adding import enqueue, fields
 from commands.call import Call
 from commands.errors import UsageError, invalid_argument
 from records.record import Needs
+from records.submitter import MINE, NODE
 
 SHORT = "c:m:d:in"
 LONG = (
     "alone on= if= after= name= timeout= retries= priority= send= no-send results= "
-    "no-results home= env= dry-run mirror"
+    "no-results home= env= dry-run mirror programs= "
+    "p= pr="  # These were abbreviations of --priority before --programs existed.
 ).split()
 # --res and --resu were abbreviations of --results before --resume existed.
 MAP_LONG = ("csv=", "null", "resume", "no-wait", "res=", "resu=")
 _ALIASES = {"--res": "--results", "--resu": "--results", "-0": "--null"}
+_ALIASES.update({"--p": "--priority", "--pr": "--priority"})
 
 
 class Options:
@@ -39,6 +42,9 @@ class Options:
             raise call.usage_error("the command is missing")
         if "-i" in self and "-n" in self:
             raise UsageError("-i sends standard input and -n does not. Give only one")
+        if self.get("--programs", NODE) not in (MINE, NODE):
+            remedy = f"Write {MINE} or {NODE}"
+            raise invalid_argument("--programs", self.get("--programs"), remedy)
         self.name = fields.checked_name("--name", self.get("--name"))
 
     def __contains__(self, option: str) -> bool:
@@ -51,6 +57,13 @@ class Options:
     def all(self, option: str) -> list[str]:
         """Return every value of an option that may be repeated."""
         return [value for name, value in self._given if name == option]
+
+    @property
+    def uses_nodes_as_they_are(self) -> bool:
+        """Whether tasks get neither the caller's variables nor a check of programs."""
+        return (
+            "--everywhere" in self or "--no-send" in self and "--programs" not in self
+        )
 
     def needs(self, call: Call) -> Needs:
         """Return what the options ask of a node, without any files."""

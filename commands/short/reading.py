@@ -9,6 +9,7 @@ from commands.adding import remote
 from commands.call import Call
 from commands.short import inputs
 from commands.short.inputs import Reply, Request
+from commands.short.survey import Survey, parse_survey
 from node.files.snapshot import Inputs
 
 
@@ -20,6 +21,12 @@ class Reading:
     def __init__(self, call: Call, node: str, request: Request) -> None:
         self._call, self._node = call, node
         self._replies = remote.Replies(call, node, inputs.choose_in_batches, request)
+
+    async def survey(self) -> Survey:
+        """Wait for the look at the caller's software, if the request has a shell."""
+        survey = parse_survey(await self._replies.next())
+        await remote.fetch(self._call, self._node, survey.files)
+        return survey
 
     async def begin(self) -> None:
         """Wait for the choice of files, and until the first batch is on this node."""
@@ -44,8 +51,11 @@ class Reading:
         self._replies.close()
 
 
-async def choose_inputs(call: Call, node: str, request: Request) -> Reply:
+async def choose_inputs(
+    call: Call, node: str, request: Request
+) -> tuple[Reply, Survey | None]:
     """Choose and store all input files on a node ('' is this one), and fetch them."""
     with closing(Reading(call, node, request)) as reading:
+        survey = None if request.shell is None else await reading.survey()
         await reading.begin()
-        return reading.reply
+        return reading.reply, survey

@@ -45,6 +45,16 @@ def summary(reply: Reply, stdin_bytes: int = 0, verb: str = "sends") -> str:
     return "; ".join(clauses)
 
 
+def outside_warning(reply: Reply, here: str) -> str:
+    """Return a line about paths outside that the tasks may write."""
+    directories = ", ".join(reply.outside[:NAMES_SHOWN])
+    directories += " and elsewhere" if reply.outside[NAMES_SHOWN:] else ""
+    return (
+        f"anything written to {directories} stays on the machine that runs the task, "
+        f"and will not come back. Write into this directory, or add: --on {here}"
+    )
+
+
 def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
     groups: dict[Reason, list[Omission]] = {}
     for omission in left_out:

@@ -20,6 +20,7 @@ from commands.short.history import ABSENT, History
 from commands.short.inputs import existing_paths
 from commands.short.values import Values
 from records.record import UNFINISHED, Needs, NewTask, Record, State, Workspace
+from records.submitter import Submitter
 
 _attending: set[Call] = set()  # the maps whose callers are still there
 
@@ -177,10 +178,17 @@ class _Comparison:
 def _without_inputs(needs: Needs) -> Needs:
     workspace = needs.workspace or Workspace()
     kept = Workspace(stdin=workspace.stdin, env=workspace.env, mirror=workspace.mirror)
-    return needs._replace(files=(), workspace=kept)
+    return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))
+
+
+def _lasting(submitter: Submitter | None) -> Submitter:
+    """Return what a new shell must not change: options, and the variables in use."""
+    given = submitter or Submitter()
+    return Submitter(programs=given.programs, variables_read=given.variables_read)
 
 
 def _meaning(needs: Needs) -> object:
     """Return the part of a task's needs that can affect its results."""
     after = [text for text in needs.conditions if text.startswith("queue:after")]
-    return after, needs.results, _without_inputs(needs).workspace
+    variables = _lasting(needs.submitter).variables_read
+    return after, needs.results, _without_inputs(needs).workspace, variables

@@ -5,17 +5,20 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import NamedTuple, Sequence
 
-from commands import lookup
+from commands import lookup, reasons
 from commands.adding import enqueue
 from commands.adding.remote import Unavailable
 from commands.call import ANY_NUMBER, Call
 from commands.errors import Refused, UsageError
-from commands.short import building, reading, report
+from commands.short import building, machines, reading, report, variables
 from commands.short.history import History
 from commands.short.inputs import Request
 from commands.short.recipe import Recipe, recipe_of
+from commands.short.survey import Shell
 from commands.wording import listed
-from records.record import UNFINISHED, Needs, NewTask, Record, State, Workspace
+from node.software import profile
+from records.record import UNFINISHED, File, Needs, NewTask, Record, State, Workspace
+from records.submitter import VARIABLES_NAME, Submitter
 
 
 class _Group(NamedTuple):
@@ -26,6 +29,8 @@ class _Group(NamedTuple):
     no_send: bool
     sends: tuple[str, ...]
     env: tuple[str, ...]
+    submitter: Submitter | None
+    variables: File | None
 
 
 async def retry(call: Call) -> None:
@@ -82,8 +87,8 @@ def _stored_needs(call: Call, record: Record) -> Needs:
     missing = call.core.missing_files(record)
     if missing:
         raise Refused(
-            f"nothing was added: {missing[0].name}, which {record.shown} needs, is no "
-            "longer stored. Add the task again"
+            f"nothing was added: {reasons.shown_input(missing[0])}, which "
+            f"{record.shown} needs, is no longer stored. Add the task again"
         )
     return record.needs
 
@@ -92,11 +97,13 @@ async def _read_inputs(call: Call, records: list[Record]) -> dict[str, Needs]:
     """Return new needs, by key, for the tasks whose directory can be read."""
     groups: dict[_Group, list[Record]] = defaultdict(list)
     for record in records:
-        recipe = recipe_of(record.needs)
-        if recipe is not None and (recipe.sends or not recipe.no_send):
+        recipe, submitter = recipe_of(record.needs), record.needs.submitter
+        if recipe is not None and (recipe.sends or not recipe.no_send or submitter):
             env = (record.needs.workspace or Workspace()).env
             sends = tuple(recipe.sends)
-            group = _Group(record.home, record.label, recipe.no_send, sends, env)
+            software = submitter, record.needs.file(VARIABLES_NAME)
+            job = record.home, record.label
+            group = _Group(*job, recipe.no_send, sends, env, *software)
             groups[group].append(record)
     renewed: dict[str, Needs] = {}
     changed: dict[str, None] = {}
@@ -131,14 +138,39 @@ async def _renew(
         other_values=[record.value for record in job],
         has_after=any(text.startswith("queue:after") for text in conditions),
         wants_versions=True,
+        shell=await _stored_shell(call, group, records[0]),
     )
-    reply = await reading.choose_inputs(call, node, request)
+    reply, survey = await reading.choose_inputs(call, node, request)
+    submitter = group.submitter
+    if (
+        submitter is not None and survey is not None
+    ):  # Programs may have been installed.
+        now = await machines.settle(call, records[0].needs, submitter, survey)
+        submitter = now._replace(variables_read=submitter.variables_read)
     history, recipe = History(call, reply), Recipe(group.no_send, group.sends, ())
     changed: list[str] = []
     for record, index in zip(records, reply.indexes):
-        renewed[record.key] = building.with_inputs(record.needs, recipe, reply, index)
+        needs = record.needs
+        if submitter is not None and survey is not None:
+            needs = building.with_profile(needs, submitter, survey)
+        renewed[record.key] = building.with_inputs(needs, recipe, reply, index)
         changed += await history.changes(record, index) or ()
         await call.checkpoint()
     if any(omission.is_named for omission in report.omissions(reply)):
         call.err(report.summary(reply))
     return changed
+
+
+async def _stored_shell(call: Call, group: _Group, record: Record) -> Shell | None:
+    """Return the shell that added some tasks, as far as it was stored."""
+    file = group.variables
+    if group.submitter is None or file is None:
+        return None if group.submitter is None else Shell()
+    path = await call.role.files.find(file.digest, file.size, "", True)
+    try:
+        if not isinstance(path, str):
+            raise OSError
+        values = (await call.in_thread(profile.read_variables, path)).values
+    except (OSError, ValueError):
+        raise Unavailable("its variables are no longer stored") from None
+    return Shell(values, variables.referred_by(record.command, values))

@@ -29,6 +29,7 @@ MIB = 1 << 20
 DIRECTORY_BYTES_MAX, DIRECTORY_ENTRIES_MAX = 100 * MIB, 10_000
 SMALL_FILE_BYTES_MAX, SMALL_BYTES_MAX, SMALL_FILES_MAX = MIB, 20 * MIB, 1000
 SMALL_LOOKS_MAX = 20_000  # entries examined in search of small files
+OUTSIDE_MAX = 4  # directories outside the tree that are reported
 LIST_BYTES_MAX = MIB  # a larger file is not searched for the names of other files
 
 _CACHES = frozenset(["__pycache__", "node_modules", "site-packages", "lost+found"])
@@ -39,6 +40,10 @@ _SYSTEM = re.compile(
     r"|tmp/*|[./]*)|~/?",
     re.DOTALL,
 )
+_INSTALLED = re.compile(
+    r"/*|/+(?:s?bin|usr|lib\w*|etc|boot|snap|nix)(?:/.*)?", re.DOTALL
+)
+_DEVICE = re.compile(r"/+(?:dev(?!/shm)|proc|sys)(?:/|$)")
 
 
 class Reason(str, Enum):
@@ -100,6 +105,7 @@ class Selector:
     def __init__(self, tree: Tree, shell_options: Collection[str] = ()) -> None:
         self.tree = tree
         self._shell_options = shell_options
+        self.outside: dict[str, None] = {}  # directories that the command may write to
         self._forced: list[str] = []  # the directories of --send
         self._walked: dict[str, Choice] = {}  # by directory
 
@@ -132,6 +138,10 @@ class Selector:
             if self._is_missed(mention):
                 reason = Reason.WRITTEN_OUTSIDE if mention.is_output else Reason.OUTSIDE
                 choice.omit(mention.path, reason)
+                if mention.is_output:
+                    return
+            if len(self.outside) < OUTSIDE_MAX:
+                self.outside.update(dict.fromkeys(_written_directory(mention)))
 
     def _is_missed(self, mention: Mention) -> bool:
         """Return whether a path outside the tree probably means something here."""
@@ -363,6 +373,25 @@ class Selector:
                 return ignore.IgnoreRules(text.split_lines(text.decode(file.read(MIB))))
         except text.TextError as error:
             raise OSError(0, f"it {error}", ignore.FILE_NAME) from None
+
+
+def _written_directory(mention: Mention) -> list[str]:
+    """Return the directory in which a path outside the tree may be written, if any.
+
+    Which arguments a program writes is not known, so all count that could be written.
+    """
+    path = re.split(r"[*?\[]", mention.path)[0] if mention.is_pattern else mention.path
+    if mention.is_code or mention.extent is Extent.ENTRY or _DEVICE.match(path):
+        return []
+    real = os.path.expanduser(path)
+    directory = path.rstrip("/") if os.path.isdir(real) else os.path.dirname(path)
+    if mention.is_output:
+        return [directory or "/"]
+    if _INSTALLED.fullmatch(directory) or not path.startswith(("/", "~")):
+        return []
+    while real.strip("/") and not os.path.lexists(real):  # It may be made first.
+        real = os.path.dirname(real)
+    return [directory] if real.strip("/") and os.access(real, os.W_OK) else []
 
 
 class _Budget:

@@ -19,9 +19,10 @@ def install(role: Role) -> None:
 
     async def serve(stream: Stream, job: str) -> None:
         from commands.adding import files, remote
-        from commands.short import inputs
+        from commands.short import inputs, survey
 
-        jobs = (files.store_files, files.existing_files, inputs.existing_paths)
+        jobs = [files.store_files, files.existing_files, inputs.existing_paths]
+        jobs.append(survey.installed_programs)
         function = {each.__name__: each for each in jobs}[job]
         request = await stream.read_all()
         stream.end(await role.loop.in_thread(remote.perform, function, role, request))

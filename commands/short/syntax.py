@@ -21,6 +21,7 @@ _KEY = re.compile(r"^\[[^]]*\]=")  # of an item of an array
 _TEST_OPERATOR = re.compile(r"[\n&|()<>]+")
 # After these reserved words the next word is still the start of a command.
 _TRANSPARENT = frozenset("! { } if then elif else fi do done coproc".split())
+_BRANCHING = frozenset("! if while until case select function".split())
 
 
 class Redirection(NamedTuple):
@@ -75,6 +76,8 @@ class Line(NamedTuple):
     is_complete: bool  # False if a quote or bracket is left open
     variables_read: list[str]
     counters: set[str]  # variables that arithmetic assigns to
+    functions: list[str]  # that it defines
+    has_branches: bool  # beyond && and for, it decides which commands run
 
 
 class _Document(NamedTuple):
@@ -101,6 +104,8 @@ def parse(text: str, spots: Mapping[int, Spot] | None = None) -> Line:
         parser.is_complete,
         list(parser.variables_read),
         parser.counters,
+        parser.functions,
+        parser.has_branches or bool(parser.functions),
     )
 
 
@@ -109,6 +114,8 @@ class _Parser(Scanner):
         super().__init__(text, spots)
         self.commands: list[Command] = []
         self.delimiters: list[str] = []
+        self.functions: list[str] = []
+        self.has_branches = False
         self._documents: list[_Document] = []
         self._subshells: tuple[int, ...] = ()
 
@@ -138,6 +145,7 @@ class _Parser(Scanner):
                 token = self._read_part(command)
             if token is None:
                 continue
+            self.has_branches |= token == "||"
             if not command.is_empty:
                 command.is_output_used = token in ("|", "|&")
                 self.commands.append(command)
@@ -176,12 +184,15 @@ class _Parser(Scanner):
         if operator:
             self._read_redirection(command, operator)
         elif self.peek(2) == "((":
-            self.position += 1
+            self.position, self.has_branches = self.position + 1, True
             self.read_expression("(", ")", Quoting.ARITHMETIC)
         elif self.take("("):
             with self.nested(None):
                 self._read_subshell(")")
-            command.words.clear()  # A word before it was the name of a function.
+            self.functions += command.words[
+                :1
+            ]  # A word before it is a function's name.
+            command.words.clear()
         elif command.words:
             command.words.append(self.read_word(is_argument=True))
         else:
@@ -194,6 +205,7 @@ class _Parser(Scanner):
         word = self.read_word()
         source = self.text[start : self.position]
         assignment = _ASSIGNMENT.match(source)
+        self.has_branches |= source in _BRANCHING
         if assignment:
             self._read_assignment(command, assignment[1], word.partition("=")[2])
         elif source in ("while", "until"):
@@ -209,7 +221,7 @@ class _Parser(Scanner):
             command.words += ["test", *map(without_wildcards, words)]
         elif source == "function":
             self._skip_blanks()
-            self.read_word()
+            self.functions.append(self.read_word())
         elif source == "esac":
             return source
         elif source not in _TRANSPARENT:

@@ -1,4 +1,4 @@
-"""Warnings about variables that a command reads and only the caller's shell has.
+"""The variables that a command reads, and warnings about those that are not sent.
 
 A task would find them unset, and might still succeed.
 """
@@ -10,7 +10,8 @@ from functools import partial
 from typing import Container, Mapping
 
 from commands.call import Call
-from commands.short import code_variables, programs, syntax
+from commands.short import code_variables, exported, programs, syntax
+from commands.short.survey import Shell
 from commands.short.values import parse_aside
 from commands.wording import quoted
 
@@ -25,6 +26,9 @@ _PROVIDED = re.compile(
     r"|LINENO|PIPESTATUS|FUNCNAME|SHLVL|SHELLOPTS|IFS|REPLY|MAPFILE|OPTARG|OPTIND"
     r"|TERM|TMPDIR|OMP_NUM_THREADS|DISPLAY|XDG_.*|SSH_.*|" + _OURS.pattern
 )
+_MAY_READ = re.compile(r"\$|\(\(|env|ENV")
+_WORD = re.compile(r"[\w.:-]+")
+_FUNCTION = "BASH_FUNC_"  # An exported function is the variable BASH_FUNC_name%%.
 _SETTERS = frozenset(
     "declare env export getopts let local mapfile printf read readarray "
     "readonly".split()
@@ -58,6 +62,34 @@ def _assigned_before(typed: str) -> list[str]:
     return [name for name in names if not _OURS.fullmatch(name)]
 
 
+async def describe_shell(call: Call, command: str, sends_variables: bool) -> Shell:
+    """Ask the caller's shell for its exported variables."""
+    typed, variables = await call.caller.exported() or ("", {})
+    variables = exported.travelling(variables)
+    prefix = _assigned_before(typed) if call.caller.has_assignments else []
+    referred = await parse_aside(
+        call, command, partial(referred_by, command, variables)
+    )
+    return Shell(variables, [*prefix, *referred], sends_variables)
+
+
+def referred_by(command: str, variables: Mapping[str, str]) -> list[str]:
+    """Return the variables that a line refers to, and the functions that it calls."""
+    functions = {
+        n[len(_FUNCTION) : -2]: n for n in variables if n.startswith(_FUNCTION)
+    }
+    referred: list[str] = []
+    texts = [command]
+    for text in texts:
+        if _MAY_READ.search(text):
+            use = _Use(text)
+            referred += [*use.expanded, *use.inherited]
+        for word in sorted(functions.keys() & _WORD.findall(text)) if functions else ():
+            referred.append(functions.pop(word))
+            texts.append(variables[referred[-1]][len("()") :])
+    return [name for name in dict.fromkeys(referred) if name in variables]
+
+
 async def warn_of_unsent(
     call: Call, command: str, sent: Container[str], read_by_files: Mapping[str, str]
 ) -> None:
@@ -65,7 +97,7 @@ async def warn_of_unsent(
     caller = call.caller
     if not caller.can_ask:
         return
-    may_read = read_by_files or re.search(r"\$|\(\(|env|ENV", command)
+    may_read = read_by_files or _MAY_READ.search(command)
     use = await parse_aside(call, command, partial(_Use, command if may_read else ""))
 
     def is_lacking(name: str) -> bool:
@@ -77,10 +109,10 @@ async def warn_of_unsent(
             unsent[name] = ""
     readers = {**read_by_files, **dict.fromkeys(use.inherited, "")}
     if caller.has_assignments or any(map(is_lacking, readers)):
-        typed, exported = await caller.environment()
+        typed, names = await caller.environment()
         unsent.update((n, "") for n in _assigned_before(typed) if n not in sent)
         for name in filter(is_lacking, readers):
-            if name in exported:
+            if name in names:
                 unsent.setdefault(name, readers[name])
     for name, path in list(unsent.items())[:WARNINGS_MAX]:
         where = f" and read by {quoted(path)}" if path else ""

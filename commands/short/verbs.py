@@ -4,20 +4,21 @@ from __future__ import annotations
 
 from typing import Iterable, Sequence
 
-from commands import reasons, waiting
+from cluster.verdicts import NOT_FOUND
+from commands import causes, reasons, waiting
 from commands.adding.enqueue import add_and_print_ids, add_to_queue
 from commands.call import Call
-from commands.errors import Refused, UsageError
+from commands.errors import NoSuchProgram, Refused, UsageError
 from commands.output import BOTH
-from commands.short import building, growing, hints, report, resuming, values
+from commands.short import building, growing, hints, machines, report, resuming, values
 from commands.short.building import Built
 from commands.short.everywhere import run_everywhere
-from commands.short.inputs import Reply
 from commands.short.options import MAP_LONG, Options
 from commands.short.resuming import Continuation
 from commands.wording import counted, listed
 from node.futures import Cancelled
 from records.record import NewTask, Record, State
+from records.submitter import MINE
 
 CAUSES_MAX = 20  # failed tasks whose last error message is searched for file names
 
@@ -39,14 +40,15 @@ async def run(call: Call) -> int:
     --after NAME|ID   start it once those have succeeded, with their results
     --name NAME       add it to the job of that name
     --timeout T       stop it after T: 90, 10m, 1h30m
-    --retries N       run it again, up to N times, if it fails
+    --retries N       run it again, up to N times, if it fails; 0: never twice
     --priority N      tasks with a higher N start first (default 0)
+    --programs WHOSE  mine: use only this machine's programs; node: any node's
     --send PATH       also send this file or directory, whatever its size
     --no-send         send nothing but what --send names
     --results GLOB    bring back only such files, as in '*.png'
     --no-results      bring back nothing
     --mirror          also remove here the files that it removes
-    --env NAME[=V]    set this variable for it
+    --env NAME[=V]    set this variable, or send one that is not sent by itself
     -i                send standard input, even if it is not a pipe for it alone
     -n                do not send standard input
     --dry-run         print the command and its files, and add nothing
@@ -54,7 +56,13 @@ async def run(call: Call) -> int:
     options = Options(call, ["everywhere"])
     if "--everywhere" in options and "--on" in options:
         raise UsageError("--everywhere and --on exclude each other. Give only one")
-    built = await _build_single(call, options)
+    if "--everywhere" in options and options.get("--programs") == MINE:
+        raise UsageError("--everywhere uses each machine's programs. Drop --programs")
+    try:
+        built = await _build_single(call, options)
+    except NoSuchProgram as error:
+        call.err(str(error))
+        return NOT_FOUND  # as in bash
     if built is None:
         return 0
     if "--everywhere" in options:
@@ -69,18 +77,18 @@ async def run(call: Call) -> int:
         call.core.delete([record.key])
         raise
     call.forget([record.key])
-    if not problems:
-        _say(call, await hints.success_hint(call, built.reply, complaints))
-        return 0
-    (record,) = problems
-    detail = reasons.detail(record)
-    has_explained_itself = (
-        detail.get("err", (0, ""))[0] and record.state is State.FAILED
-    )
-    if not has_explained_itself or record.delivery_error:
-        call.err(reasons.ending(record))
-    await _hint(call, built.reply, problems)
-    return detail.get("exit") or 1
+    if problems:
+        _end_run(call, problems[0])
+    await _hint(call, built, record.key, problems, complaints)
+    return (reasons.detail(problems[0]).get("exit") or 1) if problems else 0
+
+
+def _end_run(call: Call, record: Record) -> None:
+    """Say why the task of a run was unsuccessful, unless its own message says all."""
+    detail, advice = reasons.detail(record), causes.next_step(call.core, [record])
+    has_message = detail.get("err", (0, ""))[0] and record.state is State.FAILED
+    if not has_message or advice or record.delivery_error:
+        call.err(causes.describe(call.core, [record]))
 
 
 async def add(call: Call) -> None:
@@ -97,7 +105,7 @@ async def add(call: Call) -> None:
 async def _build_single(call: Call, options: Options) -> Built | None:
     """Make the task of run or add; for --dry-run, print it and return None."""
     built = await building.build(call, options, values.single(options))
-    _say(call, built.summary)
+    _announce(call, built)
     if "--dry-run" in options:
         await _print_dry_run(call, built, [0])
         return None
@@ -152,7 +160,8 @@ async def map_(call: Call) -> int:
         label, continuation = building.label_for(call, name), Continuation({}, {})
     del earlier, sweep
     rows = [row for row in range(len(built.tasks)) if row not in continuation.reused]
-    _say(call, built.summary if rows else "")
+    if rows:
+        _announce(call, built)
     if "--dry-run" in options:
         await _print_dry_run(call, built, rows)
         return 0
@@ -195,10 +204,8 @@ async def _run_job(
     del added
     problems = await waiting.attend(call, records, BOTH, on_stderr=complaints.read)
     call.forget(keys)
-    code = reasons.report(call, [reasons.ending(record) for record in problems])
-    await _hint(call, built.reply, problems)
-    if not problems:
-        _say(call, await hints.success_hint(call, built.reply, complaints))
+    code = await causes.report_failures(call, problems)
+    await _hint(call, built, "".join(keys[:1]), problems, complaints)
     failed = sum(record.state is State.FAILED for record in problems)
     if failed:
         call.err(
@@ -268,6 +275,14 @@ async def make_tasks(call: Call) -> list[NewTask]:
     ]
 
 
+def _announce(call: Call, built: Built) -> None:
+    """Say what is sent, and what would not come back from another machine."""
+    _say(call, built.summary)
+    if built.reply.outside and built.shell is not None and built.tasks:
+        home = machines.home_unless_alone(call.core, built.tasks[0].needs)
+        _say(call, home and report.outside_warning(built.reply, home))
+
+
 def _say(call: Call, message: str) -> None:
     if message:
         call.err(message)
@@ -278,9 +293,20 @@ async def _print_dry_run(call: Call, built: Built, rows: Iterable[int]) -> None:
     await call.print_all(report.dry_run(built.reply, commands))
 
 
-async def _hint(call: Call, reply: Reply, problems: list[Record]) -> None:
+async def _hint(
+    call: Call,
+    built: Built,
+    key: str,
+    problems: list[Record],
+    complaints: hints.Complaints,
+) -> None:
+    """Say what the tasks seem to have lacked. `key` is that of any of them."""
+    record = call.core.queue.records.get(key) if complaints.lines else None
+    hint = record and await hints.program_hint(call, built.shell, record, complaints)
     failed = [record for record in problems if record.state is State.FAILED]
-    if failed:
-        details = map(reasons.detail, failed[:CAUSES_MAX])
-        causes = [detail.get("cause", "") for detail in details]
-        _say(call, await hints.failure_hint(call, call.cwd, reply, causes))
+    if not hint and failed:
+        errors = [reasons.detail(each).get("cause", "") for each in failed[:CAUSES_MAX]]
+        hint = await hints.failure_hint(call, call.cwd, built.reply, errors)
+    elif not hint and not problems:
+        hint = await hints.success_hint(call, built.reply, complaints)
+    _say(call, hint or "")

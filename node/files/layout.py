@@ -51,6 +51,10 @@ class Layout:
                 raise BadManifest(f"{path} is missing from the stored inputs")
             self._put(manifest.entries[path], manifest)
 
+    def add_link(self, path: str, target: str) -> None:
+        """Put a link in the place of whatever is at or below a path."""
+        self._put(Entry(path, Kind.LINK, 0o777, target=target), NO_MANIFEST)
+
     def add_results(
         self, results: Sequence[EarlierResult], named: Sequence[str]
     ) -> None:

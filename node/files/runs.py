@@ -227,7 +227,7 @@ class PrivateRun:
             if links:
                 layout = await self._chained_layout(slot, links)
                 await slot.thread.submit(self._build, slot, lambda: layout)
-            elif layers_of(record.needs) or not slot.workspace.is_empty:
+            elif _has_inputs(record) or not slot.workspace.is_empty:
                 await slot.thread.submit(self._build, slot, self._input_layout)
         except RuntimeError:
             raise OSError("no thread can be started") from None
@@ -241,7 +241,10 @@ class PrivateRun:
             variables.update(text.partition("=")[::2] for text in given.env)
             stdin = files.contents.path(given.stdin) if given.stdin else stdin
             umask = given.umask
-        return Prepared(path, record.command, stdin, variables, umask)
+        submitter = record.needs.submitter
+        runs_files = submitter is not None and submitter.runs_files
+        executables = slot.workspace.executables() if runs_files else {}
+        return Prepared(path, record.command, stdin, variables, umask, executables)
 
     async def collect(self, wanted: bool, notes: Sequence[str]) -> Collected:
         """Capture the result if it is wanted, then clear or remove the workspace."""
@@ -310,6 +313,8 @@ class PrivateRun:
         for layer in layers_of(needs):
             source = files.contents.path(layer.manifest)
             layout.add_inputs(files.read_manifest(layer.manifest, source), layer.only)
+        for path, target in needs.submitter.links if needs.submitter else ():
+            layout.add_link(path, target)
         if results and needs.workspace is not None:
             layout.add_results(results, needs.workspace.named)
         self._notes = layout.notes
@@ -341,6 +346,11 @@ class PrivateRun:
 
     def _is_cancelled(self) -> bool:
         return self._is_discarded or self._files.is_closed
+
+
+def _has_inputs(record: Record) -> bool:
+    submitter = record.needs.submitter
+    return bool(layers_of(record.needs) or (submitter and submitter.links))
 
 
 def _follows_others(record: Record) -> bool:

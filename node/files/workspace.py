@@ -94,6 +94,14 @@ class Workspace:
         size = sum(placed.entry.size for placed in self._placed.values())
         return size >= SLOW_BYTES or self._paths_found >= SLOW_PATHS
 
+    def executables(self) -> dict[str, str]:
+        """Return the programs and shared libraries in it, each with its digest."""
+        return {
+            path: entry.digest
+            for path, (entry, _) in self._placed.items()
+            if entry.kind is Kind.FILE and (entry.mode & 0o100 or ".so" in path)
+        }
+
     # --- before a run -----------------------------------------------------------------
 
     def build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:

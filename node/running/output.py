@@ -80,6 +80,10 @@ class Output:
         text = self._tail.decode("utf-8", "replace").strip()
         return BASH_PREFIX.sub("", text.rpartition("\n")[2])
 
+    def excerpt(self) -> str:
+        """Return all of a small output, or else its start and its end."""
+        return (self.head + self._tail * self.is_large).decode("utf-8", "replace")
+
     def keep(self, small: dict[str, bytes]) -> tuple[int, str]:
         """Move it into the store, or into `small`; return its size and digest."""
         if self.is_large:

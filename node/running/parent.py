@@ -223,6 +223,8 @@ class Parent:
             if hard == resource.RLIM_INFINITY or self._mark <= hard:
                 resource.setrlimit(RLIMIT_LOCKS, (self._mark, hard))
             environ = {**self._environ, **variables}
+            for name in [name for name in variables if variables[name] is None]:
+                del environ[name]
             self._shell = spawn(self._bash, _arguments(command), environ, fds)
         except (OSError, ValueError) as error:
             self._reply(["refused " + " ".join(str(error).splitlines())])

@@ -67,7 +67,7 @@ class Slot:
     def launch(self, task: Prepared, outputs: Sequence[int]) -> None:
         """Ask for a task to be started, with these descriptors as stdout and stderr."""
         variables = {
-            name.encode(*CODEC): text.encode(*CODEC)
+            name.encode(*CODEC): None if text is None else text.encode(*CODEC)
             for name, text in task.variables.items()
         }
         fields = os.fsencode(task.command), task.directory, task.stdin, variables

@@ -15,8 +15,11 @@ class Prepared(NamedTuple):
     directory: str  # absolute
     command: str
     stdin: str = os.devnull  # a path
-    variables: Mapping[str, str] = {}  # laid over the node's environment
+    variables: Mapping[str, str | None] = {}  # laid over the node's; None removes one
     umask: int | None = None  # None for the node's
+    executables: Mapping[
+        str, str
+    ] = {}  # files that it may run or load -> their digests
 
 
 class Collected(NamedTuple):

@@ -12,7 +12,7 @@ from node.disk import write_atomically
 from node.errors import Misuse, Quit
 from node.homes import LOCK_NAME
 
-FORMAT = 3  # what this version writes; see migrations.py
+FORMAT = 4  # what this version writes; see migrations.py
 FORMAT_NAME = "format"  # the file with the number; formats 1 and 2 have none
 DAMAGED = "damaged-"  # the prefix of what could not be read and was set aside
 EXAMINED = "examined"  # a file in such a folder: it has no more format 1 tasks to give

@@ -5,9 +5,12 @@
     format 2   the records of today, in a table `rows`; all contents in files/
     format 3   the file `format`; the table is `records`, and `rows` is a fence that
                keeps earlier versions out (database.py); records may have more fields
+    format 4   records may have a submitter, void runs and suspect failures
 
-Format 2 becomes format 3 in one transaction. A format 1 database is *imported* into the
-current one (importing.py), because by then there may be tasks in both.
+Format 2 gets the tables of format 3 in one transaction. A record of format 3 is also
+one of format 4, so only the number changes, before any new record is written. A format
+1 database is *imported* into the current one (importing.py), because by then there may
+be tasks in both.
 
 Every step is one rename or one transaction, and what it replaces stays until it is
 complete. After a crash the next start therefore sees which steps remain, and does them.

@@ -211,6 +211,29 @@ def beside_release():
         row(name, ours, theirs, commit, is_cost=True)
 
 
+def short_tasks():
+    """Short tasks of map and run, beside the latest release. They take turns."""
+    loop = "for ((i = 0; i < 100; i++)); do leoronic_run -n %s; done"
+    works = (
+        ("map of `echo {}`", "leoronic_map 'echo {}' -- {1..500}", 500),
+        ("map of `wc -c {}`", "leoronic_map 'wc -c {}' -- f{1..300}", 300),
+        ("loop of `run uname`", loop % "uname", 100),
+    )
+    programs = releases.checkout(releases.LATEST.commit), CHECKOUT
+    for count, cores in ((1, 2), (3, 1)):
+        with ExitStack() as stack:
+            old, new = (cluster(stack, count, cores, each)[0] for each in programs)
+            for what, script, tasks in works:
+
+                def each_ms(node, script=script, tasks=tasks):
+                    run(node, "for n in {1..300}; do echo $n >f$n; done")
+                    return 1000 * timed(node, script) / tasks
+
+                found = beside(partial(each_ms, old), partial(each_ms, new))
+                name = f"{count} x {cores} cores, {what}, ms for each task"
+                row(name, *found, releases.LATEST.commit, is_cost=True)
+
+
 def one_node_full():
     """The same beside 100,000 tasks that wait for what isn't there."""
     with ExitStack() as stack:
@@ -398,7 +421,7 @@ def idle():
 
 # The very first start in a folder compiles the program, and has 2 MiB more for that.
 QUICK = (first_task, one_node, one_node_full, three_nodes, one_at_a_time, many, idle)
-QUICK += (large_file, beside_parallel, many_values, beside_release)
+QUICK += (large_file, beside_parallel, many_values, beside_release, short_tasks)
 BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
 
 

@@ -8,9 +8,9 @@ import os
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
+from debian_roots import base_system
 from helpers import CHECKOUT
 from installs import PRINTED, SESSION
 
@@ -41,23 +41,7 @@ class Debian:
     """A fresh copy of a minimal Debian, without Python."""
 
     def __init__(self, architecture, root):
-        if os.geteuid() != 0 or not shutil.which("debootstrap"):
-            pytest.skip("needs root and debootstrap")
-        cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-        base = cache / "leoronic-tests" / f"debian-{SUITE}-{architecture}"
-        if not base.exists():
-            partial = f"{base}.{os.getpid()}"
-            options = ["--variant=minbase", "--arch", architecture]
-            debootstrap = [
-                "unshare",
-                "--mount",
-                "debootstrap",
-                *options,
-                SUITE,
-                partial,
-            ]
-            subprocess.run(debootstrap, check=True)
-            os.rename(partial, str(base))
+        base = base_system(SUITE, architecture)
         subprocess.run(["cp", "-a", str(base), str(root)], check=True)
         self.root = root
         for path, folder in HOST_FILES.items():

@@ -6,6 +6,7 @@ How it works. A seed has ghosts or, mostly, none, and is one of three kinds. In 
 stopped for up to 11 s, maybe between deciding and sending, and D2 holds all the same:
 nobody counts as gone within 20 s of silence. In a *rough* one anything may happen. In
 all three, owners *claim* their machines: by leoronic_pause, or by using the processor.
+In some, the machines are *unalike*: old ones lack a program, and fail some jobs.
 
 Then a random core of the machines is healed for good. The others are healed too, or
 each stays broken for ever in its own way; who has a bad disk alone stays a member, and
@@ -18,6 +19,7 @@ import re
 from unittest import mock
 
 from judge import FINISHED, Broken
+from machines import NEW, OLD
 from world import World
 
 from cluster import pausing, replication
@@ -25,6 +27,7 @@ from cluster.pausing import Reading
 from cluster.scheduling import DOUBT_S
 from commands.reasons import reason
 from records.record import LIVING, UNFINISHED, File, Phase, State
+from records.submitter import Submitter
 
 FAULTS_S = 12.0  # faults happen for this long
 SETTLED_S = 10.0  # after them: late echoes end links till then
@@ -151,6 +154,17 @@ CLAIMS = """
     use N
 """
 CLAIMED_SHARE = 0.4  # of the seeds
+UNALIKE_SHARE = 0.3
+# Jobs for unalike machines: how their commands end, and what their submitters say.
+PICKY = [
+    ("0 +convert", {"required": ("program convert",)}),
+    ("0 +convert", {}),
+    ("0 +convert", {"may_repeat": False}),
+    ("0 new", {}),
+    ("0 new +convert", {}),
+    ("0", {"programs": "mine"}),
+    ("1", {}),
+]
 FOR_EVER = ["partition %s", "partition %s mute", "partition %s deaf", "pause %s"]
 FOR_EVER += ["suspend %s", "kill %s", "power_off %s"]
 BAD_DISKS = ["disk %s full", "disk %s eio", "disk %s hung"]
@@ -170,6 +184,7 @@ class Faulty(World):
         super().__init__(seed, names, ghosts, walls)
         self.victim = self.rng.choice(self.rng.choice([names, ghosts or names]))
         self.owners_rng = random.Random(f"owners {seed}")
+        self.software_rng = random.Random(f"software {seed}")
         self.claimed = set()
 
     def spoil(self, fault):
@@ -245,6 +260,29 @@ class Faulty(World):
             self.after(rng.uniform(0, 8 if name == late else 0.5), self.start, name)
         self.add_tasks()
         self.plan_claims()
+        self.plan_software()
+
+    def plan_software(self):
+        """Make some machines old, and let the others add jobs that mind."""
+        rng = self.software_rng
+        if rng.random() >= UNALIKE_SHARE:
+            return
+        new = rng.sample(sorted(self.hosts), rng.randint(1, 2))
+        for host in (host for host in self.machines.values() if host.name not in new):
+            host.system, host.lacks = OLD, {"convert"} if rng.random() < 0.7 else set()
+        for number in range(rng.randint(2, 4)):
+            ending, wishes = rng.choice(PICKY)
+            job = rng.choice([1, 4, 8]), "%.1f %s" % (rng.uniform(0.1, 2), ending)
+            more = wishes, {"label": f"picky{number}", "retries": rng.choice([0, 0, 1])}
+            self.after(
+                rng.uniform(1, FAULTS_S), self.add_at, rng.choice(new), *job, *more
+            )
+
+    def add_at(self, name, count, command, wishes, needs):
+        process = self.hosts[name].process
+        if process is not None:
+            submitter = Submitter(process.node_id, NEW, **wishes)
+            self.add(name, count, command, submitter=submitter, **needs)
 
     def add_tasks(self):
         """Let users add all kinds of tasks, anywhere, all the time."""
@@ -418,7 +456,17 @@ def may_finish(world):
     def is_stuck(record):
         wanted = [text for text in record.needs.conditions if text[0] == "w"]
         wanted += [file.digest for file in record.needs.files]
-        return not hosts or not there.issuperset(wanted)
+        return not hosts or not there.issuperset(wanted) or not has_software(record)
+
+    def has_software(record):
+        submitter = record.needs.submitter
+        if submitter is None or record.command.split()[1] == "1":
+            return True
+        if submitter.programs == "mine":
+            return any(
+                getattr(h.process, "node_id", "") == submitter.node for h in hosts
+            )
+        return any(host.system == NEW for host in hosts)
 
     left = unfinished(world)
     stuck = [record for record in left if is_stuck(record)]
@@ -438,7 +486,7 @@ def finish(world):
     While a worker gets a task now and then only, another bound counts.
     """
     tasks, since = {r.key: r for r in unfinished(world)}.values(), {}
-    tries = [(float(r.command.split()[0]), 1 + r.needs.retries) for r in tasks]
+    tries = [(float(r.command.split()[0]), runs_at_most(world, r)) for r in tasks]
     left = {False: DONE_S + sum(seconds * count for seconds, count in tries)}
     left[True] = DOUBT_S * sum(count for _, count in tries)
     while may_finish(world) or not world.is_equal():
@@ -455,8 +503,14 @@ def finish(world):
         world.run(LOOK_S)
 
 
+def runs_at_most(world, record):
+    repeats = len(world.machines) if record.needs.submitter else 0
+    return 1 + record.needs.retries + repeats
+
+
 def is_simple(record):
     """Say whether a waiting task could start anywhere, and nobody refuses it now."""
     refusals = [run for run in record.runs.values() if run.phase is Phase.RETURNED]
-    is_plain = not record.needs.conditions and not record.needs.files
+    needs = record.needs
+    is_plain = not (needs.conditions or needs.files or needs.submitter)
     return record.state is State.WAITING and is_plain and len(refusals) < 3

@@ -20,6 +20,8 @@ raises Broken at once, with the number of a rule:
     D12      when a ghost's run may be called lost, and how soon a ghost is attached
     D13      nothing runs on after a stop
     D18      a run starts with its files, and no node fetches a file that it has
+    D20      a run starts with its programs; a task that works where it was added fails
+             only if that could not be checked; no task is void twice on one machine
     OWNER    a paused node starts nothing, and gives up a task only after RELEASE_S
     ORDER    a new task is younger than all that its node added, a new term is higher
 """
@@ -162,6 +164,8 @@ class Judge:
         self.check(not covers(process, key), "S9", "%s is purged, and here", key)
         if new in FINISHED:
             self.over.add(key)
+        if new is State.FAILED and record.needs.submitter is not None:
+            self._on_failed(record)
         if name not in self.copies:
             self._on_new(process, record)
         deleted, given_up, runs = self.copies.get(name, (False, "", {}))
@@ -174,6 +178,13 @@ class Judge:
             if runs.get(run) is not value:
                 self._on_run(process, record, run, value)
         self.copies[name] = record.deleted, record.given_up, record.runs
+
+    def _on_failed(self, record):
+        is_sound = (
+            record.command.split()[1] == "0" and record.needs.submitter.may_repeat
+        )
+        is_excused = record.upheld or record.given_up or not is_sound
+        self.check(is_excused, "D20", "%s fails because of its machine", record.key)
 
     def _on_new(self, process, record):
         key, place = record.key, (record.order, record.key)
@@ -273,6 +284,8 @@ class Judge:
         self._check_copies(process, run, key)
         digests = {file.digest for file in record.needs.files}
         self.check(digests <= process.host.files, "D18", "%s lacks its files", run)
+        if record.needs.submitter is not None:
+            self._check_software(process, run, here)
         life = Life(run, record, process, t)
         taken = [one.cores for one in self.alive([process])]
         is_room = sum(taken) + life.cores <= process.host.cores
@@ -282,6 +295,19 @@ class Judge:
             self.check(is_over, "D2", "%s runs as %s too", run, other.run)
         self.lives[run] = life
         self.of_task.setdefault(key, []).append(life)
+
+    def _check_software(self, process, run, record):
+        submitter, host = record.needs.submitter, process.host
+        required = {text.split()[1] for text in submitter.requirements}
+        self.check(not required & host.lacks, "D20", "%s lacks its programs", run)
+        me = process.node.executor.offer["lasting_id"]
+        is_home = me == submitter.node
+        self.check(is_home or submitter.programs != "mine", "D20", "%s strays", run)
+        blames = {one.detail.get("blame") for one in record.runs.values()}
+        is_repeat = not blames.isdisjoint([me, host.system]) and not record.upheld
+        # After a partition, a leader may grant before it has heard of the evidence.
+        is_new = is_home or not is_repeat or not self.is_healthy
+        self.check(is_new, "D20", "%s repeats a run that did not count", run)
 
     def _check_copies(self, process, run, key):
         """A grant to oneself, or to an own ghost, is to be known elsewhere."""

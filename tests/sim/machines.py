@@ -22,11 +22,13 @@ from net import DEAD_S
 from node.relay import FRESH_S
 from records.ended import Ended
 from records.record import File
+from records.submitter import PROGRAM, requirement
 
 TICK_S = 0.002  # what is due within this happens together
 DRIFT = 0.005  # a clock gains or loses up to this much of a second each second
 WALL_S = 315e6  # wall clocks are wrong by up to ten years
 MEMORY, DISK = 1 << 30, 1 << 40
+NEW, OLD = "a new system", "an old system"
 ERRORS = {"full": "no space left", "eio": "disk I/O error"}
 DIAL_S, REDIAL_S = 1.0, (0.2, 2.0)
 HANDSHAKE_S = 3.0  # then a comrade that was reached has taken too long
@@ -114,6 +116,10 @@ class Machine:
         self.bandwidth, self.capacity = RATE, DISK  # of its link and of its store
         self.refusal = 0.0  # how often the sandbox refuses a run
         self.wanted = ""  # the argument of ghost.py
+        self.system, self.lacks = NEW, set()  # and the programs that it does not have
+
+    def tag_names(self):
+        return [text.partition(" ")[2] for text in self.tags]
 
     def now(self):
         return self.offset + self.rate * self.world.t
@@ -392,10 +398,16 @@ class Worker(Process, Store):
         found = self.node.executor.on_found
         self.world.after(0.005, self.tell, found, holds, MEMORY, DISK)
 
-    def do_start(self, effect):
-        """Start a run of `SECONDS EXIT [MACHINE..] [=BYTES PATH]`.
+    def do_lookup(self, effect):
+        lacks = {requirement(PROGRAM, name) for name in self.host.lacks}
+        answers = {text: text not in lacks for text in effect.requirements}
+        self.world.after(0.005, self.tell, self.node.lookups.on_looked_up, answers)
 
-        It fails on those machines, and leaves a result of that size.
+    def do_start(self, effect):
+        """Start a run of `SECONDS EXIT [MACHINE..] [+PROGRAM..] [new] [=BYTES PATH]`.
+
+        It fails on those machines, calls those programs, fails on an old system if it
+        says `new`, and leaves a result of that size.
         """
         world, host, executor = self.world, self.host, self.node.executor
         if world.rng.random() < host.refusal:
@@ -407,7 +419,8 @@ class Worker(Process, Store):
         self.runs[effect.run] = world.t + delay
         if float(seconds):  # of a short one only the end is told
             world.after(delay, self.tell, executor.on_started, effect.run, host.wall())
-        code = 1 if host.name in bad else int(code)
+        is_too_old = "new" in bad and host.system == OLD
+        code = 1 if host.name in bad or is_too_old else int(code)
         took = float(seconds) * host.pace
         end = effect.run, code, "", took, bad
         world.after(0.03 + took, self._end_unless_frozen, self._frozen_for(), end)
@@ -444,10 +457,13 @@ class Worker(Process, Store):
         if self.host.is_asleep:
             self.world.after(0.1, self._end_run, run, code, cause, took, words)
         elif self.is_alive() and self.runs.pop(run, None) is not None:
-            self.world.judge.on_end(run, code, cause)
+            called = {word[1:] for word in words if word.startswith("+")}
+            lack = min(called & self.host.lacks, default="")
+            code = code or bool(lack) * 1
+            self.world.judge.on_end(run, code, cause or lack and "void")
             times = self.host.wall(), self.host.wall(), took
             outputs = self.output_of(run), [0, ""], *self.results_of(run, words)
-            ended = Ended(run, code, cause, *times, *outputs)
+            ended = Ended(run, code, cause, *times, *outputs, lack=lack)
             self.tell(self.node.executor.on_ended, ended)
 
     def output_of(self, run):
@@ -486,7 +502,9 @@ class Comrade(Worker):
     def new_node(self):
         host = self.host
         who = (self.node_id, self.writer, host.name, host.address, self.starts)
-        me = worker.Identity(*who, host.cores, MEMORY)
+        me = worker.Identity(
+            *who, host.cores, MEMORY, host.tag_names(), system=host.system
+        )
         return Core(me, lambda regex, text: regex in text)
 
     def load(self, node):
@@ -647,7 +665,8 @@ class Ghost(Worker):
         super().__init__(host)
         self.choice = Choice(host.wanted, self.world.rng.random)
         who = (self.writer, self.writer, host.name, host.address, 1)
-        me = worker.Identity(*who, host.cores, MEMORY, host.tags)
+        me = worker.Identity(*who, host.cores, MEMORY, host.tag_names())
+        me = me._replace(lasting_id=host.name, system=host.system)
         self.node = GhostCore(me, self.choice)
         self.dialled = self.dials = 0  # the number of the dial under way; so many
 

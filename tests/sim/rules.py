@@ -9,18 +9,28 @@ import test_membership as ballots
 import test_scheduling as scheduler
 from faults import simulate
 
-from cluster import ghostcore, membership, persistence, replication, scheduling, worker
+from cluster import (
+    ghostcore,
+    membership,
+    persistence,
+    replication,
+    scheduling,
+    verdicts,
+    worker,
+)
 from cluster.choice import Choice
 from cluster.clairvoyance import Clairvoyance
 from cluster.core import Core
+from cluster.deadends import DeadEnds
 from cluster.ghostcore import GhostCore
 from cluster.membership import Membership
 from cluster.persistence import Persistence
 from cluster.replication import Replication
 from cluster.scheduling import Scheduler
+from cluster.verdicts import Verdicts
 from cluster.worker import Executor
 from records.purged import Purged
-from records.record import Phase
+from records.record import Phase, Standing
 from taskqueue import Queue
 
 SEEDS = 40
@@ -168,6 +178,9 @@ rule("a retry goes elsewhere", Scheduler, "_failed_on", always(set()))
 rule("where all fails little is tried", Scheduler, "is_failing", no)
 rule("who kills its nodes is given up", scheduling, "LOSSES_MAX", 99)
 rule("a ghost's index counts all comrades", Choice, "is_meant", yes)
+rule("a job avoids what its runs have blamed", Verdicts, "standing", always(Standing()))
+rule("a failure on another system is checked", verdicts, "QUICK_S", -1.0)
+rule("a failure that is not checked counts", DeadEnds, "_uphold", nothing)
 rule("what is purged stays so", Purged, "covers", no)
 rule("later is younger", Queue, "join", forget_order)
 

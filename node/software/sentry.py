@@ -1,0 +1,283 @@
+"""Giving a run its submitter's variables, and noticing what it lacks (D20).
+
+A missing program is noticed in one of three ways:
+
+1. The run calls it by name, and finds a stub.
+2. The run opens a file of its workspace that cannot be executed here.
+3. The run bypasses the stubs, and its stderr says that the program was not found.
+
+Here a lack is only noticed. cluster/verdicts.py decides what becomes of the run.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from functools import partial
+from typing import Callable, Hashable, Mapping, Sequence, TypeVar
+
+from node.futures import Event
+from node.loop import Loop, clock
+from node.running.environment import not_found_in
+from node.running.workspace import Prepared
+from node.software import lookup, profile
+from node.software.setting import Setting, setting_at_home, setting_elsewhere
+from node.software.stubs import Stubs
+from node.software.tripwire import Tripwire
+from records.record import Needs
+from records.submitter import (
+    CATALOG_NAME,
+    LIBRARY,
+    VARIABLES_NAME,
+    Submitter,
+    shown_requirement,
+    split_requirement,
+)
+
+T = TypeVar("T")
+
+FRESH_S = 1.0  # a job's setting is made again after this, since programs come and go
+ANSWER_S = 10.0  # listing the PATH takes seconds on a cold old disk
+IDLE_S = 60.0  # after the last run, settings and stubs are kept this long
+SETTINGS_MAX = 16
+SPARE_PLACES = ("/var/tmp", "/tmp")  # for stubs, if the state directory is noexec
+# How the loader and some interpreters say that a part of a program is not installed.
+MISSING_PART = re.compile(
+    r"error while loading shared libraries|ModuleNotFoundError|ImportError"
+    r"|there is no package called|Can't locate \S+ in @INC|cannot load such file"
+    r"|Cannot find module"
+)
+
+
+class Watch:
+    """What one run has lacked. `on_lack` is called as soon as there is something."""
+
+    def __init__(self, on_lack: Callable[[], None]) -> None:
+        self.lack = ""
+        self.parent_pid = 0  # of the process that starts its bash
+        self.setting = Setting({})
+        self.environ: Mapping[str, str] = {}  # for lookups: the run's, without stubs
+        self.tripwire: Tripwire | None = None
+        self._on_lack = on_lack
+
+    def note(self, lack: str) -> None:
+        """Record a lack, unless there is none or this is not the first."""
+        if lack and not self.lack:
+            self.lack = lack
+            self._on_lack()
+
+
+class _Job:
+    """A job's setting, with its stubs."""
+
+    def __init__(self, setting: Setting, first: str, last: str, until: float) -> None:
+        self.setting, self.until = setting, until
+        self.first, self.last = first, last  # folders for the PATH, or ''
+        self.unfit: dict[str, str] = {}  # an executable's digest -> its lack, or ''
+
+
+class Sentry:
+    """The software of all runs of a node.
+
+    `offer` says which node and system this is, and `path_of` where a content is.
+    """
+
+    def __init__(
+        self,
+        loop: Loop,
+        environ: Mapping[str, str],
+        offer: Mapping[str, object],
+        path_of: Callable[[str], str],
+        bash: str,
+    ) -> None:
+        self._loop, self._environ = loop, environ
+        self._offer, self._path_of = offer, path_of
+        self._thread = loop.thread()
+        self._stubs = Stubs([environ["LEORONIC_HOME"], *SPARE_PLACES], bash)
+        self._calls_fd = -1  # the FIFO of the stubs, while the loop watches it
+        self._jobs: dict[Hashable, _Job] = {}
+        self._watches: set[Watch] = set()
+        self._thread.do(self._stubs.remove)
+
+    async def look_up(self, requirements: Sequence[str]) -> dict[str, bool]:
+        """Return which of some requirements this machine meets."""
+        return await self._thread.submit(
+            lambda: {text: lookup.meets(text, self._environ) for text in requirements}
+        )
+
+    def close(self, wait_s: float) -> None:
+        """Remove the stubs, waiting at most this long."""
+        self._forget()
+        self._thread.close(wait_s)
+
+    # --- before a run -----------------------------------------------------------------
+
+    async def equip(self, watch: Watch, needs: Needs, task: Prepared) -> Prepared:
+        """Add variables and stubs to a task, and begin to watch it; then `release`.
+
+        OSError and ValueError refuse the run.
+        """
+        submitter = needs.submitter
+        if submitter is None:
+            return task
+        self._watches.add(watch)
+        self._loop.timers.pop(self._forget, None)
+        job = await self._job(needs, submitter)
+        watch.setting = setting = job.setting
+        if setting.unmet:
+            raise ValueError(f"it no longer has {setting.unmet}")
+        variables = dict(setting.variables)
+        for name, value in setting.redirected.items():
+            variables[name] = value.replace(profile.WORKSPACE_MARK, task.directory)
+        variables.update(task.variables)
+        if setting.catalog:
+            path = variables.get("PATH") or self._environ["PATH"]
+            watch.environ = {**self._environ, "PATH": path}
+            if job.first or job.last:
+                folders = filter(None, [job.first, path, job.last])
+                variables["PATH"] = os.pathsep.join(folders)
+            if setting.lacks_programs or submitter.system != self._offer["system"]:
+                await self._watch_executables(watch, job, task)
+        return task._replace(variables=variables)
+
+    async def _job(self, needs: Needs, submitter: Submitter) -> _Job:
+        files = needs.file(CATALOG_NAME), needs.file(VARIABLES_NAME)
+        given = needs.workspace.env if needs.workspace else ()
+        key = submitter, files, given
+        job = self._jobs.get(key)
+        if job is None or job.until < clock():
+            catalog, variables = (f and self._path_of(f.digest) for f in files)
+            variables = None if self._offer["lease"] else variables
+            job = await self._ask(self._prepare, submitter, catalog, variables, given)
+            if len(self._jobs) >= SETTINGS_MAX:
+                self._jobs.clear()
+            self._jobs[key] = job
+        if self._calls_fd != self._stubs.fd and (job.first or job.last):
+            self._calls_fd = self._stubs.fd
+            self._loop.watch(self._calls_fd, self._read_calls)
+        return job
+
+    async def _ask(self, work: Callable[..., T], *args: object) -> T:
+        """Do some work in the thread. Raises OSError if that hangs or cannot start."""
+        try:
+            outcome, done = self._thread.submit(work, *args), Event(self._loop.timers)
+        except RuntimeError:
+            raise OSError("no thread can be started") from None
+        outcome.when_done(done.set)
+        await done.wait(clock() + ANSWER_S)
+        if not outcome.is_done:
+            raise OSError("a folder on its PATH does not answer")
+        return outcome.result()
+
+    def _prepare(
+        self,
+        submitter: Submitter,
+        catalog_path: str | None,
+        variables_path: str | None,
+        given: Sequence[str],
+    ) -> _Job:
+        """In the thread: make a job's setting and its stubs."""
+        caller, catalog = profile.Variables(), profile.Catalog()
+        if variables_path:
+            caller = profile.read_variables(variables_path)
+        if submitter.node == self._offer["lasting_id"]:
+            setting = setting_at_home(self._environ, caller)
+            return _Job(setting, "", "", float("inf"))
+        if catalog_path:
+            catalog = profile.read_catalog(catalog_path)
+        env = dict(text.partition("=")[::2] for text in given)
+        setting = setting_elsewhere(self._environ, submitter, catalog, caller, env)
+        first, last = (
+            self._stubs.folder_for(frozenset(names), is_last) if names else ""
+            for names, is_last in ((setting.unsuitable, False), (setting.absent, True))
+        )
+        return _Job(setting, first, last, clock() + FRESH_S)
+
+    async def _watch_executables(self, watch: Watch, job: _Job, task: Prepared) -> None:
+        if not job.unfit.keys() >= set(task.executables.values()):
+            await self._ask(_examine, job.unfit, task, watch.environ)
+        lacks = {
+            f"{task.directory}/{path}": f"{job.unfit[digest]}, which {path} needs"
+            for path, digest in task.executables.items()
+            if job.unfit[digest]
+        }
+        if not lacks:
+            return
+        try:
+            watch.tripwire = await self._ask(Tripwire, lacks)
+        except OSError:  # A run that cannot be watched cannot count.
+            watch.note(next(iter(lacks.values())))
+        else:
+            self._loop.watch(watch.tripwire.fd, partial(self.drain, watch))
+
+    # --- during and after a run -------------------------------------------------------
+
+    def _read_calls(self) -> None:
+        for pids, name in self._stubs.calls():
+            for watch in [each for each in self._watches if each.parent_pid in pids]:
+                watch.note(watch.setting.unsuitable.get(name) or name or "a program")
+
+    def drain(self, watch: Watch) -> None:
+        """Take note of all that a run has lacked so far."""
+        if watch.setting.lacks_programs:
+            self._read_calls()
+        if watch.tripwire is not None:
+            watch.note(watch.tripwire.tripped())
+
+    def release(self, watch: Watch) -> None:
+        """Stop watching a run whose processes are gone, or that never started."""
+        if watch not in self._watches:
+            return
+        self.drain(watch)
+        self._watches.remove(watch)
+        if watch.tripwire is not None:
+            self._loop.unwatch(watch.tripwire.fd)
+            watch.tripwire.close()
+            watch.tripwire = None
+        if not self._watches:
+            self._loop.timers[self._forget] = clock() + IDLE_S
+
+    async def read_errors(self, watch: Watch, errors: str) -> str:
+        """Note a lack that a run's stderr shows; return any suspect difference."""
+        setting = watch.setting
+        names = [name for name in not_found_in(errors) if name in setting.catalog]
+        if names and not watch.lack:
+            try:
+                watch.note(await self._ask(_first_missing, names, watch.environ))
+            except OSError:  # The message is then the only evidence.
+                watch.note(names[0])
+        if setting.other_build:
+            return f"another build of {setting.other_build}"
+        if setting.lacks_programs and MISSING_PART.search(errors):
+            return "fewer packages"
+        return ""
+
+    def _forget(self) -> None:
+        self._jobs.clear()
+        if self._calls_fd >= 0:
+            self._loop.unwatch(self._calls_fd)
+            self._calls_fd = -1
+        if self._stubs.fd >= 0:
+            self._thread.do(self._stubs.remove)
+
+
+def _examine(unfit: dict[str, str], task: Prepared, environ: Mapping[str, str]) -> None:
+    """In the thread: find out what this machine lacks for each executable of a run."""
+    sent = {os.path.basename(path) for path in task.executables}
+    for path, digest in task.executables.items():
+        if digest not in unfit:
+            unmet = (
+                text
+                for text in lookup.requirements_of_file(f"{task.directory}/{path}")
+                if not (_is_sent_library(text, sent) or lookup.meets(text, environ))
+            )
+            unfit[digest] = shown_requirement(next(unmet, ""))
+
+
+def _is_sent_library(text: str, sent: set[str]) -> bool:
+    kind, subject = split_requirement(text)
+    return kind == LIBRARY and any(n.startswith(subject.split(" ")[1]) for n in sent)
+
+
+def _first_missing(names: Sequence[str], environ: Mapping[str, str]) -> str:
+    return next((name for name in names if not lookup.find_program(name, environ)), "")

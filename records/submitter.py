@@ -1,0 +1,83 @@
+"""What a task keeps about the machine and the shell that added it. Pure (D6).
+
+A task of `run`, `map` or `add` should give what its line would give there. Its record
+holds what the leader needs to place it. Two contents, which are shared by all tasks of
+a job and usually by all jobs of a shell, hold what only a worker needs: the names of
+the submitter's programs, and its variables (node/software/profile.py).
+
+A *requirement* is something that a machine has or lacks, written as KIND SUBJECT:
+
+    program convert                       on the PATH; or, with a slash, at that path
+    environment /home/ann/.venv           a venv or a conda environment
+    path /home/ann/lib                    a directory that an interpreter searches
+    locale de_DE.UTF-8
+    architecture x86_64
+    library x86_64 libc.so.6 GLIBC_2.34   a shared library; the version is optional
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import NamedTuple
+
+PROGRAM, ENVIRONMENT, PATH, LOCALE = "program", "environment", "path", "locale"
+ARCHITECTURE, LIBRARY = "architecture", "library"
+REQUIREMENTS_MAX = 100  # of one task
+
+MINE, NODE = "mine", "node"  # the values of --programs
+# These stand in `Needs.files` where a file's name would. No path has two slashes.
+CATALOG_NAME, VARIABLES_NAME = "//programs", "//variables"
+
+
+class Submitter(NamedTuple):
+    """The node at which a task was added, and what the task needs of its software."""
+
+    node: str = ""  # its lasting id
+    system: str = ""  # its operating system, release and architecture
+    programs: str = ""  # MINE, NODE, or '' if the user did not say
+    is_for_one_machine: bool = False  # which the task sees as it is
+    required: tuple[str, ...] = ()  # requirements that the submitter meets
+    foreign: tuple[str, ...] = ()  # those that only other machines meet
+    builds: tuple[tuple[str, int], ...] = ()  # the line's programs, with their sizes
+    runs_files: bool = False  # it may execute files of its workspace
+    links: tuple[tuple[str, str], ...] = ()  # environments: in the workspace, at home
+    variables_read: str = ""  # a hash of the caller's variables that it refers to
+    may_repeat: bool = True  # False after an explicit --retries 0
+
+    @property
+    def requirements(self) -> tuple[str, ...]:
+        """All that is looked up on the other machines."""
+        return self.required + self.foreign
+
+
+@lru_cache(maxsize=256)
+def demands_of(submitter: Submitter | None) -> Submitter | None:
+    """Return only what decides where a task may run, so that tasks share lines."""
+    return submitter and submitter._replace(
+        builds=(),
+        runs_files=False,
+        links=(),
+        variables_read=submitter.variables_read and "some",
+        may_repeat=True,
+    )
+
+
+def requirement(kind: str, *words: str) -> str:
+    """Write a requirement."""
+    return " ".join([kind, *filter(None, words)])
+
+
+def split_requirement(text: str) -> tuple[str, str]:
+    """Return a requirement's kind and subject."""
+    kind, _, subject = text.partition(" ")
+    return kind, subject
+
+
+def shown_requirement(text: str) -> str:
+    """Return a requirement as it reads after "lacks"."""
+    kind, subject = split_requirement(text)
+    if kind == LIBRARY:
+        return " with ".join(subject.split(" ")[1:])
+    if kind in (ENVIRONMENT, LOCALE, ARCHITECTURE):
+        return f"the {kind} {subject}"
+    return subject
