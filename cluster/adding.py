@@ -11,7 +11,7 @@ from typing import Callable, Iterator
 from cluster.owner import Owner
 from cluster.persistence import Persistence
 from records.checks import canonical
-from records.encoding import NEEDS_BYTES_MAX, LazyText, encode_needs, text_of
+from records.encoding import NEEDS_BYTES_MAX, LazyText, text_of, text_of_needs
 from records.keys import split_key
 from records.record import NewTask, Record
 from taskqueue import Queue
@@ -121,7 +121,7 @@ class Adder:
 
 def _checked_size(record: Record) -> int:
     """Return a record's approximate size; raise ValueError if no frame can carry it."""
-    needs_size = len(encode_needs(record.needs))
+    needs_size = len(text_of_needs(record.needs))
     size = needs_size + len(record.command) + len(record.value)
     if needs_size > NEEDS_BYTES_MAX:
         raise ValueError(TOO_LONG)

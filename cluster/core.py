@@ -168,7 +168,8 @@ class Core(Node):
 
     def _lead(self) -> None:
         members = self.members
-        self._dead_ends.close()
+        if self.scheduler.unfinished:
+            self._dead_ends.close()
         self.scheduler.decide(self.now, members.is_gone, members.facts["ballot"])
         self.placement.plan(members.version)
         if self.now >= self._forget_at:

@@ -29,6 +29,8 @@ class Lookups:
 
     def want(self, wanted: Collection[str], are_tasks_waiting: bool) -> None:
         """Learn the requirements of the unfinished tasks. Call it in every turn."""
+        if not (wanted or self._given):
+            return
         if len(wanted) != len(self._given) or not self._given.issuperset(wanted):
             self._given, self._wanted = frozenset(wanted), frozenset(clipped(wanted))
             self._again_at = self._owner.now + AGAIN_S

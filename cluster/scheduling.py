@@ -310,7 +310,7 @@ class Scheduler(Backlog):
         """Declare the runs of gone workers lost; grant tasks, to the idlest first."""
         for writer in [w for w, runs in self.runs.items() if runs and is_gone(w)]:
             self.lose(writer)
-        free = list(self.workers.values())
+        free = list(self.workers.values()) if self.ready else []
         while free and self.ready:
             free = [worker for worker in free if not worker.is_full()]
             if len(free) > 1:

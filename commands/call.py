@@ -11,6 +11,7 @@ verb is cancelled where it is waiting; what it has asked of the core goes on.
 from __future__ import annotations
 
 import os
+import re
 import socket
 from typing import TYPE_CHECKING, Awaitable, Callable, Iterable, Optional, cast
 
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 ANY_NUMBER = 1 << 62  # of arguments, for `Call.parse`
 TURN_S = 0.02  # how long a verb may keep the event loop
 MESSAGE_CHARS_MAX = 1000
+LINE_BYTES_MAX = 200  # bash reads a line byte by byte
+_LINE = re.compile(rb"[\t -~]*\n")
 SHELLS_MAX = 100  # for which unwaited tasks are remembered
 UNWAITED_MAX = 100000  # tasks of one shell; beyond that, purged ones are dropped
 
@@ -148,7 +151,10 @@ class Call:
         if data:
             self.progress("")
             self._is_mid_line = not data.endswith(b"\n")
-            self._outbox.put_raw(kind, data)
+            if kind == "O" and self.name == "run" and _is_short_line(data):
+                self._outbox.put_line("L", os.fsdecode(data[:-1]))
+            else:
+                self._outbox.put_raw(kind, data)
 
     async def print_all(self, texts: Iterable[str]) -> None:
         """Print many texts unchanged, no faster than the client reads them."""
@@ -226,6 +232,11 @@ class Call:
     def forget(self, keys: Iterable[str]) -> None:
         """Note that the caller's shell has waited for these tasks."""
         self.control.forget(self.caller.shell, keys)
+
+
+def _is_short_line(data: bytes) -> bool:
+    """Bash copies a line by itself, but starts a process for each block of bytes."""
+    return len(data) <= LINE_BYTES_MAX and _LINE.fullmatch(data) is not None
 
 
 def _message(text: str) -> str:

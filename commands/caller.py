@@ -7,8 +7,9 @@ such as <(...), and its keyboard. A verb asks for them with one of these answer 
     F MARK PATH      send this file
     V MARK NAME      send this variable's value
     D MARK           send the command as typed, and a line of the exported names
-    D MARK values    the same with the values, as `env -0` prints them; the functions of
-                     version 1.2 ignore the last word
+    D MARK values    the same with the values, as `env -0` prints them
+    D MARK listing   send a NUL, and the exported variables and functions in any form
+                     (the functions of version 1.2 take both for a plain D)
     A MARK           send the names of your functions
     Q MARK TEXT      show this question, and send the line that the user types
     K MARK SECONDS   send the next key, if one is pressed in time
@@ -24,6 +25,7 @@ import os
 import re
 from contextlib import suppress
 from enum import IntEnum
+from hashlib import sha256
 
 from commands.channel import Inbox, Outbox
 from commands.errors import UsageError, invalid_argument
@@ -130,15 +132,22 @@ class Caller:
         typed, _, names = text.rpartition("\n")
         return typed, set(names.split())
 
+    @property
+    def has_variables(self) -> bool:
+        """Whether the call is a user's run, map or add, whose shell can be asked."""
+        return self.can_ask and self.umask is not None
+
+    async def exported_digest(self) -> bytes:
+        """Return a hash that changes with the exported variables, or b""."""
+        reply = self._ask("D", "listing", "its variables")
+        listing = await reply.read_all(VARIABLES_BYTES_MAX)
+        return sha256(listing).digest() if listing.startswith(b"\0") else b""
+
     async def exported(self) -> tuple[str, dict[str, str]] | None:
         """Return the start of the call as it was typed, and the exported variables.
 
         Returns None if the client cannot tell.
         """
-        if (
-            not self.can_ask or self.umask is None
-        ):  # It is not a user's run, map or add.
-            return None
         reply = self._ask("D", "values", "its variables")
         *entries, _ = (await _text_of(reply, VARIABLES_BYTES_MAX) or "").split("\0")
         variables = dict(entry.partition("=")[::2] for entry in entries)

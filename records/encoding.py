@@ -32,6 +32,7 @@ from records.checks import (
 from records.keys import KEY, LABEL, WRITER, hash64, is_name, run_order, split_key
 from records.record import (
     NO_NEEDS,
+    PROFILE_NAMES,
     Content,
     Detail,
     File,
@@ -101,7 +102,15 @@ def _content(value: object) -> Content:
 
 def _file(value: object) -> File:
     name, digest, size, mode = sequence(value)
+    parse = _job_file if name in PROFILE_NAMES else _new_file
+    return parse(name, digest, size, mode)
+
+
+def _new_file(name: object, digest: object, size: object, mode: object) -> File:
     return File(_file_name(name), DIGEST(digest), NUMBER(size), _mode(mode))
+
+
+_job_file = lru_cache(maxsize=256, typed=True)(_new_file)  # All its tasks have it.
 
 
 def _layer(value: object) -> Layer:
@@ -135,11 +144,17 @@ def _link(value: object) -> tuple[str, str]:
     return _path(path), _path(target)
 
 
-def _submitter(value: object) -> Submitter:
+@_shared
+def _decode_submitter(text: object) -> Submitter:
     values: dict[str, object] = dict(zip(SUBMITTER, Submitter()))
-    for name, each in mapping(value).items():
+    for name, each in mapping(json.loads(string(text))).items():
         values[name] = SUBMITTER[name](each)
     return Submitter._make(values.values())
+
+
+@_shared
+def _encode_submitter(submitter: Submitter) -> dict[str, object]:
+    return _unusual(SUBMITTER, submitter, Submitter())
 
 
 def _condition(value: object) -> str:
@@ -177,7 +192,19 @@ def encode_needs(needs: Needs) -> str:
     """Return the JSON text of needs, or raise ValueError if they exceed a limit."""
     fields = _unusual(NEEDS, needs._replace(submitter=None), NO_NEEDS)
     if needs.submitter is not None:
-        fields["by"] = _unusual(SUBMITTER, needs.submitter, Submitter())
+        fields["by"] = _encode_submitter(needs.submitter)
+    return canonical(fields)
+
+
+@lru_cache(maxsize=256)
+def text_of_needs(needs: Needs) -> str:
+    """Return the JSON text of a record's needs, which have been checked already."""
+    values = zip(NEEDS, needs, NO_NEEDS)
+    fields: dict[str, object] = {
+        n: value for n, value, usual in values if value != usual
+    }
+    if needs.submitter is not None:
+        fields["by"] = _encode_submitter(needs.submitter)
     return canonical(fields)
 
 
@@ -214,7 +241,7 @@ NEEDS: dict[str, Parser[object]] = {  # in the order of the fields of Needs
     "res": _path,
     "ws": _workspace,
     "own": number_to(255),
-    "by": _submitter,
+    "by": lambda value: _decode_submitter(canonical(value)),  # a job shares one
 }
 SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter
     "id": text_to(1000),
@@ -275,7 +302,7 @@ def text_of(record: Record) -> str:
     values = zip(FIELDS, _values_of(record), _DEFAULTS)
     fields = {name: value for name, value, default in values if value != default}
     if "n" in fields:
-        fields["n"] = encode_needs(record.needs)
+        fields["n"] = text_of_needs(record.needs)
     return canonical(fields)
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import json
 from contextlib import closing
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Callable, Iterable, Iterator, Mapping, NamedTuple
 
 from commands.errors import Refused, UsageError
@@ -131,6 +131,7 @@ class Replies:
         self._call, self._received = call, bytearray()
         self._arrival: Future[None] = Future()
         self._end: Exception | None = None  # why nothing more will arrive
+        self._is_closed = False
         data = json.dumps(request).encode("ascii")
         self._work = spawn(self._run(node, job, data))
 
@@ -151,6 +152,7 @@ class Replies:
 
     def close(self) -> None:
         """Stop the job, unless it has ended."""
+        self._is_closed = True
         self._work.cancel()
 
     async def _run(self, node: str, job: LongJob, request: bytes) -> None:
@@ -162,11 +164,15 @@ class Replies:
         self._arrival.settle()
 
     async def _do(self, job: LongJob, request: bytes) -> None:
-        lines = filter(None, perform_long(job, self._call.role, request))
-        line = await self._call.in_thread(next, lines, b"")
-        while line:
-            self._take(line)
-            line = await self._call.in_thread(next, lines, b"")
+        loop = self._call.role.loop
+
+        def work() -> None:
+            for line in filter(None, perform_long(job, self._call.role, request)):
+                if self._is_closed:
+                    break
+                loop.call_soon(partial(self._take, line))
+
+        await self._call.in_thread(work)
 
     async def _ask(self, node: str, job: LongJob, request: bytes) -> None:
         streams = self._call.role.streams

@@ -93,7 +93,7 @@ class Reply(NamedTuple):
 def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
     """A long job: take a Request, and yield a Reply and then its remaining inputs.
 
-    If the request has a shell, a Survey comes first, since it may end the call.
+    If the request has a shell, a Survey comes first.
     """
     request, chosen_at = Request(*fields), time.time()
     try:
@@ -104,10 +104,13 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
     plan = _Plan(request, tree)
     shared, parts = plan.shared_part(), list(plan.parts)
     code = plan.code()
+    surveys = []
     if request.shell is not None:
         given, sent = request.variables, set(shared.paths)
         surveyor = Surveyor(site, tree, Shell(*request.shell), given, sent)
-        yield surveyor.survey(request.commands, code, stores=not request.is_dry_run)
+        surveys.append(surveyor.survey(request.commands, code, not request.is_dry_run))
+        if surveys[0].absent:  # The call may end here. Otherwise one wake-up is enough.
+            yield surveys.pop()
     batches: Iterator[list[Inputs]] = iter(())
     if request.is_dry_run:
         paths = set(shared.paths).union(*(part.paths for part in parts))
@@ -123,6 +126,7 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
         size, versions = snapshot.size, snapshot.versions
     small_files = [path for path in plan.small_files if os.path.isfile(tree.full(path))]
     versions = versions if request.wants_versions else {}
+    yield from surveys
     yield Reply(
         tree.roots,
         shared,

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from functools import lru_cache
 from hashlib import sha256
-from typing import Collection, Iterable, Mapping, NamedTuple, Sequence
+from typing import Collection, Iterable, Mapping, NamedTuple, Sequence, Tuple
 
 from commands.adding.remote import Json, Site
 from commands.short import catalog
@@ -38,6 +39,8 @@ from records.submitter import (
 COMMANDS_MAX = 50  # of a retry, which has one for each task; the rest are like them
 HASH_CHARS = 16
 INSTALLED = "/bin/"  # placeholders.py leaves such a path of a program as it was typed
+
+Pairs = Tuple[Tuple[str, str], ...]
 
 
 class Shell(NamedTuple):
@@ -229,7 +232,7 @@ class Surveyor:
             paths = values.keys() & {*referred, *catalog.MODULE_PATHS}
             moved = {name: self._redirected(values[name]) for name in paths}
             moved = {name: text for name, text in moved.items() if text != values[name]}
-            data = profile.encode(profile.Variables(values, moved))
+            data = _encoded(tuple(values.items()), tuple(moved.items()))
             if len(data) <= SMALL_BYTES:
                 return data, too_large
             too_large.append(max(values, key=lambda name: len(values[name])))
@@ -246,6 +249,11 @@ class Surveyor:
         return os.pathsep.join(paths)
 
 
+@lru_cache(maxsize=1)  # Calls come in series.
+def _encoded(values: Pairs, redirected: Pairs) -> bytes:
+    return profile.encode(profile.Variables(dict(values), dict(redirected)))
+
+
 def _is_program(path: str) -> bool:
     """On FAT and on many shares, every file is executable by its mode."""
     path = os.path.expanduser(path)
@@ -259,7 +267,7 @@ def _hash_of(variables: Mapping[str, str]) -> str:
 def _keep(store: ContentStore, name: str, data: bytes) -> File:
     digest = digest_of(data)
     store.mark_used(digest, is_fresh=True)
-    if not store.confirm([digest]):
+    if digest not in store.held or not os.path.exists(store.path(digest)):
         store.keep([data], len(data))
     return File(name, digest, len(data), 0o600)
 

@@ -8,11 +8,13 @@ kept: for deciding what a line may need, every branch counts.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Mapping, NamedTuple
 
 from commands.short.scanner import Place, Quoting, Scanner, Spot, TooDeep
 from commands.short.words import literal, without_wildcards
 
+SHARED_CHARS_MAX = 1000  # of a line that is kept parsed; nobody modifies a Line
 _BLANKS = re.compile(r"(?:[ \t]|\\\n)+")
 _REDIRECTION = re.compile(r"&>>?|[0-9]{0,4}(?:<<<|<<-?|<[&>]|>[>&|]|[<>](?!\())")
 _OPERATOR = re.compile(r";;&?|;&|&&|\|[|&]?|[;&]")
@@ -91,7 +93,18 @@ class _Document(NamedTuple):
 
 def parse(text: str, spots: Mapping[int, Spot] | None = None) -> Line:
     """Parse a command line. `spots` maps offsets to possible placeholders."""
-    parser = _Parser(text, spots or {})
+    if not spots and len(text) <= SHARED_CHARS_MAX:
+        return _parse_short(text)
+    return _parse(text, spots or {})
+
+
+@lru_cache(maxsize=4)  # A call has its line read for several purposes.
+def _parse_short(text: str) -> Line:
+    return _parse(text, {})
+
+
+def _parse(text: str, spots: Mapping[int, Spot]) -> Line:
+    parser = _Parser(text, spots)
     try:
         parser.read_list("")
     except TooDeep:

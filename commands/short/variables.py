@@ -17,6 +17,7 @@ from commands.wording import quoted
 
 ASKED_MAX = 10  # each is a round trip to the caller's shell
 WARNINGS_MAX = 10
+SHELLS_MAX, KNOWN_CHARS_MAX = 8, 64 << 10  # for `_known_shells`
 # These are meant for Leoronic's own command.
 _OURS = re.compile(r"LEORONIC_.*|COLUMNS|LINES")
 # Bash, a login or the node sets these for every task.
@@ -33,6 +34,8 @@ _SETTERS = frozenset(
     "declare env export getopts let local mapfile printf read readarray "
     "readonly".split()
 )
+
+_known_shells: dict[bytes, Mapping[str, str]] = {}  # by `Caller.exported_digest`
 
 
 class _Use:
@@ -64,13 +67,26 @@ def _assigned_before(typed: str) -> list[str]:
 
 async def describe_shell(call: Call, command: str, sends_variables: bool) -> Shell:
     """Ask the caller's shell for its exported variables."""
-    typed, variables = await call.caller.exported() or ("", {})
-    variables = exported.travelling(variables)
-    prefix = _assigned_before(typed) if call.caller.has_assignments else []
+    prefix, variables = await _exported(call) if call.caller.has_variables else ([], {})
     referred = await parse_aside(
         call, command, partial(referred_by, command, variables)
     )
     return Shell(variables, [*prefix, *referred], sends_variables)
+
+
+async def _exported(call: Call) -> tuple[list[str], Mapping[str, str]]:
+    """Return the names that are assigned before the call, and all that may travel."""
+    caller = call.caller
+    digest = b"" if caller.has_assignments else await caller.exported_digest()
+    if digest in _known_shells:
+        return [], _known_shells[digest]
+    typed, everything = await caller.exported() or ("", {})
+    variables = exported.travelling(everything)
+    if digest and variables and sum(map(len, variables.values())) <= KNOWN_CHARS_MAX:
+        if len(_known_shells) >= SHELLS_MAX:
+            _known_shells.clear()
+        _known_shells[digest] = variables
+    return _assigned_before(typed) if caller.has_assignments else [], variables
 
 
 def referred_by(command: str, variables: Mapping[str, str]) -> list[str]:

@@ -213,11 +213,12 @@ def beside_release():
 
 def short_tasks():
     """Short tasks of map and run, beside the latest release. They take turns."""
-    loop = "for ((i = 0; i < 100; i++)); do leoronic_run -n %s; done"
+    loop = "for ((i = 0; i < 50; i++)); do leoronic_run %s; done </dev/null"
     works = (
         ("map of `echo {}`", "leoronic_map 'echo {}' -- {1..500}", 500),
         ("map of `wc -c {}`", "leoronic_map 'wc -c {}' -- f{1..300}", 300),
-        ("loop of `run uname`", loop % "uname", 100),
+        ("loop of `run true`", loop % "true", 50),
+        ("loop of `run uname`", loop % "uname", 50),
     )
     programs = releases.checkout(releases.LATEST.commit), CHECKOUT
     for count, cores in ((1, 2), (3, 1)):
