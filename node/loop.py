@@ -31,7 +31,6 @@ from node.errors import traced
 from node.futures import NEVER, Future
 
 SELECT_S_MAX = 1e6  # select() rejects much longer timeouts
-SPARE_S = 0.2  # an idle thread waits this long for the next job of `in_thread`
 RETRY_S = 0.1  # after a turn failed halfway, or a thread could not be started
 STOP_S = 1.9  # a node exits within 2 s of a signal
 CLOSE_S = 0.5  # a hanging disk delays the exit by no more than this
@@ -105,7 +104,6 @@ class Loop:
         self._tick = tick
         self._selector = selectors.DefaultSelector()
         self._watched: dict[int, tuple[OnReady, OnReady | None]] = {}  # by descriptor
-        self._spare: list[Thread] = []  # at most one
         self._soon: SimpleQueue[OnReady] = SimpleQueue()
         self._wake_in, self._wake_out = socket.socketpair()
         self._wake_out.setblocking(False)
@@ -182,24 +180,15 @@ class Loop:
         future: Future[T] = Future()
 
         def start() -> None:
-            thread = self._spare.pop() if self._spare else self.thread()
+            thread = self.thread()
             try:
-                thread.do(partial(job, *args), partial(finish, thread))
+                thread.do(partial(job, *args), future.settle)
             except RuntimeError:  # Tasks have reached the user's process limit.
                 self.timers[start] = self.clock() + RETRY_S
-
-        def finish(thread: Thread, result: T, error: Exception | None) -> None:
-            self._end_spare()
-            self._spare.append(thread)
-            self.timers[self._end_spare] = self.clock() + SPARE_S
-            future.settle(result, error)
+            thread.close(0)
 
         start()
         return future
-
-    def _end_spare(self) -> None:
-        if self._spare:
-            self._spare.pop().close(0)
 
     def sleep(self, seconds: float) -> Future[None]:
         """Wait for some time: `await loop.sleep(2)`."""

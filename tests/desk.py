@@ -7,6 +7,7 @@ so. The clock is a number. `Client` is what leoronic_utilities would see.
 
 import os
 import re
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from time import perf_counter
@@ -131,9 +132,9 @@ class Desk:
             try:
                 result = job(*args)
             except Exception as error:
-                future.fail(error)
-            else:
-                future.resolve(result)
+                self.call_soon(partial(future.fail, error))
+            else:  # As in the real loop, this follows what the job has queued.
+                self.call_soon(partial(future.resolve, result))
 
         future = Future()
         self.call_soon(work)

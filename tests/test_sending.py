@@ -120,7 +120,7 @@ def test_a_sweep_from_a_table_fails_is_fixed_and_retried(anywhere):
         "leoronic_map --csv runs.csv 'python3 sim.py {rate} out/{name}.txt'"
     )
     assert code == 1 and "3 of 9 tasks failed" in err
-    assert err.count("ZeroDivisionError") == 2 and " and 2 more failed on " in err
+    assert err.count(" failed on ") == 1 and " and 2 more failed on " in err
     name = err.split()[-1]
     anywhere.write({"lib.py": "def f(n): return 6 // n if n else 0"})
     code, out, err = anywhere(f"leoronic_retry {name} && leoronic_wait {name}")

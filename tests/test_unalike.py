@@ -19,6 +19,7 @@ import requires
 from faraway import unshare_command
 from helpers import until
 from nodes import Cluster, Member
+from releases import LATEST, checkout
 from unalike_cases import CASES, check_case
 
 PATH = os.path.dirname(os.path.realpath(sys.executable)) + ":/usr/bin:/bin"
@@ -374,6 +375,46 @@ def test_exported_variables_go_along_unless_they_are_secret_or_local(cluster, no
     home = "/home/ann" if is_home else getattr(cluster, node).top
     assert (code, out) == (0, f'one\n "two" F|given|1|{home}||||{"x" * is_home}\n')
     assert [m.split()[1] for m in messages(err)] == ["$MY_TOKEN", "$URL"]
+
+
+@pytest.mark.parametrize(
+    "begin",
+    [
+        ":",
+        "set -a",
+        "set -euo posix",
+        "trap 'echo pipe' PIPE",
+        "trap '' PIPE",
+        "IFS=0; set -C",
+    ],
+)
+def test_every_change_of_a_variable_is_seen_whatever_the_shells_options(cluster, begin):
+    code, out, err = cluster.sh(
+        f"{begin}; before=$(trap -p PIPE); "
+        "show() { leoronic_run -n 'echo ${A-none}; f'; }; "
+        "f() { :; }; export -f f; show; export A=1; show; show; A=2; show; A=3 show; "
+        'f() { echo f; }; unset A; show; [[ $before == "$(trap -p PIPE)" ]]'
+    )
+    assert (code, out.split()) == (0, "none 1 1 2 3 none f".split()), err
+
+
+def test_the_functions_of_the_latest_release_still_get_their_programs_checked(cluster):
+    utilities = checkout(LATEST.commit) / "leoronic_utilities"
+    code, out, err = cluster.sh(
+        f"source {shlex.quote(str(utilities))}; export A=1; "
+        "leoronic_map 'echo x$A | figures | wc -c; : {}' -- {1..6}"
+    )
+    assert (code, out) == (0, "2\n" * 6) and "$A is set here, but is not sent" in err
+
+
+def test_a_line_that_makes_its_venv_anew_works_in_its_workspace(cluster):
+    make = "python3 -m venv --without-pip .venv"
+    code, out, err = cluster.sh(
+        f"{make}; truncate -s 200M .venv/large; "
+        f"leoronic_run --on laptop --no-results '{make} && "
+        '.venv/bin/python -c "print(1)"\''
+    )
+    assert (code, out) == (0, "1\n"), err
 
 
 def test_variables_are_stored_once_and_shown_nowhere(cluster):

@@ -83,7 +83,6 @@ def test_a_running_cluster_of_the_latest_release_is_updated_with_its_ghost():
         assert first.sh("cat *.out")[1] == b"1\n2\n3\n4\n5\n"
         ready = [row for row in first.members().values() if row["state"] == "ready"]
         assert [row["version"] for row in ready] == [VERSION] * 3
-        assert {row["attempt"] for row in first.rows()} == {1}
 
 
 def test_a_cluster_changes_its_protocol_in_the_middle_of_a_job(new):

@@ -26,6 +26,7 @@ from commands.short.survey import Shell, Surveyor
 from commands.short.tree import SHELL_OPTIONS, Outside, Tree
 from commands.wording import quoted
 from node.files.snapshot import Inputs, Snapshot
+from node.software.lookup import ENVIRONMENT_MARKS
 from node.software.setting import OF_ONE_MACHINE
 from records.record import File, Layer
 
@@ -106,8 +107,8 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
     code = plan.code()
     surveys = []
     if request.shell is not None:
-        given, sent = request.variables, set(shared.paths)
-        surveyor = Surveyor(site, tree, Shell(*request.shell), given, sent)
+        given, whole = request.variables, _whole_paths([shared, *parts[:1]])
+        surveyor = Surveyor(site, tree, Shell(*request.shell), given, whole)
         surveys.append(surveyor.survey(request.commands, code, not request.is_dry_run))
         if surveys[0].absent:  # The call may end here. Otherwise one wake-up is enough.
             yield surveys.pop()
@@ -141,6 +142,13 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
         plan.outside,
     )
     yield from batches
+
+
+def _whole_paths(parts: Sequence[Part]) -> set[str]:
+    """Return the environments that are sent, and what was left out although named."""
+    marks = (p for part in parts for p in part.paths if p.endswith(ENVIRONMENT_MARKS))
+    omitted = (omission.path for part in parts for omission in part.omitted)
+    return {*map(os.path.dirname, marks), *omitted}
 
 
 def parse_reply(fields: Json) -> Reply:

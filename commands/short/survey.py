@@ -74,7 +74,10 @@ def parse_survey(fields: Json) -> Survey:
 
 
 class Surveyor:
-    """One look at the caller's software. `sent` are the paths that all tasks get."""
+    """One look at the caller's software.
+
+    `whole` are the environments, among other paths, that the line handles as files.
+    """
 
     def __init__(
         self,
@@ -82,9 +85,9 @@ class Surveyor:
         tree: Tree,
         shell: Shell,
         given: Mapping[str, str],
-        sent: Collection[str],
+        whole: Collection[str],
     ) -> None:
-        self._site, self._tree, self._shell, self._sent = site, tree, shell, sent
+        self._site, self._tree, self._shell, self._whole = site, tree, shell, whole
         self._given = given  # by --env
         self._environ = {**site.environ, **shell.variables, **given}
         self._listed = catalog.list_programs(self._environ, tree)
@@ -200,10 +203,8 @@ class Surveyor:
         top = os.path.join(self._tree.roots[0], os.path.expanduser(relative))
         if last != "bin" or not lookup.is_environment(top):
             return False
-        is_whole = any(
-            f"{relative}/{m}" in self._sent for m in lookup.ENVIRONMENT_MARKS
-        )
-        if is_whole and not is_sourced:  # The line handles it as files, or sends it.
+        is_whole = relative in self._whole
+        if is_whole and not is_sourced:
             return False
         self._required[requirement(ENVIRONMENT, os.path.normpath(top))] = None
         if relative and catalog.is_inside(self._tree, relative) and not is_whole:

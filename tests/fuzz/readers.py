@@ -9,10 +9,12 @@ equal. Records, damaged databases: test_taskqueue.py, test_store.py.
 import json
 import os
 import resource
+import shutil
 import tarfile
 import tempfile
 from contextlib import closing
 from functools import wraps
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Callable, NamedTuple, Tuple
 
@@ -40,6 +42,7 @@ from node.files.manifest import PATH_BYTES_MAX
 from node.files.protected import Protected
 from node.files.tree import PART_PREFIX, remove_tree
 from node.files.unpacking import SENT, Unpacker
+from node.software import lookup
 from records.checks import canonical
 
 
@@ -422,6 +425,21 @@ def rows(dice):
     one.tick(1002.0)
 
 
+PROGRAM = Path(shutil.which("true")).read_bytes()
+
+
+def executable(dice):
+    """A damaged program: its headers are at the start, and its sections at the end."""
+    data = bytearray(PROGRAM)
+    for _ in range(dice.randint(1, 20)):
+        data[dice.randrange(-3000, 4000)] = dice.choice(
+            [0, 1, 255, dice.randrange(256)]
+        )
+    path = Path(TOP.name, "program")
+    path.write_bytes(data)
+    lookup.requirements_of_file(str(path))
+
+
 READERS = [
     Reader("frames", decoder, (wire.Closed,), limit_s=0.1, limit_mb=32.0),
     Reader("handshake", handshake, (wire.Closed,)),
@@ -436,5 +454,6 @@ READERS = [
     Reader("control port", requests, (ValueError,)),
     Reader("utilities", utilities, share=0.25),
     Reader("settings", environment, (Misuse,), limit_s=2.0),
+    Reader("executables", executable, share=0.5, limit_s=2.0, limit_mb=64.0),
     Reader("rows", rows, share=0.5),
 ]

@@ -462,6 +462,8 @@ def may_finish(world):
         submitter = record.needs.submitter
         if submitter is None or record.command.split()[1] == "1":
             return True
+        if may_end_on_an_old_machine(world, record):
+            return True
         if submitter.programs == "mine":
             return any(
                 getattr(h.process, "node_id", "") == submitter.node for h in hosts
@@ -474,6 +476,17 @@ def may_finish(world):
         alone = "queue:is_first"
         left = [r for r in left if r < min(stuck) or alone not in r.needs.conditions]
     return [record for record in left if record not in stuck or is_running(record)]
+
+
+def may_end_on_an_old_machine(world, record):
+    """Return whether a task is yet to be tried there, or its failure to be upheld."""
+    for scheduler in (process.node.scheduler for process in world.core()):
+        if any(record.key in job.unchecked for job in scheduler.verdicts.checking()):
+            return True
+        present = scheduler.workers.values()
+        if any(worker.is_open and scheduler.fits(worker, record) for worker in present):
+            return True
+    return False
 
 
 def is_running(record):
