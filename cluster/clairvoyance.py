@@ -69,7 +69,8 @@ class Clairvoyance:
         frame = parse_ghost_offer(fields)
         if ghost.writer in members.comrades():
             raise ValueError("a comrade cannot be a ghost")
-        members.learn_term(frame["term"], is_ghosts=True)
+        if not ghost.session:  # Later offers only repeat the terms that we have sent.
+            members.learn_term(frame["term"], is_ghosts=True)
         for former in frame["former"]:  # Their runs died with them.
             members.note_dead(former, has_said=True)
         session, here = frame["session"], self._node.me.writer

@@ -238,12 +238,16 @@ class Core(Node):
         """Return whether a peer can do without a change for a moment.
 
         The leader and the task's workers cannot, nor can the witness: the one peer that
-        must know of a run before it starts here (D2).
+        must know of a run before it starts here (D2). A clairvoyant stands for its
+        ghosts.
         """
-        links = self.members.links
-        if peer == self.members.facts["ballot"].leader or peer not in links:
+        members, links = self.members, self.members.links
+        if peer == members.facts["ballot"].leader or peer not in links:
             return False
-        workers = {run.worker for run in record.runs.values()}
+        workers = {
+            members.facts_of(run.worker).get("at") or run.worker
+            for run in record.runs.values()
+        }
         is_witness = self.me.writer in workers and peer == min(links)
         return links[peer].writer not in workers and not is_witness
 

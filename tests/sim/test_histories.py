@@ -8,9 +8,11 @@ Times are those of the rules. Who did what is asked of the judge, which saw it. 
 
 import pytest
 from faults import SHAPES, may_finish, unfinished, untold
+from machines import DISK, MEMORY
 from rules import RULES, SEEN_BY, catches, seeds
 from world import World
 
+from cluster import replication
 from records.record import File, Phase, State
 
 pytestmark = pytest.mark.timeout(300)  # Some take 20 s of processor time.
@@ -598,6 +600,30 @@ def test_what_a_ghost_runs_goes_on_whatever_happens_to_its_link(story, seconds, 
     assert attached(world)[0] in at
     finish(world)
     assert [begun(world, key) for key in keys] == [["x"], ["x"]]
+
+
+@pytest.mark.parametrize("at", "abc")
+def test_a_ghost_whose_free_disk_changes_causes_no_election_and_refuses_nothing(at):
+    world = healthy(3, ghosts="x", at=at)
+    settle(world)
+    ghost, members = world.ghosts["x"].process, world.node("a").members
+    ballot = members.facts["ballot"]
+    for step in range(100):
+        found = ([], MEMORY, DISK - (step << 20))
+        world.after(step * 0.02, ghost.tell, ghost.node.executor.on_found, *found)
+    world.add("a", 40, "0.1 0")
+    finish(world)
+    assert members.facts["ballot"] == ballot and "x" in begun(world)
+    assert all(len(task.runs) == 1 for task in world.node("a").queue.records.values())
+
+
+@pytest.mark.parametrize("at", "abc")
+def test_a_grant_to_a_ghost_does_not_wait_for_a_batch_of_changes(at, monkeypatch):
+    world = healthy(3, ghosts="x", at=at)
+    settle(world)
+    monkeypatch.setattr(replication, "SOON_S", 5.0)
+    world.add("a", 6, "0.1 0", **ON_X)
+    assert world.until(lambda: begun(world) == ["x"] * 6, 2)
 
 
 @catches("6 an end is on the ghost's disk")
