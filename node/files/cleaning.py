@@ -4,11 +4,13 @@ A comrade sweeps soon after records leave its database, which happens on all com
 when `leoronic_clean` runs on any. It removes the contents that no remaining record
 names. Ghosts have no queue, so it also asks each of its ghosts what that holds, and
 tells it which of those only the removed records named. A ghost's other contents stay:
-they may belong to tasks that this comrade has not heard of.
+they may belong to tasks that this comrade has not heard of. A ghost keeps a task's
+outputs until its end is confirmed, so what it still needs is swept again later.
 
 The stream verbs of a ghost are:
 
-    idle      answers with `digests` that it does not need itself, and its clock as `at`
+    idle      answers with the `digests` that it does not need, those that are `needed`,
+              and its clock as `at`
     discard   digests, at: removes them, unless they were used again since
 """
 
@@ -25,6 +27,8 @@ from node.streams import Stream, Streams
 DELAY_S = 0.05  # a long clean removes its records in several transactions
 REST_FACTOR = 10  # a sweep reads every record, so it may take a tenth of the time
 ANSWER_S = 5.0
+AGAIN_S = 2.0  # until a ghost is asked again; an end is confirmed within about this
+SWEEPS_MAX = 5  # for one content, since a ghost's need for it may not end
 DISCARD_MAX = 5000  # digests in one request, which must fit a frame
 
 
@@ -40,35 +44,42 @@ class Sweeper:
     ) -> None:
         self._loop, self._streams, self._store = loop, streams, store
         self._ghosts = ghosts
-        self._released: set[str] = set()  # named by removed records, and not swept yet
+        # The contents that removed records named -> how often they have been swept.
+        self._released: dict[str, int] = {}
         self._is_busy = False
         store.watch_removals(self._on_removed)
 
     def _on_removed(self, digests: set[str]) -> None:
-        self._released |= digests
+        self._release(dict.fromkeys(digests, 0))
+
+    def _release(self, sweeps: dict[str, int]) -> None:
+        self._released.update(sweeps)
         if not self._is_busy:
             spawn(self._work())
+
+    async def _release_later(self, sweeps: dict[str, int]) -> None:
+        await self._loop.sleep(AGAIN_S)
+        self._release(sweeps)
 
     async def _work(self) -> None:
         self._is_busy, rest_s = True, DELAY_S
         try:
             while self._released:
                 await self._loop.sleep(rest_s)
-                released, self._released = self._released, set()
+                released, self._released = self._released, {}
                 rest_s = max(DELAY_S, REST_FACTOR * await self._sweep(released))
         finally:
             self._is_busy = False
 
-    async def _sweep(self, released: set[str]) -> float:
+    async def _sweep(self, sweeps: dict[str, int]) -> float:
         """Sweep this node and its ghosts; return how long the records took to read."""
         store, began = self._store, clock()
-        idle = set(store.contents.held)
+        released, idle = set(sweeps), set(store.contents.held)
         answers = {}
         for ghost in list(self._ghosts()):
             answers[ghost] = await self._streams.ask(ghost, "idle", ANSWER_S)
-        at_ghosts = {
-            d for answer in answers.values() for d in answer.get("digests", ())
-        }
+        needed = _listed(answers.values(), "needed")
+        at_ghosts = needed | _listed(answers.values(), "digests")
         if released.isdisjoint(idle) and released.isdisjoint(at_ghosts):
             return 0.0
         reading_began = clock()
@@ -82,7 +93,15 @@ class Sweeper:
                 some = digests[start : start + DISCARD_MAX]
                 args = {"digests": some, "at": answer["at"]}
                 await self._streams.ask(ghost, "discard", ANSWER_S, **args)
+        again = {digest: sweeps[digest] + 1 for digest in unnamed & released & needed}
+        again = {digest: n for digest, n in again.items() if n < SWEEPS_MAX}
+        if again:
+            spawn(self._release_later(again))
         return reading_s
+
+
+def _listed(answers: Iterable[Fields], field: str) -> set[str]:
+    return {digest for answer in answers for digest in answer.get(field, ())}
 
 
 def serve_sweeps(loop: Loop, streams: Streams, store: Store) -> None:
@@ -90,7 +109,9 @@ def serve_sweeps(loop: Loop, streams: Streams, store: Store) -> None:
     contents = store.contents
 
     async def idle(stream: Stream) -> Fields:
-        return {"digests": list(contents.unneeded()), "at": clock()}
+        unneeded = contents.unneeded()
+        needed = set(contents.held) - unneeded
+        return {"digests": list(unneeded), "needed": list(needed), "at": clock()}
 
     async def discard(stream: Stream, digests: list[str], at: float) -> Fields:
         unneeded = contents.unneeded().intersection(digests)
