@@ -112,7 +112,8 @@ class Haunted(Cluster):
         for ghost in self.ghosts:
             ghost.start()
         for ghost in self.ghosts:
-            self.await_attached(ghost, self.nodes[0])
+            for node in self.nodes:
+                self.await_attached(ghost, self.nodes[0], seen_by=node)
 
     def __exit__(self, kind: Any, problem: Any, traceback: Any) -> None:
         for ghost in self.ghosts if problem is not None else []:

@@ -3,11 +3,17 @@
 import pytest
 from figures import note, took
 from haunts import relays_of
-from helpers import cpu_of, until
+from helpers import cpu_of
 from nodes import Cluster
 from phantoms import Phantoms
 
 GHOSTS, TASKS = 200, 2000
+
+
+def are_draining(*nodes):
+    """Return whether each of these nodes knows that all of them are draining."""
+    views = [node.members() for node in nodes]
+    return all(v[node.address]["state"] == "draining" for v in views for node in nodes)
 
 
 @pytest.mark.timeout(180)
@@ -26,6 +32,8 @@ def test_two_hundred_ghosts_run_each_task_once_and_move_when_their_clairvoyant_d
             assert main < 0.2 * (main + relay) + 0.02
             for node in (first, second):
                 node.call("leoronic_drain", node.address)
+            # Whichever of them leads must know it, or it grants tasks to the other.
+            many.until(lambda: are_draining(first, second), 60)
             first.add_all(["true"] * TASKS)
             seconds = many.until(lambda: len(many.started) >= TASKS, 90)
             note("2000 tasks over 200 ghosts", "each once", "%.1f s" % seconds)
@@ -34,6 +42,5 @@ def test_two_hundred_ghosts_run_each_task_once_and_move_when_their_clairvoyant_d
             seconds = many.until(lambda: many.at(second.address) == GHOSTS, 60)
             took("their clairvoyant dies: all moved", seconds, 10)
             many.go_on(2)
-            states = second.states().values()
-            until("all done", lambda: set(states) == {"done"})
+            many.until(lambda: set(second.states().values()) == {"done"}, 60)
             assert len(many.started) == len(set(many.started)) == TASKS
