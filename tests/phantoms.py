@@ -52,6 +52,8 @@ class Phantom:
         executor = self.core.executor
         if isinstance(effect, effects.Check):
             executor.on_found((), None, 1 << 34)
+        elif isinstance(effect, effects.Want):
+            self.core.stock.on_stored(effect.digest, effect.size)
         elif isinstance(effect, Dial):
             self.dial(effect.address)
         elif isinstance(effect, effects.Persist):
