@@ -126,7 +126,7 @@ def _unmet_conditions(pairing: Pairing) -> list[str]:
 
 def _awaited_files(pairing: Pairing) -> list[str]:
     awaits, files = pairing.worker.awaits, pairing.needs.files
-    return ["waits for " + file.name for file in files if file.digest in awaits]
+    return ["waits for " + file.shown for file in files if file.digest in awaits]
 
 
 def _requirements_for(pairing: Pairing) -> Sequence[str]:

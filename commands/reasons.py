@@ -32,7 +32,7 @@ from commands.nodes import node_state
 from commands.wording import counted, listed
 from node.units import format_size
 from records.keys import run_order
-from records.record import PROFILE_NAMES, UNFINISHED, Detail, File, Phase, Record, State
+from records.record import UNFINISHED, Detail, Phase, Record, State
 
 if TYPE_CHECKING:
     from cluster.capacity import Worker
@@ -232,18 +232,11 @@ def shown_condition(core: Core, text: str) -> str:
     return f"{verb} {record.shown}" if record is not None else text
 
 
-def shown_input(file: File) -> str:
-    """Return the name of a task's input for a message."""
-    return (
-        f"(the caller's {file.name[2:]})" if file.name in PROFILE_NAMES else file.name
-    )
-
-
 def _cluster_checks(core: Core, record: Record) -> Iterator[Check]:
     for text in record.needs.conditions:
         yield _condition_check(core, record, text)
     yield from _oversized(core, record)
-    missing = [shown_input(file) for file in core.missing_files(record)]
+    missing = [file.shown for file in core.missing_files(record)]
     if missing:
         text = f"no reachable node has {listed(missing)} yet; added at {record.adder}"
         yield Check("FILES", False, text)

@@ -55,6 +55,13 @@ class File(NamedTuple):
     size: int
     mode: int
 
+    @property
+    def shown(self) -> str:
+        """What messages call it."""
+        if self.name in PROFILE_NAMES:
+            return f"the list of the caller's {self.name.lstrip('/')}"
+        return self.name
+
 
 class Content(NamedTuple):
     """A byte string that is stored by its SHA-256. An empty one has the digest ''."""

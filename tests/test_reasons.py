@@ -7,7 +7,8 @@ from test_membership import B, facts, process
 from cluster.scheduling import STREAK
 from commands.nodes import node_rows
 from commands.reasons import reason
-from records.record import Phase
+from records.record import File, Needs, NewTask, Phase
+from records.submitter import CATALOG_NAME
 
 
 @pytest.fixture
@@ -49,6 +50,15 @@ def test_what_no_node_has_is_said_once_with_the_most_there_is(desk, fields, expe
     text = desk.add(**fields)
     another(desk)
     assert "REASON " + expected in why(desk, text)
+
+
+def test_an_input_that_the_user_never_named_is_described_in_words(desk):
+    catalog = File(CATALOG_NAME, "c" * 64, 9, 0)
+    needs = Needs(cores=3, files=(catalog,))  # Only the other node has three cores.
+    desk.core.add(lambda acked: None, [NewTask("true", needs, "late")], 1.0)
+    desk.settle()
+    another(desk, awaits=[catalog.digest])
+    assert "old2: waits for the list of the caller's programs" in why(desk, "late")
 
 
 def test_a_task_that_can_never_start_says_so_and_which_to_run_again(desk):

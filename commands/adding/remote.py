@@ -194,7 +194,7 @@ async def fetch(call: Call, node: str, files: Iterable[File]) -> None:
         call.progress(f"sending the input files: {amount(done)} of {amount(total)}")
         if await call.role.files.find(file.digest, file.size, node, True) is None:
             raise Refused(
-                f"{NOTHING_ADDED}{quoted(file.name)} could not be copied to the "
+                f"{NOTHING_ADDED}{quoted(file.shown)} could not be copied to the "
                 "comrade. See: leoronic_doctor"
             )
         done += file.size

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import NamedTuple, Sequence
 
-from commands import lookup, reasons
+from commands import lookup
 from commands.adding import enqueue
 from commands.adding.remote import Unavailable
 from commands.call import ANY_NUMBER, Call
@@ -87,7 +87,7 @@ def _stored_needs(call: Call, record: Record) -> Needs:
     missing = call.core.missing_files(record)
     if missing:
         raise Refused(
-            f"nothing was added: {reasons.shown_input(missing[0])}, which "
+            f"nothing was added: {missing[0].shown}, which "
             f"{record.shown} needs, is no longer stored. Add the task again"
         )
     return record.needs
