@@ -268,6 +268,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "err": _content,
     "left": _content,
     "large": many(_file, 1000),
+    "borrowed": flag,
     "cpu": real,
     "peak": NUMBER,
     "lack": _message,

@@ -180,6 +180,7 @@ class Detail(TypedDict, total=False):
     err: Content
     left: Content  # the manifest of its results
     large: tuple[File, ...]  # the contents that this manifest refers to, by path
+    borrowed: bool  # its worker is a pilot; the gateway sets this, not the pilot
     cpu: float  # seconds of processor time
     peak: int  # bytes of memory
     # The evidence of void runs and suspect failures; see cluster/verdicts.py.
@@ -205,6 +206,11 @@ class Run(NamedTuple):
     def is_suspect(self) -> bool:
         """Whether it failed with a sign that its machine was the cause."""
         return "sign" in self.detail and self.phase is Phase.ENDED and not self.is_good
+
+    @property
+    def is_borrowed(self) -> bool:
+        """Whether its results come from a machine that other people administer."""
+        return self.detail.get("borrowed", False)
 
     @property
     def results(self) -> list[Content]:

@@ -126,7 +126,10 @@ class TaskFiles:
             succeeded=run.is_good,
             had_everything=workspace is None or not workspace.withheld,
             mirror=workspace is not None and workspace.mirror,
+            is_borrowed=run.is_borrowed,
         )
+        if workspace is not None and workspace.umask is not None:
+            origin = origin._replace(umask=workspace.umask)
         manifest, *large = run.results
         holders = [*self._owner.holders(run.worker), self._node_id]
         return Request(directory, overwrite, manifest, large, holders, origin)
@@ -155,6 +158,7 @@ class TaskFiles:
                     *_newer_span(records[result.key], result.run_key, heir),
                     _subdirectory(records[result.key], heir),
                     _subdirectory(heir, records[result.key]),
+                    records[result.key].runs[result.run_key].is_borrowed,
                 )
                 for result in results
             ]

@@ -68,6 +68,7 @@ class Pilot(Ghost):
         self._fetching: set[str] = set()  # digests, through the shared cache
         super().__init__(config, FORWARDER)
         del self.streams.verbs["detour"]  # It opens no port on a foreign machine.
+        self.task_files.runs.is_borrowed = True
         self._shared = SharedInputs(directory, self.store.contents)
 
     def new_writer(self) -> str:

@@ -9,7 +9,10 @@ import shutil
 import pytest
 from helpers import CHECKOUT
 
-PACKAGES = {"cc": "gcc", "ip": "iproute2"}  # on Debian, where the name differs
+PACKAGES = {  # on Debian, where the name differs
+    **{"cc": "gcc", "ip": "iproute2", "getfacl": "acl", "setfacl": "acl"},
+    **{"mkfs.exfat": "exfatprogs", "mount.exfat-fuse": "exfat-fuse"},
+}
 
 
 def programs(*names):

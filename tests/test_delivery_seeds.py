@@ -7,6 +7,9 @@ D17  A text that is at home before a delivery is there afterwards, unless the ru
 D16  After a delivery without problems, each file of the result is under its name or
      under one that the notes give; a crash on the way makes no second copy.
 
+Histories also run with names that differ only in case, which the disk ignores. Two more
+tests add links, and the made-up results of a borrowed node.
+
 LEORONIC_SEED=N repeats one history.
 """
 
@@ -14,21 +17,35 @@ import errno
 import os
 import random
 import re
+import subprocess
 import tempfile
 from itertools import count
 from pathlib import Path
 
 import pytest
-from trips import Trips, tree
+from exfat import ignoring_case
+from trips import Ended, Trips, tree, write
 
 from node.files import staging
+from node.files.contents import digest_of, pieces_of
 from node.files.journal import Journal
-from node.files.manifest import Kind
+from node.files.manifest import (
+    DIRECTORY_VERSION,
+    MAGIC,
+    UNKNOWN_MODE,
+    BadManifest,
+    Entry,
+    Kind,
+    ManifestWriter,
+    Reach,
+    read_manifest,
+)
 from node.files.tree import PART_PREFIX
 
 SEEDS = int(os.environ.get("LEORONIC_SIM_SEEDS", "60"))
 STEPS = 60
 NAMES = ["a", "b", "a.1", "d/c"]
+SPELLINGS = ["a", "A", "b", "a.1", "d/c", "D/C"]
 EFFECTS = [(os, name) for name in ("rename", "link", "unlink", "mkdir", "rmdir")]
 EFFECTS += [(staging, "write_all"), (Journal, "add")]
 
@@ -38,8 +55,8 @@ class Killed(BaseException):
 
 
 class History:
-    def __init__(self, seed, top):
-        self.random, self.trips = random.Random(seed), Trips(top)
+    def __init__(self, seed, trips, names):
+        self.random, self.trips, self.names = random.Random(seed), trips, names
         self.home = self.trips.directory
         self.clock = count()
         self.pending, self.delivered = [], []  # ended tasks
@@ -54,15 +71,16 @@ class History:
 
     def put(self, top, name, author=None):
         text = f"text {next(self.clock)}"
-        (top / name).parent.mkdir(exist_ok=True)
-        (top / name).write_text(text)
+        os.makedirs(str((top / name).parent), exist_ok=True)
+        with open(str(top / name), "w") as file:
+            file.write(text)
         if author is not None:
             self.authors[text] = [author]
 
     # --- steps ------------------------------------------------------------------------
 
     def edit(self):
-        self.put(self.home, self.random.choice(NAMES))
+        self.put(self.home, self.random.choice(self.names))
 
     def remove(self):
         for name in self.random.sample(sorted(self.files()), min(len(self.files()), 2)):
@@ -70,7 +88,7 @@ class History:
 
     def add(self, **given):
         chance, here = self.random.random, self.files()
-        sent = [name for name in NAMES if name in here and chance() < 0.6]
+        sent = [name for name in self.names if name in here and chance() < 0.6]
         good = [each for each in self.delivered + self.pending if each.origin.succeeded]
         after = self.random.sample(good, 1) if good and chance() < 0.2 else []
         origin = {"succeeded": chance() < 0.7, "had_everything": chance() < 0.9}
@@ -80,7 +98,7 @@ class History:
 
         def work(top):
             self.inputs[task.origin.run] = tree(top)
-            for name in self.random.sample(NAMES, self.random.randint(1, 3)):
+            for name in self.random.sample(self.names, self.random.randint(1, 3)):
                 if (top / name).exists() and chance() < 0.3:
                     (top / name).unlink()
                 elif (top / name).exists() and chance() < 0.2:
@@ -182,13 +200,16 @@ class History:
                 text = b"".join(ended.manifest.inline_pieces(entry)).decode()
                 told = rf"(?m)^{re.escape(entry.path)} .* result is in (\S+)$"
                 names = [entry.path, *re.findall(told, notes)]
-                assert text in map(files.get, names), f"{entry.path} is missing"
+                paths = [str(self.home / name) for name in names]
+                there = filter(os.path.exists, paths)
+                found = [b"".join(pieces_of(path)).decode() for path in there]
+                assert text in found, f"{entry.path} is missing"
                 if text not in before.values():
                     assert list(files.values()).count(text) == 1, "it came twice"
             elif entry.kind is Kind.REMOVED and entry.path in files:
                 assert entry.path in notes or placed.not_removed
         for backup in (name for name in files.keys() - before.keys() if "~" in name):
-            assert backup in notes
+            assert backup.lower() in notes.lower()
             self.seen.add("backup")
         if "result is in" in notes:
             self.seen.add("conflict")
@@ -200,30 +221,174 @@ class History:
         while self.pending:
             self.deliver()
         assert tree(self.home) == self.files(), "temporary files are left"
+        return self.seen
 
 
-@pytest.mark.timeout(180 + SEEDS)
-def test_no_history_destroys_a_file_or_loses_a_result_in_silence():
+def each_seed(play, seeds=SEEDS):
+    """Call `play` with each seed and a new machine; return all that it has seen."""
     one = os.environ.get("LEORONIC_SEED")
     seen = set()
-    for seed in [int(one)] if one else range(SEEDS):
-        with tempfile.TemporaryDirectory(
-            dir="/dev/shm"
-        ) as top:  # Syncs are free there.
-            history = History(seed, Path(top))
+    for seed in [int(one)] if one else range(seeds):
+        with tempfile.TemporaryDirectory(dir="/dev/shm") as top:  # Syncs cost nothing.
+            trips = Trips(Path(top))
             try:
-                history.play()
+                seen |= play(seed, trips)
             except AssertionError as error:
                 raise AssertionError(f"seed {seed}: {error}") from error
-            history.trips.home.journal.close()
-        seen |= history.seen
-    assert one or seen == {
-        *(
-            "crash",
-            "problem",
-            "backup",
-            "conflict",
-            "input replaced",
-            "delivery replaced",
+            trips.home.journal.close()
+    if one:
+        pytest.skip("one seed has passed, which cannot show every situation")
+    return seen
+
+
+SITUATIONS = {"crash", "problem", "backup", "conflict"}
+SITUATIONS |= {"input replaced", "delivery replaced"}
+pytestmark = pytest.mark.timeout(180 + SEEDS)
+
+
+def test_no_history_destroys_a_file_or_loses_a_result_in_silence():
+    assert (
+        each_seed(lambda seed, trips: History(seed, trips, NAMES).play()) >= SITUATIONS
+    )
+
+
+def test_nor_does_one_on_a_disk_that_ignores_case():
+    def play(seed, trips):
+        with ignoring_case(trips.directory):
+            return History(seed, trips, SPELLINGS).play()
+
+    assert each_seed(play, SEEDS // 2) >= SITUATIONS
+
+
+# --- links ----------------------------------------------------------------------------
+
+PLACES = ["dir", "dir/", "dir/a", "dir/sub", "dir/sub/b", "dir/*", "file", "own", "."]
+PLACES += ["own/far", "own/far/a", "own/c", "new"]
+COMMANDS = [
+    *("rm -r {}", "rm -r {0}; mkdir {0}", "rm -r {0}; echo new >{0}", "mv {} {}"),
+    *("echo new >{}", "echo new >>{}", "sed -i s/old/new/ {}", "ln -sfT own {}"),
+    *("find {} -type f -delete", "find {} -type f -exec truncate -s0 '{{}}' +"),
+    *("chmod -R a+w {}", "cp -r {} {}"),
+]
+
+
+def with_links(top):
+    """Make a directory `home` whose links lead to `raw` beside it."""
+    for name in ("raw/a", "raw/sub/b", "raw/g", "home/own/c"):
+        write(top, **{name: f"old {name}"})
+    for name, target in ("dir", "raw"), ("file", "raw/g"), ("own/far", "../raw"):
+        (top / "home" / name).symlink_to(f"../{target}")
+    return top / "home"
+
+
+def described(top):
+    modes = {path: path.lstat().st_mode for path in top.rglob("*")}
+    names = {str(path.relative_to(top)): mode for path, mode in modes.items()}
+    texts = tree(top)
+    return {name: (mode, texts.get(name)) for name, mode in names.items()}
+
+
+def test_no_line_loses_a_file_behind_a_link_that_a_local_bash_keeps():
+    def play(seed, trips):
+        dice = random.Random(seed)
+        line = dice.choice(COMMANDS).format(*dice.sample(PLACES, 2))
+        quiet = f"({line}) 2>/dev/null"
+        local = with_links(trips.top / "local")
+        subprocess.call(["bash", "-c", quiet], cwd=str(local))
+        with_links(trips.top)
+        before = described(trips.top / "raw")
+        placed = trips.deliver(trips.run(trips.add_line(line, mirror=True), quiet))
+        after, notes = described(trips.top / "raw"), " ".join(placed.notes)
+        kept = before.items() & described(local.parent / "raw").items()
+        for name, state in kept - after.items():
+            assert after.get(f"{name}.~1~") == state, f"{line} changed {name}"
+            assert f"{name}.~1~" in notes
+        return {"changed" if after != before else "unchanged"}
+
+    assert each_seed(play, 5 * SEEDS) >= {"changed", "unchanged"}
+
+
+# --- borrowed nodes -------------------------------------------------------------------
+
+FORGED_PATHS = ["d", "d/x", "e", "e/d", "e/d/x", "dir", "dir/a", "dir/x", "file", "own"]
+FORGED_PATHS += ["own/c", "own/far/a", ".ssh", ".ssh/key", ".profile", "dir/sub"]
+FORGED_TARGETS = [
+    ".",
+    "..",
+    "../raw",
+    "../..",
+    "e/..",
+    "d/../raw",
+    "e",
+    "d",
+    "dir",
+    "file",
+]
+FORGED_TARGETS += [".ssh", "../.ssh", "own/far", "own", "../own", "/", "{top}/raw"]
+
+
+def forged(dice, top):
+    """Return a manifest that the reader accepts, made up to do harm."""
+    writer, data = ManifestWriter(), MAGIC
+    for path in dice.sample(FORGED_PATHS, dice.randint(1, 3)):
+        there = top / "home" / path
+        known = digest_of(there.read_bytes()) if there.is_file() else DIRECTORY_VERSION
+        entry = Entry(path, dice.choice([*Kind, Kind.LINK]), 0o777, reach=Reach.NAMED)
+        entry = entry._replace(
+            base=dice.choice(["", known, known]),
+            base_mode=dice.choice([UNKNOWN_MODE, 0]),
+            is_recreated=dice.random() < 0.2,
         )
-    }
+        if entry.kind is Kind.FILE:
+            data += b"".join(writer.inline(entry, [b"forged"]))
+        elif entry.kind is Kind.LINK:
+            writer.add(
+                entry._replace(target=dice.choice(FORGED_TARGETS).format(top=top))
+            )
+        else:
+            writer.add(entry)
+    try:
+        return read_manifest(data + writer.end())
+    except BadManifest:
+        return forged(dice, top)
+
+
+def leading_out(directory, allowed=()):
+    links = [path for path in directory.rglob("*") if path.is_symlink()]
+    own = [path for path in links if os.readlink(str(path)) not in allowed]
+    real = [os.path.realpath(str(path)) + "/" for path in own]
+    return [path for path in real if not path.startswith(f"{directory}/")]
+
+
+def test_no_series_of_forged_results_reaches_outside_or_opens_a_file(monkeypatch):
+    def play(seed, trips):
+        dice, top, seen = random.Random(seed), trips.top, set()
+        home = with_links(top)
+        monkeypatch.setenv("HOME", str(home))
+        write(home, **{".ssh/key": "secret"})
+        before, results = (described(top / "raw"), described(home / ".ssh")), []
+        for _ in range(10):
+            origin = trips.add(mirror=True, is_borrowed=True).origin
+            results.append(Ended(forged(dice, top), origin, ""))
+            placed = trips.deliver(results[-1], overwrite=dice.random() < 0.9)
+            seen.update(re.findall("may not (?:write|lead)", " ".join(placed.notes)))
+            assert (described(top / "raw"), described(home / ".ssh")) == before
+            assert not os.path.lexists(str(home / ".profile"))
+            assert not leading_out(home, ["../raw", "../raw/g", "../../raw"])
+            files = (path for path in home.rglob("*") if not path.is_symlink())
+            assert not any(path.stat().st_mode & 0o022 for path in files)
+        assert sorted(os.listdir(str(top))) == [
+            "home",
+            "program",
+            "raw",
+            "state",
+            "work",
+        ]
+
+        def heir(workspace):
+            assert not leading_out(workspace)
+
+        trips.run(trips.add(), heir, after=results)
+        return seen
+
+    assert each_seed(play) >= {"may not write", "may not lead"}

@@ -245,12 +245,25 @@ def test_a_full_disk_is_a_problem_and_then_nothing_goes_without_a_backup(
     assert sorted(tree(home)) == ["a", "a.~1~", "moved"]
 
 
-def test_a_file_whose_backup_can_have_no_name_stays_and_that_is_a_problem(trips, home):
-    name = "x" * 255
+@pytest.mark.parametrize("name", ["x" * 255, "\u00e9" * 127])
+def test_a_numbered_name_that_would_be_too_long_is_shortened(trips, home, name):
     write(home, **{name: "mine"})
-    placed = trips.trip(f"echo new >{name}")
-    assert (placed.problems, placed.notes) == ([name + ": File name too long"], [])
-    assert tree(home) == {name: "mine"}
+    tasks = [trips.add(job="j") for _ in range(2)]
+    ended = [trips.run(t, f"printf {n} >{name}") for n, t in enumerate(tasks)]
+    notes = [make_report(trips.deliver(each).notes, []) for each in ended]
+    assert not trips.deliver(ended[1], overwrite=False).notes
+    backup, other = (note.rpartition(" ")[2] for note in notes)
+    assert tree(home) == {name: "0", backup: "mine", other: "1"}
+    assert max(map(len, notes)) <= 500 and (backup + other).isprintable()
+
+
+def test_a_removal_spares_a_file_that_the_result_has_reached_through_a_link(
+    trips, home
+):
+    write(home, d__x="the only copy")
+    (home / "e").symlink_to(home / "d")
+    trips.trip("mkdir e; mv d/x e", "d/x", mirror=True)
+    assert (home / "d/x").read_text() == "the only copy"
 
 
 def test_a_damaged_content_changes_nothing_at_home(trips, home):

@@ -1,5 +1,6 @@
 """Which files a command line is given, and a seeded fuzz run of its reader."""
 
+import errno
 import os
 import random
 
@@ -233,3 +234,36 @@ def test_the_time_for_a_line_grows_with_its_length_and_no_faster(tmp_path, piece
     line = "x=a;" + piece * (len(ordinary) // len(piece))
     usual = cpu_s(lambda: choose(tmp_path, ordinary))
     assert cpu_s(lambda: choose(tmp_path, line)) < 40 * usual
+
+
+@pytest.mark.parametrize(
+    "command, path",
+    [
+        *((f"cat {word}", "late") for word in ("late", "l*", "$(cat list)", "lat$x")),
+        *((line, "d/late") for line in ("ls d", "cat d/*/", "cat inner", "bash s.sh")),
+        ("cat outer", "outer"),
+    ],
+)
+def test_a_file_whose_status_cannot_be_read_is_reported(
+    tmp_path, monkeypatch, command, path
+):
+    def failing(examine):
+        def call(name, **options):
+            status = examine(name, **options)
+            if status.st_mtime >= 2**31:  # as with a 32-bit time_t
+                raise OSError(errno.EOVERFLOW, os.strerror(errno.EOVERFLOW))
+            return status
+
+        return call
+
+    top = tmp_path / "top"
+    make(top, "late", "d/late", "../far", "list", "s.sh", text="late")
+    (top / "inner").symlink_to("d/late")
+    (top / "outer").symlink_to("../far")
+    for name in ("late", "d/late", "../far"):
+        os.utime(str(top / name), (2**31, 2**31))
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "lstat", failing(os.lstat))
+        patch.setattr(os, "stat", failing(os.stat))
+        left_out = omitted(top, command)
+    assert left_out[path] is Reason.UNEXAMINED

@@ -172,4 +172,4 @@ def test_a_submitter_survives_its_encoding_and_a_link_cannot_leave_the_workspace
 
 def test_the_fields_of_a_record_change_only_with_the_protocol_and_the_format():
     tables = encoding.FIELDS, encoding.NEEDS, encoding.SUBMITTER, encoding.DETAIL
-    assert (wire.VERSION, FORMAT, list(map(len, tables))) == (11, 4, [17, 14, 11, 16])
+    assert (wire.VERSION, FORMAT, list(map(len, tables))) == (11, 4, [17, 14, 11, 17])

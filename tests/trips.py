@@ -3,10 +3,15 @@
 import os
 import subprocess
 import time
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import NamedTuple
 
+from commands.short import syntax
+from commands.short.mentions import find_mentions
+from commands.short.selection import Choice, Selector
+from commands.short.tree import Tree
 from node.files.capture import Capture
 from node.files.conflicts import Origin
 from node.files.contents import ContentStore, pieces_of
@@ -82,10 +87,23 @@ class Trips:
         self._numbers = count(1)
 
     def add(self, *paths, **origin):
-        (inputs,) = Snapshot(self.contents, str(self.directory)).take(paths, [[]])
+        return self._task(Snapshot(self.contents, str(self.directory)), paths, origin)
+
+    def add_line(self, line, **origin):
+        """Add a task with the inputs that leoronic_run would choose for a line."""
+        found = Tree(str(self.directory), lambda path: False)
+        selector, choice = Selector(found, [line]), Choice()
+        for mention in find_mentions(syntax.parse(line), {}).paths:
+            selector.add(choice, mention)
+        reach = partial(selector.reach, runs_code=False)
+        snapshot = Snapshot(self.contents, found.top, found.followed, (), reach)
+        return self._task(snapshot, list(choice.paths), origin)
+
+    def _task(self, snapshot, paths, origin):
+        (inputs,) = snapshot.take(paths, [[]])
         number = next(self._numbers)
         names = f"run {number}", f"task {number}"
-        usual = Origin(*names, number, "", (), time.time_ns(), True, True, False)
+        usual = Origin(*names, number, "", (), time.time_ns(), True, True, False, 0o022)
         return Task(inputs.layers, usual._replace(**origin))
 
     def layout(self, layers):
@@ -101,7 +119,11 @@ class Trips:
     def run(self, task, command, after=(), named=(), results=("*",)):
         """Run a line of bash, or a function that is given the workspace's path."""
         layout, workspace = self.layout(task.layers), self.workspace()
-        layout.add_results([EarlierResult(ended.manifest) for ended in after], named)
+        earlier = [
+            EarlierResult(ended.manifest, is_confined=ended.origin.is_borrowed)
+            for ended in after
+        ]
+        layout.add_results(earlier, named)
         workspace.build(layout, bool)
         origin, printed = task.origin, ""
         if callable(command):

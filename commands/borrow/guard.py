@@ -135,7 +135,7 @@ class Guard:
         runs = dict(record.runs)
         for key, run in claimed.runs.items():
             if key in runs and runs[key].worker == run.worker == self._writer:
-                runs[key] = run
+                runs[key] = run._replace(detail={**run.detail, "borrowed": True})
         record.runs = runs
         return text_of(record)
 

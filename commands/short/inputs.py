@@ -23,8 +23,9 @@ from commands.short.placeholders import Fields, Template
 from commands.short.scanner import MARKER
 from commands.short.selection import Choice, Omission, Reason, Selector
 from commands.short.survey import Shell, Surveyor
-from commands.short.tree import SHELL_OPTIONS, Outside, Tree
+from commands.short.tree import Outside, Tree
 from commands.wording import quoted
+from node.files.manifest import Reach
 from node.files.snapshot import Inputs, Snapshot
 from node.software.lookup import ENVIRONMENT_MARKS
 from node.software.setting import OF_ONE_MACHINE
@@ -118,7 +119,9 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
         size = sum(tree.locate("./" + path).size for path in paths)
         inputs, versions = [Inputs((), (), "")] * len(parts), {}
     else:
-        snapshot = Snapshot(site.contents, tree.top, tree.followed, plan.small_files)
+        snapshot = Snapshot(
+            site.contents, tree.top, tree.followed, plan.small_files, plan.reach
+        )
         own = [part.paths for part in parts]
         batches = snapshot.take_in_batches(shared.paths, own, request.may_split)
         inputs = next(batches)
@@ -201,8 +204,7 @@ class _Plan:
 
     def __init__(self, request: Request, tree: Tree) -> None:
         self._request, self._tree = request, tree
-        options = [o for o in SHELL_OPTIONS if any(o in c for c in request.commands)]
-        self._selector = Selector(tree, options)
+        self._selector = Selector(tree, request.commands)
         self._shared = Choice()
         self._shared_wanted: list[str] | None = []
         self.parts: dict[Part, int] = {}
@@ -229,6 +231,10 @@ class _Plan:
     def outside(self) -> list[str]:
         """The directories outside the tree that the command may write to."""
         return list(self._selector.outside)
+
+    def reach(self, path: str) -> Reach:
+        """Return whether the command would follow the links that lead to a path."""
+        return self._selector.reach(path, self._shared.runs_code)
 
     def code(self) -> code_variables.Code:
         """Search the chosen code."""

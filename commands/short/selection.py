@@ -22,8 +22,9 @@ from typing import Collection, Iterable, NamedTuple
 
 from commands.short import ignore, programs
 from commands.short.mentions import Extent, Mention, fragments
-from commands.short.tree import Location, Outside, Tree, join
+from commands.short.tree import SHELL_OPTIONS, Location, Outside, Tree, join
 from node import text
+from node.files.manifest import Reach, parents
 
 MIB = 1 << 20
 DIRECTORY_BYTES_MAX, DIRECTORY_ENTRIES_MAX = 100 * MIB, 10_000
@@ -43,6 +44,8 @@ _SYSTEM = re.compile(
 _INSTALLED = re.compile(
     r"/*|/+(?:s?bin|usr|lib\w*|etc|boot|snap|nix)(?:/.*)?", re.DOTALL
 )
+# A line with one of these may pass by a link that it names.
+_LINK_TEST = re.compile(r"\bfind\s|(?:\[|\btest|!)\s+-[Lh]\s")
 _DEVICE = re.compile(r"/+(?:dev(?!/shm)|proc|sys)(?:/|$)")
 
 
@@ -54,6 +57,7 @@ class Reason(str, Enum):
     LARGE_DIRECTORY = "over 100 MB or 10,000 entries"
     HOME = "the home directory is not sent as a whole"
     UNREADABLE = "not readable"
+    UNEXAMINED = "its size and date cannot be read"
     SPECIAL = "not a regular file"
     LARGE_FILE = "over 1 MB"
     PRIVATE = "private"
@@ -64,7 +68,8 @@ class Reason(str, Enum):
     def can_be_sent(self) -> bool:
         """Whether --send overrides it."""
         outside = Reason.OUTSIDE, Reason.WRITTEN_OUTSIDE
-        return self not in (*outside, Reason.UNREADABLE, Reason.SPECIAL)
+        unusable = Reason.UNREADABLE, Reason.UNEXAMINED, Reason.SPECIAL
+        return self not in (*outside, *unusable)
 
 
 class Omission(NamedTuple):
@@ -100,14 +105,28 @@ class _TooLarge(Exception):
 
 
 class Selector:
-    """Applies the rules to one tree."""
+    """Applies the rules to one tree, for some commands."""
 
-    def __init__(self, tree: Tree, shell_options: Collection[str] = ()) -> None:
+    def __init__(self, tree: Tree, commands: Collection[str] = ()) -> None:
         self.tree = tree
-        self._shell_options = shell_options
+        lines = "\n".join(commands)
+        self._shell_options = [option for option in SHELL_OPTIONS if option in lines]
+        self._tests_for_links = bool(_LINK_TEST.search(lines))
         self.outside: dict[str, None] = {}  # directories that the command may write to
         self._forced: list[str] = []  # the directories of --send
         self._walked: dict[str, Choice] = {}  # by directory
+        self._named: set[str] = set()  # by the line, which is sure to go there
+        self._asked: set[str] = set()  # links that it may stop at, and --send
+
+    def reach(self, path: str, runs_code: bool) -> Reach:
+        """Return whether the command would follow the last link before a path."""
+        way = [*parents(path), path] if self.tree.followed else []
+        links = [index for index, each in enumerate(way) if each in self.tree.followed]
+        if links and not self._named.isdisjoint(way[links[-1] :]):
+            return Reach.NAMED
+        if links and not runs_code and self._asked.isdisjoint(["", *way]):
+            return Reach.UNLIKELY
+        return Reach.POSSIBLE
 
     def force(self, choice: Choice, path: str) -> bool:
         """Add what --send names, a path or a pattern; return whether it exists.
@@ -115,10 +134,11 @@ class Selector:
         Raises Outside.
         """
         locations = [self.tree.locate(path)]
-        if locations[0].status is None:
+        if not self._may_exist(locations[0]):
             matches = map(self.tree.locate, self.tree.glob(path))
-            locations = [match for match in matches if match.status is not None]
+            locations = list(filter(self._may_exist, matches))
         for location in locations:
+            self._asked.add(location.path)
             if location.is_directory:
                 self._forced.append(join(location.path, ""))
                 choice.named[location.path or "."] = None
@@ -126,6 +146,9 @@ class Selector:
             else:
                 self._add_file(choice, location)
         return bool(locations)
+
+    def _may_exist(self, location: Location) -> bool:
+        return location.status is not None or location.path in self.tree.unexamined
 
     def add(self, choice: Choice, mention: Mention) -> None:
         """Add what a mention stands for."""
@@ -164,9 +187,8 @@ class Selector:
             if size > DIRECTORY_BYTES_MAX or len(matches) > DIRECTORY_ENTRIES_MAX:
                 choice.omit(mention.path, Reason.LARGE_DIRECTORY)
                 return
-        for match in matches:
-            if match.status is not None:
-                self._add_location(choice, match, mention)
+        for match in filter(self._may_exist, matches):
+            self._add_location(choice, match, mention)
         parent = re.split(r"[*?\[]", mention.path)[0].rpartition("/")[0]
         with suppress(Outside):
             location = self.tree.locate(parent)
@@ -175,9 +197,15 @@ class Selector:
     def _add_location(
         self, choice: Choice, location: Location, mention: Mention
     ) -> None:
-        if location.status is None:
+        if not self._may_exist(location):
             choice.add(location.via)
             return
+        may_stop = location.is_directory or self._tests_for_links
+        is_link = location.path in self.tree.followed
+        if is_link and may_stop and not mention.path.endswith(("/", "/.")):
+            self._asked.add(location.path)
+        else:
+            self._named.add(location.path)
         if not location.is_directory:
             self._add_file(choice, location)
         elif mention.extent is Extent.WHOLE and not mention.is_output:
@@ -195,6 +223,8 @@ class Selector:
         """Add anything but a directory, if it can be sent; return whether it can."""
         choice.add([*location.via, location.path.rpartition("/")[0]])
         if location.status is None:
+            if self._may_exist(location):
+                choice.omit(location.path, Reason.UNEXAMINED)
             return False
         if not location.is_file and not stat.S_ISLNK(location.status.st_mode):
             choice.omit(location.path, Reason.SPECIAL)
@@ -283,9 +313,8 @@ class Selector:
         if path not in self.tree.followed:
             return False
         target = os.path.realpath(self.tree.full(path)).rstrip("/") + "/"
-        above = path.split("/")
-        parents = ("/".join(above[:count]) for count in range(len(above)))
-        real_parents = (os.path.realpath(self.tree.full(each)) for each in parents)
+        above = ["", *parents(path)]
+        real_parents = (os.path.realpath(self.tree.full(each)) for each in above)
         return any((parent + "/").startswith(target) for parent in real_parents)
 
     def add_listed(self, choice: Choice, lists: Iterable[str]) -> None:
@@ -306,7 +335,7 @@ class Selector:
                 for path in {name, join(directory, name)} if name else ():
                     with suppress(Outside):
                         location = self.tree.locate(path)
-                        if location.status is not None:
+                        if self._may_exist(location):
                             self._add_location(choice, location, Mention(path, extent))
 
     def add_small_files(self, choice: Choice, skipped: Collection[str]) -> None:
@@ -338,6 +367,8 @@ class Selector:
         self, choice: Choice, location: Location, path: str, budget: _Budget
     ) -> bool:
         """Add one entry; return whether it is a directory to descend into."""
+        if location.path in self.tree.unexamined:
+            choice.omit(path, Reason.UNEXAMINED, is_named=False)
         if location.status is None or "/." in "/" + location.path:
             return False
         is_private = not location.status.st_mode & 0o044

@@ -6,10 +6,14 @@ top, which is ''. No path that leaves this module contains '..'.
 A symbolic link that stays inside the tree is sent as a link, together with its target.
 One that leads outside would dangle on the node, so what it points to is sent in its
 place; such links are collected in `Tree.followed`.
+
+A path whose status cannot be read may well exist, as a file dated after 2038 does for a
+32-bit Python. Such paths are collected in `Tree.unexamined`.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import stat
@@ -20,6 +24,7 @@ from fnmatch import fnmatchcase
 from typing import Callable, Container, Iterator, NamedTuple
 
 LINK_HOPS_MAX = 40  # as in Linux
+ABSENT = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG, errno.ELOOP, errno.EINVAL)
 # Workspaces and unfinished transfers, where a node works in the caller's directory.
 _TRANSIENT = re.compile(r"leoronic-[0-9a-f]{12}|\.leoronic[-_]")
 SHELL_OPTIONS = ("dotglob", "globstar", "nocaseglob")  # that widen a glob
@@ -65,6 +70,7 @@ class Tree:
         self.top = os.path.realpath(top)
         self.roots = list(dict.fromkeys([os.path.normpath(top), self.top]))
         self.followed: set[str] = set()
+        self.unexamined: set[str] = set()
         self._status = os.stat(self.top)
         self._is_protected = is_protected
         self._top_names: set[str] | None = None
@@ -128,6 +134,8 @@ class Tree:
                     hops += 1
                     continue
                 status = self._follow(child) or status
+                if child in self.unexamined:
+                    return Location(child, None, [*here.via, here.path])
             here = Location(child, status, here.via)
         return here if hops <= LINK_HOPS_MAX else here._replace(status=None)
 
@@ -140,13 +148,22 @@ class Tree:
     def _lstat(self, path: str) -> os.stat_result | None:
         status = self._directories.get(path)
         if status is None:
-            try:
-                status = os.lstat(self.full(path))
-            except (OSError, ValueError):
-                return None
-            if stat.S_ISDIR(status.st_mode):
+            status = self._examine(path, os.lstat)
+            if status is not None and stat.S_ISDIR(status.st_mode):
                 self._directories[path] = status
         return status
+
+    def _examine(
+        self, path: str, how: Callable[[str], os.stat_result]
+    ) -> os.stat_result | None:
+        try:
+            return how(self.full(path))
+        except ValueError:  # No file can have this name.
+            return None
+        except OSError as error:
+            if error.errno not in ABSENT:
+                self.unexamined.add(path)
+            return None
 
     def _target_inside(self, link: str) -> str | None:
         """Return a link's target if it would lead to the same place in a workspace."""
@@ -161,11 +178,9 @@ class Tree:
         return target if len(real_paths) == 1 else None
 
     def _follow(self, link: str) -> os.stat_result | None:
-        try:
-            status = os.stat(self.full(link))
-        except OSError:
-            return None
-        self.followed.add(link)
+        status = self._examine(link, os.stat)
+        if status is not None:
+            self.followed.add(link)
         return status
 
     def names_in(self, directory: str) -> list[str]:
@@ -200,10 +215,17 @@ class Tree:
             elif _WILDCARD.search(part):
                 paths = [p for path in paths for p in self._match(path, part, options)]
             elif part not in ("", "."):
-                paths = [join(path, part) for path in paths]
+                paths = [join(p, part) for p in paths if self._may_enter(p)]
         if pattern.endswith("/"):
-            paths = [path for path in paths if os.path.isdir(self.full(path))]
+            paths = [path for path in paths if self._may_be_directory(path)]
         return paths
+
+    def _may_enter(self, path: str) -> bool:
+        return os.access(self.full(path), os.X_OK)
+
+    def _may_be_directory(self, path: str) -> bool:
+        status = self._examine(path, os.stat)
+        return stat.S_ISDIR(status.st_mode) if status else path in self.unexamined
 
     def _match(
         self, directory: str, pattern: str, options: Container[str]

@@ -15,6 +15,7 @@ from fnmatch import fnmatchcase
 from typing import Iterator, NamedTuple, Sequence
 
 from node.disk import discard
+from node.files.changes import Changes
 from node.files.contents import (
     SMALL_OUTPUT_BYTES,
     ContentStore,
@@ -32,7 +33,6 @@ from node.files.manifest import (
 )
 from node.files.report import listed
 from node.files.tree import set_mode
-from node.files.workspace import Changes
 from records.record import File
 
 EVERYTHING = ["*"]  # the patterns of a task that has no --results
@@ -64,6 +64,7 @@ class Capture:
         notes = [*notes, *_omissions(changes, patterns)]
         if not (entries or notes or changes.problems):
             return Result()
+        entries += _directories_above(entries, changes)
         sizes = {entry.path: entry.size for entry in entries}
         large = {path: self._store_large(path) for path in sorted(choose_large(sizes))}
         files = [
@@ -143,6 +144,16 @@ class Capture:
             if os.path.realpath(self._contents.path(digest)) != os.path.realpath(kept):
                 discard(kept)  # The store had these bytes already, or has failed.
         return digest
+
+
+def _directories_above(entries: Sequence[Entry], changes: Changes) -> list[Entry]:
+    """Return the entries of directories that would get a wrong mode without one."""
+    known = {e.path: e for e in changes.entries if e.kind is Kind.DIRECTORY}
+    known.update(changes.closed)
+    present = (entry.path for entry in entries if entry.kind is not Kind.REMOVED)
+    above = {parent for path in present for parent in parents(path)}
+    missing = above.difference(entry.path for entry in entries)
+    return [known[path] for path in sorted(missing) if path in known]
 
 
 def _matches(path: str, patterns: Sequence[str]) -> bool:

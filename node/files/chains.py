@@ -33,6 +33,7 @@ class Link(NamedTuple):
     # If one of the two tasks was added in a subdirectory of the other: its path.
     earlier_within: str
     later_within: str
+    is_borrowed: bool  # its worker was not one of the user's machines
 
 
 class ChainQueue(NamedTuple):

@@ -8,6 +8,10 @@ the leftover of a task that failed                replaced
 an input or an earlier delivery, and the task     replaced
   succeeded with everything that it named
 anything else                                     replaced; kept as NAME.~1~
+
+The task saw a directory where home has a link, so a program may have entered it that
+would have passed the link by. Behind a link, an input therefore counts as one only if
+the line names it, and it stays if nothing suggests that the line follows the link.
 """
 
 from __future__ import annotations
@@ -17,7 +21,9 @@ from typing import NamedTuple, Sequence
 
 from node.files.journal import Delivered, Provenance
 from node.files.layout import is_cache
-from node.files.manifest import Entry, Kind
+from node.files.manifest import Entry, Kind, Reach
+
+USUAL_UMASK = 0o002  # assumed for a caller whose own is unknown
 
 
 class Origin(NamedTuple):
@@ -32,6 +38,8 @@ class Origin(NamedTuple):
     succeeded: bool
     had_everything: bool  # nothing that its command names was withheld
     mirror: bool
+    umask: int = USUAL_UMASK  # the caller's
+    is_borrowed: bool = False  # the worker is not one of the user's machines
 
 
 class Occupant(NamedTuple):
@@ -40,6 +48,7 @@ class Occupant(NamedTuple):
     version: str  # empty if it is certain to match none that we know
     is_recent: bool  # its status has changed since the task was added
     delivered: Delivered | None  # the journal's row, if the version is still that
+    is_behind_link: bool = False
 
 
 class Action(Enum):
@@ -52,6 +61,12 @@ class Action(Enum):
     YIELD_TO_USER = "{path} changed while the task ran; the result is in {other}"
     YIELD_TO_TASK = "{path} was written by another task; this result is in {other}"
     YIELD = "{path} cannot be replaced; the result is in {other}"
+    YIELD_AT_LINK = (
+        "{path} lies behind a link, and the line does not name it; "
+        "the result is in {other}"
+    )
+    YIELD_IN_USE = "{path} is a database that is in use; the result is in {other}"
+    CONFINE = "a borrowed node may not write to {path}; the result is in {other}"
     KEEP_BOTH = "{path} exists; the result is in {other}"
 
 
@@ -60,6 +75,8 @@ def decide(
 ) -> Action:
     """Choose an action. `is_trusted`: the task succeeded, and its result is whole."""
     is_equal = occupant.version == entry.version
+    if occupant.is_behind_link and entry.reach is Reach.UNLIKELY:
+        return Action.REFRESH if is_equal else Action.YIELD_AT_LINK
     is_empty = entry.kind is Kind.LINK or entry.size == 0
     # Equal contents alone prove nothing: two equal appends are two changes.
     if is_equal and (entry.base == entry.version or is_empty):
@@ -74,7 +91,8 @@ def decide(
     provenance = occupant.delivered.provenance if occupant.delivered else None
     if provenance is Provenance.LEFTOVER:
         return Action.REPLACE
-    was_input = bool(entry.base) and occupant.version == entry.base
+    is_reached = entry.reach is Reach.NAMED or not occupant.is_behind_link
+    was_input = bool(entry.base) and occupant.version == entry.base and is_reached
     if is_trusted and (was_input or provenance is Provenance.RESULT):
         return Action.REPLACE
     return Action.BACK_UP

@@ -141,6 +141,10 @@ class ContentStore:
         """Return where a content is, or would be. Does not block."""
         return f"{self.folder}/{digest}"
 
+    def scratch_path(self) -> str:
+        """Return a new path for a temporary file, which `open` would remove."""
+        return self.path("part-" + os.urandom(8).hex())
+
     # --- storing ----------------------------------------------------------------------
 
     def keep(self, pieces: Iterable[bytes], size: int) -> str:
@@ -205,7 +209,7 @@ class ContentStore:
         with self._lock:
             if self._available() < size + leave_free:
                 raise no_space()
-            part = Part(self.path("part-" + os.urandom(8).hex()), size)
+            part = Part(self.scratch_path(), size)
             self._parts.add(part)
         try:
             yield part

@@ -216,7 +216,7 @@ class Deliveries:
 def _destination(request: Request) -> str:
     """Return the destination without links. A home is never created again."""
     if not request.overwrite:
-        make_directories(request.directory)
+        make_directories(request.directory, 0o755 & ~request.origin.umask)
     try:
         os.stat(request.directory + "/.")
     except (FileNotFoundError, NotADirectoryError):

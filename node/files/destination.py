@@ -6,14 +6,20 @@ import os
 import stat
 import threading
 from contextlib import contextmanager, suppress
-from itertools import count
 from typing import Iterator
 
+from node.files import databases
 from node.files.contents import digest_of_all, pieces_of
 from node.files.journal import Journal
-from node.files.manifest import DIRECTORY_VERSION, Entry, Kind, link_version
+from node.files.manifest import (
+    DIRECTORY_VERSION,
+    Entry,
+    Kind,
+    is_link_version,
+    link_version,
+)
 from node.files.protected import Protected
-from node.files.tree import set_mode, status_of
+from node.files.tree import PART_PREFIX, status_of
 
 
 class Home:
@@ -45,9 +51,21 @@ def version_at(path: str, status: os.stat_result) -> str:
             return DIRECTORY_VERSION
         if stat.S_ISLNK(status.st_mode):
             return link_version(os.readlink(path))
+        if stat.S_ISREG(status.st_mode) and databases.has_log(path):
+            scratch = f"{os.path.dirname(path)}/{PART_PREFIX}{status.st_ino}"
+            with databases.whole_copy(path, scratch) as copy:
+                return digest_of_all(pieces_of(copy))
         if stat.S_ISREG(status.st_mode):
             return digest_of_all(pieces_of(path))
     return ""
+
+
+def version_as_sent(path: str, status: os.stat_result, base: str) -> str:
+    """Return the version to compare with a `base`, which may be a link's target's."""
+    if stat.S_ISLNK(status.st_mode) and base and not is_link_version(base):
+        with suppress(OSError):
+            return version_at(os.path.realpath(path), os.stat(path))
+    return version_at(path, status)
 
 
 def has_entry(path: str, entry: Entry) -> bool:
@@ -56,15 +74,6 @@ def has_entry(path: str, entry: Entry) -> bool:
     if status is None or (entry.kind is Kind.FILE and status.st_size != entry.size):
         return False
     return version_at(path, status) == entry.version
-
-
-def numbered_paths(path: str) -> Iterator[str]:
-    """Yield a path, then PATH.1, PATH.2 and so on for as long as they exist."""
-    yield path
-    for number in count(1):
-        if not os.path.lexists(f"{path}.{number}"):
-            return
-        yield f"{path}.{number}"
 
 
 def rename_to_free_name(source: str, destination: str) -> None:
@@ -77,8 +86,3 @@ def rename_to_free_name(source: str, destination: str) -> None:
         os.rename(source, destination)
     else:
         os.unlink(source)
-
-
-def set_directory_mode(path: str, mode: int) -> None:
-    """Set a directory's mode, but keep the set-group-id bit that it inherited."""
-    set_mode(path, mode | os.stat(path).st_mode & stat.S_ISGID)

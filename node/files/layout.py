@@ -9,7 +9,8 @@ from __future__ import annotations
 from fnmatch import fnmatchcase
 from typing import Iterable, NamedTuple, Sequence
 
-from node.files.manifest import BadManifest, Entry, Kind, Manifest, parents
+from node.files.confinement import resolves_inside
+from node.files.manifest import BadManifest, Entry, Kind, Manifest, Reach, parents
 from node.files.report import listed
 
 GLOB_CHARS = frozenset("*?[")
@@ -32,6 +33,7 @@ class EarlierResult(NamedTuple):
     # If one of the two tasks was added in a subdirectory of the other: its path.
     earlier_within: str = ""
     later_within: str = ""
+    is_confined: bool = False  # its links may not lead out of the workspace
 
 
 NO_MANIFEST = Manifest(b"", {})
@@ -86,10 +88,38 @@ class Layout:
                     ):
                         conflicts.append(path)
                     written[path] = entry.version
-                self._put(entry, manifest)
+                self._put(self._as_input(entry), manifest)
+        self._confine([result.manifest for result in results if result.is_confined])
         if conflicts:
             paths = listed(sorted(set(conflicts)))
             self.notes.append(f"several earlier tasks wrote {paths}: it got the last")
+
+    def _as_input(self, result: Entry) -> Entry:
+        """Give an earlier result what this task knows about the links at home."""
+        own = self.items.get(result.path)
+        if own is None:
+            return result._replace(stands_in=False, reach=Reach.POSSIBLE)
+        stands_in = own.entry.stands_in and not result.is_recreated
+        return result._replace(stands_in=stands_in, reach=own.entry.reach)
+
+    def _confine(self, manifests: Sequence[Manifest]) -> None:
+        """Take out those links of these results that lead out of the workspace."""
+
+        def target_of(path: str) -> str:
+            return self.items[path].entry.target if path in self.items else ""
+
+        links = {
+            path
+            for manifest in manifests
+            for path, entry in manifest.entries.items()
+            if entry.target and entry.target == target_of(path)
+        }
+        refused = sorted(path for path in links if not resolves_inside(path, target_of))
+        for path in refused:
+            del self.items[path]
+        if refused:
+            why = "a borrowed node's links may not lead out of the directory"
+            self.notes.append(f"it did not get {listed(refused)}: {why}")
 
     def _relocated(self, result: EarlierResult) -> EarlierResult:
         """Give a result the paths that it has at home, seen from the later task.

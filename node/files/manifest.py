@@ -30,6 +30,7 @@ NUMBER_MAX = 2**63 - 1  # sizes and times are signed 64-bit numbers in the kerne
 LARGE_BYTES = 256 << 10  # from this size on, a file is worth a transfer of its own
 LARGE_FILES_MAX = 200  # for each task or result: its record lists every one of them
 NOT_INLINE = -1
+UNKNOWN_MODE = -1
 DIGEST = re.compile("[0-9a-f]{64}")
 
 Source = Union[bytes, str]  # a content's bytes, or the path of the file that has them
@@ -48,6 +49,14 @@ class Kind(Enum):
     REMOVED = "r"
 
 
+class Reach(str, Enum):
+    """Whether a local command would have followed the link that leads to an input."""
+
+    NAMED = "named"  # The line names the input, or a directory beyond the link.
+    POSSIBLE = "possible"  # Code or a program's own rules decide; or there is no link.
+    UNLIKELY = "unlikely"  # The link is merely in a directory that the line names.
+
+
 class Entry(NamedTuple):
     """One path of a manifest."""
 
@@ -59,9 +68,15 @@ class Entry(NamedTuple):
     digest: str = ""
     offset: int = NOT_INLINE  # of a file's bytes within the manifest
     target: str = ""  # of a link
-    # The last two are for results only.
+    # The next four are for results only.
     base: str = ""  # the version that the task was given at this path, if any
     is_fresh: bool = False  # the time is that of writing, not one that the task chose
+    base_mode: int = UNKNOWN_MODE  # the mode that the task was given
+    is_recreated: bool = False  # the task put a new one in the place of its input
+    stands_in: bool = False  # for a link; see stand_ins.py
+    reach: Reach = Reach.POSSIBLE
+    audience: str = ""  # for which the mode is safe; see permissions.py
+    public: int = 0  # the rights that everyone has, if there is an audience
 
     @property
     def is_large(self) -> bool:
@@ -77,6 +92,9 @@ class Entry(NamedTuple):
 
 
 DIRECTORY_VERSION = "directory"
+# A row of the index has this many fields, then an object with any others that are set.
+FIXED_FIELDS = 10
+OPTIONAL = Entry._fields[FIXED_FIELDS:]
 
 
 def link_version(target: str) -> str:
@@ -190,7 +208,10 @@ def _row(entry: Entry) -> list[object]:
     path, target = _portable(entry.path), _portable(entry.target)
     numbers = [entry.mode, entry.time_ns, entry.size, entry.offset]
     kind = entry.kind.value
-    return [path, kind, *numbers, entry.digest, target, entry.base, entry.is_fresh]
+    row = [path, kind, *numbers, entry.digest, target, entry.base, entry.is_fresh]
+    values = ((name, getattr(entry, name)) for name in OPTIONAL)
+    given = {name: it for name, it in values if it != Entry._field_defaults[name]}
+    return [*row, given] if given else row
 
 
 def _portable(name: str) -> str:
@@ -261,9 +282,8 @@ def check_path(path: str) -> str:
 
 
 def _entry(row: object, inline_end: int) -> Entry:
-    path, kind, mode, time_ns, size, offset, digest, target, base, fresh = _list(row)
-    if not isinstance(fresh, bool):
-        raise ValueError("a flag is neither true nor false")
+    fixed, optional = _list(row)[:FIXED_FIELDS], _list(row)[FIXED_FIELDS:]
+    path, kind, mode, time_ns, size, offset, digest, target, base, fresh = fixed
     entry = Entry(
         path=check_path(_name(path)),
         kind=Kind(_text(kind)),
@@ -274,8 +294,10 @@ def _entry(row: object, inline_end: int) -> Entry:
         offset=_number(offset, NOT_INLINE, inline_end),
         target=_name(target),
         base=_text(base),
-        is_fresh=fresh,
+        is_fresh=_flag(fresh),
     )
+    if optional:
+        entry = _with_optional(entry, optional[0])
     if entry.kind is not Kind.FILE:
         if entry.size or entry.digest or entry.offset != NOT_INLINE:
             raise ValueError(f"{entry.path!r} has bytes but is not a file")
@@ -286,6 +308,26 @@ def _entry(row: object, inline_end: int) -> Entry:
     if (entry.kind is Kind.LINK) != bool(entry.target):
         raise ValueError(f"{entry.path!r} has a wrong link target")
     return entry
+
+
+def _with_optional(entry: Entry, given: object) -> Entry:
+    if not isinstance(given, dict):
+        raise ValueError("an object was expected")
+    values = {**Entry._field_defaults, **given}
+    return entry._replace(
+        base_mode=_number(values["base_mode"], UNKNOWN_MODE, 0o777),
+        is_recreated=_flag(values["is_recreated"]),
+        stands_in=_flag(values["stands_in"]),
+        reach=Reach(_text(values["reach"])),
+        audience=_text(values["audience"]),
+        public=_number(values["public"], 0, 0o7),
+    )
+
+
+def _flag(value: object) -> bool:
+    if not isinstance(value, bool):
+        raise ValueError("a flag is neither true nor false")
+    return value
 
 
 def _list(value: object) -> list[object]:

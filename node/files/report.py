@@ -8,6 +8,7 @@ DELIVERED = "home"  # the results are where they belong, and there is nothing to
 REMOVAL = "the task removed "  # begins the last note, which a call prints only once
 SEPARATOR = "; "
 LISTED_MAX = 3  # names in one note
+PATH_CHARS = 120
 NOTES_CHARS = 330  # a record keeps 500 characters, and the removal comes last
 
 
@@ -15,6 +16,12 @@ def listed(names: Sequence[str]) -> str:
     """Return the first few names, and how many more there are."""
     more = len(names) - LISTED_MAX
     return ", ".join(names[:LISTED_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def abridged(path: str) -> str:
+    """Return a path without its middle if it would crowd the rest out of a note."""
+    half = PATH_CHARS // 2
+    return path if len(path) <= PATH_CHARS else f"{path[:half]}...{path[-half:]}"
 
 
 def join_notes(notes: Sequence[str]) -> str:

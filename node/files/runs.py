@@ -48,6 +48,7 @@ class Slot:
     def retire(self) -> None:
         """Remove it, once its thread has finished what it is doing."""
         self._files.forget(self)
+        self.thread.do(self.workspace.release)
         self.thread.do(partial(self._files.copies.remove, self.name))
         self.thread.close(0)
 
@@ -68,6 +69,7 @@ class RunFiles:
         self.copies = Copies(directory, notes, contents)
         self.copier = loop.thread()  # for all seven-field tasks: they share a directory
         self.is_closed = False
+        self.is_borrowed = False  # A pilot need not guard itself against its like.
         # Whether another task may follow this one. The role knows better than this.
         self.expects_more: Callable[[Record], bool] = lambda record: bool(record.label)
         self._slots: set[Slot] = set()
@@ -293,6 +295,7 @@ class PrivateRun:
                 link.newer_until_ns,
                 link.earlier_within,
                 link.later_within,
+                link.is_borrowed and not files.is_borrowed,
             )
             for manifest, link in zip(manifests, links)
         ]
@@ -339,6 +342,7 @@ class PrivateRun:
                     result = capture.store(changes, patterns, self._notes)
                 is_reusable = keep and workspace.tidy(changes)
         finally:
+            workspace.release()
             # A large one is removed by `retire`, so that the task's end need not wait.
             if not is_reusable and not workspace.is_slow_to_remove:
                 files.copies.remove(slot.name)

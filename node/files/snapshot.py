@@ -19,8 +19,17 @@ import errno
 import os
 import stat
 from hashlib import sha256
-from typing import Container, Iterable, Iterator, Mapping, NamedTuple, Sequence
+from typing import (
+    Callable,
+    Container,
+    Iterable,
+    Iterator,
+    Mapping,
+    NamedTuple,
+    Sequence,
+)
 
+from node.files import databases
 from node.files.contents import ContentStore
 from node.files.legacy import load_manifest
 from node.files.manifest import (
@@ -30,10 +39,12 @@ from node.files.manifest import (
     Entry,
     Kind,
     ManifestWriter,
+    Reach,
     check_path,
     choose_large,
     parents,
 )
+from node.files.permissions import with_audience
 from node.files.tree import CHANGED, PART_PREFIX, unchanging_pieces
 from records.record import File, Layer, Needs
 
@@ -87,7 +98,7 @@ def store_whole_files(
 
     def pieces(path: str, name: str, mode: int) -> Iterator[bytes]:
         size = 0
-        for piece in _read(path, name):
+        for piece in _read(contents, path, name):
             size += len(piece)
             yield piece
         stored.append(File(name, "", size, mode))
@@ -125,7 +136,8 @@ class Snapshot:
     """The inputs of one call, read from the directory `top`.
 
     Links stay links, unless they are in `follow` or lead to other listed paths. A path
-    in `optional` that cannot be read is left out and noted in `skipped`.
+    in `optional` that cannot be read is left out and noted in `skipped`. `reach`
+    tells whether the command would follow the links on the way to a path.
     """
 
     def __init__(
@@ -134,12 +146,13 @@ class Snapshot:
         top: str,
         follow: Container[str] = (),
         optional: Container[str] = (),
+        reach: Callable[[str], Reach] = lambda path: Reach.POSSIBLE,
     ) -> None:
         self.versions: dict[str, str] = {}  # of every file and link that was read
         self.skipped: dict[str, str] = {}  # path -> why
         self.stored: list[str] = []  # digests, to be released if the add fails
         self._contents, self._top = contents, top
-        self._follow, self._optional = follow, optional
+        self._follow, self._optional, self._reach = follow, optional, reach
         self._entries: dict[str, Entry] = {}
         self._large: dict[str, File] = {}
         self._parents: set[str] = set()
@@ -238,9 +251,16 @@ class Snapshot:
 
     def _describe(self, path: str) -> Entry:
         full = os.path.join(self._top, check_path(path))
+        status = os.lstat(full)
         is_followed = path in self._parents or path in self._follow
-        status = os.stat(full, follow_symlinks=is_followed)
+        stands_in = is_followed and stat.S_ISLNK(status.st_mode)
+        if stands_in:
+            full = os.path.realpath(full)
+            status = os.stat(full)
         entry = Entry(path, Kind.FILE, status.st_mode & 0o777, status.st_mtime_ns)
+        entry = entry._replace(stands_in=stands_in, reach=self._reach(path))
+        if not stat.S_ISLNK(status.st_mode):
+            entry = with_audience(entry, full, status)
         if stat.S_ISDIR(status.st_mode):
             return entry._replace(kind=Kind.DIRECTORY)
         if path in self._parents:
@@ -249,7 +269,7 @@ class Snapshot:
             return entry._replace(kind=Kind.LINK, target=os.readlink(full))
         if not stat.S_ISREG(status.st_mode):
             raise OSError(errno.EINVAL, "it is not a regular file")
-        return entry._replace(size=status.st_size)
+        return entry._replace(size=status.st_size + databases.log_size(full))
 
     def _skip(self, path: str, error: Exception) -> None:
         refusal = _input_error(path, error)
@@ -348,9 +368,9 @@ class Snapshot:
     def _inline(self, writer: ManifestWriter, entry: Entry) -> Iterator[bytes]:
         full = os.path.join(self._top, entry.path)
         if entry.size >= LARGE_BYTES:
-            return writer.inline(entry, _read(full, entry.path))
+            return writer.inline(entry, _read(self._contents, full, entry.path))
         try:
-            return writer.inline(entry, _read_small(full, entry.path))
+            return writer.inline(entry, _read_small(self._contents, full, entry.path))
         except InputError as error:
             self._skip(entry.path, error)
             return iter(())
@@ -362,22 +382,27 @@ def _combine(common: Inputs, own: Inputs) -> Inputs:
     return Inputs(files, common.layers + own.layers, both)
 
 
-def _read(path: str, name: str) -> Iterator[bytes]:
+def _read(contents: ContentStore, path: str, name: str) -> Iterator[bytes]:
     """Yield a user's file. Its errors must not be taken for the store's."""
     try:
-        yield from unchanging_pieces(path)
+        real = os.path.realpath(path) if os.path.islink(path) else path
+        if databases.has_log(real):
+            with databases.whole_copy(real, contents.scratch_path()) as copy:
+                yield from unchanging_pieces(copy)
+        else:
+            yield from unchanging_pieces(path)
     except OSError as error:
         raise _input_error(name, error) from None
 
 
-def _read_small(path: str, name: str) -> list[bytes]:
+def _read_small(contents: ContentStore, path: str, name: str) -> list[bytes]:
     for _ in range(READ_ATTEMPTS - 1):
         try:
-            return list(_read(path, name))
+            return list(_read(contents, path, name))
         except InputError as error:
             if error.strerror != CHANGED:
                 raise
-    return list(_read(path, name))
+    return list(_read(contents, path, name))
 
 
 def _input_error(name: str, error: Exception) -> InputError:

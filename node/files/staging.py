@@ -13,7 +13,7 @@ from typing import BinaryIO, Callable, Generator, Iterable
 
 from node.disk import discard, sync
 from node.files.manifest import BadManifest, Entry, Kind, Manifest
-from node.files.tree import PART_PREFIX, write_all
+from node.files.tree import PART_PREFIX, create_private, write_all
 
 SYNC_EACH_MAX = 8  # for more files, one sync of the whole file system is quicker
 
@@ -93,10 +93,10 @@ class Staging:
 
 def _create(path: str) -> BinaryIO:
     try:
-        return open(path, "xb", 0)
+        return create_private(path)
     except FileExistsError:  # left by a crash, and perhaps linked to its final name
         os.unlink(path)
-        return open(path, "xb", 0)
+        return create_private(path)
 
 
 def _inline(manifest: Manifest, entry: Entry) -> Pieces:

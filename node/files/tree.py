@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from typing import Iterator, NamedTuple
+from typing import BinaryIO, Generator, NamedTuple
 
 from node.files.contents import PIECE_BYTES
 
@@ -52,7 +52,7 @@ def has_size_and_time(path: str, size: int, time_ns: int) -> bool:
     return stat.S_ISREG(status.st_mode) and status.st_size == size and has_time
 
 
-def unchanging_pieces(path: str) -> Iterator[bytes]:
+def unchanging_pieces(path: str) -> Generator[bytes, None, None]:
     """Yield the bytes of a regular file. Raises OSError if it changes meanwhile."""
     fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)  # a FIFO must not block us
     try:
@@ -71,6 +71,11 @@ def unchanging_pieces(path: str) -> Iterator[bytes]:
             raise OSError(errno.EAGAIN, CHANGED)
     finally:
         os.close(fd)
+
+
+def create_private(path: str) -> BinaryIO:
+    """Create a file that only we can read, whatever its directory's default ACL."""
+    return open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb", 0)
 
 
 def write_all(fd: int, data: bytes) -> None:

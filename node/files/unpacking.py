@@ -16,7 +16,7 @@ import os
 import stat
 from contextlib import suppress
 from functools import partial
-from itertools import chain, count
+from itertools import chain
 from typing import IO, TYPE_CHECKING, Iterable, cast
 
 from node.disk import discard
@@ -25,6 +25,7 @@ from node.files.contents import PIECE_BYTES
 from node.files.manifest import check_path
 from node.files.packing import BLOCK_BYTES
 from node.files.protected import Protected
+from node.files.spelling import BACKUP, numbered
 from node.files.tree import (
     PART_PREFIX,
     has_size_and_time,
@@ -171,7 +172,7 @@ class Unpacker:
             set_mode(beside, mode)
             set_time(beside, time_ns)
             if back_up:
-                names = (f"{full}.~{number}~" for number in count(1))
+                names = numbered(full, BACKUP)
                 backup = next(name for name in names if not os.path.lexists(name))
                 try:
                     os.link(

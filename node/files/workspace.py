@@ -1,14 +1,9 @@
-"""A workspace on disk: building it from a layout, and finding what a task changed.
+"""A workspace on disk: building it from a layout, and clearing it after a run.
 
 One workspace can serve several runs, one after the other. Files that a run left
 untouched stay for the next, so a large input that many tasks share is copied once for
 each slot rather than for each run. They are real copies (or reflinks), never hard
 links: whatever a task writes, it affects no other task.
-
-A file counts as untouched if its signature is the same, which includes the time of its
-last status change. No program can set that time. It proves nothing, however, if the
-file system's clock has not ticked between our writing the file and the task's start,
-or if the file system has coarse times. Such files are compared by content.
 
 Everything here may block, so it runs in a thread.
 """
@@ -18,20 +13,20 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-import stat
 import time
 from contextlib import suppress
 from functools import partial
-from typing import Callable, Iterable, Iterator, NamedTuple
+from typing import Callable, Iterable
 
-from node.errors import words
-from node.files.contents import ContentStore, digest_of_all, pieces_of
+from node.files import permissions
+from node.files.changes import Changes, Comparison, Placed, Start
+from node.files.contents import ContentStore
 from node.files.layout import Item, Layout
-from node.files.manifest import Entry, Kind, check_path, local_times
+from node.files.manifest import Entry, Kind, local_times
+from node.files.stand_ins import StandIns
 from node.files.tree import (
     COARSE_NS,
     COARSEST_NS,
-    Signature,
     remove_tree,
     set_mode,
     set_time,
@@ -48,23 +43,6 @@ TICK_S = 0.002  # between two looks at whether the kernel's clock has ticked
 TICK_LOOKS = 6  # it ticks at least every 10 ms
 WORTH_WAITING_BYTES = 2 << 20  # hashing this much takes longer than a tick
 SLOW_BYTES, SLOW_PATHS = 32 << 20, 5000  # from here on, a removal is noticeable
-KINDS = {stat.S_IFREG: Kind.FILE, stat.S_IFDIR: Kind.DIRECTORY, stat.S_IFLNK: Kind.LINK}
-
-
-class Placed(NamedTuple):
-    """An entry that is in the workspace, and how it looked before the run."""
-
-    entry: Entry
-    signature: Signature
-
-
-class Changes(NamedTuple):
-    """What a run did to its workspace. Files have no digest yet."""
-
-    entries: list[Entry]
-    special: list[str]  # paths of sockets, FIFOs and devices
-    problems: list[str]  # what could not be examined
-    present: dict[str, os.stat_result]  # every path in the workspace
 
 
 class Workspace:
@@ -76,6 +54,8 @@ class Workspace:
         self._placed: dict[str, Placed] = {}
         self._started_ns = 0  # by the file system's clock; 0: not created yet
         self._mode = 0
+        self._has_modes = True
+        self._stand_ins = StandIns(path)
         self._paths_found = 0  # after the last run
 
     @property
@@ -111,7 +91,8 @@ class Workspace:
         except OSError:  # Someone has meddled with it since the last run.
             self.remove()
         if not self._started_ns:
-            os.mkdir(self.path)
+            os.mkdir(self.path, 0o700)
+            self._has_modes = permissions.make_private(self.path)
             self._mode = os.stat(self.path).st_mode
         new = [item for path, item in layout.items.items() if path not in self._placed]
         # Links come last, so that nothing can be written through one.
@@ -122,6 +103,7 @@ class Workspace:
         directories = [entry for entry in entries if entry.kind is Kind.DIRECTORY]
         others = [item.entry for item in new if item.entry.kind is not Kind.DIRECTORY]
         self._set_attributes([*others, *sorted(directories, reverse=True)])
+        self._stand_ins.hold(entries)
         self._start_clock(sum(entry.size for entry in others))
 
     def _remove_unwanted(self, layout: Layout) -> None:
@@ -186,92 +168,11 @@ class Workspace:
 
     def changes(self) -> Changes:
         """Compare the directory with what was built. The task must be gone."""
-        changes = Changes([], [], [], {})
-        changes.present.update(self._scan(changes.problems))
-        self._paths_found, ended_ns = len(changes.present), 0
-        for path, status in sorted(changes.present.items()):
-            if stat.S_IFMT(status.st_mode) not in KINDS:
-                changes.special.append(path)
-                continue
-            try:
-                entry = self._change(path, status)
-            except OSError as error:
-                changes.problems.append(f"{path}: {words(error)}")
-                continue
-            if entry is None:
-                continue
-            ended_ns = ended_ns or self._now_ns()
-            slack = 0 if ended_ns % COARSE_NS else COARSEST_NS
-            is_fresh = self._started_ns - slack <= entry.time_ns <= ended_ns + slack
-            changes.entries.append(entry._replace(is_fresh=is_fresh))
-        for path in sorted(self._placed.keys() - changes.present.keys()):
-            base = self._placed[path].entry.version
-            changes.entries.append(Entry(path, Kind.REMOVED, base=base))
+        self.release()
+        start = Start(self._placed, self._started_ns, self._has_modes, self._stand_ins)
+        changes = Comparison(self.path, start, self._now_ns).changes()
+        self._paths_found = len(changes.present)
         return changes
-
-    def _scan(self, problems: list[str]) -> Iterator[tuple[str, os.stat_result]]:
-        """Yield every path in the workspace, and make it readable for us."""
-        top = status_of(self.path)
-        if top is None or not stat.S_ISDIR(top.st_mode):
-            return  # The task removed it.
-        pending = [("", top)]
-        while pending:
-            prefix, status = pending.pop()
-            directory = self._full(prefix)
-            if status.st_mode & 0o700 != 0o700:
-                set_mode(directory, status.st_mode & 0o777 | 0o700)
-            try:
-                for name in os.listdir(directory):
-                    status = os.lstat(directory + name)
-                    yield check_path(prefix + name), status
-                    if stat.S_ISDIR(status.st_mode):
-                        pending.append((f"{prefix}{name}/", status))
-            except (OSError, ValueError) as error:
-                problems.append(f"{prefix:.100}: {words(error)}")
-
-    def _change(self, path: str, status: os.stat_result) -> Entry | None:
-        """Describe a path if it differs from what was placed there."""
-        placed = self._placed.get(path)
-        if placed is not None and self._is_untouched(placed, status):
-            return None
-        mode, base = status.st_mode & 0o777, ""
-        if placed is not None:
-            base = placed.entry.version
-            if status.st_mode == placed.signature.mode:
-                mode = placed.entry.mode  # This disk may be unable to store modes.
-        kind = KINDS[stat.S_IFMT(status.st_mode)]
-        entry = Entry(path, kind, mode, status.st_mtime_ns, base=base)
-        if kind is Kind.DIRECTORY:
-            return entry
-        if kind is Kind.LINK:
-            return entry._replace(target=self._link_target(path))
-        if not status.st_mode & 0o400:
-            set_mode(self._full(path), 0o600)
-        return entry._replace(size=status.st_size)
-
-    def _link_target(self, path: str) -> str:
-        """Return a link's target. One made from $PWD must outlive the workspace."""
-        target = os.readlink(self._full(path))
-        for top in (self.path, os.path.realpath(self.path)):
-            if (target + "/").startswith(top + "/"):
-                return os.path.relpath(target, os.path.dirname(f"{top}/{path}"))
-        return target
-
-    def _is_untouched(self, placed: Placed, status: os.stat_result) -> bool:
-        before, now = placed.signature, signature(status)
-        full = self._full(placed.entry.path)
-        if now.mode != before.mode:
-            return False
-        if placed.entry.kind is Kind.DIRECTORY:
-            return True
-        if placed.entry.kind is Kind.LINK:
-            return os.readlink(full) == placed.entry.target
-        if (now.size, now.modified_ns) != (before.size, before.modified_ns):
-            return False
-        is_proof = now.changed_ns < self._started_ns and now.changed_ns % COARSE_NS != 0
-        if now == before and is_proof:
-            return True
-        return digest_of_all(pieces_of(full)) == placed.entry.digest
 
     def tidy(self, changes: Changes) -> bool:
         """Remove all that the run changed. Return whether the rest can be reused."""
@@ -300,8 +201,13 @@ class Workspace:
                 remove_tree(self._full(path))
         return True
 
+    def release(self) -> None:
+        """Close what is held open for a run."""
+        self._stand_ins.release()
+
     def remove(self) -> None:
         """Remove the directory, with all that is in it."""
+        self.release()
         self._placed, self._started_ns = {}, 0
         with suppress(FileNotFoundError):
             remove_tree(self.path)

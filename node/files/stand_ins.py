@@ -1,0 +1,55 @@
+"""Stand-ins: the files and directories that take the place of links in a workspace.
+
+A link that leads out of the caller's directory is sent as a copy of its target. If the
+task changes that copy, a local command would have gone through the link. If it removes
+the copy or puts something else there, a local command would have done that to the link.
+
+Inode numbers tell the two apart, but many file systems reuse a number at once. So each
+stand-in is held open during the run, which keeps its number taken.
+
+Everything here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Iterable
+
+from node.files.manifest import Entry, Kind, Reach, parents
+
+HELD_MAX = 64  # descriptors for each workspace
+
+
+class StandIns:
+    """Those of the workspace at `top`."""
+
+    def __init__(self, top: str) -> None:
+        self.are_present = False
+        self._top = top
+        self._held: list[int] = []
+        self._unheld: set[str] = set()
+
+    def hold(self, entries: Iterable[Entry]) -> None:
+        """Hold the stand-ins among the inputs of a run, the most important first."""
+        self.release()
+        wanted = [entry for entry in entries if entry.stands_in]
+        self.are_present = bool(wanted)
+        wanted.sort(key=lambda e: (e.kind is Kind.FILE, e.reach is not Reach.NAMED))
+        self._unheld = {entry.path for entry in wanted[HELD_MAX:]}
+        for entry in wanted[:HELD_MAX]:
+            try:
+                self._held.append(os.open(f"{self._top}/{entry.path}", os.O_PATH))
+            except OSError:  # The node has no descriptors left.
+                self._unheld.add(entry.path)
+
+    def release(self) -> None:
+        """Close what is held."""
+        while self._held:
+            os.close(self._held.pop())
+
+    def reach(self, entry: Entry) -> Reach:
+        """Return an input's reach, which is uncertain if its stand-in was not held."""
+        is_checked = self._unheld.isdisjoint((entry.path, *parents(entry.path)))
+        if entry.reach is Reach.NAMED and not is_checked:
+            return Reach.POSSIBLE
+        return entry.reach
