@@ -12,6 +12,7 @@ which are the verb and its arguments. The answer is a series of lines:
     O n, R n    n raw bytes follow, for stdout or stderr
     P text      the progress line, redrawn on stderr; an empty one clears it
     N text      a note to print if the user interrupts the call
+    B address   a page to open in the browser; only if leoronic__display is set
     I, F, V...  a question, which the client replies to (caller.py)
     X code      the exit code. An answer without it was cut short
 

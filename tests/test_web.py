@@ -5,12 +5,17 @@ import os
 import re
 import shutil
 import subprocess
+import threading
+from functools import partial
 from http.client import HTTPException
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from browser import Browser, request
 from figures import within
 from nodes import Cluster, Member, until
+
+from commands.web.access import new_ticket
 
 # Elements that stick out of the screen, and words that are spread over two lines.
 LAYOUT_FAULTS = r"""
@@ -251,6 +256,57 @@ def test_files_that_are_dropped_are_worked_on(three, browser):
     folder = three.nodes[0].top / "leoronic-page" / "dropped"
     until("here", lambda: (folder / "a b.up").exists() and (folder / "c.up").exists())
     assert (folder / "a b.up").read_text() == "A B.TXT"
+
+
+@pytest.fixture
+def picture(three, browser, address):
+    """A task with an image. Afterwards the browser returns to the page."""
+    first = three.nodes[0]
+    task = first.call("leoronic_add", GIF + " >one.gif").strip()
+    first.wait(task)
+    yield task
+    browser.open("?key=".join(address))
+
+
+@pytest.mark.parametrize("options", [(), ("--lan",)])
+def test_a_ticket_opens_the_page_and_its_links_carry_no_key_that_can_change_things(
+    three, browser, picture, options
+):
+    printed = three.nodes[0].call("leoronic_web", *options).strip()
+    port, key = re.fullmatch(r".*:(\d+)/\?key=(.*)", printed).groups()
+    url = "http://127.0.0.1:%s/" % port
+    browser.run("sessionStorage.clear()")
+    browser.open("%s?ticket=%s#task/%s/files" % (url, new_ticket(key), picture))
+    until("the image", lambda: browser.run("return document.images[0]?.naturalWidth"))
+    assert browser.run("return sessionStorage.getItem('key')") == key
+    assert browser.run("return location.search") == ""
+    assert (key in browser.run("return document.body.innerHTML")) == bool(options)
+
+
+def test_a_page_of_another_origin_can_embed_nothing(
+    browser, address, picture, tmp_path
+):
+    (tmp_path / "index.html").write_text("<p>another site")
+    handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
+    embed = """const [url, task] = arguments;
+    const load = (tag, values) => new Promise((done) => document.body.append(
+        Object.assign(document.createElement(tag), values,
+            { onload: () => done("loaded"), onerror: () => done("refused") })));
+    return Promise.all([
+        load("img", { src: `${url}api/image/${task}/one.gif` }),
+        load("link", { rel: "stylesheet", href: url + "page/page.css" }),
+        load("script", { src: url + "page/format.js" }),
+        fetch(url + "api/now", { mode: "no-cors" })
+            .then(() => "loaded", () => "refused"),
+    ]);"""
+    assert browser.run(embed, address[0], picture) == ["loaded"] * 4
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as site:
+        threading.Thread(target=site.serve_forever, daemon=True).start()
+        browser.open("http://127.0.0.1:%d/" % site.server_port)
+        site.shutdown()
+    assert browser.run(embed, address[0], picture) == ["refused"] * 4
+    browser.run("location = arguments[0]", address[0])
+    until("a link leads to the page", lambda: "3 nodes" in browser.text())
 
 
 def test_who_may_not_is_refused(three, address):

@@ -14,11 +14,11 @@ from commands.errors import Refused
 from node import command
 from node.settings import Settings
 
+# Every version of Prometheus accepts `bearer_token`; `authorization` needs 2.26.
 SCRAPE_CONFIG = """\
 scrape_configs:
   - job_name: leoronic
-    authorization:
-      credentials: "{token}"
+    bearer_token: "{token}"
     static_configs:
       - targets: ["{target}"]
 """
@@ -41,17 +41,49 @@ async def web(call: Call) -> None:
         await call.in_thread(_revoke_tokens, config.home)
         return
     address = call.core.executor.offer["address"]
-    url = await call.in_thread(_start_server, config, address, is_lan)
-    if not url:
+    addresses = await call.in_thread(_start_server, config, address, is_lan)
+    if not addresses:
         raise Refused("the page did not start. Is there space for temporary files?")
-    if "metrics" not in options:
-        call.line(url)
+    url, url_with_ticket = addresses
+    if "metrics" in options:
+        await _print_scrape_config(call, url.split("/")[2], is_lan)
         return
+    if await _is_logged(call):
+        call.err("the key is left out of the log. To see it, type the command again")
+        url = url.partition("?")[0]
+    # In two parts: the functions of earlier releases pass a whole line to the browser.
+    call.raw(url.encode())
+    call.line("")
+    if call.caller.can_ask and await call.caller.has_variable("leoronic__display"):
+        call.put("B", url_with_ticket)
+
+
+async def _print_scrape_config(call: Call, target: str, is_lan: bool) -> None:
+    config = call.role.config
     token = await call.in_thread(_lasting_token, token_path(config.home, is_lan))
-    target = url.split("/")[2]
     if not target.endswith(f":{port_of(config, is_lan)}"):
         call.err(f"port {port_of(config, is_lan)} is taken, so this target may change")
-    await call.print_all([SCRAPE_CONFIG.format(token=token, target=target)])
+    if await _is_logged(call):
+        call.err("the token is left out of the log. To see it, type the command again")
+    else:
+        await call.print_all([SCRAPE_CONFIG.format(token=token, target=target)])
+
+
+async def _is_logged(call: Call) -> bool:
+    """Say whether the launcher's marked lines call, and print into this node's log."""
+    if not call.caller.can_ask or os.isatty(1):
+        return False
+    pid = await call.caller.variable("BASHPID")
+    return await call.in_thread(_is_marked_lines_with_our_stdout, f"/proc/{pid}")
+
+
+def _is_marked_lines_with_our_stdout(process: str) -> bool:
+    try:
+        with open(f"{process}/cmdline", "rb") as file:
+            is_marked = file.read().endswith(b"\0--marked-lines\0")
+        return is_marked and os.path.samestat(os.stat(f"{process}/fd/1"), os.fstat(1))
+    except OSError:
+        return False
 
 
 def token_path(home: str, is_lan: bool) -> str:
@@ -72,8 +104,11 @@ def resume_metrics(config: Settings, address: str) -> None:
             _start_server(config, address, is_lan)
 
 
-def _start_server(config: Settings, address: str, is_lan: bool) -> str:
-    """Start a server unless one is running, and return its address. This may block."""
+def _start_server(config: Settings, address: str, is_lan: bool) -> list[str]:
+    """Start a server unless one is running. This may block.
+
+    Returns its address with the key and one with a ticket, or nothing if it failed.
+    """
     import subprocess
     import threading
 
@@ -90,7 +125,7 @@ def _start_server(config: Settings, address: str, is_lan: bool) -> str:
     threading.Thread(target=server.wait, daemon=True).start()  # It leaves no zombie.
     assert server.stdout is not None
     with server.stdout:
-        return server.stdout.readline().decode().strip()
+        return server.stdout.readline().decode().split()
 
 
 def _lasting_token(path: str) -> str:

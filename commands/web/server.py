@@ -13,33 +13,39 @@ import fcntl
 import io
 import json
 import os
-import re
 import shutil
+import socket
 import socketserver
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from importlib import import_module
-from typing import BinaryIO, Callable, Sequence, Tuple
+from typing import BinaryIO, Callable, Iterator, Sequence, Tuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from commands.web import metrics
-from commands.web.access import Access, Refused, Request
+from commands.web import body, metrics
+from commands.web.access import KEY_ROUTE, Access, Refused, Request, new_ticket
 from commands.web.launch import token_path
 from commands.web.results import ResultCache, image_type
+from commands.web.uploads import Uploads, job_directory
 
 # Calls a verb and returns its stdout. ValueError: it failed. OSError: the node is gone.
 ask: Callable[..., str] = import_module("python.leoronic").ask
 
 IDLE_S = 600.0  # An open page sends a request every second.
+LINGER_S = 5.0  # for a refused client to finish sending
 CHUNK_BYTES = 1 << 20
 JSON_BYTES_MAX = 16 << 20  # of a POST
 ALLOWED_VERBS = frozenset("retry del_task clean drain undrain pause resume".split())
-UPLOADS = "~/leoronic-page"  # dropped files and their results, in a directory per job
 PAGE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "page")
 PAGE_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
 JSON = "application/json"
 HEADERS = {
-    "Content-Security-Policy": "default-src 'self'; img-src 'self' data:",
+    "Cache-Control": "no-store",
+    "Content-Security-Policy": (
+        "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'"
+    ),
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "DENY",
@@ -59,6 +65,7 @@ class Server(ThreadingHTTPServer):
             lambda task: ask("view", "results_version", task),
             lambda task, directory: ask("get", task, directory),
         )
+        self.uploads = Uploads()
         self.asked_at = time.monotonic()
         address = "" if is_lan else "127.0.0.1"
         try:
@@ -77,6 +84,7 @@ class Server(ThreadingHTTPServer):
         is_wanted = not is_idle or os.path.exists(self._token_path)
         if not (is_wanted and os.path.exists(self._control_path)):
             self.results.close()
+            self.uploads.close()
             os._exit(0)
 
 
@@ -89,7 +97,6 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         """Answer a request of any method."""
-        self.server.asked_at = time.monotonic()
         try:
             self._send(200, *self._respond())
             return
@@ -104,42 +111,68 @@ class Handler(BaseHTTPRequestHandler):
         self.close_connection = True  # The request's body may be unread.
         with contextlib.suppress(OSError):  # The browser may have gone.
             self._send(status, *_text(text, "text/plain; charset=utf-8"))
+            self._linger()
 
     do_POST = do_PUT = do_GET
 
+    def handle_expect_100(self) -> bool:
+        """Do not invite the body yet: the request may be refused without it."""
+        return True
+
+    def send_response(self, code: int, message: str | None = None) -> None:
+        """Begin a response. The base class sends its own errors through this too."""
+        super().send_response(code, message)
+        for name, value in HEADERS.items():
+            self.send_header(name, value)
+        if self.server.access.is_lan:  # The page must then put the key into its links.
+            self.send_header("X-Leoronic-Lan", "yes")
+
+    def log_message(self, format: str, *args: object) -> None:
+        """Log nothing, because a request's address may contain the key."""
+
     def _respond(self) -> Response:
         url = urlsplit(self.path)
-        query = dict(parse_qsl(url.query))
+        parts = url.path.split("/")[1:]
         request = Request(
-            route=[unquote(part) for part in url.path.split("/")[1:]],
+            route=[unquote(part, errors="surrogateescape") for part in parts],
+            query=dict(parse_qsl(url.query)),
             is_change=self.command != "GET",
-            host=self.headers.get("Host", ""),
-            header_key=self.headers.get("X-Leoronic-Key", ""),
-            query_key=query.pop("key", ""),
-            bearer=self.headers.get("Authorization", "").rpartition(" ")[2],
-            ports=(self.client_address[1], self.server.server_port),
+            headers=self.headers,
+            client=self.client_address,
+            server=self.connection.getsockname(),
         )
         self.server.access.check(request)
+        self.server.asked_at = time.monotonic()
         if request.is_change:
             self._change(request.route)
             return _text("{}", JSON)
-        return self._show(request.route, query)
+        return self._show(request)
 
-    def _send(self, status: int, body: BinaryIO, media_type: str) -> None:
-        with body:
+    def _send(self, status: int, content: BinaryIO, media_type: str) -> None:
+        with content:
             self.send_response(status)
             self.send_header("Content-Type", media_type)
-            self.send_header("Content-Length", str(body.seek(0, os.SEEK_END)))
-            self.send_header("Cache-Control", "no-store")
-            for name, value in HEADERS.items():
-                self.send_header(name, value)
+            self.send_header("Content-Length", str(content.seek(0, os.SEEK_END)))
+            if self.close_connection:
+                self.send_header("Connection", "close")
             self.end_headers()
-            body.seek(0)
-            shutil.copyfileobj(body, self.wfile, CHUNK_BYTES)
+            content.seek(0)
+            shutil.copyfileobj(content, self.wfile, CHUNK_BYTES)
 
-    def _show(self, route: list[str], query: dict[str, str]) -> Response:
-        if route == [""] or route[0] == "page":
+    def _linger(self) -> None:
+        """Discard what still arrives; a reset would hide our answer from the client."""
+        self.connection.shutdown(socket.SHUT_WR)
+        self.connection.settimeout(LINGER_S)
+        deadline = time.monotonic() + LINGER_S
+        while time.monotonic() < deadline and self.connection.recv(CHUNK_BYTES):
+            pass
+
+    def _show(self, request: Request) -> Response:
+        route = request.route
+        if request.is_for_page:
             return _page_file("/".join(route[1:]) or "index.html")
+        if route == KEY_ROUTE:
+            return _text(json.dumps(self.server.access.key), JSON)
         if route == ["metrics"]:
             now = json.loads(ask("view", "now"))
             figures = metrics.render(now["counts"], now["nodes"])
@@ -154,39 +187,42 @@ class Handler(BaseHTTPRequestHandler):
             file = results.open(words[0], "/".join(words[1:]))
             is_image = view == "image"
             return file, image_type(file) if is_image else "application/octet-stream"
-        options = [f"{name}={value}" for name, value in query.items()]
+        query = request.query
+        options = [f"{name}={query[name]}" for name in query if name != "key"]
         return _text(ask("view", "--", view, *words, *options), JSON)
 
     def _change(self, route: list[str]) -> None:
-        length = int(self.headers.get("Content-Length") or 0)
+        length = body.declared_length(self.headers)
         if route[:2] == ["api", "upload"]:
-            directory, name = _job_directory(route[2]), os.path.basename(route[3])
-            self._receive_file(os.path.join(directory, name), length)
+            if len(route) != 4:
+                raise Refused(400, "nothing was stored; use /api/upload/NAME/FILE")
+            self.server.uploads.store(route[2], route[3], self._body(length))
             return
-        if not 0 <= length <= JSON_BYTES_MAX:
-            raise Refused(413, f"a request may have {JSON_BYTES_MAX} bytes at most")
-        body = json.loads(self.rfile.read(length).decode("utf-8"))
+        _check_size(length or 0)
+        data = bytearray()
+        for piece in self._body(length):
+            data += piece
+            _check_size(len(data))
+        given = json.loads(data.decode("utf-8"))
         if route == ["api", "add"]:
-            _add_job(body["name"], body["command"], body["values"])
-        elif route == ["api", "do"] and body[0] in ALLOWED_VERBS:
-            ask(*map(str, body))
+            _add_job(given["name"], given["command"], given["values"])
+        elif route == ["api", "do"] and given[0] in ALLOWED_VERBS:
+            ask(*map(str, given))
         else:
             raise Refused(400, "the page cannot do that")
 
-    def _receive_file(self, path: str, length: int) -> None:
-        """Store the request's body. The file gets its name only when it is complete."""
-        partial = f"{os.path.dirname(path)}/.upload-{os.urandom(8).hex()}"
-        try:
-            with open(partial, "wb") as file:
-                while length > 0:
-                    chunk = self.rfile.read(min(length, CHUNK_BYTES))
-                    if not chunk:
-                        raise Refused(400, "the upload was interrupted")
-                    length -= file.write(chunk)
-            os.replace(partial, path)
-        finally:
-            with contextlib.suppress(FileNotFoundError):
-                os.unlink(partial)
+    def _body(self, length: int | None) -> Iterator[bytes]:
+        is_awaited = self.headers.get("Expect", "").lower() == "100-continue"
+        if is_awaited and self.request_version != "HTTP/1.0":
+            super().handle_expect_100()
+        for piece in body.pieces(self.rfile, length):
+            self.server.asked_at = time.monotonic()  # An upload may outlast IDLE_S.
+            yield piece
+
+
+def _check_size(size: int) -> None:
+    if size > JSON_BYTES_MAX:
+        raise Refused(413, f"a request may have {JSON_BYTES_MAX} bytes at most")
 
 
 def _text(text: str, media_type: str) -> Response:
@@ -201,25 +237,23 @@ def _page_file(name: str) -> Response:
     return open(os.path.join(PAGE, name), "rb"), media_type
 
 
-def _job_directory(name: str) -> str:
-    """Create and return the directory for a job's uploads and results."""
-    if not re.fullmatch(r"\w[\w.-]{0,40}", name):
-        raise Refused(400, f"the name cannot be {name}; use letters, digits and dashes")
-    directory = os.path.join(os.path.expanduser(UPLOADS), name)
-    os.makedirs(directory, exist_ok=True)
-    return directory
-
-
 def _add_job(name: str, command: str, values: Sequence[str]) -> None:
-    directory = _job_directory(name)
+    directory = job_directory(name)
     if values:
         ask("map", "--no-wait", "--name", name, command, "--", *values, cwd=directory)
     else:
         ask("add", "--name", name, command, cwd=directory)
 
 
+def _announce(url: str) -> None:
+    """Print the address with the key, and one with a ticket for a browser here."""
+    page, _, key = url.partition("?key=")
+    if key:
+        print(url, f"{page}?ticket={new_ticket(key)}", flush=True)
+
+
 def main(arguments: Sequence[str]) -> int:
-    """Print the page's address, and serve it unless another process already does.
+    """Print the page's addresses, and serve it unless another process already does.
 
     The arguments are HOME PORT ADDRESS [--lan].
     """
@@ -233,7 +267,7 @@ def main(arguments: Sequence[str]) -> int:
         fcntl.flock(note, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
         note.seek(0)
-        print(note.read())
+        _announce(note.read())
         return 0
     server = Server(home, int(port), is_lan)
     host = address if is_lan else "127.0.0.1"
@@ -241,6 +275,6 @@ def main(arguments: Sequence[str]) -> int:
     note.truncate(0)
     note.write(url)
     note.flush()
-    print(url, flush=True)
+    _announce(url)
     server.serve_forever()
     return 0

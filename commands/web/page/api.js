@@ -1,24 +1,37 @@
-// Requests to the page's server. The key arrives in the address once, and is then kept
-// for this tab so that it does not stay in the browser's history.
+// Requests to the page's server. The address brings the key, or a ticket that buys it
+// once. The key is then kept for this tab, and out of the address bar.
 
-const given = new URLSearchParams(location.search).get("key");
-if (given) {
-	sessionStorage.setItem("key", given);
-	history.replaceState(null, "", location.pathname + location.hash);
+const given = new URLSearchParams(location.search);
+if (location.search) history.replaceState(null, "", location.pathname + location.hash);
+if (given.get("key")) sessionStorage.setItem("key", given.get("key"));
+
+async function useTicket(ticket) {
+	const response = await fetch("/api/key?ticket=" + encodeURIComponent(ticket));
+	if (response.ok) sessionStorage.setItem("key", await response.json());
 }
-const key = sessionStorage.getItem("key") || "";
+
+// If the ticket fails, the first request that needs the key says what to do.
+const started = given.has("ticket") && useTicket(given.get("ticket")).catch(() => {});
+const key = () => sessionStorage.getItem("key") || "";
+let isLan = false;
 
 /** Join the parts of a path, escaping each. */
 export const path = (...parts) => parts.map(encodeURIComponent).join("/");
 
 /** Send a request and return its JSON. An error from the server has a `status`. */
 export async function request(route, options = {}) {
-	const response = await fetch("/api/" + route, { headers: { "X-Leoronic-Key": key }, ...options });
+	await started;
+	const response = await fetch("/api/" + route, { headers: { "X-Leoronic-Key": key() }, ...options });
+	isLan = response.headers.has("X-Leoronic-Lan");
 	if (!response.ok) throw Object.assign(new Error(await response.text()), { status: response.status });
 	return response.json();
 }
 
 export const post = (route, value) => request(route, { method: "POST", body: JSON.stringify(value) });
 
-/** Return the address of a result file, for a link or an image. `kind` is file or image. */
-export const fileAddress = (kind, id, name) => `/api/${path(kind, id, ...name.split("/"))}?key=${key}`;
+/**
+ * Return the address of a result file, for a link or an image. `kind` is file or image.
+ * Links get copied, so they never carry a key that can change anything.
+ */
+export const fileAddress = (kind, id, name) =>
+	`/api/${path(kind, id, ...name.split("/"))}` + (isLan ? "?key=" + key() : "");
