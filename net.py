@@ -39,11 +39,12 @@ WAITING_BYTES_MAX = 4 << 20  # a peer further behind is dropped, and catches up 
 SMALL_BYTES = 1000  # a stream's answer up to this size does not wait behind files
 READ_BYTES = 120 << 10  # at a time; from 128 KiB on, malloc asks the kernel each time
 
-TCP_NOTSENT_LOWAT = 25  # Pythons built for old systems (conda's) lack the name
+# Pythons that were built for old systems, such as conda's, lack these names.
+TCP_USER_TIMEOUT, TCP_NOTSENT_LOWAT = 18, 25
 OPTIONS = (
     (socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES),
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
-    (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(DEAD_S * 1000)),
+    (socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(DEAD_S * 1000)),
     # A heartbeat has to wait for whatever the kernel holds unsent.
     (socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, PIECE_BYTES),
     # A tunnel, or a switch without jumbo frames, may silently drop large packets. So

@@ -34,6 +34,7 @@ SELECT_S_MAX = 1e6  # select() rejects much longer timeouts
 RETRY_S = 0.1  # after a turn failed halfway, or a thread could not be started
 STOP_S = 1.9  # a node exits within 2 s of a signal
 CLOSE_S = 0.5  # a hanging disk delays the exit by no more than this
+CLOCK_BOOTTIME = 7  # Pythons built for old systems, such as conda's, lack the name
 
 T = TypeVar("T")
 OnReady = Callable[[], object]
@@ -42,7 +43,7 @@ Then = Callable[..., object]  # is called with a result and None, or None and an
 
 def clock() -> float:
     """Return the seconds since boot, including time spent suspended (D4)."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.clock_gettime(CLOCK_BOOTTIME)
 
 
 class Thread:

@@ -20,6 +20,7 @@ from .messages import OUTSIDE, Source
 LIBRARY = os.path.dirname(os.__file__) + "/", sysconfig.get_paths()["stdlib"] + "/"
 MAIN_NAMES = ("__main__", "__mp_main__")
 STARTUP_S = 0.02  # no Python has imported a user's module sooner after its start
+CLOCK_BOOTTIME = 7  # Pythons built for old systems, such as conda's, lack the name
 
 
 def top_level(name: str) -> str:
@@ -90,7 +91,7 @@ def loaded_own_modules() -> dict[str, ModuleType]:
 def _process_start() -> float:
     with open("/proc/self/stat") as file:
         ticks = int(file.read().rpartition(")")[2].split()[19])
-    age = time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
+    age = time.clock_gettime(CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
     return time.time() - age
 
 
