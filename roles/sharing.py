@@ -14,6 +14,7 @@ from cluster.pausing import Reading
 from net import Fields
 from node.futures import spawn
 from node.loop import Loop
+from node.running import battery
 from node.settings import Settings
 from node.streams import Stream
 from sandbox import Sandbox
@@ -42,11 +43,10 @@ class Sharing:
         self._load: OtherLoad | None = None
         wanted = {
             "LEORONIC_YIELD": config.yields,
-            "LEORONIC_BATTERY": not config.battery,
             "LEORONIC_MAX_TEMP": config.max_temp is not None,
         }
-        self._sensed = [name for name, is_set in wanted.items() if is_set]
-        if self._sensed or config.hours:
+        self._sensed = [name for name, is_set in wanted.items() if is_set]  # by psutil
+        if self._is_watching():
             core.pausing.on_reading(Reading(self._is_off_hours()))  # before any grant
             spawn(self._watch())
 
@@ -71,6 +71,9 @@ class Sharing:
         """Return the setting that has no effect, and the fix, for leoronic_doctor."""
         return [self._problem] if self._problem else []
 
+    def _is_watching(self) -> bool:
+        return bool(self._sensed or self._config.hours or not self._config.battery)
+
     def _is_off_hours(self) -> bool:
         hours, now = self._config.hours, time.localtime()
         minute = now.tm_hour * 60 + now.tm_min
@@ -78,10 +81,13 @@ class Sharing:
 
     async def _watch(self) -> None:
         thread = self._loop.thread()
-        while self._sensed or self._config.hours:
+        while self._is_watching():
             reading, problem = Reading(), self._problem
             if self._sensed:
                 reading, problem = await thread.submit(self._sense)
+            if not self._config.battery:
+                is_on_battery = await thread.submit(battery.is_on_battery)
+                reading = reading._replace(is_on_battery=is_on_battery)
             if problem and problem != self._problem:
                 self._tell("%s. %s" % problem)
             self._problem = problem
@@ -107,8 +113,7 @@ class Sharing:
     def _read_sensors(self) -> tuple[Reading, tuple[str, str] | None]:
         from node.running import sensors
 
-        config, problem = self._config, None
-        reading = Reading(is_on_battery=not config.battery and sensors.is_on_battery())
+        config, reading, problem = self._config, Reading(), None
         if config.yields:
             self._load = self._load or sensors.OtherLoad()
             reading = reading._replace(other_cores=self._load.cores())

@@ -82,17 +82,17 @@ from types import SimpleNamespace
 sys.path.append(%r)
 from roles.sharing import Sharing
 sharing = Sharing.__new__(Sharing)
-sharing._config = SimpleNamespace(battery=False, yields=False, max_temp=80)
-sharing._sensed = ["LEORONIC_BATTERY"]
+sharing._config = SimpleNamespace(yields=False, max_temp=80)
+sharing._sensed = ["LEORONIC_MAX_TEMP"]
 reading, problem = sharing._sense()
-print(reading.is_on_battery, reading.excess_c, problem and problem[0])
+print(reading.excess_c, problem and problem[0])
 """ % str(CHECKOUT)
 
 
 def test_a_setting_that_needs_psutil_says_so_without_it():
     script = "import sys; sys.modules['psutil'] = None" + SENSE
     out = subprocess.check_output([sys.executable, *OPTIONS, "-c", script])
-    assert out == b"False None without psutil, LEORONIC_BATTERY can't work\n"
+    assert out == b"None without psutil, LEORONIC_MAX_TEMP can't work\n"
 
 
 @pytest.mark.parametrize("python", [sys.executable, "/usr/bin/python3"])
@@ -109,7 +109,7 @@ def test_psutil_is_found_in_a_virtual_environment_as_pipx_makes(python, tmp_path
 
 
 @pytest.mark.skipif(not HAS_PSUTIL, reason="needs psutil")
-def test_battery_and_temperature_are_read_from_the_kernels_files(tmp_path):
+def test_the_temperature_is_read_from_the_kernels_files(tmp_path):
     isolated = ["unshare", "--map-root-user", "--mount"]
     if subprocess.run([*isolated, "true"], stderr=subprocess.DEVNULL).returncode:
         pytest.skip("namespaces are not allowed here")
@@ -124,10 +124,22 @@ def test_battery_and_temperature_are_read_from_the_kernels_files(tmp_path):
         return subprocess.check_output(argv).decode().strip()
 
     assert sense().endswith("no temperature sensor was found")
-    unplugged = dict(power_supply__BAT0__capacity="50", power_supply__AC__online="0")
     hot = dict(hwmon__hwmon0__name="coretemp", hwmon__hwmon0__temp1_input="91000")
-    assert sense(**unplugged, **hot) == "True 11.0 None"
-    assert sense(power_supply__AC__online="1") == "False 11.0 None"
+    assert sense(**hot) == "11.0 None"
+
+
+def test_a_node_pauses_on_its_battery_and_needs_no_psutil_for_that(tmp_path):
+    isolated = ["unshare", "--map-root-user", "--mount"]
+    if subprocess.run([*isolated, "true"], stderr=subprocess.DEVNULL).returncode:
+        pytest.skip("namespaces are not allowed here")
+    (tmp_path / "power_supply/BAT0").mkdir(parents=True)
+    (tmp_path / "power_supply/BAT0/status").write_text("Discharging\n")
+    mounted = ["sh", "-c", 'mount --bind "$0" /sys/class && exec "$@"', str(tmp_path)]
+    prefix, env = [*isolated, *mounted], {"LEORONIC_BATTERY": "off"}
+    with Member(ADDRESS, env=env, prefix=prefix) as node:
+        until("it pauses", lambda: "this node is paused" in node.printed())
+        with open("/proc/%d/maps" % node.pid) as file:
+            assert "battery" in node.printed() and "psutil" not in file.read()
 
 
 @pytest.mark.skipif(not HAS_PSUTIL, reason="needs psutil")

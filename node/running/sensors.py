@@ -1,4 +1,4 @@
-"""Live measurements through psutil: other programs' load, the battery, the temperature.
+"""Live measurements through psutil: other programs' load and the temperature.
 
 Only a node whose settings need them imports this module. Use it in a thread.
 """
@@ -27,14 +27,6 @@ try:
     import psutil
 finally:
     sys.path[:] = _path
-
-
-def is_on_battery() -> bool:
-    """Return whether this machine has a battery and is known to be unplugged."""
-    with suppress(OSError):  # The kernel has no notion of power supplies.
-        battery = psutil.sensors_battery()
-        return battery is not None and battery.power_plugged is False
-    return False
 
 
 def temperature_c() -> float | None:
