@@ -139,6 +139,8 @@ def test_the_debian_package_holds_a_working_program(source, tmp_path):
     usr = tmp_path / "usr"
     assert (usr / "share/man/man1/leoronic.1.gz").exists()
     assert (usr / "lib/systemd/user/leoronic.service").exists()
+    copyright_ = (usr / "share/doc/leoronic/copyright").read_text()
+    assert "No licence has been chosen" in copyright_
     more = {
         "PYTHONPATH": str(usr / "lib/python3/dist-packages"),
         "LEORONIC_PYTHON": os.environ["LEORONIC_PYTHON"],
@@ -149,6 +151,12 @@ def test_the_debian_package_holds_a_working_program(source, tmp_path):
     completion = usr / "share/bash-completion/completions/leoronic"
     printed = run("setsid", "bash", "--norc", "-ic", script, completion, env=env)
     assert printed == "get_queue\ncomplete -o default -F leoronic__complete leoronic\n"
+
+
+@pytest.mark.skipif(not shutil.which("lintian"), reason="needs lintian")
+def test_lintian_has_no_error_or_warning_for_the_debian_package(source, tmp_path):
+    package = run(sys.executable, source / "packaging/build_deb.py", tmp_path).strip()
+    assert run("lintian", "--fail-on", "error,warning", package) == ""
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd")
