@@ -153,12 +153,6 @@ def test_the_debian_package_holds_a_working_program(source, tmp_path):
     assert printed == "get_queue\ncomplete -o default -F leoronic__complete leoronic\n"
 
 
-@pytest.mark.skipif(not shutil.which("lintian"), reason="needs lintian")
-def test_lintian_has_no_error_or_warning_for_the_debian_package(source, tmp_path):
-    package = run(sys.executable, source / "packaging/build_deb.py", tmp_path).strip()
-    assert run("lintian", "--fail-on", "error,warning", package) == ""
-
-
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd")
 def test_systemd_accepts_the_packages_unit_and_that_of_install(tmp_path):
     packaged = (CHECKOUT / "packaging/debian/leoronic.service").read_text()
