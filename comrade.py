@@ -29,14 +29,14 @@ if __name__ == "__main__":
 import errno
 import json
 import time
-from typing import Callable, Sequence
+from typing import Callable, Sequence, cast
 
 import net
 from cluster.core import Core
 from commands import doctor, nodes, verbs
 from commands.control import Control
 from commands.wording import counted
-from node import beacons, discovery, settings
+from node import beacons, discovery, setting_slips, settings
 from node.cookie import COOKIE_NAME, find_cookie, make_cookie
 from node.errors import Misuse, Quit
 from node.files.cleaning import Sweeper
@@ -48,11 +48,13 @@ from node.loop import clock
 from node.patterns import Searcher
 from node.relay import Relay
 from node.running import resources
+from node.store.directory import mark_used
 from node.streams import Stream
-from node.terminal import show
+from node.terminal import say, show
 from node.units import format_size
 from node.version import VERSION
 from roles.machine import Machine
+from roles.starting import Start
 
 JOIN_S = 0.4  # how long a start listens for other comrades before it is ready
 JOINING_S = 3.0  # ... and how long while it is joining one, or measuring its disk
@@ -80,6 +82,7 @@ class Comrade(Machine[Core]):
 
     def __init__(self, config: settings.Settings) -> None:
         super().__init__(config)
+        self._start = Start(config, self.loop, self.tell)
         self.keyring = Keyring(
             self.loop, self, config, config.home, self._find_cookie()
         )
@@ -161,11 +164,6 @@ class Comrade(Machine[Core]):
             return links
         except OSError as problem:
             text = f"cannot listen on port {config.port}: {problem.strerror}"
-            if problem.errno == errno.EADDRNOTAVAIL:
-                raise Misuse(
-                    f"LEORONIC_ADDRESS is {config.address}, which is not an address of "
-                    "this machine. List them with: ip -4 addr"
-                ) from None
             if problem.errno == errno.EADDRINUSE:
                 text += (
                     ". Stop the program that uses it, or set LEORONIC_PORT to another "
@@ -180,6 +178,7 @@ class Comrade(Machine[Core]):
         while not self.loop.is_over and clock() < start + self._joining_s():
             self.loop.turn(start + self._joining_s())
         if not self.loop.is_over:
+            self._start.finish(lambda: show(self._ready_line() + "\n"))
             on_ready(self._ready_line())
             self._announced = self._other_nodes()
             launcher = os.path.join(self.config.program, "leoronic")
@@ -199,6 +198,8 @@ class Comrade(Machine[Core]):
 
     def _ready_line(self) -> str:
         me, offer, others = self.core.me, self.core.executor.offer, self._other_nodes()
+        if self._start.is_waiting:
+            return f"leoronic: {me.name} is waiting for its address, {me.address}"
         cores, memory = counted(offer["cores"], "core"), offer["memory"]
         text = f"leoronic: {me.name} is ready at {me.address}:{self.config.port}, "
         text += f"{cores}, {format_size(memory)} of memory; "
@@ -257,6 +258,8 @@ class Comrade(Machine[Core]):
         while links and clock() < (self.stop_by or 0.0):
             net.flush(links)  # Only the goodbye is left to send.
             time.sleep(0.01)
+        if self.core.queue.records:  # even if its address never came
+            mark_used(self.config.home)
         self.links.stop()
         self.relay.stop()
         super().close()
@@ -302,8 +305,12 @@ class Comrade(Machine[Core]):
 
     def health(self) -> dict[str, object]:
         """Return this comrade's report for leoronic_doctor."""
-        more = doctor.health_of_core(self.core)
-        return {**super().health(), **more, **self.links.health()}
+        own, more = super().health(), doctor.health_of_core(self.core)
+        own["problems"] = [
+            *self._start.problems(),
+            *cast("list[object]", own["problems"]),
+        ]
+        return {**own, **more, **self.links.health()}
 
     async def _on_hand_over(
         self, stream: Stream, contents: list[tuple[int, str]]
@@ -366,6 +373,8 @@ def main(args: Sequence[str]) -> int:
     program = os.path.dirname(os.path.abspath(__file__))
     config = settings.read_settings(os.environ, program)
     if option == "--help":
+        for notice in setting_slips.notices(os.environ, config.user_home):
+            say(notice)
         return show(USAGE + settings.help_table(config, *resources.measure()[:2]))
     if option == "--background":
         return detach(config)

@@ -50,6 +50,7 @@ from node.units import format_size
 from records.ended import Ended
 from records.record import Record
 from roles.machine import Machine
+from roles.starting import Start
 
 LONELY_S = 5.0  # without a comrade after the start; then the user is told
 FORMER_MAX = 20  # earlier processes that it reports as dead, so nothing waits for them
@@ -70,6 +71,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
 
     def __init__(self, config: settings.Settings, wanted: str) -> None:
         super().__init__(config)
+        self._start = Start(config, self.loop, self.tell)
         cookie = find_cookie(config, self.tell)
         if not cookie:
             where = cookie_places(config)[0]
@@ -140,6 +142,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
     def run(self) -> None:
         """Serve until stopped."""
         self.begin()
+        self._start.finish()
         self.core.begin(self._named.addresses, clock())
         self.loop.run()
         self.close()
@@ -211,7 +214,9 @@ class Ghost(Machine[ghostcore.GhostCore]):
             self.choice.on_failed(clock())
 
     def _tell_lonely(self) -> None:
-        if not self._announced:
+        if self._start.is_waiting:
+            self.loop.timers[self._tell_lonely] = clock() + LONELY_S
+        elif not self._announced:
             text = "no comrade answers yet. Start one with: bash leoronic"
             failures = {**self._named.failures, **self._dial_errors}
             tried = ["%s: %s" % one for one in failures.items()]

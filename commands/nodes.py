@@ -7,6 +7,7 @@ those verbs use nothing that only a comrade's core has.
 from __future__ import annotations
 
 import json
+import os
 from itertools import chain
 from typing import TYPE_CHECKING, Mapping, cast
 
@@ -22,7 +23,7 @@ from commands.errors import (
 )
 from commands.layout import cut, table_lines
 from commands.wording import counted, quoted
-from node import settings
+from node import setting_slips, settings
 from node.running import resources
 from node.terminal import printable
 from node.units import format_size
@@ -215,7 +216,12 @@ def _node_or_this(core: Core, words: list[str]) -> str:
 
 async def add_tag(call: Call) -> None:
     """leoronic_add_tag TAG...: give tags to this node, until it stops."""
-    call.core.executor.tag(_parse_tags(call))
+    tags = _parse_tags(call)
+    call.core.executor.tag(tags)
+    meant = setting_slips.tags_meant(" ".join(tags))
+    if meant:
+        added = setting_slips.listed_tags(" ".join(tags))
+        call.err(f"added {added}. You may mean: leoronic_add_tag {meant}")
     await call.wait_for_room()  # The scheduler sees them in the next turn.
 
 
@@ -262,10 +268,12 @@ async def config(call: Call) -> None:
     rows = await call.in_thread(settings.describe, call.role.config, cores, memory)
     if "json" in options:
         await call.print_all([json.dumps([row._asdict() for row in rows]) + "\n"])
-        return
-    for row in rows:
-        for line in settings.lines_of(row):
+    else:
+        for line in chain.from_iterable(map(settings.lines_of, rows)):
             call.line(line)
+    user_home = call.role.config.user_home
+    for notice in await call.in_thread(setting_slips.notices, os.environ, user_home):
+        call.err(notice)
 
 
 # --- draining and stopping ------------------------------------------------------------

@@ -20,7 +20,7 @@ needs_temporary_node() { # ARGUMENT...
 
 # Start the node, and point the functions at it.
 start_temporary_node() {
-	local output='' parent=${TMPDIR:-/var/tmp} # /tmp is often held in memory, and inputs may be large
+	local output='' line='' parent=${TMPDIR:-/var/tmp} # /tmp is often held in memory, and inputs may be large
 	find_python || offer_python
 	[[ -w $parent ]] || parent=/tmp
 	TEMPORARY=$(mktemp -d "$parent/leoronic.XXXXXX") || die 111 'cannot create a temporary folder; set TMPDIR'
@@ -31,6 +31,9 @@ start_temporary_node() {
 	exec 36> >(exec &>/dev/null && trap '' INT TERM HUP && { read -r _ || stop_temporary_node; })
 	LEORONIC_HOME=$TEMPORARY/state
 	output=$(launch_temporary_node 2>&1 </dev/null) || die $? "cannot start a temporary node: ${output//leoronic: /}"
+	while IFS='' read -r line; do # of all that it has said, only its doubts about settings matter
+		[[ ${line^^} != 'LEORONIC: LEORONIC_'* ]] || say "${line#leoronic: }"
+	done <<<"$output"
 	say 'using a temporary node, on this machine only'
 	say "to add machines: $(own_command) --background; $(own_command) join USER@HOST"
 }

@@ -29,6 +29,7 @@ NO_CLUSTER = bytes(16)  # the fingerprint of a node that has no cookie yet
 
 CARDS = ("en", "eth", "wl")  # real network cards, as opposed to tunnels and bridges
 UNSPECIFIED = "00000000"
+IP_FREEBIND = 15  # most Pythons lack the name
 
 # An address, the node id that it claims, and whether it shares a cookie with us.
 OnHint = Callable[[str, str, bool], None]
@@ -58,9 +59,14 @@ def networks(table: str = "/proc/net/route") -> list[tuple[str, str]]:
 
 
 def bound(kind: int, address: str, port: int) -> socket.socket:
-    """Return a non-blocking socket that is bound to a port, or raise OSError."""
+    """Return a non-blocking socket that is bound to a port, or raise OSError.
+
+    This machine need not have the address yet; the socket works once it does.
+    """
     sock = socket.socket(socket.AF_INET, kind)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    with suppress(OSError):  # Some emulations of Linux lack this option.
+        sock.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
     sock.bind((address, port))
     sock.setblocking(False)
     return sock

@@ -133,7 +133,7 @@ def test_what_stdout_does_not_take_is_told(new):
 
 WRONG_STARTS = [
     ("LEORONIC_PORT=abc", "", 100, b"LEORONIC_PORT is abc; it must be"),
-    ("LEORONIC_ADDRESS=192.0.2.1", "", 100, b"LEORONIC_ADDRESS is 192.0.2.1"),
+    ("LEORONIC_ADDRESS=127.0.0", "", 100, b"LEORONIC_ADDRESS is 127.0.0;"),
     ("", "--what", 100, b"--what"),
     ("", "--background x", 100, b"usage: bash leoronic"),
     ("LEORONIC_HOME=/proc/nowhere", "", 111, b"/proc/nowhere"),

@@ -3,11 +3,12 @@
 import gzip
 import os
 import signal
+import socket
 import subprocess
 import sys
 
 import pytest
-from helpers import CHECKOUT, PATIENCE_S, processes_of, until
+from helpers import CHECKOUT, PATIENCE_S, free_port, processes_of, until
 
 from node.settings import read_settings
 
@@ -98,3 +99,29 @@ def test_a_wrong_setting_is_reported(user):
     user.env["LEORONIC_CORES"] = "many"
     code, _, err = user.run("run", "true")
     assert code == 100 and "LEORONIC_CORES" in err
+
+
+def test_a_misspelt_setting_is_reported_and_the_command_runs(user):
+    user.env["LEORONIC_CORE"] = "1"
+    code, _, err = user.run("run", "true")
+    assert code == 0 and "Did you mean LEORONIC_CORES?" in err and "cookie" not in err
+
+
+def test_only_a_start_that_succeeds_turns_the_temporary_node_off(tmp_path):
+    user, port = Newcomer(tmp_path), free_port()
+    user.env.update(LEORONIC_ADDRESS="127.0.0.1", LEORONIC_PORT=str(port))
+    user.env["LEORONIC_COOKIE_FILE"] = str(tmp_path / "cookie")
+    assert user.run("--ghost")[0] == 100  # It has no cookie.
+    with socket.socket() as other_program:
+        other_program.bind(("127.0.0.1", port))
+        other_program.listen()
+        assert user.run()[0] == user.run("--background")[0] == 111
+        code, out, err = user.run("map", "echo", "--", "a")
+        assert (code, out) == (0, "a\n") and "temporary node" in err
+    assert user.run("--background")[0] == user.run("stop")[0] == 0
+    until("it has ended", lambda: not processes_of(user.home, b"HOME"))
+    with socket.socket() as other_program:
+        other_program.bind(("127.0.0.1", port))
+        other_program.listen()
+        assert user.run()[0] == 111
+    assert user.run("run", "true")[0] == 3

@@ -14,6 +14,7 @@ from node.homes import LOCK_NAME
 
 FORMAT = 4  # what this version writes; see migrations.py
 FORMAT_NAME = "format"  # the file with the number; formats 1 and 2 have none
+UNUSED = "unused"  # a file: no start has succeeded here yet; `leoronic` looks for it
 DAMAGED = "damaged-"  # the prefix of what could not be read and was set aside
 EXAMINED = "examined"  # a file in such a folder: it has no more format 1 tasks to give
 
@@ -37,7 +38,15 @@ def take(home: str) -> int:
     with contextlib.suppress(OSError):  # a full disk, or a file system without modes
         os.chmod(home, 0o700)
         os.pwrite(lock_fd, b"%-10d\n" % os.getpid(), 0)
+        if os.listdir(home) == [LOCK_NAME]:
+            open(os.path.join(home, UNUSED), "x").close()
     return lock_fd
+
+
+def mark_used(home: str) -> None:
+    """Note that this machine has had a node, so that no temporary one replaces it."""
+    with contextlib.suppress(OSError):
+        os.unlink(os.path.join(home, UNUSED))
 
 
 def lock(home: str) -> int:
