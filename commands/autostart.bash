@@ -9,8 +9,9 @@
 
 MARK='# leoronic --install'
 UNIT=leoronic.service
-CRON_CHARACTERS_MAX=990                                # cron cuts a command off at about 1000
-TASK_VARIABLES=' ID TASK_ID ATTEMPT NODE STORAGE RUN ' # LEORONIC_* names that are not settings
+CRON_BYTES_MAX=990 # cron cuts a command off at about 1000
+# The LEORONIC_* names that Leoronic itself sets, as in node/setting_slips.py.
+NOT_SETTINGS=' ID TASK_ID RUN ATTEMPT NODE STORAGE WORKSPACE BORROWED POOL_CALL POOL_ENVIRONMENT JOB DONE FAILED '
 
 UNITS=''       # the directory of the user's units
 ASSIGNMENTS=() # NAME=VALUE for the node's environment
@@ -37,8 +38,10 @@ autostart() { # --install [--yes] [--ghost [X]] | --uninstall
 install_autostart() { # IS_CONFIRMED
 	local text=''
 	collect_environment
+	check_settings
 	if systemctl --user show-environment &>/dev/null; then
 		text=$(unit_text)
+		check_utf8 "$text"
 		[[ -z $1 ]] || { install_unit "$text" && return; }
 		printf '%s:\n\n%s\n\n' "$UNITS/$UNIT" "$text"
 		explain_linger
@@ -67,9 +70,8 @@ collect_environment() {
 	local name=''
 	check_one_line 'the working directory' "$PWD"
 	check_one_line "the program's folder" "$PROGRAM"
-	[[ $PWD != *[[:space:]\\] ]] || die 100 "systemd cannot use a directory whose name ends like $(printf %q "$PWD")"
 	for name in PATH "${!LEORONIC_@}"; do
-		[[ -n ${!name-} && $TASK_VARIABLES != *" ${name#LEORONIC_} "* ]] || continue
+		[[ -n ${!name-} && $NOT_SETTINGS != *" ${name#LEORONIC_} "* ]] || continue
 		check_one_line "$name" "${!name}"
 		ASSIGNMENTS+=("$name=${!name}")
 	done
@@ -79,21 +81,43 @@ check_one_line() { # NAME TEXT
 	[[ $2 != *[$'\n\r']* ]] || die 100 "$1 is $(printf %q "$2"); a unit or a crontab cannot hold a line break"
 }
 
+# At boot nobody would see a message about a setting, so it has to come now. --help reads them as a start does.
+check_settings() {
+	! find_python || (become comrade --help >/dev/null) || die $? 'nothing was installed'
+}
+
+# Versions of bash disagree about quotes, backslashes and & in ${text//a/b}, so this goes character by character.
+replace() { # TEXT CHARACTER REPLACEMENT [CHARACTER REPLACEMENT]...
+	local LC_ALL=C pairs=("${@:2}") character='' at=0 pair=0
+	for ((at = 0; at < ${#1}; at++)); do
+		character=${1:at:1}
+		for ((pair = 0; pair < ${#pairs[@]}; pair += 2)); do
+			[[ ${1:at:1} != "${pairs[pair]}" ]] || character=${pairs[pair + 1]}
+		done
+		printf '%s' "$character"
+	done
+}
+
 # ---- systemd
 
 quote_for_unit() { # TEXT
-	local text=${1//\\/\\\\}
-	text=${text//\"/\\\"}
-	printf '"%s"' "${text//%/%%}"
+	printf '"%s"' "$(replace "$1" "\\" "\\\\" '"' '\"' % %%)"
+}
+
+check_utf8() { # TEXT
+	[[ -z $PYTHON ]] || printf '%s' "$1" | "$PYTHON" -IS -c 'import sys; sys.stdin.buffer.read().decode()' 2>/dev/null ||
+		die 100 'nothing was installed: systemd needs UTF-8, and a path or a setting is in another encoding; rename it'
 }
 
 unit_text() {
-	local word='' command=''
+	local word='' command='' end=''
 	printf '%s\n' "$MARK" '[Unit]' 'Description=Leoronic, a task queue' '' '[Service]'
-	printf 'WorkingDirectory=%s\n' "${PWD//%/%%}"
+	# systemd would drop a blank at the end of this line, and join the next line to a backslash.
+	[[ $PWD != *[[:space:]\\] ]] || end=/
+	printf 'WorkingDirectory=%s\n' "${PWD//%/%%}$end"
 	for word in "${ASSIGNMENTS[@]}"; do printf 'Environment=%s\n' "$(quote_for_unit "$word")"; done
 	for word in "$BASH" "$PROGRAM/leoronic" ${ROLE[@]+"${ROLE[@]}"}; do
-		command+=" $(quote_for_unit "${word//$/\$\$}")"
+		command+=" $(quote_for_unit "$(replace "$word" '$' '$$')")"
 	done
 	printf 'ExecStart=%s\n' "${command# }"
 	# The node stops its own tasks, and outlives one that runs out of memory. Exit 100 means a wrong setting or a node
@@ -133,19 +157,22 @@ uninstall_unit() {
 
 # ---- cron
 
-quote_for_sh() { # TEXT
-	printf "'%s'" "${1//\'/\'\\\'\'}"
+# Most crons end a command at a plain % and remove the backslash of \%; BusyBox's does neither. Outside of quotes, \%
+# suits both. Debian's also halves a pair of backslashes, so every backslash ends a quoted part.
+quote_for_cron() { # TEXT
+	printf "'%s'" "$(replace "$1" "'" "'\\''" "\\" "\\''" % "'\\%'")"
 }
 
 cron_line() {
-	local line='' word='' options=(--background)
+	local LC_ALL=C line='' word='' options=(--background)
 	((${#ROLE[@]} == 0)) || options=("${ROLE[@]}")
-	line="@reboot cd $(quote_for_sh "$PWD") &&"
-	for word in "${ASSIGNMENTS[@]}"; do line+=" ${word%%=*}=$(quote_for_sh "${word#*=}")"; done
-	line+=" exec $(quote_for_sh "$BASH") $(quote_for_sh "$PROGRAM/leoronic")$(printf ' %q' "${options[@]}") >/dev/null 2>&1"
-	((${#line} <= CRON_CHARACTERS_MAX)) ||
-		die 100 "the line for cron has ${#line} characters, and the limit is $CRON_CHARACTERS_MAX; shorten PATH or a setting"
-	printf '%s %s' "${line//%/\\%}" "$MARK" # cron ends a command at a plain %
+	line="@reboot cd $(quote_for_cron "$PWD") &&"
+	for word in "${ASSIGNMENTS[@]}"; do line+=" ${word%%=*}=$(quote_for_cron "${word#*=}")"; done
+	line+=" exec $(quote_for_cron "$BASH") $(quote_for_cron "$PROGRAM/leoronic")$(printf ' %q' "${options[@]}") >/dev/null 2>&1"
+	line+=" $MARK"
+	((${#line} <= CRON_BYTES_MAX)) ||
+		die 100 "the line for cron has ${#line} bytes, and the limit is $CRON_BYTES_MAX; shorten PATH or a setting"
+	printf '%s' "$line"
 }
 
 # Set `crontab` to the user's crontab, and `others` to the same without our line.

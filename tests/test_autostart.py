@@ -88,6 +88,57 @@ def test_the_cron_line_starts_a_node_with_the_settings_of_the_install(tmp_path):
         assert user.run("stop").returncode == 0
 
 
+# How each cron changes a command before the shell gets it.
+CRONS = {
+    "Debian": lambda line: re.sub(r"\\([%\\])|%.*", lambda m: m.group(1) or "", line),
+    "cronie": lambda line: re.sub(
+        r"\\(%)|(\\.)|%.*", lambda m: m.group(1) or m.group(2) or "", line
+    ),
+    "BusyBox": lambda line: line,
+}
+AWKWARD = r"""it's "100%" $HOME `x` & a\b a\\b a\%b a\'b \ """.strip()
+
+
+@pytest.mark.parametrize("compatibility", ["", "4.2"])
+def test_awkward_paths_and_settings_survive_every_cron(compatibility, tmp_path):
+    user = User(tmp_path, crontab=CRONTAB)
+    user.directory = tmp_path / AWKWARD
+    user.directory.mkdir()
+    user.env.update(BASH_COMPAT=compatibility, LEORONIC_HOME="/" + AWKWARD)
+    assert user.run("--install", "--yes").returncode == 0
+    line = user.crontab.read_text()[len("@reboot ") :].partition(" exec ")[0]
+    line += " printenv PWD LEORONIC_HOME"
+    line = line.replace("printenv", shutil.which("printenv"))
+    for name, cron in CRONS.items():
+        printed = subprocess.check_output(["/bin/sh", "-c", cron(line)], text=True)
+        assert printed == f"{user.directory}\n/{AWKWARD}\n", name
+
+
+@pytest.mark.parametrize("compatibility", ["", "4.2"])
+def test_awkward_paths_and_settings_are_quoted_for_systemd(compatibility, tmp_path):
+    user = User(tmp_path, systemctl=SYSTEMCTL)
+    user.directory = tmp_path / "a%b\\"
+    user.directory.mkdir()
+    user.env.update(BASH_COMPAT=compatibility, LEORONIC_HOME=r"""/it's "5%" $a\b""")
+    lines = user.run("--install").stdout.splitlines()
+    assert f"WorkingDirectory={tmp_path}/a%%b\\/" in lines
+    assert r'''Environment="LEORONIC_HOME=/it's \"5%%\" $a\\b"''' in lines
+    user.env["LEORONIC_HOME"] = "/caf\udce9"
+    done = user.run("--install", "--yes")
+    assert done.returncode == 100 and "UTF-8" in done.stderr and not user.unit.exists()
+
+
+def test_settings_are_checked_before_they_are_installed(tmp_path):
+    user = User(tmp_path, crontab=CRONTAB)
+    user.env.update(LEORONIC_CORE="1", LEORONIC_NICE="20")
+    done = user.run("--install", "--yes")
+    assert done.returncode == 100 and "LEORONIC_NICE is 20" in done.stderr
+    assert not user.crontab.exists()
+    del user.env["LEORONIC_NICE"]
+    done = user.run("--install", "--yes")
+    assert done.returncode == 0 and "LEORONIC_CORES?" in done.stderr
+
+
 def test_other_lines_of_the_crontab_stay_and_ours_is_there_once(tmp_path):
     user = User(tmp_path, crontab=CRONTAB)
     user.crontab.write_text(OTHERS)
