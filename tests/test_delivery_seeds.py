@@ -19,6 +19,7 @@ import random
 import re
 import subprocess
 import tempfile
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
@@ -36,6 +37,7 @@ from node.files.manifest import (
     BadManifest,
     Entry,
     Kind,
+    Manifest,
     ManifestWriter,
     Reach,
     read_manifest,
@@ -324,6 +326,7 @@ FORGED_TARGETS = [
     "dir",
     "file",
 ]
+FORGED_TARGETS += ["e/dir/a", "e/.ssh/key", "d/far/a", "dir/a", ".ssh/key"]
 FORGED_TARGETS += [".ssh", "../.ssh", "own/far", "own", "../own", "/", "{top}/raw"]
 
 
@@ -373,6 +376,8 @@ def test_no_series_of_forged_results_reaches_outside_or_opens_a_file(monkeypatch
             placed = trips.deliver(results[-1], overwrite=dice.random() < 0.9)
             seen.update(re.findall("may not (?:write|lead)", " ".join(placed.notes)))
             assert (described(top / "raw"), described(home / ".ssh")) == before
+            links = (path for path in home.rglob("*") if path.is_symlink())
+            assert f"{home}/.ssh/key" not in map(os.path.realpath, links)
             assert not os.path.lexists(str(home / ".profile"))
             assert not leading_out(home, ["../raw", "../raw/g", "../../raw"])
             files = (path for path in home.rglob("*") if not path.is_symlink())
@@ -387,8 +392,24 @@ def test_no_series_of_forged_results_reaches_outside_or_opens_a_file(monkeypatch
 
         def heir(workspace):
             assert not leading_out(workspace)
+            for path in [path for path in workspace.rglob("*") if path.is_symlink()]:
+                with suppress(OSError):
+                    path.write_text("from the user's own task")
 
-        trips.run(trips.add(), heir, after=results)
+        trips.deliver(trips.run(trips.add(), heir, after=results))
+        assert (described(top / "raw"), described(home / ".ssh")) == before
         return seen
 
     assert each_seed(play) >= {"may not write", "may not lead"}
+
+
+def test_an_endless_chain_of_links_is_a_problem_and_not_a_crash(tmp_path):
+    trips = Trips(tmp_path)
+    links = [Entry(f"l{n}", Kind.LINK, target=f"l{n + 1}") for n in range(1200)]
+    for entries in (
+        links,
+        [Entry("z", Kind.LINK, target="l0"), Entry("d", Kind.DIRECTORY)],
+    ):
+        manifest = Manifest(b"", {entry.path: entry for entry in entries})
+        trips.deliver(Ended(manifest, trips.add(is_borrowed=True).origin, ""))
+    assert (trips.directory / "d").is_dir()

@@ -40,6 +40,8 @@ LEAVING_THE_TARGETS = [
     "rm -r data; mkdir data; echo 2 >data/a",
     "mv data old; mkdir data; mv old/a data",
     "bash clean.sh",
+    "ls data/ >list; find . -name '*.tmp' -delete",
+    "du -s data/; chmod -R a+w .",
 ]
 
 
@@ -110,3 +112,12 @@ def test_a_chain_writes_through_a_link_or_replaces_it(cluster):
     found = tree(home.parent)
     assert (code, found["raw/g"], found["home/in"]) == (0, "12\n3\n", "12\n4\n"), err
     assert not [name for name in found if "~" in name or name.endswith(".1")]
+
+
+def test_a_task_writes_through_hundreds_of_links(cluster):
+    top = cluster.top / "many"
+    write(top, home__own="", **{f"raw/f{number}": "1" for number in range(200)})
+    for path in (top / "raw").iterdir():
+        (top / "home" / path.name).symlink_to(path)
+    code, _, err = cluster.sh("leoronic_run 'echo 2 | tee -a f*'", top / "home")
+    assert (code, list(tree(top / "raw").values())) == (0, ["12\n"] * 200), err

@@ -84,6 +84,37 @@ def test_a_copy_without_the_group_or_acl_of_its_original_is_private(
 
 
 @as_root
+@pytest.mark.parametrize("line", ["mv secret shared", "sed -i s/1/2/ secret"])
+def test_a_file_that_may_have_changed_its_group_is_closed(trips, home, line):
+    write(home, secret="1", shared="2")
+    (home / "secret").chmod(0o640)
+    with_private_group(home / "shared")
+    name = line.split()[-1]
+    (note,) = trips.trip(line, "secret", "shared").notes
+    assert mode(home / name) == 0o600 and note.startswith(f"{name} got mode 600")
+
+
+@as_root
+@pytest.mark.parametrize(
+    "how", ["chmod 640 f; chgrp 54321 f", "setfacl -m u:54322:rw f"]
+)
+def test_a_group_or_acl_that_the_task_set_is_not_taken_for_ours(trips, home, how):
+    set_acl(trips.state, "-m", f"u:{STRANGER}:-")  # or skip
+    trips.trip(f"umask 077; echo 1 >f; {how}")
+    assert mode(home / "f") == 0o600
+
+
+@as_root
+def test_one_input_of_another_group_does_not_close_a_shared_directory(trips, home):
+    write(home, f="1")
+    (home / "f").chmod(0o664)
+    os.chown(str(home), -1, PRIVATE_GROUP)
+    home.chmod(0o2775)
+    assert not trips.trip("umask 002; wc f >count; mkdir d", "f").notes
+    assert (mode(home / "count"), mode(home / "d")) == (0o664, 0o2775)
+
+
+@as_root
 def test_files_of_a_shared_directory_stay_shared(trips, home):
     os.chown(str(home), -1, PRIVATE_GROUP)
     home.chmod(0o2770)

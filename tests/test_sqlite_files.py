@@ -148,3 +148,25 @@ def test_mirror_removes_a_database_together_with_its_log(tmp_path):
     names = os.listdir(str(trips.directory))
     assert not trips.trip("rm t.db*", *names, mirror=True).notes
     assert not os.listdir(str(trips.directory))
+
+
+@pytest.mark.parametrize("first", ["true", line(INSERT)], ids=["read", "written"])
+def test_a_database_and_its_log_get_the_mode_that_the_task_set(tmp_path, first):
+    trips = Trips(tmp_path)
+    locally(trips.directory, *CREATE, "crash")
+    trips.trip(f"{first}; chmod 600 t.db", "t.db")
+    assert {p.stat().st_mode & 0o777 for p in trips.directory.glob("t.db*[bl]")} <= {
+        0o600
+    }
+    assert (trips.directory / "t.db").stat().st_mode & 0o777 == 0o600
+
+
+def test_a_database_that_replaces_a_link_leaves_the_target_alone(tmp_path):
+    trips = Trips(tmp_path)
+    home = trips.directory
+    locally(tmp_path, *CREATE)
+    locally(home, *CREATE[:2], INSERT, name="new.db")
+    (home / "t.db").symlink_to("../t.db")
+    (home / "t.db-wal").touch()
+    trips.deliver(trips.run(trips.add_line("mv new.db t.db"), "mv new.db t.db"))
+    assert (rows(tmp_path), rows(home)) == (["1"], ["2"])

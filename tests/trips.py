@@ -134,7 +134,9 @@ class Trips:
             origin = origin._replace(succeeded=done.returncode == 0)
             printed = done.stdout.decode()
         capture = Capture(self.contents, workspace.path, str(self.state))
-        result = capture.store(workspace.changes(), list(results), layout.notes)
+        result = capture.store(
+            workspace.changes(), list(results), layout.notes, layout.is_confined
+        )
         workspace.remove()
         manifest = Manifest(b"", {})
         if result.digest:

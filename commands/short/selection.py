@@ -123,7 +123,9 @@ class Selector:
         way = [*parents(path), path] if self.tree.followed else []
         links = [index for index, each in enumerate(way) if each in self.tree.followed]
         if links and not self._named.isdisjoint(way[links[-1] :]):
-            return Reach.NAMED
+            # Another part of the line may have come upon it from above.
+            is_walked = any(each in self._walked for each in ["", *way[: links[-1]]])
+            return Reach.POSSIBLE if is_walked else Reach.NAMED
         if links and not runs_code and self._asked.isdisjoint(["", *way]):
             return Reach.UNLIKELY
         return Reach.POSSIBLE

@@ -28,6 +28,8 @@ class Arrival:
     def __init__(
         self, home: Home, top: str, manifest: Manifest, origin: Origin, overwrite: bool
     ) -> None:
+        if manifest.is_confined:
+            origin = origin._replace(is_borrowed=True)
         self.home, self.top, self.manifest = home, top, manifest
         self.origin, self.overwrite = origin, overwrite
         self.notes = list(manifest.notes)
@@ -74,8 +76,16 @@ class Arrival:
             limit = permissions.creation_limit(directory)
             unasked = self.origin.umask if self.origin.is_borrowed else 0
             self._creation_limits[directory] = limit & ~unasked
-        limit = self._creation_limits[directory]
-        return entry.mode & limit & permissions.audience_limit(entry, full)
+        mode = entry.mode & self._creation_limits[directory]
+        return self.safe_mode(entry, full, mode)
+
+    def safe_mode(self, entry: Entry, full: str, mode: int) -> int:
+        """Return a mode without the rights that need another group or ACL."""
+        safe = mode & permissions.audience_limit(entry, full)
+        if safe != mode:
+            why = "it may be a copy of a file with another group or ACL"
+            self.note(f"{abridged(entry.path)} got mode {safe:o}, since {why}")
+        return safe
 
     def changed_mode(self, entry: Entry, present: int, is_behind_link: bool) -> int:
         """Return the mode for an entry whose name has the mode `present` now."""

@@ -57,7 +57,11 @@ class Capture:
         self._contents, self._top, self._scratch = contents, top, scratch
 
     def store(
-        self, changes: Changes, patterns: Sequence[str], notes: Sequence[str]
+        self,
+        changes: Changes,
+        patterns: Sequence[str],
+        notes: Sequence[str],
+        is_confined: bool = False,
     ) -> Result:
         """Store the changes that match the patterns of --results."""
         entries = [entry for entry in changes.entries if _matches(entry.path, patterns)]
@@ -74,7 +78,7 @@ class Capture:
         ]
 
         def pieces() -> Iterator[bytes]:
-            writer = ManifestWriter()
+            writer = ManifestWriter(is_confined)
             yield MAGIC
             for entry in entries:
                 if entry.kind is Kind.FILE and entry.path not in large:

@@ -64,6 +64,7 @@ class Comparison:
 
     def __init__(self, top: str, start: Start, now_ns: Callable[[], int]) -> None:
         self._top, self._now_ns = top, now_ns
+        self._group = -1  # of the workspace, and so of new files in it
         self._placed, self._started_ns, self._has_modes, self._stand_ins = start
 
     def changes(self) -> Changes:
@@ -137,6 +138,7 @@ class Comparison:
         top = status_of(self._top)
         if top is None or not stat.S_ISDIR(top.st_mode):
             return  # The task removed it.
+        self._group = top.st_gid
         pending = [("", top)]
         while pending:
             prefix, status = pending.pop()
@@ -169,6 +171,9 @@ class Comparison:
             entry = entry._replace(mode=placed.entry.mode)
         elif not self._has_modes:
             entry = entry._replace(mode=permissions.safest_mode(self._full(path), kind))
+        elif kind is not Kind.LINK:
+            mode = permissions.plain_mode(self._full(path), status, self._group)
+            entry = entry._replace(mode=mode)
         if placed is None:
             return entry
         given = placed.entry

@@ -2,7 +2,8 @@
 
 Other people administer that node, so any of its results may be made up, and several may
 work together. A link that one result leaves would be followed by later tasks, also by
-the user's own. So such a link is never created, at home or in a later workspace.
+the user's own. So a link that leads out is never created, at home or in a later
+workspace, and the result of a task that was given such a node's links is confined too.
 """
 
 from __future__ import annotations
@@ -26,6 +27,24 @@ def is_inside(top: str, full: str, protected: Protected) -> bool:
         full, name = os.path.split(full)
         if protected.is_private(full, name):
             return False
+    return True
+
+
+def has_no_exit(directory: str, may_touch: Callable[[str], bool]) -> bool:
+    """Return whether every path through a directory without links may be touched.
+
+    A link to any other would let a link that dangles now lead out. This may block.
+    """
+    pending, seen = [directory], {directory}
+    while pending:
+        here = pending.pop()
+        for name in os.listdir(here):
+            real = os.path.realpath(os.path.join(here, name))
+            if not may_touch(real):
+                return False
+            if real not in seen and os.path.isdir(real):
+                seen.add(real)
+                pending.append(real)
     return True
 
 

@@ -50,7 +50,8 @@ def has_log(path: str) -> bool:
 
 def logs_beside(path: str) -> list[str]:
     """Return the files that SQLite would take for the logs of a database at a path."""
-    return [path + ending for ending in LOGS if os.path.isfile(path + ending)]
+    logs = (path + ending for ending in LOGS)
+    return [log for log in logs if os.path.isfile(log) and not os.path.islink(log)]
 
 
 def log_size(path: str) -> int:

@@ -45,6 +45,7 @@ class Layout:
     def __init__(self) -> None:
         self.items: dict[str, Item] = {}
         self.notes: list[str] = []  # for the user
+        self.is_confined = False  # it has links that a borrowed node made
 
     def add_inputs(self, manifest: Manifest, only: Sequence[str] = ()) -> None:
         """Lay a manifest over what is there: all of it, or some paths."""
@@ -117,6 +118,7 @@ class Layout:
         refused = sorted(path for path in links if not resolves_inside(path, target_of))
         for path in refused:
             del self.items[path]
+        self.is_confined = len(links) > len(refused)
         if refused:
             why = "a borrowed node's links may not lead out of the directory"
             self.notes.append(f"it did not get {listed(refused)}: {why}")

@@ -113,9 +113,8 @@ class Manifest(NamedTuple):
     source: Source
     entries: dict[str, Entry]  # by path
     notes: Sequence[str] = ()  # what the user should know about a result
-    problems: Sequence[
-        str
-    ] = ()  # files that belong to a result and are missing from it
+    problems: Sequence[str] = ()  # files that are missing from a result
+    is_confined: bool = False  # the task was given links that a borrowed node made
 
     def inline_pieces(self, entry: Entry) -> Iterator[bytes]:
         """Yield the bytes of an inline file."""
@@ -175,7 +174,8 @@ def local_times(entries: Iterable[Entry], now_ns: Callable[[], int]) -> dict[str
 class ManifestWriter:
     """Produces a manifest piece by piece: MAGIC, any number of `inline`, then `end`."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_confined: bool = False) -> None:
+        self._is_confined = is_confined
         self.entries: list[Entry] = []
         self.size = len(MAGIC)  # bytes produced so far
 
@@ -196,7 +196,9 @@ class ManifestWriter:
     def end(self, notes: Sequence[str] = (), problems: Sequence[str] = ()) -> bytes:
         """Return the last piece: the index and its length."""
         rows = [_row(entry) for entry in self.entries]
-        fields = {"entries": rows, "notes": notes, "problems": problems}
+        fields: dict[str, object] = dict(entries=rows, notes=notes, problems=problems)
+        if self._is_confined:
+            fields["confined"] = True
         index = json.dumps(fields, separators=(",", ":")).encode("ascii")
         if len(index) > INDEX_BYTES_MAX:
             raise BadManifest(f"{len(rows)} files are too many; put them in an archive")
@@ -238,7 +240,8 @@ def read_manifest(source: Source) -> Manifest:
         entries = [_entry(row, inline_end) for row in _list(fields.get("entries"))]
         notes = [_text(note) for note in _list(fields.get("notes"))]
         problems = [_text(problem) for problem in _list(fields.get("problems"))]
-        return Manifest(source, index_by_path(entries), notes, problems)
+        is_confined = _flag(fields.get("confined", False))
+        return Manifest(source, index_by_path(entries), notes, problems, is_confined)
     except (ValueError, RecursionError) as error:
         raise BadManifest(f"a list of files is damaged: {error!s:.200}") from None
 

@@ -71,21 +71,38 @@ class Audiences:
     """The inputs of one run whose modes depend on their audiences."""
 
     def __init__(self, inputs: Iterable[Entry]) -> None:
-        self._by_rights: dict[int, tuple[str, int]] = {}
+        self._by_look: dict[tuple[int, ...], tuple[str, int]] = {}
         for entry in (entry for entry in inputs if entry.audience):
-            rights = entry.mode & READ_WRITE
-            audience, public = self._by_rights.get(rights, (entry.audience, 0o7))
+            # Where only the right to write is at stake, a copy has the same size too.
+            is_secret = entry.mode & 0o044 and not entry.public & 0o4
+            look = _looks(entry)[0 if is_secret else 1]
+            audience, public = self._by_look.get(look, (entry.audience, 0o7))
             audience = audience if audience == entry.audience else SEVERAL
-            self._by_rights[rights] = audience, public & entry.public
+            self._by_look[look] = audience, public & entry.public
 
     def mark(self, result: Entry, given: Entry | None) -> Entry:
-        """Give a result the audience of its input, or else of those it resembles."""
-        if given is not None and given.audience:
-            return result._replace(audience=given.audience, public=given.public)
-        if given is not None and given.mode == result.mode:
+        """Give a result the audience of the inputs that it is, or may be a copy of."""
+        if given is None or result.is_recreated:
+            for look in _looks(result):
+                if look in self._by_look:
+                    audience, public = self._by_look[look]
+                    return result._replace(audience=audience, public=public)
+        if given is None:
             return result
-        audience, public = self._by_rights.get(result.mode & READ_WRITE, ("", 0))
-        return result._replace(audience=audience, public=public)
+        return result._replace(audience=given.audience, public=given.public)
+
+
+def _looks(entry: Entry) -> list[tuple[int, ...]]:
+    look = entry.kind is Kind.FILE, entry.mode & READ_WRITE
+    return [look, (*look, entry.size)]
+
+
+def plain_mode(full: str, status: os.stat_result, usual_group: int) -> int:
+    """Return a result's mode, without what needs a group or ACL that the task set."""
+    entry = Entry("", Kind.FILE, status.st_mode & 0o777)
+    if status.st_gid != usual_group or _named_rights(full):
+        entry = with_audience(entry, full, status)
+    return entry.mode & (0o700 | entry.public * 0o11) if entry.audience else entry.mode
 
 
 def make_private(directory: str) -> bool:
@@ -162,7 +179,8 @@ def audience_limit(entry: Entry, full: str) -> int:
     """Return the widest mode that is safe for an entry with the audience of a path."""
     if entry.audience:
         if _audience(os.stat(full), _named_rights(full)) != entry.audience:
-            return 0o700 | entry.public * 0o11
+            public = entry.public | entry.public >> 2  # Readers may also execute.
+            return 0o700 | public * 0o11
     return 0o777
 
 

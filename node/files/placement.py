@@ -24,7 +24,7 @@ from typing import Iterator, NamedTuple
 from node.errors import words
 from node.files import databases, permissions
 from node.files.arrival import Arrival
-from node.files.confinement import stays_inside
+from node.files.confinement import has_no_exit, stays_inside
 from node.files.conflicts import Action, Occupant, Origin, decide
 from node.files.destination import (
     Home,
@@ -122,7 +122,7 @@ class Placement:
     def _noting_problems(self, entry: Entry) -> Iterator[None]:
         try:
             yield
-        except OSError as error:
+        except (OSError, RecursionError) as error:  # in an endless chain of links
             self.problems.append(f"{abridged(entry.path)}: {words(error)}")
 
     def _may_destroy(self, entry: Entry) -> bool:
@@ -168,7 +168,12 @@ class Placement:
             return True
         real = os.path.realpath(os.path.join(os.path.dirname(full), target))
         is_plain = stays_inside(os.path.relpath(full, arrival.top), target)
-        return is_plain and arrival.may_touch(real)
+        if not (is_plain and arrival.may_touch(real)):
+            return False
+        try:
+            return not os.path.isdir(real) or has_no_exit(real, arrival.may_touch)
+        except OSError:
+            return False
 
     def _writes_through(self, entry: Entry, full: str) -> bool:
         """Return whether the task wrote into a file whose name is a link at home."""
@@ -210,8 +215,8 @@ class Placement:
         if self._writes_through(entry, full):  # `_stage` has declined to follow it.
             is_barred = not arrival.may_touch(os.path.realpath(full))
             return Action.CONFINE if is_barred else Action.YIELD_AT_LINK
-        if entry.version == entry.base and databases.has_log(full):
-            return Action.SKIP  # The task has only read it.
+        if entry.version == entry.base and _has_log(full, status):
+            return Action.REFRESH  # The task has only read it, whatever came since.
         occupant = self._occupant(staged, status)
         if matches_stat_version(entry.base, status):
             entry = entry._replace(base=occupant.version)
@@ -245,7 +250,7 @@ class Placement:
         elif action not in (Action.REPLACE, Action.BACK_UP):
             self._place_beside(staged, action, status)
             staging.placed(staged.temporary)
-        elif status is not None and databases.has_log(staged.destination):
+        elif status is not None and _has_log(staged.destination, status):
             self._update_database(staged, action, status)
         else:
             self._replace(staged, action, status)
@@ -310,6 +315,7 @@ class Placement:
         try:
             if entry.kind is not Kind.FILE:
                 raise OSError("a link is not a database")
+            self._change_mode(staged, status)
             databases.write_into(full, staged.temporary)
         except OSError:
             self._place_beside(staged, Action.YIELD_IN_USE, status)
@@ -321,9 +327,7 @@ class Placement:
     def _refresh(self, staged: Staged, status: os.stat_result) -> None:
         arrival, entry, full = self._arrival, staged.entry, staged.destination
         if entry.kind is Kind.FILE:
-            mode = arrival.changed_mode(entry, status.st_mode, staged.is_behind_link)
-            if mode != status.st_mode & 0o777:
-                set_mode(full, mode)
+            self._change_mode(staged, status)
         if not (staged.is_behind_link and entry.reach is Reach.UNLIKELY):
             set_time(full, self._times[entry.path], is_link=entry.kind is Kind.LINK)
         provenance, before = Provenance.USER, arrival.home.journal.at(full)
@@ -333,6 +337,17 @@ class Placement:
             provenance = Provenance.RESULT
         arrival.record(entry, full, "", provenance)
         arrival.placed.add(full)
+
+    def _change_mode(self, staged: Staged, status: os.stat_result) -> None:
+        """Give a file that stays in place, and its logs, the mode of the result."""
+        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        mode = arrival.changed_mode(entry, status.st_mode, staged.is_behind_link)
+        mode = arrival.safe_mode(entry, full, mode)
+        if mode != status.st_mode & 0o777:
+            set_mode(full, mode)
+            if _has_log(full, status):
+                for log in databases.logs_beside(full):
+                    set_mode(log, mode)
 
     def _set_attributes(
         self, staged: Staged, occupant: os.stat_result | None, limit: int = 0o777
@@ -347,4 +362,8 @@ class Placement:
             return
         mode = arrival.changed_mode(entry, occupant.st_mode, staged.is_behind_link)
         limit &= permissions.inherit(temporary, staged.destination, occupant)
-        set_mode(temporary, mode & limit & permissions.audience_limit(entry, temporary))
+        set_mode(temporary, arrival.safe_mode(entry, temporary, mode & limit))
+
+
+def _has_log(full: str, status: os.stat_result) -> bool:
+    return stat.S_ISREG(status.st_mode) and databases.has_log(full)

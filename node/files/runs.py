@@ -217,6 +217,7 @@ class PrivateRun:
         self._files, self._name, self._record = files, name, record
         self._slot: Slot | None = None
         self._notes: Sequence[str] = ()
+        self._is_confined = False
         self._fetched: list[str] = []  # digests; the store keeps them until released
         self._is_discarded = False
 
@@ -320,7 +321,7 @@ class PrivateRun:
             layout.add_link(path, target)
         if results and needs.workspace is not None:
             layout.add_results(results, needs.workspace.named)
-        self._notes = layout.notes
+        self._notes, self._is_confined = layout.notes, layout.is_confined
         return layout
 
     def _build(self, slot: Slot, make_layout: Callable[[], Layout]) -> None:
@@ -339,7 +340,8 @@ class PrivateRun:
                 changes = workspace.changes()
                 if patterns:
                     capture = Capture(files.contents, workspace.path, files.notes)
-                    result = capture.store(changes, patterns, self._notes)
+                    notes, is_confined = self._notes, self._is_confined
+                    result = capture.store(changes, patterns, notes, is_confined)
                 is_reusable = keep and workspace.tidy(changes)
         finally:
             workspace.release()

@@ -13,11 +13,13 @@ Everything here may block, so it runs in a thread.
 from __future__ import annotations
 
 import os
+import resource
+from contextlib import suppress
 from typing import Iterable
 
 from node.files.manifest import Entry, Kind, Reach, parents
 
-HELD_MAX = 64  # descriptors for each workspace
+DESCRIPTORS_SHARE = 0.5  # of the node's limit; the rest stays free for its other work
 
 
 class StandIns:
@@ -35,12 +37,14 @@ class StandIns:
         wanted = [entry for entry in entries if entry.stands_in]
         self.are_present = bool(wanted)
         wanted.sort(key=lambda e: (e.kind is Kind.FILE, e.reach is not Reach.NAMED))
-        self._unheld = {entry.path for entry in wanted[HELD_MAX:]}
-        for entry in wanted[:HELD_MAX]:
-            try:
+        most = resource.getrlimit(resource.RLIMIT_NOFILE)[0] * DESCRIPTORS_SHARE
+        with suppress(OSError):
+            for entry in wanted:
                 self._held.append(os.open(f"{self._top}/{entry.path}", os.O_PATH))
-            except OSError:  # The node has no descriptors left.
-                self._unheld.add(entry.path)
+                if self._held[-1] > most:  # Linux returns the lowest free number.
+                    os.close(self._held.pop())
+                    break
+        self._unheld = {entry.path for entry in wanted[len(self._held) :]}
 
     def release(self) -> None:
         """Close what is held."""
