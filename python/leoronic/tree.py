@@ -10,12 +10,13 @@ import codecs
 import glob
 import itertools
 import os
+import re
 import stat
 import warnings
 from collections import deque
-from fnmatch import fnmatchcase
 from typing import Iterator, Sequence
 
+from .ignore import FILE_NAME, IgnoreRules
 from .messages import Root
 from .modules import place_of
 from .packing import is_under
@@ -108,41 +109,31 @@ def walk(top: str, skips_hidden: bool = False) -> Iterator[str]:
                 yield path
 
 
-def _ignored_patterns(top: str) -> list[str]:
+def _ignore_rules(top: str) -> IgnoreRules:
     try:
-        with open(os.path.join(top, ".leoronicignore"), "rb") as file:
+        with open(os.path.join(top, FILE_NAME), "rb") as file:
             data = file.read()
     except OSError:
-        return []
+        return IgnoreRules()
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         text = data.decode("utf-16", "replace")
     else:
         text = data.decode("utf-8-sig", "surrogateescape")
-    lines = [line.strip() for line in text.splitlines()]
-    return [line for line in lines if line and not line.startswith("#")]
+    return IgnoreRules(re.split("[\r\n]", text))
 
 
-def _is_ignored(path: str, top: str, patterns: list[str]) -> bool:
-    """Apply patterns as .gitignore does: the last one that matches decides."""
-    names = path[len(top) + 1 :].split("/")
-    for pattern in reversed(patterns):
-        rule = pattern[1:] if pattern[0] == "!" else pattern
-        parts = [part for part in rule.split("/") if part not in ("", ".")]
-        if _fits(names, parts if "/" in rule.rstrip("/") else ["**", *parts]):
-            if not pattern.endswith("/") or os.path.isdir(path):
-                return pattern[0] != "!"
-    return False
+def _is_ignored(path: str, top: str, rules: IgnoreRules) -> bool:
+    """Return whether a path is ignored, or is a link to one that is."""
+    if not rules:
+        return False
+    names = [path[len(top) + 1 :]]
+    if os.path.islink(path):
+        names.append(os.path.relpath(os.path.realpath(path), os.path.realpath(top)))
+    inside = (name for name in names if not name.startswith("../"))
+    return any(rules.matches(name, os.path.isdir(path)) for name in inside)
 
 
-def _fits(names: list[str], parts: list[str]) -> bool:
-    if parts[:1] == ["**"]:
-        return any(_fits(names[skip:], parts[1:]) for skip in range(len(names) + 1))
-    if not (names and parts):
-        return names == parts
-    return fnmatchcase(names[0], parts[0]) and _fits(names[1:], parts[1:])
-
-
-def _visible_entries(folder: str, top: str, ignored: list[str]) -> Iterator[str]:
+def _visible_entries(folder: str, top: str, ignored: IgnoreRules) -> Iterator[str]:
     for name in _names_in(folder):
         path = os.path.join(folder, name)
         if not (name[0] == "." or name in CACHES or _is_ignored(path, top, ignored)):
@@ -163,7 +154,7 @@ def small_files(top: str, too_large: list[str]) -> Iterator[str]:
     """
     if top in ("/", os.path.expanduser("~")):
         return
-    ignored, folders = _ignored_patterns(top), deque([top])
+    ignored, folders = _ignore_rules(top), deque([top])
     count, room, looks = 0, TREE_BYTES, TREE_LOOKS
     while folders:
         for path in _visible_entries(folders.popleft(), top, ignored):
