@@ -1,4 +1,4 @@
-"""Read text as people save it: any common encoding, line end or separator.
+"""Read text as people save it: any common encoding or line end.
 
 Task files, value lists, CSV tables, sizes, settings and the cookie all pass through
 here. The functions do no I/O. Clean UTF-8 keeps its meaning; a guess is reported
@@ -8,10 +8,8 @@ through `warn`, and unreadable input raises `TextError` with the cause and the f
 from __future__ import annotations
 
 import codecs
-import io
 import re
-from collections import Counter
-from typing import Callable, Collection, NamedTuple
+from typing import Callable
 
 Warn = Callable[[str], object]
 
@@ -24,7 +22,6 @@ BYTE_ORDER_MARKS = (
 )
 UNMARKED_ENCODINGS = ("utf-32-le", "utf-32-be", "utf-16-le", "utf-16-be")
 SAMPLE_BYTES = 65536  # enough to recognize an encoding
-SAMPLE_ROWS = 200  # enough to recognize a separator, and to pass any title
 FORMATS = {
     b"PK\x03\x04": "a spreadsheet, document or zip archive",
     b"\xd0\xcf\x11\xe0": "an Excel or Word file",
@@ -32,8 +29,6 @@ FORMATS = {
     b"%PDF-": "a PDF file",
     b"{\\rtf1": "rich text (RTF)",
 }
-SEPARATORS = ",;\t|"
-TOTALS = ("total", "totals", "grand total", "sum")
 COLOUR_CODE = "\x1b["
 DOS_END_OF_FILE = "\x1a"
 
@@ -49,20 +44,6 @@ _TRUE, _FALSE = ("true", "yes", "y", "on", "1"), ("false", "no", "n", "off", "0"
 
 class TextError(ValueError):
     """The input cannot be read. The message continues a sentence about the input."""
-
-
-class Table(NamedTuple):
-    """The contents of a CSV file. Every row has one cell for each column."""
-
-    columns: list[str]
-    rows: list[list[str]]
-
-    def find(self, name: str) -> int | None:
-        """Find a column by its exact name, or else regardless of case and spacing."""
-        if name in self.columns:
-            return self.columns.index(name)
-        keys = [_column_key(column) for column in self.columns]
-        return keys.index(_column_key(name)) if _column_key(name) in keys else None
 
 
 def _ignore(message: str) -> None:
@@ -213,128 +194,3 @@ def _decode_values(data: bytes, warn: Warn) -> str:
     for guess in guesses:
         warn(guess)
     return text
-
-
-# --- tables ---------------------------------------------------------------------------
-
-
-def read_table(
-    data: bytes, wanted: Collection[str] = (), warn: Warn = _ignore
-) -> Table:
-    """Read a CSV file with a header row, separated by commas, semicolons or tabs.
-
-    Blank rows and a title above the header are skipped. `wanted` lists the column names
-    that the caller expects, which is the surest way to recognize the header.
-    """
-    lines = split_lines(decode(data, warn))
-    if lines[1:] and lines[0].startswith("```") and lines[-1].strip() == "```":
-        lines[0] = lines[-1] = ""  # copied from Markdown
-    separators = SEPARATORS
-    if lines and re.fullmatch('"?sep=."?', lines[0], re.IGNORECASE):  # Excel's hint
-        separators, lines[0] = lines[0].strip('"')[-1], ""
-    keys = {_column_key(name) for name in wanted}
-    separator = max(separators, key=lambda each: _fit(lines, each, keys))
-    rows = _parse(lines, separator)
-    if not rows:
-        raise TextError("is empty; it needs a header row and a row for each task")
-    start = _find_header(rows[:SAMPLE_ROWS], keys)
-    (header_line, header), body = rows[start], rows[start + 1 :]
-    if start:
-        warn(f"line {header_line} is the header; the lines above it were skipped")
-    columns = [plain(name) for name in header]
-    while not columns[-1] and not any(row[len(columns) - 1 :] for _, row in body):
-        columns.pop()
-    for name, count in Counter(columns).items():
-        if count > 1 and _column_key(name) in keys:
-            raise TextError(f'has {count} columns named "{name}"; rename one')
-    table = Table(columns, [_fill(number, row, len(columns)) for number, row in body])
-    _warn_of_odd_cells(table, [number for number, _ in body], keys, warn)
-    return table
-
-
-def _warn_of_odd_cells(
-    table: Table, numbers: list[int], keys: set[str], warn: Warn
-) -> None:
-    """Report cells that are probably not meant as they are; they stay unchanged."""
-    used = [i for i, name in enumerate(table.columns) if _column_key(name) in keys]
-    reported = set()
-    for number, row in zip(numbers, table.rows):
-        for index in used or range(len(row)):
-            cell, oddity = row[index], ""
-            if not cell and used:
-                oddity = "is empty"
-            elif cell != cell.rstrip():
-                oddity = "ends with a blank"
-            elif "\u00a0" in cell:
-                oddity = "contains a no-break space"
-            elif COLOUR_CODE in cell:
-                oddity = "contains a terminal's colour codes"
-            if oddity and oddity not in reported:
-                reported.add(oddity)
-                warn(f'in line {number}, the column "{table.columns[index]}" {oddity}')
-    if table.rows and _column_key(table.rows[-1][0]).rstrip(":") in TOTALS:
-        warn(f"line {numbers[-1]} looks like a total, but was read as a row")
-
-
-def _parse(lines: list[str], separator: str) -> list[tuple[int, list[str]]]:
-    """Return the rows that are not blank, each with its line number."""
-    import csv  # only `map --csv` needs it
-
-    text = "\n".join(lines)
-    csv.field_size_limit(max(csv.field_size_limit(), len(text)))
-    source = io.StringIO(text, newline="")
-    reader = csv.reader(source, delimiter=separator, skipinitialspace=True, strict=True)
-    rows: list[tuple[int, list[str]]] = []
-    number = 1
-    try:
-        for row in reader:
-            if any(map(plain, row)):
-                while rows and not row[-1]:
-                    row.pop()
-                rows.append((number, row))
-            number = reader.line_num + 1
-    except csv.Error:
-        fix = 'enclose the whole cell in quotes, and write each " inside it as ""'
-        raise TextError(f"has an unbalanced quote in line {number}; {fix}") from None
-    return rows
-
-
-def _fit(lines: list[str], separator: str, keys: set[str]) -> tuple[int, int, int]:
-    """Score a separator: wanted names found, rows of equal width, and that width."""
-    import csv
-
-    sample = [line[:SAMPLE_BYTES] for line in lines[:SAMPLE_ROWS] if plain(line)]
-    try:
-        rows = list(csv.reader(sample, delimiter=separator, skipinitialspace=True))
-    except csv.Error:
-        return 0, 0, 0
-    found = max((len(keys & set(map(_column_key, row))) for row in rows), default=0)
-    widths = Counter(len(row) for row in rows if len(row) > 1)
-    width, count = max(widths.items(), key=lambda item: item[::-1], default=(0, 0))
-    return found, count, width
-
-
-def _find_header(rows: list[tuple[int, list[str]]], keys: set[str]) -> int:
-    found = [len(keys & set(map(_column_key, row))) for _, row in rows]
-    if max(found):
-        return found.index(max(found))
-    # A title fills one cell, or is narrower than the table and has a gap below it.
-    filled = [sum(1 for cell in row if cell) for _, row in rows]
-    usual = max(Counter(filled).items(), key=lambda item: item[::-1])[0]
-    start = next(index for index, count in enumerate(filled) if count >= usual)
-    if start and rows[start][0] > rows[start - 1][0] + 1:
-        return start
-    return next((i for i, (_, row) in enumerate(rows[:start]) if any(row[1:])), start)
-
-
-def _fill(number: int, row: list[str], width: int) -> list[str]:
-    if any(map(plain, row[width:])):
-        raise TextError(
-            f"has {len(row)} cells in line {number}, but {width} in its header; "
-            "put quotes around a cell that contains the separator"
-        )
-    return row[:width] + [""] * (width - len(row))
-
-
-def _column_key(name: str) -> str:
-    return " ".join(plain(name).replace("_", " ").lower().split())

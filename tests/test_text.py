@@ -10,7 +10,6 @@ from node import text
 
 LINES = ["plain", "café crème", "a;b,c\td"]
 ENCODINGS = "utf-8 utf-8-sig utf-16 utf-16-le utf-16-be utf-32 utf-32-le utf-32-be"
-TABLE = text.Table(["name", "size"], [["a, b", "1,5"], ["é", ""], ["two\nlines", "3"]])
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
@@ -83,68 +82,12 @@ def test_pasted_words_are_cleaned():
         text.parse_bool("maybe")
 
 
-@pytest.mark.parametrize("wanted", [(), ["Size"]])
-@pytest.mark.parametrize(
-    "saved",
-    [
-        'name,size\n"a, b","1,5"\né,\n"two\nlines",3\n',
-        'name;size\r\na, b;1,5\r\né;\r\n"two\r\nlines";3',
-        'name\tsize\na, b\t1,5\né\n"two\nlines"\t3\n',
-        '```csv\nname;size\na, b;1,5\né;\n"two\nlines";3\n```\n',
-        'sep=;\nname;size\na, b;1,5\né;\n"two\nlines";3\n',
-        'Sizes, 2024;\n;\nname;size\na, b;1,5\n\n;\né;\n"two\nlines";3\n;\n',
-        'Sizes\nname, size,,\n"a, b", "1,5",,\né,,,\n"two\nlines", 3,,\n',
-    ],
-)
-def test_every_form_of_a_table_gives_the_same_rows(saved, wanted):
-    assert text.read_table(saved.encode(), wanted) == TABLE
-    assert text.read_table(saved.encode("utf-16"), wanted) == TABLE
-
-
-def test_a_table_may_have_one_column_or_an_unnamed_one():
-    assert text.read_table(b"n\n1\n2\n") == (["n"], [["1"], ["2"]])
-    assert text.read_table(b",n\n0,a\n1,b\n") == (["", "n"], [["0", "a"], ["1", "b"]])
-
-
-def test_columns_are_found_regardless_of_case_but_exact_names_win():
-    table = text.read_table(b"File Name,n,N\n")
-    assert [table.find(name) for name in ("file_name", "N", "x")] == [0, 2, None]
-
-
-@pytest.mark.parametrize(
-    "data, cause",
-    [
-        (b"\n\n", "empty"),
-        (b"a,b\n1,2\n1,2,3\n", "3 cells in line 3"),
-        (b'a,b\n1,2\n"1,2\n3,4\n', "quote in line 3"),
-        (b"a,a\n1,2\n", '2 columns named "a"'),
-    ],
-)
-def test_a_broken_table_is_refused_with_the_cause(data, cause):
-    with pytest.raises(text.TextError, match=cause):
-        text.read_table(data, ["a"])
-
-
-def test_odd_cells_are_kept_and_reported_once():
-    warnings = []
-    data = "a,b\n,kg\nx ,1\ny ,2\nz\u00a0z,3\nTotal,6\n".encode()
-    table = text.read_table(data, ["a"], warnings.append)
-    assert [row[0] for row in table.rows] == ["", "x ", "y ", "z\u00a0z", "Total"]
-    assert warnings == [
-        'in line 2, the column "a" is empty',
-        'in line 3, the column "a" ends with a blank',
-        'in line 5, the column "a" contains a no-break space',
-        "line 6 looks like a total, but was read as a row",
-    ]
-
-
 def test_colour_codes_are_kept_and_reported():
     warnings = []
     assert text.read_values(b"\x1b[32ma\x1b[0m\n", warn=warnings.append) == [
         "\x1b[32ma\x1b[0m"
     ]
-    text.read_table(b"a,b\n\x1b[32mx,y\n", ["a"], warnings.append)
-    assert len(warnings) == 2 and all("colour codes" in each for each in warnings)
+    assert len(warnings) == 1 and "colour codes" in warnings[0]
 
 
 def tasks_of(content):

@@ -2,6 +2,7 @@
 
     fields    one task from its words: options, the seven fields, an ID
     lists     the words of each task in a task file, however it was saved
+    sheets    the header and the cells of a task file from a spreadsheet
     files     storing the FILES of tasks
     remote    running a blocking job on the machine where the caller's files are
     batch     the tasks of one call, from their drafts to the queue

@@ -93,9 +93,7 @@ def parse_needs(fields: tuple[str, ...], options: Options) -> Needs:
         memory=_size("MEMORY", memory),
         cores=_integer("CORES", cores, 1, CORES_MAX),
         storage=_size("STORAGE", storage),
-        concurrency=parse_argument(
-            "CONCURRENCY", concurrency, text.parse_bool, "Write true or false"
-        ),
+        concurrency=parse_truth("CONCURRENCY", concurrency),
         conditions=tuple(parsed_conditions),
         files=tuple(File(path, "", 0, 0) for path in paths),
         keep_names="--keep-names" in given,
@@ -107,6 +105,11 @@ def parse_needs(fields: tuple[str, ...], options: Options) -> Needs:
             "--priority", given.get("--priority", "0"), -PRIORITY_MAX, PRIORITY_MAX
         ),
     )
+
+
+def parse_truth(name: str, word: str) -> bool:
+    """Read a field that is true or false."""
+    return parse_argument(name, word, text.parse_bool, "Write true or false")
 
 
 def _size(name: str, word: str) -> int:

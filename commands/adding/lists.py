@@ -1,26 +1,30 @@
 """Splitting a task file into the words of each task. No I/O.
 
 A task is one line in shell quoting, without any expansion. A line that is valid in that
-form always means exactly that. Beyond it, these are understood too: a comment after the
-fields, a line continued by a backslash, a header with a title above it, the rows of a
-spreadsheet, the fence of a Markdown block, and the curly quotes of a word processor.
+form means exactly that, unless its tabs or a header show that it is a spreadsheet's
+row. These are understood too: a comment after the fields, a line continued by a
+backslash, a header with a title above it, the fence of a Markdown block, and the curly
+quotes of a word processor.
 """
 
 from __future__ import annotations
 
 import re
 from itertools import islice
-from typing import Iterator, NamedTuple
+from typing import Callable, Iterator, TypeVar
 
-from commands.adding import fields
+from commands import tables
+from commands.adding import fields, sheets
+from commands.adding.sheets import Header
 from commands.errors import UsageError
 from node import text
 
 LINE_CHARS_MAX = 1_000_000  # room for the longest command and the most FILES
 TITLE_LINES_MAX = 10  # a header is looked for only this far down
-HEADER_CHARS_MAX = 1000
 FIELDS_MIN = 7
-COLUMNS = "memory core storage concurrency condition file command id".split()
+FILLED_CELLS_MIN = 4  # in what is taken for a row, although it begins with #
+
+T = TypeVar("T")
 
 _QUOTED = r"""'[^']*'|"[^"\\]*(?:\\.[^"\\]*)*"|\\."""
 _PIECE = re.compile(rf"""[ \t\r]+|[^ \t\r'"\\]+|{_QUOTED}|(?P<open>.)""", re.DOTALL)
@@ -28,53 +32,46 @@ _SIMPLE_WORD = re.compile(r"""'[^']*'|"[^"\\]*"|[^ \t\r'"\\#]+""")
 _SIMPLE_LINE = re.compile(rf"[ \t\r]*(?:(?:{_SIMPLE_WORD.pattern})(?:[ \t\r]+|$))*")
 _WHOLE_LINE = re.compile(r'[0-9][^"\\]*')  # the usual: not empty, and not continued
 _CONDITIONS = re.compile(r"|\s*(?:queue:is_first|\w+:\w+\s).*", re.DOTALL)
-_HEADER = re.compile(r"\W*mem(?:ory)?\W+(?:cores?|cpus?)\W+(?:storage|disk)\b", re.I)
 _EMPTY_ROW = re.compile(r"[\s,;]*(?:#.*)?|sep=.|```\w*", re.DOTALL)
+_NUMBERED_HEADER = re.compile(f"#[{tables.SEPARATORS}]")  # with a column called #
+_TIGHT_COMMENT = re.compile(r"[\s,;]*(#+[^# ].*)")  # without a blank after the #
+_DOUBLED_QUOTE = re.compile(r'"[^"]*(?:""[^"]*)+"')
 _ROW = re.compile(r"""(?:"[^"]*"|[^\t;]*?)([\t;,]) *"?\d+(?:\.0+)?"? *\1""")
-
-
-class _Header(NamedTuple):
-    """The first row of a spreadsheet. Names are lower case, without a plural s."""
-
-    separator: str
-    names: list[str]
-
-    def fields_of(self, cells: list[str]) -> list[str]:
-        """Put the cells of a row into the order of a task's fields."""
-        if "command" not in self.names:
-            raise UsageError("the header has no column named COMMANDS")
-        if any(cells[len(self.names) :]):
-            raise UsageError("this row has more cells than the header")
-        by_name = dict(zip(self.names, cells))
-        return [by_name.get(name, "") for name in COLUMNS]
 
 
 def read_list(data: bytes, warn: text.Warn) -> Iterator[tuple[int, list[str]]]:
     """Yield the line number and the words of each task."""
     try:
-        lines = text.split_lines(text.decode(data, warn))
+        lines, _ = tables.read_lines(data, warn)
     except text.TextError as error:
         raise UsageError(f"the list of tasks {error}") from None
     start = _first_task_line(lines, warn)
-    header = _read_header(lines[start - 1]) if start else None
+    header = sheets.read_header(lines[start - 1]) if start else None
     if len(lines) > fields.TASKS_MAX:  # Counting is far quicker than parsing.
         ends = (line for line in islice(lines, start, None) if line[-1:] != "\\")
         fields.check_count(sum(not _is_empty(line) for line in ends), "the list")
-    for number, line in _logical_lines(lines, start, header):
-        try:
-            yield number, _words_of(number, line, header, warn)
-        except UsageError as error:
-            raise UsageError(f"line {number}: {error}") from None
+    is_checked = False
+    for number, line in _logical_lines(lines, start, header, warn):
+        words, is_row = _in_line(number, _words_of, number, line, header, warn)
+        if not is_row:
+            yield number, words
+        elif not header:
+            yield number, _in_line(number, sheets.checked, words)
+        elif tables.repeats_header(words, header.names):
+            warn(f"line {number} repeats the header; it was skipped")
+        else:
+            if not is_checked:  # Above lines in shell quoting, it is only a label.
+                _in_line(start, header.check, warn)
+                is_checked = True
+            yield number, _in_line(number, header.words_of, words, warn)
 
 
-def _read_header(line: str) -> _Header | None:
-    """Return the columns of a spreadsheet's header, or None if the line is not one."""
-    for separator in "\t;,":
-        cells = line[:HEADER_CHARS_MAX].split(separator)
-        names = [text.plain(cell).strip('"').lower().rstrip("s") for cell in cells]
-        if {"memory", "core", "storage"} <= set(names):
-            return _Header(separator, names)
-    return None
+def _in_line(number: int, read: Callable[..., T], *arguments: object) -> T:
+    """Call a function; put a line's number before its error."""
+    try:
+        return read(*arguments)
+    except UsageError as error:
+        raise UsageError(f"line {number}: {error}") from None
 
 
 def _first_task_line(lines: list[str], warn: text.Warn) -> int:
@@ -82,20 +79,21 @@ def _first_task_line(lines: list[str], warn: text.Warn) -> int:
     has_title = False
     for index, line in enumerate(lines[:TITLE_LINES_MAX]):
         start = text.plain(line[:100])
-        if _EMPTY_ROW.fullmatch(start):
+        is_numbered = _NUMBERED_HEADER.match(start)
+        if _EMPTY_ROW.fullmatch(start) and not is_numbered:
             continue
-        if _HEADER.match(start) or _read_header(line):
+        if sheets.is_header(line):
             if has_title:
                 warn(f"line {index + 1} is a header; the lines above it were skipped")
             return index + 1
         if re.match(r"""--[a-z]|["']?[\d.,]+\s*[a-zA-Z]{0,3}\W+\d""", start):
             break  # a task, which must not be taken for a title
-        has_title = True
+        has_title = has_title or not is_numbered
     return 0
 
 
 def _logical_lines(
-    lines: list[str], start: int, header: _Header | None
+    lines: list[str], start: int, header: Header | None, warn: text.Warn
 ) -> Iterator[tuple[int, str]]:
     """Yield the lines that hold tasks, with continued lines joined."""
     numbered = enumerate(islice(lines, start, None), start + 1)
@@ -103,7 +101,7 @@ def _logical_lines(
         if len(line) <= LINE_CHARS_MAX and _WHOLE_LINE.fullmatch(line):
             yield number, line
             continue
-        if _is_empty(line):
+        if _is_empty(line) and not _is_hidden_row(number, line, header, warn):
             continue
         parts, length = [line], len(line)
         is_in_cell = length <= LINE_CHARS_MAX and _ends_in_cell(line, header)
@@ -130,7 +128,23 @@ def _is_empty(line: str) -> bool:
     return bool(_EMPTY_ROW.fullmatch(text.straighten(line[:LINE_CHARS_MAX])))
 
 
-def _ends_in_cell(line: str, header: _Header | None) -> bool:
+def _is_hidden_row(
+    number: int, line: str, header: Header | None, warn: text.Warn
+) -> bool:
+    """Return whether what looks like a comment is a row; report one that may be."""
+    found = _TIGHT_COMMENT.match(line[:LINE_CHARS_MAX])
+    if not found or sheets.is_header(found[1][1:]):
+        return False
+    filled = list(filter(None, _cells_of(line, header) or ()))
+    is_full = len(filled) >= FILLED_CELLS_MIN
+    if is_full and tables.ERROR_VALUE.fullmatch(filled[0]):
+        return True
+    if is_full or (tables.ERROR_VALUE.match(found[1]) and found[1][1] != "#"):
+        warn(f"line {number} begins with #, so it was skipped")
+    return False
+
+
+def _ends_in_cell(line: str, header: Header | None) -> bool:
     """Return whether a spreadsheet's row ends at a line break inside a quoted cell."""
     if line.count('"') % 2 == 0 or line.endswith("\\"):
         return False
@@ -141,7 +155,7 @@ def _ends_in_cell(line: str, header: _Header | None) -> bool:
     return before.endswith(separator)
 
 
-def _separator_of(line: str, header: _Header | None) -> str:
+def _separator_of(line: str, header: Header | None) -> str:
     """Return what separates the cells of a row, or '' if the line is not one."""
     row = _ROW.match(line[:200])
     separator = header.separator if header else row[1] if row else ""
@@ -157,8 +171,9 @@ def _is_continued(parts: list[str]) -> bool:
 
 
 def _words_of(
-    number: int, line: str, header: _Header | None, warn: text.Warn
-) -> list[str]:
+    number: int, line: str, header: Header | None, warn: text.Warn
+) -> tuple[list[str], bool]:
+    """Return the words of a line, and whether they are the cells of a row."""
     typography = text.find_typography(line)
     cells = None
     if typography and text.find_typography(re.sub(_QUOTED, "", line, flags=re.DOTALL)):
@@ -169,37 +184,57 @@ def _words_of(
     if typography:
         warn(f"line {number} has {typography}, which bash will take literally")
     words = split_words(line)
-    if not _looks_like_a_task(words, line):
-        words = cells or _cells_of(line, header) or words
+    is_task = _looks_like_a_task(words, line)
+    if words and header and not header.separator:
+        return words, not words[0].startswith("--")
+    if words and is_task and header and _has_a_word_in_each_cell(words, line):
+        return words, not (header.is_usual and re.search("['\"]", line))
+    if not is_task or (header and not header.is_usual):
+        cells = cells or _cells_of(line, header)
+        if cells and (not is_task or len(cells) >= FIELDS_MIN):
+            return cells, True
     if words is None:
         raise UsageError("a quote is not closed, or a backslash ends the line")
-    return words
+    return words, False
+
+
+def _has_a_word_in_each_cell(words: list[str], line: str) -> bool:
+    return len(words) == len(line.strip().split("\t")) and words[0][:2] != "--"
 
 
 def _looks_like_a_task(words: list[str] | None, line: str) -> bool:
     """Return whether shell quoting gives a sensible reading of a line."""
     if words and words[0].startswith("--"):
-        return True  # A spreadsheet has no column for options.
+        return True  # No cell of a spreadsheet begins like that.
     if words is None or len(words) not in (FIELDS_MIN, FIELDS_MIN + 1):
         return False
-    if "\t\t" in line and not re.search("['\"]", line):
-        return False  # an empty cell, where shell quoting would have ""
+    if "\t" in line and _has_bare_cells(line):
+        return False
     return bool(_CONDITIONS.fullmatch(words[4]))
 
 
-def _cells_of(line: str, header: _Header | None) -> list[str] | None:
-    """Return the fields of a spreadsheet's row, or None if the line is not one."""
-    import csv
+def _has_bare_cells(line: str) -> bool:
+    """Return whether there is text between tabs that shell quoting would not write."""
+    if "\t\t" in line and not re.search("['\"]", line):
+        return True  # an empty cell, where shell quoting would have ""
+    cells = [cell.strip() for cell in line.split("\t") if cell.strip()]
+    if len(cells) < FIELDS_MIN:
+        return False
+    if any(map(_DOUBLED_QUOTE.fullmatch, cells)):
+        return True
+    command = cells[FIELDS_MIN - 1]
+    is_quoted = any(cell[0] in "'\"" or "\\ " in cell for cell in cells[:FIELDS_MIN])
+    return not is_quoted and " " in command.partition(" #")[0].strip()
 
+
+def _cells_of(line: str, header: Header | None) -> list[str] | None:
+    """Return the cells of a spreadsheet's row, or None if the line is not one."""
     separator = _separator_of(line, header)
     if not separator:
         return None
-    try:
-        cells = [cell.strip() for cell in next(csv.reader([line], delimiter=separator))]
-    except csv.Error:
-        return None
+    cells = sheets.split_cells(line, separator)
     if header:
-        return header.fields_of(cells)
+        return cells
     while len(cells) > FIELDS_MIN and not cells[-1]:
         cells.pop()
     return cells if len(cells) in (FIELDS_MIN, FIELDS_MIN + 1) else None

@@ -3,6 +3,7 @@
 A command line becomes tasks in these steps:
 
     options, values    what was typed: the options, the command, a map's values
+    table, braces      the table of --csv; the placeholders that name no column
     scanner, syntax    the command as bash reads it: simple commands and their words
     words, programs    what a word can expand to; what well-known programs do
     placeholders       the command for each value, quoted so that values stay text

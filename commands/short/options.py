@@ -20,10 +20,15 @@ LONG = (
     "no-results home= env= dry-run mirror programs= "
     "p= pr="  # These were abbreviations of --priority before --programs existed.
 ).split()
-# --res and --resu were abbreviations of --results before --resume existed.
-MAP_LONG = ("csv=", "null", "resume", "no-wait", "res=", "resu=")
+MAP_LONG = (
+    "csv= separator= header no-header null resume no-wait "
+    # These were abbreviations of --results, --send and --home before longer options
+    # began with the same letters.
+    "res= resu= s= se= h="
+).split()
 _ALIASES = {"--res": "--results", "--resu": "--results", "-0": "--null"}
 _ALIASES.update({"--p": "--priority", "--pr": "--priority"})
+_ALIASES.update({"--s": "--send", "--se": "--send", "--h": "--home"})
 
 
 class Options:

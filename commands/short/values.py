@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from functools import reduce
 from hashlib import sha256
@@ -12,22 +11,18 @@ from typing import Callable, NamedTuple, Sequence, TypeVar
 
 from commands.adding.fields import check_command, check_count, check_line_count
 from commands.call import Call
-from commands.errors import UsageError
-from commands.short import programs, syntax
+from commands.errors import UsageError, invalid_argument
+from commands.short import table
+from commands.short.braces import KEYED, check_keys, unusual_names
 from commands.short.options import Options
 from commands.short.placeholders import SIMPLE, Fields, join_words
-from commands.short.words import literal
-from commands.wording import counted, listed, quoted
+from commands.wording import quoted
 from node import text
 
 VALUES_BYTES_MAX = 128 << 20
 QUICK_CHARS = 1000  # a command of this length is parsed within a turn of the loop
 LIST_MARKS = (":::", ":::+", "::::", "::::+")
-
-# What looks like a placeholder with a key: {2}, {name}, {name/.}, but not ${name}.
-_KEYED = re.compile(r"(?<![$\\])\{([^{}\n,$'\"]+?)(?:\.|/|//|/\.)?\}")
-# Programs in whose arguments braces are ordinary syntax.
-_BRACE_USERS = frozenset("awk gawk mawk jq yq grep egrep rg sed find".split())
+TABLE_OPTIONS = ("--separator", "--header", "--no-header")
 
 Row = Sequence[str]
 T = TypeVar("T")
@@ -56,11 +51,14 @@ async def read_values(call: Call, options: Options) -> Values:
     """Return the command and the values of a map."""
     words = options.words
     _check_words_after_a_line(words)
+    for option in TABLE_OPTIONS:
+        if option in options and "--csv" not in options:
+            raise UsageError(f"{option} describes a table. Give one with --csv FILE")
     end = next((i for i, word in enumerate(words) if word in LIST_MARKS), len(words))
     if end < len(words) or "--csv" in options:
         _check_one_source(options, words[:end], has_lists=end < len(words))
         if "--csv" in options:
-            return await _from_table(call, words, options.get("--csv"))
+            return await _from_table(call, options)
         return await _from_lists(call, words[:end], words[end:], "--null" in options)
     sources = []
     if "--" in words:
@@ -85,7 +83,7 @@ async def read_values(call: Call, options: Options) -> Values:
 def _check_words_after_a_line(words: Row) -> None:
     """Refuse a line for bash that is followed by anything but its values."""
     first, second = [*words, "--"][:2]
-    has_placeholder = SIMPLE.search(first) or _KEYED.search(first)
+    has_placeholder = SIMPLE.search(first) or KEYED.search(first)
     if second in ("--", *LIST_MARKS) or not has_placeholder or len(first.split()) < 2:
         return
     if second.startswith("-"):
@@ -99,7 +97,7 @@ def _check_one_source(options: Options, words: Row, has_lists: bool) -> None:
         sources.append(":::")
     if "--" in words:  # It belongs to the command if a placeholder follows: rm -- {}
         following = " ".join(words[words.index("--") :])
-        if not SIMPLE.search(following) and not _KEYED.search(following):
+        if not SIMPLE.search(following) and not KEYED.search(following):
             sources.append("--")
     if len(sources) > 1:
         raise UsageError(f"values come from {' and from '.join(sources)}. Use only one")
@@ -194,59 +192,45 @@ def _combinations(factors: list[list[Row]]) -> list[Row]:
     return [[value for row in rows for value in row] for rows in product(*factors)]
 
 
-async def _from_table(call: Call, words: Row, path: str) -> Values:
-    keys = {key for word in words for key in _KEYED.findall(word)}
-    wanted = [key for key in keys if not key.isdigit()]
+async def _from_table(call: Call, options: Options) -> Values:
+    words, path = options.words, options.get("--csv")
+    keys = {key for word in words for key in KEYED.findall(word)}
+    wanted = table.Wanted(keys, _separator(options), _has_header(options))
     data = await _read_file(call, path)
-    table, digest = await _decode(
-        call, quoted(path), data, lambda warn: text.read_table(data, wanted, warn)
+    read, digest = await _decode(
+        call, quoted(path), data, lambda warn: table.read_table(data, wanted, warn)
     )
-    columns = {key: table.find(key) for key in wanted}
-    names = {key: column for key, column in columns.items() if column is not None}
-    rows, fields = table.rows, Fields(len(table.columns), names)
-    command = await _checked_command(call, words, fields, table.columns)
-    if not names:  # Then nothing says that the first row is a header.
-        is_data = any(map(_looks_like_data, table.columns))
-        role = "values, not as a header" if is_data else "a header, not as values"
-        call.err(f"{quoted(path)}: the row {listed(table.columns)} is read as {role}")
-        rows = [table.columns, *rows] if is_data else rows
-    if not rows:
+    names = unusual_names(" ".join(words), read.columns) if read.has_header else {}
+    fields = Fields(len(read.columns), {**names, **read.names})
+    command = await _checked_command(call, words, fields, read.columns)
+    if not read.rows:
         raise UsageError(f"{quoted(path)} has a header, but no rows of values")
-    check_count(len(rows), quoted(path))
-    return Values(command, fields, rows, [digest])
+    check_count(len(read.rows), quoted(path))
+    return Values(command, fields, read.rows, [digest])
 
 
-def _looks_like_data(cell: str) -> bool:
-    is_number = re.fullmatch(r"[-+]?[\d.,]+(?:[eE][-+]?\d+)?", cell)
-    return bool(is_number or os.path.splitext(cell)[1][1:].isalnum())
+def _separator(options: Options) -> str:
+    if "--separator" not in options:
+        return ""
+    word = options.get("--separator")
+    by_name = {name: each for each, name in table.SEPARATOR_NAMES.items()}
+    separator = {"\\t": "\t", **by_name}.get(word.lower(), word)
+    if len(separator) != 1 or separator in '"\r\n ':
+        remedy = "Write tab, none, or one character that is not a blank or a quote"
+        raise invalid_argument("--separator", word, remedy)
+    return separator
+
+
+def _has_header(options: Options) -> bool | None:
+    if "--header" in options and "--no-header" in options:
+        raise UsageError("give only one of --header and --no-header")
+    return False if "--no-header" in options else "--header" in options or None
 
 
 async def _checked_command(call: Call, words: Row, fields: Fields, columns: Row) -> str:
     """Return the command; refuse it if it has a placeholder that means nothing."""
     command = join_words(words, fields)
     check_command(command)
-    await parse_aside(call, command, lambda: _check_keys(command, fields, columns))
+    for warning in await call.in_thread(check_keys, command, fields, columns):
+        call.err(warning)
     return command
-
-
-def _check_keys(command: str, fields: Fields, columns: Row) -> None:
-    known = re.compile(fields.pattern())
-    for simple in syntax.parse(known.sub("x", command)).commands:
-        if not simple.words:
-            continue
-        invocation = next(programs.invocations(simple.words))
-        program = programs.program_of(invocation[0])
-        code = None if program in programs.SHELLS else programs.inline_code(invocation)
-        names = [item.word for item in simple.redirections if not item.is_text]
-        if program not in _BRACE_USERS and code is None:
-            names += simple.words
-        for key in _KEYED.findall(" , ".join(map(literal, names))):
-            if key.isdigit() or (columns and re.fullmatch(r"\w[\w -]*", key)):
-                raise UsageError(_unknown_key(key, fields, columns))
-
-
-def _unknown_key(key: str, fields: Fields, columns: Row) -> str:
-    if columns:
-        return f"{{{key}}} is not a column. The columns are: {listed(columns, 20)}"
-    lists = counted(fields.columns, "list")
-    return f"the command uses {{{key}}}, but it has only {lists}"

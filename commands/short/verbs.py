@@ -127,10 +127,13 @@ async def map_(call: Call) -> int:
     COMMAND ::: A B ::: X Y runs every combination, with {1}, {2}, {1.} and so on.
     :::+ pairs a list with the one before it, and :::: FILE reads a list.
 
-    --csv FILE   one task for each row, with {column} or {1}, {2}
-    -0           values on standard input end with NUL, as from find -print0
-    --resume     skip values that succeeded with the same command and inputs
-    --no-wait    add the tasks, print the job's name and return
+    --csv FILE     one task for each row, with {column} or {1}, {2}
+    --separator C  its cells are separated by the character C, by tab, or by none
+    --header       its first row names the columns
+    --no-header    its first row has values, like the others
+    -0             values on standard input end with NUL, as from find -print0
+    --resume       skip values that succeeded with the same command and inputs
+    --no-wait      add the tasks, print the job's name and return
 
     The other options are those of leoronic_run.
     """

@@ -36,6 +36,7 @@ from commands import nodes, reasons
 from commands.adding import fields as task_fields
 from commands.adding import lists
 from commands.errors import CommandError
+from commands.short import ignore, table
 from node import beacons, settings, wire
 from node.errors import Misuse
 from node.files.manifest import PATH_BYTES_MAX
@@ -43,6 +44,7 @@ from node.files.protected import Protected
 from node.files.tree import PART_PREFIX, remove_tree
 from node.files.unpacking import SENT, Unpacker
 from node.software import lookup
+from node.text import TextError
 from records.checks import canonical
 
 
@@ -363,6 +365,33 @@ def task_file(dice):
         task_fields.check_needs(task_fields.parse_task(line).needs._replace(files=()))
 
 
+SHEET = b"Memory;Cores;Storage;Concurrency;Conditions;Files;Commands;Timeout\n"
+SHEET += b'1K;1;0;true;;;"echo ""a;b""";9\n1K;1;0;true;;;date;\n'
+CELLS = (b",", b";", b"\t", b'"', b"\n", b"0,5", b"#N/A", b"Cores", b"2023")
+
+
+def task_sheet(dice):
+    """A list of tasks from a spreadsheet."""
+    for _, line in lists.read_list(mangled(SHEET, dice, CELLS), len):
+        task_fields.parse_task(line)
+
+
+def csv_table(dice):
+    """The table of a map."""
+    keys = dice.sample(["1", "3", "cores", "2023"], dice.randint(0, 2))
+    wanted = table.Wanted(keys, "", dice.choice([None, None, True, False]))
+    read = table.read_table(mangled(SHEET, dice, CELLS), wanted, len)
+    assert all(len(row) == len(read.columns) for row in read.rows)
+
+
+def ignore_file(dice):
+    """The patterns of a .leoronicignore."""
+    pieces = (b"[", b"]", b"\\", b"**", b"/", b"-", b"[:alpha:]", b"!", b"^", b"\n")
+    data = mangled(b"data/**\n!data/keep\n[^b-d].log\n", dice, pieces)
+    lines = data.decode("utf-8", "surrogateescape").split("\n")
+    ignore.IgnoreRules(lines).matches("data/a.log", False)
+
+
 CALLS = (
     (b"add_task", *TASK),
     *((b"get_queue", flag) for flag in (b"--json", b"--csv", b"failed", b"-x")),
@@ -451,6 +480,9 @@ READERS = [
     Reader("packed files", packed, (OSError,), share=0.5, limit_s=0.5),
     Reader("conditions", condition, (conditions.WrongCondition,)),
     Reader("list of tasks", task_file, (CommandError,)),
+    Reader("sheet of tasks", task_sheet, (CommandError,)),
+    Reader("table of a map", csv_table, (TextError,)),
+    Reader("ignore file", ignore_file, ()),
     Reader("control port", requests, (ValueError,)),
     Reader("utilities", utilities, share=0.25),
     Reader("settings", environment, (Misuse,), limit_s=2.0),
