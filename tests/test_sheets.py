@@ -104,6 +104,11 @@ def test_any_other_line_that_begins_with_an_error_value_is_named(add, row):
     assert "line 1 begins with #" in add(row, "0 1 0 true '' '' ls")[1]
 
 
+def test_a_whole_number_may_be_written_with_a_point(add):
+    (task,) = add(FIELDS, "1024.0|2.0|0.0|true|||date")[2]
+    assert (task.needs.memory, task.needs.cores, task.needs.storage) == (1024, 2, 0)
+
+
 def test_a_repeated_header_is_skipped(add):
     code, said, tasks = add(FIELDS, ROW, FIELDS, ROW)
     assert (code, len(tasks)) == (0, 2) and "line 3 repeats the header" in said

@@ -110,6 +110,12 @@ def test_a_guess_about_the_first_row_names_the_option_that_corrects_it():
     assert read("a,1\nc,2\n", "2")[1][0].endswith("add --header")
 
 
+def test_rows_that_only_their_header_keeps_whole_are_reported():
+    (warning,) = read("name\nann,30\nbob,25\n", "name")[1]
+    assert warning == "it is read as one column, although its rows contain ','"
+    assert read("name\nann,30\n", "name", separator=NO_SEPARATOR)[1] == []
+
+
 def test_what_a_spreadsheet_wrote_is_read_right_or_refused():
     cells = ["0,5", "1.234,5", "7", "a.txt", "Doe, Jo", "x;y", "a|b", 'say "hi"', "z"]
     understood = 0

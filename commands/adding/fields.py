@@ -113,7 +113,8 @@ def parse_truth(name: str, word: str) -> bool:
 
 
 def _size(name: str, word: str) -> int:
-    return parse_argument(name, word, parse_size, "Write bytes, or 64K, 512M, 2G")
+    remedy = "Write bytes, or 64K, 512M, 2G"
+    return parse_argument(name, word, lambda size: parse_size(_whole(size)), remedy)
 
 
 def _integer(name: str, word: str, low: int, high: int) -> int:
@@ -122,9 +123,13 @@ def _integer(name: str, word: str, low: int, high: int) -> int:
     return parse_argument(name, word, parser, remedy)
 
 
-def _parse_int(word: str, low: int, high: int) -> int:
+def _whole(word: str) -> str:
     # Spreadsheets write 2.0. But 2.000 may mean two thousand, so it is refused.
-    number = int(re.sub(r"(?<=\d)[.,]00?$", "", text.plain(word[:100])))
+    return re.sub(r"(?<=\d)[.,]00?$", "", text.plain(word))
+
+
+def _parse_int(word: str, low: int, high: int) -> int:
+    number = int(_whole(word[:100]))
     if not low <= number <= high:
         raise ValueError(word)
     return number

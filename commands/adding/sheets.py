@@ -43,7 +43,7 @@ class Header:
         known = {k: name for k, name in _OTHER_NAMES.items() if _key(name) not in keys}
         self.columns = [_COLUMNS.get(key) or known.get(key, "") for key in keys]
         self.is_complete = set(self.columns) >= set(FIELDS[:3])
-        unknown = (n for n, column in zip(self.names, self.columns) if not column)
+        unknown = {n for n, column in zip(self.names, self.columns) if not column}
         meant = map(self._meant, unknown if self.is_complete else ())
         self.has_options = not {*self.columns, *meant}.isdisjoint(OPTIONS)
         # Whether a line in shell quoting means the same with and without the header.

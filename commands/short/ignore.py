@@ -18,12 +18,12 @@ from typing import Iterable, NamedTuple, Pattern, Sequence
 
 FILE_NAME = ".leoronicignore"
 
-_NAMED = r"\[:[^\]]*:\]"
+_NAMED = r"\[:[^\]]{0,40}:\]"
 _CHARACTER = r"\\.|[^\\\]]"
 # A set's first member may be ]. The lookaheads leave only one way to read any text.
 _MEMBER = rf"({_NAMED})|(?!{_NAMED})(\\.|[^\\])(?:-({_CHARACTER})|(?!-[^\]]))"
 _SET = rf"\[(?:[!^]|(?![!^]))(?:{_MEMBER})(?:(?!\])(?:{_MEMBER}))*\]"
-_TOKEN = re.compile(rf"{_SET}|\*+|\\.|.", re.DOTALL)
+_TOKEN = re.compile(rf"{_SET}|(?P<unclosed>\[).*|\*+|\\.|.", re.DOTALL)
 _VISIBLE = string.ascii_letters + string.digits + string.punctuation
 _CLASSES = {
     "[:alnum:]": string.ascii_letters + string.digits,
@@ -105,7 +105,8 @@ def _as_bytes(text: str) -> str:
 
 def _rule(line: str) -> _Rule:
     is_negated = line.startswith("!")
-    tokens = [found[0] for found in _TOKEN.finditer(line[is_negated:])]
+    pattern = line[1:] if is_negated else line
+    tokens = [each["unclosed"] or each[0] for each in _TOKEN.finditer(pattern)]
     while tokens[-1:] == [" "]:
         tokens.pop()
     needs_directory = tokens[-1:] == ["/"]

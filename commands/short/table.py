@@ -100,6 +100,8 @@ def read_table(data: bytes, wanted: Wanted, warn: Warn) -> Table:
     table = Table(columns, cells, names, has_header)
     if not is_named and wanted.has_header is None:
         _report_first_row(table, warn)
+    if separator == NO_SEPARATOR != wanted.separator:
+        _report_unsplit(table, warn)
     _warn_of_odd_cells(table, [row.line for row in body], wanted, warn)
     return table
 
@@ -333,6 +335,14 @@ def _report_first_row(table: Table, warn: Warn) -> None:
     else:
         role, option = "values, not as a header", "--header"
     warn(f"the row {row} is read as {role}. If that is wrong, add {option}")
+
+
+def _report_unsplit(table: Table, warn: Warn) -> None:
+    """Say so if the rows would make several columns, and only the header does not."""
+    rows = table.rows[:SAMPLE_ROWS]
+    common = [each for each in SEPARATORS if all(each in row[0] for row in rows)]
+    if rows and common and table.has_header:
+        warn(f"it is read as one column, although its rows contain {common[0]!r}")
 
 
 def _find_names(columns: list[str], wanted: Wanted, warn: Warn) -> dict[str, int]:

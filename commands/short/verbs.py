@@ -141,12 +141,8 @@ async def map_(call: Call) -> int:
     sweep = await values.read_values(call, options)
     home = building.home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
-    resumes, earlier = "--resume" in options, []
-    if resumes or not ("--no-wait" in options or "--dry-run" in options):
-        name = options.name or prefix
-        earlier = await resuming.earlier_tasks(
-            call, name, not options.name, home, only_interrupted=not resumes
-        )
+    resumes = "--resume" in options
+    earlier = await _earlier_tasks(call, options, prefix, home)
     may_split = not (earlier or "--no-wait" in options)
     built = await building.build(call, options, sweep, bool(earlier), may_split)
     continuation = Continuation({}, {})
@@ -174,6 +170,19 @@ async def map_(call: Call) -> int:
     finally:
         if built.rest is not None:
             built.rest.close()
+
+
+async def _earlier_tasks(
+    call: Call, options: Options, prefix: str, home: str
+) -> list[Record]:
+    """Return the tasks of earlier maps that this one may continue."""
+    resumes = "--resume" in options
+    if not resumes and ("--no-wait" in options or "--dry-run" in options):
+        return []
+    name = options.name or prefix
+    return await resuming.earlier_tasks(
+        call, name, not options.name, home, only_interrupted=not resumes
+    )
 
 
 async def _run_job(
