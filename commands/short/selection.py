@@ -355,12 +355,15 @@ class Selector:
                 path = join(directory, name)
                 if name.startswith(".") or path in skipped:
                     continue
+                if rules.matches(path, False) and rules.matches(path, True):
+                    continue  # It costs no look, however many there are.
                 if not budget.may_look():
                     choice.omit(directory, Reason.MANY_FILES, is_named=False)
                     return
                 with suppress(Outside):
                     location = self.tree.locate("./" + path)
-                    if rules.matches(path, location.is_directory):
+                    names = {path, location.path}  # A link would bring its target.
+                    if any(rules.matches(n, location.is_directory) for n in names):
                         continue
                     if self._add_if_small(choice, location, path, budget):
                         directories.append(path)
