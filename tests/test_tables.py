@@ -65,6 +65,7 @@ def test_every_form_of_a_table_gives_the_same_rows(saved, wanted):
         ("name,2023\na,1\n", "2023", "a/1"),
         ("2023,2024\n5,6\n", "2024", "5/6"),
         ("Sepal.Length,Sepal.Width\n5.1,3.5\n", "1 2", "5.1/3.5"),
+        ("a.txt,x\n5,y\n", "1 2", "a.txt/x 5/y"),
         ("2024-01-31,rain\n2024-02-01,sun\n", "1", "2024-01-31/rain 2024-02-01/sun"),
         ("a.txt,\nb.txt,1\nc.txt,2\n", "2", "a.txt/ b.txt/1 c.txt/2"),
         ("My runs\na.txt,1\nb.txt,2\n", "2", "a.txt/1 b.txt/2"),

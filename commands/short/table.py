@@ -30,6 +30,7 @@ SEPARATOR_NAMES = {"\t": "tab", NO_SEPARATOR: "none"}
 TOTALS = ("total", "totals", "grand total", "sum")
 # A shorter number in braces is more often a position, or a count as in [0-9]{10}.
 NAME_DIGITS_MIN = 3
+EXTENSION_CHARS_MAX = 4  # as in .jpeg
 
 _NUMBER = re.compile(r"[-+]?[\d.,]+(?:[eE][-+]?\d+)?")
 _DATE_OR_PATH = re.compile(r"\d+[-/:]\d+[-/:]\d|\d+:\d\d|[.~]{0,2}/|\w+://")
@@ -317,7 +318,8 @@ def _is_values(rows: Sequence[_Row]) -> bool:
     for index, cell in enumerate(map(plain, rows[0].cells)):
         below = [plain(each) for row in rows[1:] for each in row.cells[index:][:1]]
         # Sepal.Length above numbers is not the name of a file.
-        names_numbers = below and all(map(_NUMBER.fullmatch, below))
+        is_word = len(os.path.splitext(cell)[1][1:]) > EXTENSION_CHARS_MAX
+        names_numbers = is_word and below and all(map(_NUMBER.fullmatch, below))
         if _NUMBER.fullmatch(cell) or (_looks_like_data(cell) and not names_numbers):
             return True
     return False
