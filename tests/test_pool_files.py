@@ -1,12 +1,13 @@
 """Which small files of the script's directory go with a pool's calls."""
 
+import errno
 import os
 
 import pytest
 
 from commands.short.selection import Choice, Selector
 from commands.short.tree import Tree
-from python.leoronic.tree import small_files
+from python.leoronic.tree import matches_of, named_paths, small_files, walk
 
 
 def make(top, names):
@@ -43,3 +44,26 @@ def test_they_are_those_that_leoronic_run_sends(tmp_path, rules):
     choice = Choice()
     Selector(Tree(str(tmp_path), lambda path: False)).add_small_files(choice, ())
     assert chosen(tmp_path) == list(choice.paths)
+
+
+@pytest.mark.parametrize(
+    "search",
+    [
+        lambda: chosen(os.getcwd()),
+        lambda: list(walk("d")),
+        lambda: matches_of({"d/*e"}),
+        lambda: named_paths({"d/late"}, [], False),
+    ],
+)
+def test_a_file_whose_status_cannot_be_read_is_reported(tmp_path, monkeypatch, search):
+    def failing(path, **options):
+        if str(path).endswith("late"):
+            raise OSError(errno.EOVERFLOW, os.strerror(errno.EOVERFLOW))
+        return examine(path, **options)
+
+    make(tmp_path, "d/late")
+    examine = os.stat
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(os, "stat", failing)
+    with pytest.warns(UserWarning, match="calls will not see d/late"):
+        search()

@@ -49,7 +49,7 @@ def named_paths(
         if os.path.isdir(text):
             is_named = with_directories or "/" in text
         else:
-            is_named = os.path.isfile(text) or os.path.isdir(os.path.dirname(text))
+            is_named = _is_file(text) or os.path.isdir(os.path.dirname(text))
         if is_named and is_under(os.path.abspath(text), tops):
             if first != "..":  # A workspace has nothing above it.
                 named[place_of(text)] = text
@@ -63,7 +63,7 @@ def matches_of(strings: set[str]) -> set[str]:
         is_pattern = "*" in text and text.strip("*/.") and "\0" not in text
         if is_pattern and is_under(os.path.abspath(text), [os.getcwd()]):
             matches = glob.iglob(text, recursive=True)
-            found.update(filter(os.path.isfile, itertools.islice(matches, TREE_FILES)))
+            found.update(filter(_is_file, itertools.islice(matches, TREE_FILES)))
     return found
 
 
@@ -72,6 +72,24 @@ def _exists(text: str) -> bool:
         return os.access(text, os.F_OK)  # much faster than a failing stat
     except ValueError:  # It cannot be encoded as a file's name.
         return False
+
+
+def _status(path: str) -> os.stat_result | None:
+    """Return a path's status. Warn if it has none although it exists."""
+    try:
+        return os.stat(path)
+    except ValueError:
+        return None
+    except OSError as error:  # as for a date after 2038, on a 32-bit system
+        if _exists(path):
+            text = f"calls will not see {os.path.relpath(path)}: {error.strerror}"
+            warnings.warn(text, stacklevel=1)
+        return None
+
+
+def _is_file(path: str) -> bool:
+    status = _status(path)
+    return status is not None and stat.S_ISREG(status.st_mode)
 
 
 def named_entries(text: str) -> list[str]:
@@ -105,7 +123,7 @@ def walk(top: str, skips_hidden: bool = False) -> Iterator[str]:
         ]
         for name in [*directories, *sorted(files)]:
             path = os.path.join(folder, name)
-            if os.path.exists(path) and not (skips_hidden and name[0] == "."):
+            if _status(path) and not (skips_hidden and name[0] == "."):
                 yield path
 
 
@@ -161,9 +179,8 @@ def small_files(top: str, too_large: list[str]) -> Iterator[str]:
             looks -= 1
             if count >= TREE_FILES or looks < 0:
                 return
-            try:
-                status = os.stat(path)
-            except OSError:
+            status = _status(path)
+            if status is None:
                 continue
             if stat.S_ISDIR(status.st_mode) and not os.path.islink(path):
                 if any(os.path.exists(f"{path}/{mark}") for mark in CACHE_MARKS):
