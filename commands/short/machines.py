@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from cluster.core import Core
 
 Answers = Mapping[str, Mapping[str, object]]  # by node id, then by requirement
+# A program may be installed while a task waits for one of these conditions.
+MAY_BRING_PROGRAMS = ("queue:", "worker:has_command", "worker:has_file")
 
 
 def is_for_one_machine(core: Core, needs: Needs) -> bool:
@@ -125,9 +127,12 @@ async def _foreign(
 
     found = [text for text in absent if is_anywhere([text])]
     certain = [text for text, is_certain in absent.items() if is_certain]
-    if any(text.startswith("queue:") for text in needs.conditions):
-        certain = [text for text in certain if text in found]  # A task may install it.
-    is_final = len(answers) == len(workers) and any(w.is_open for w in workers)
+    if any(text.startswith(MAY_BRING_PROGRAMS) for text in needs.conditions):
+        certain = [text for text in certain if text in found]
+    is_final = len(answers) == len(workers) and any(
+        worker.is_open and worker.cores >= needs.cores and worker.memory >= needs.memory
+        for worker in workers
+    )
     if certain and is_final and not is_anywhere(certain):
         nowhere = [text for text in certain if text not in found]
         await _refuse(
