@@ -117,7 +117,20 @@ class Builder:
         for number, row in enumerate(self._values.rows, 1):
             self._commands.append(_fill(template, number, row))
             await self._call.checkpoint()
+        if roots and not self._model.needs.results:
+            await self._warn_if_redirected()
         return await self._ready_tasks()
+
+    async def _warn_if_redirected(self) -> None:
+        """Without results, even a shared disk gets nothing at an absolute path."""
+        as_typed = await _template(self._call, self._values, ())
+        if self._commands and self._commands[0] != _fill(
+            as_typed, 1, self._values.rows[0]
+        ):
+            self._call.err(
+                "with --no-results, anything written to a path inside this directory "
+                "is dropped. To write to a disk that the nodes share, add: --no-send"
+            )
 
     async def more_tasks(self) -> list[NewTask]:
         """Wait for further inputs, and return the next tasks."""

@@ -74,7 +74,7 @@ async def _store_long(call: Call, source: Reply, chunk: bytes) -> File:
             if part.written + len(chunk) > BYTES_MAX:
                 raise UsageError(
                     f"standard input is longer than {amount(BYTES_MAX)}, the limit. "
-                    "Save it to a file, and name that in the command"
+                    "Name a file in the command instead, or add -n to send none"
                 )
             await thread.submit(_append, contents, part, chunk)
             call.progress(f"reading standard input: {amount(part.written)}")
