@@ -12,7 +12,7 @@ from collections import deque
 from typing import Callable, Iterable, Sequence
 
 from . import restore
-from .calls import Future, NoFitNode, TaskDied, explain
+from .calls import Future, NoFitNode, TaskDied, explain, show_notes
 from .messages import Report, Result, Unfit
 from .progress import ProgressBar
 from .status import Status
@@ -38,6 +38,7 @@ class Backlog:
         self.unfit: dict[str, dict[str, str]] = {}  # needs -> node -> reason
         self._seconds: dict[str, float] = {}  # per call, by function name
         self._progress = progress
+        self._has_told_of_recomputing = False
 
     def add(self, calls: list[Future]) -> None:
         """Take new calls. The caller holds the lock."""
@@ -106,6 +107,8 @@ class Backlog:
             value = restore.loads(result.data)
         except Exception as problem:  # such as a class that only the node has
             if is_stored:
+                cause = f"{type(problem).__name__}: {problem}"
+                self.tell_of_recomputing(f"they no longer load ({cause})")
                 return False
             value, error = None, problem
         if result.traceback and isinstance(value, BaseException):
@@ -117,6 +120,12 @@ class Backlog:
             else:
                 call.set_exception(error)
         return True
+
+    def tell_of_recomputing(self, reason: str) -> None:
+        """Say, once for the pool, that results which it has stored are of no use."""
+        if not self._has_told_of_recomputing:
+            self._has_told_of_recomputing = True
+            show_notes([f"stored results are computed again: {reason}"])
 
     def fail(self, calls: Iterable[Future], error: BaseException) -> None:
         """Give calls an error in place of a result."""

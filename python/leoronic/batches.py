@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pickle
+import re
 from typing import Iterator, NamedTuple, Sequence
 
 from .calls import Future
@@ -55,6 +56,14 @@ def task_id(job: str, options_hash: str, kind: str, calls: Sequence[str]) -> str
 def has_other_options(task: str, options_hash: str) -> bool:
     """Return whether a task's id shows that it was added with other options."""
     return task.split("-")[-2:][0] not in (options_hash, RECEIPT)
+
+
+def is_of_version_1_0(task: str) -> bool:
+    """Return whether a task's id shows that the package of version 1.0 added it.
+
+    Its results cannot be reused, because it did not note the values of globals.
+    """
+    return re.search(r"-[0-9a-f]{20}-\d+(\.r\d*)*$", task) is not None
 
 
 def is_standby(task: str) -> bool:

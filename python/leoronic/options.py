@@ -18,6 +18,16 @@ FLAGS = ("alone", "no-send", "no-results", "mirror")
 VALUES = ("on", "if", "after", "timeout", "retries", "priority", "results", "env")
 PLACEMENT = ("on", "if", "after", "alone", "cores", "memory", "disk")
 PER_CALL = ("timeout", "retries")  # They do not apply to a warm worker as a whole.
+# Version 1.0 accepted a beginning of these, down to so many letters.
+SHORTEST = {
+    "on": 1,
+    "if": 1,
+    "after": 2,
+    "timeout": 1,
+    "retries": 3,
+    "priority": 1,
+    "results": 3,
+}
 
 
 class Options(NamedTuple):
@@ -104,7 +114,7 @@ def parse(
 def _run_options(others: Mapping[str, object]) -> dict[str, list[str]]:
     given: dict[str, list[str]] = {}
     for keyword, value in others.items():
-        name = keyword.rstrip("_").replace("_", "-")  # `if` is written if_
+        name = _option_of(keyword)
         if name not in (*SHORT, *FLAGS, *VALUES):
             known = ", ".join([*SHORT, *VALUES, *FLAGS]).replace("-", "_")
             raise TypeError(f"Cluster has no option {keyword!r}. It takes {known}")
@@ -119,6 +129,12 @@ def _run_options(others: Mapping[str, object]) -> dict[str, list[str]]:
     if "env" in given:
         given["env"] = [_with_value(variable) for variable in given["env"]]
     return {name: values for name, values in given.items() if values}
+
+
+def _option_of(keyword: str) -> str:
+    name = keyword.rstrip("_").replace("_", "-")  # `if` is written if_
+    meant = (o for o, n in SHORTEST.items() if o.startswith(name) and len(name) >= n)
+    return next(meant, name)
 
 
 def _with_value(variable: str) -> str:

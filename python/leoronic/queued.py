@@ -43,6 +43,7 @@ class Queued:
         self._hints: dict[str, str] = {}  # of the tasks that may still be joined
         self._tasks_with: dict[str, list[str]] = {}  # by hint, oldest first
         self._used_ids: set[str] = set()
+        self._has_outdated = False  # tasks whose results this version cannot use
         self._stored: dict[str, Stored] = {}  # for calls that may yet be submitted
         self._to_follow: list[str] = []
         self._lanes: list[str] = []  # for max_workers: the latest task of each
@@ -66,6 +67,8 @@ class Queued:
     def _on_new_task(self, task: TaskStatus) -> None:
         if task.id not in self._used_ids:
             self._index(task.id, task.calls)
+        if task.state not in ("failed", "deleted"):
+            self._has_outdated |= batches.is_of_version_1_0(task.id)
 
     def _index(self, task: str, hints: str) -> None:
         self._used_ids.add(task)
@@ -87,6 +90,8 @@ class Queued:
             if task is not None and not task.is_dropped:
                 task.give([call])
                 return True
+        if self._has_outdated and not self._tasks_with:  # the first run since then
+            self._backlog.tell_of_recomputing("they are from Leoronic 1.0")
         return False
 
     def _join(self, name: str) -> Task | None:
