@@ -23,8 +23,8 @@ class Release(NamedTuple):
     format: int  # of the state directory that it writes
 
 
-RELEASES = (Release("aaea8d9", 1), Release("da2bdfe", 2))
-LATEST = Release("8dca517", 3)  # so far only in the tests of stored state and of update
+RELEASES = (Release("aaea8d9", 1), Release("da2bdfe", 2), Release("8dca517", 3))
+LATEST = RELEASES[-1]
 
 
 @functools.lru_cache(maxsize=None)

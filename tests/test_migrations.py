@@ -63,6 +63,11 @@ def stored(tmp_path_factory):
     with Member(program=checkout("da2bdfe")) as node:
         fill(node)
         save(node, "format 2/home", "both/home")
+    with Member(program=checkout("8dca517")) as node:
+        fill(node)
+        chain = "leoronic_map --name a 'seq {} >{}' -- 1 2 && leoronic_add --after a"
+        assert node.sh(chain + " --on go cat 1 2")[0] == 0
+        save(node, "format 3/home")
     return {folder.name: folder for folder in top.iterdir()}
 
 
@@ -128,7 +133,7 @@ def start_and_die(top, step):
 
 
 @pytest.mark.parametrize(
-    "name", ["format 1", "format 2", "former", "set aside", "both"]
+    "name", ["format 1", "format 2", "format 3", "former", "set aside", "both"]
 )
 def test_a_kill_at_any_step_of_a_migration_loses_nothing(copy_of, name):
     whole, _ = start(copy_of(name))
@@ -142,7 +147,7 @@ def test_a_kill_at_any_step_of_a_migration_loses_nothing(copy_of, name):
         assert found == whole, step
         assert not list(top.glob("home/damaged-*")), (step, notices)
         step += 1
-    assert step >= 5
+    assert step >= (2 if name == "format 3" else 5)  # Its records are kept as they are.
 
 
 def test_nodes_that_migrate_separately_hold_the_texts_that_a_merge_gives(copy_of):

@@ -1,7 +1,8 @@
 """State that a release stored opens whole, and clusters are upgraded node by node.
 
 The state is written by the released commits themselves (releases.py). Crashes during a
-migration, damage and large queues are in test_migrations.py.
+migration, damage and large queues are in test_migrations.py; maps, chains and named
+pools in test_upgraded_jobs.py.
 """
 
 import random
@@ -11,7 +12,7 @@ import subprocess
 import pytest
 from helpers import CHECKOUT, until
 from nodes import Cluster, Member, await_component, await_equal
-from releases import LATEST, RELEASES, checkout
+from releases import RELEASES, checkout
 
 from node.store.directory import FORMAT
 
@@ -19,8 +20,9 @@ INPUT = random.Random(1).getrandbits(8 * 300_000).to_bytes(300_000, "big")
 LONG_LIST = 1200  # format 1 wrote a list of over 1,000 tasks in several parts
 DEFAULT_HOME = {"LEORONIC_HOME": ""}
 
-each_release = pytest.mark.parametrize(
-    "release", [*RELEASES, LATEST], ids=lambda r: r.commit
+each_release = pytest.mark.parametrize("release", RELEASES, ids=lambda r: r.commit)
+since_the_short_way = pytest.mark.parametrize(
+    "commit", [r.commit for r in RELEASES[1:]]
 )
 each_place = pytest.mark.parametrize("env", [{}, DEFAULT_HOME], ids=["set", "default"])
 
@@ -129,7 +131,7 @@ def test_everything_that_a_release_stored_is_there_after_an_upgrade(release, env
         assert node.output(kept) == b"under its own name\n"
 
 
-@pytest.mark.parametrize("commit", ["da2bdfe", LATEST.commit])
+@since_the_short_way
 def test_tasks_of_the_short_way_deliver_their_results_after_an_upgrade(commit):
     with Member(program=checkout(commit)) as node:
         here = node.top / "caller"
@@ -147,7 +149,7 @@ def test_tasks_of_the_short_way_deliver_their_results_after_an_upgrade(commit):
 
 def test_a_map_of_format_3_is_resumed_and_retried_with_its_variables_and_files():
     line = "leoronic_map --name job --env N=5 'cat {}; echo $N; test {} = a' -- a b"
-    with Member(program=checkout(LATEST.commit)) as node:
+    with Member(program=checkout("8dca517")) as node:
         assert node.sh("echo A >a; echo B >b; " + line)[:2] == (1, b"A\n5\nB\n5\n")
         upgrade(node)
         assert (node.home / "format").read_text() == "4\n"
@@ -157,10 +159,13 @@ def test_a_map_of_format_3_is_resumed_and_retried_with_its_variables_and_files()
         assert (code, out) == (1, b"B\n5\n") and b"skipping 1 value" in err
 
 
-def test_a_result_that_was_not_delivered_before_the_upgrade_is_delivered_after_it():
+@since_the_short_way
+def test_a_result_that_was_not_delivered_before_the_upgrade_is_delivered_after_it(
+    commit,
+):
     cluster = Cluster(2)
     home, worker = cluster.nodes
-    home.program = worker.program = checkout("da2bdfe")
+    home.program = worker.program = checkout(commit)
     worker.env["LEORONIC_TAGS"] = "far"
     with cluster:
         command = cluster.ledger.task("t", gated=True) + "; seq 50000 >result"

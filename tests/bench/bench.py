@@ -174,8 +174,8 @@ def many_values():
 
 
 def beside_release():
-    """The queue's own speed, beside the last release on the same machine."""
-    commit = releases.RELEASES[-1].commit
+    """The queue's own speed, beside the last release of 1.0 on the same machine."""
+    commit = "da2bdfe"
     waiting = "1K 1 1K true 'worker:tag none' '' "
     loop = "for ((i = 0; i < 100; i++)); do leoronic_add_task %s; done"
     at_once = "1K 1 1K true '' '' true; leoronic_wait $LEORONIC_ID"
