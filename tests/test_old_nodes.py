@@ -1,9 +1,10 @@
 """Today's functions with a released node that was started before the upgrade."""
 
 import pytest
+import test_released_face as face
 from helpers import CHECKOUT, until
 from nodes import Member
-from releases import RELEASES, checkout
+from releases import LATEST, RELEASES, checkout
 
 TASK = "1K 1 1K true '' ''"
 SESSION = f"""
@@ -20,7 +21,7 @@ SWEEP = f"leoronic_add_sweep {TASK} 'echo {{}} >{{}}.out' >/dev/null; leoronic_w
 FROM_STDIN = {1: SWEEP, 2: "leoronic_map 'echo {} >{}.out'"}
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.commit)
+@pytest.mark.parametrize("release", RELEASES[:2], ids=lambda release: release.commit)
 def test_a_node_at_its_default_place_is_found_used_and_stopped(release):
     with Member(program=checkout(release.commit), env={"LEORONIC_HOME": ""}) as node:
         node.program = CHECKOUT
@@ -39,5 +40,20 @@ def test_a_node_at_its_default_place_is_found_used_and_stopped(release):
             assert (code, out) == (2, b"") and b"leoronic_stop; bash leoronic" in err
         assert node.sh("leoronic_add_tasks_from_file missing")[0] == 2
 
+        assert node.sh("leoronic_stop")[0] == 0
+        until("the node has stopped", lambda: not node.is_up())
+
+
+def test_a_node_of_the_latest_release_serves_the_same_sessions_as_it_did(tmp_path):
+    sessions = [each for each in face.CURRENT if LATEST.commit in each.releases]
+    short_way = [s for s in sessions if s.title.startswith(("run ", "map ", "a pool "))]
+    assert len(short_way) >= 5
+    env = {"LEORONIC_HOME": "", "LEORONIC_CORES": "4"}
+    with Member(program=checkout(LATEST.commit), env=env) as node:
+        for number, session in enumerate(short_way):
+            (tmp_path / str(number)).mkdir()
+            face.play(session, node, CHECKOUT, tmp_path / str(number))
+        node.program = CHECKOUT
+        assert node.sh(SESSION)[1].split()[-1] == "é".encode()
         assert node.sh("leoronic_stop")[0] == 0
         until("the node has stopped", lambda: not node.is_up())

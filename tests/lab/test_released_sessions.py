@@ -2,11 +2,18 @@
 
 import pytest
 import test_released_face as face
+from helpers import CHECKOUT
 from releases import checkout
 
 node_of = face.node_of
 
 
-@pytest.mark.parametrize("release, session", face.OF_RELEASES)
+@pytest.mark.parametrize("release, session", face.on_releases(face.SESSIONS))
 def test_released(release, session, node_of, tmp_path):
     face.play(session, node_of(checkout(release)), checkout(release), tmp_path)
+
+
+def test_an_endless_input_is_refused_with_the_option_that_ignores_it(node_of):
+    node = node_of(CHECKOUT)
+    code, out, err = node.sh("yes | leoronic_run echo", timeout=150)
+    assert (code, out, node.rows()) == (2, b"", []) and b"add -n" in err
