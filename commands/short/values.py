@@ -64,10 +64,11 @@ async def read_values(call: Call, options: Options) -> Values:
     if "--" in words:
         end = words.index("--")
         words, values = words[:end], words[end + 1 :]
-        if "--" in values:
+        is_whole_line = len(words) == 1 and SIMPLE.search(words[0])
+        if "--" in values and not is_whole_line:  # The first may be the command's own.
             raise UsageError(
-                "there is a second --. Put a command that contains -- in quotes, and "
-                "give a value that is -- on standard input"
+                "there is a second --. Put the whole command in quotes, with {} where "
+                "the value goes"
             )
     else:
         _check_stdin_is_meant(options)
