@@ -16,14 +16,14 @@ from node.terminal import say, show
 
 # The functions are read anew for each call, so they match the node after an update.
 ASK = 'source "$0" && leoronic__ask "$@"'
+BASH = ("bash", "--norc", "-pc")  # What ~/.bashrc or BASH_ENV prints is not an answer.
 
 
 def ask(*words: str, folder: str = program.FOLDER) -> str:
     """Call a verb and return its output. Raise its message as a CommandError."""
     utilities = os.path.join(folder, "leoronic_utilities")
-    done = subprocess.run(
-        ["bash", "-c", ASK, utilities, *words], input=b"", capture_output=True
-    )
+    command = [*BASH, ASK, utilities, *words]
+    done = subprocess.run(command, input=b"", capture_output=True)
     if done.returncode == 0:
         return os.fsdecode(done.stdout)
     message = os.fsdecode(done.stderr).strip().replace("leoronic: ", "")

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import getopt
 import json
-import os
 import shlex
 import shutil
-import subprocess
 import time
 from typing import Sequence
 
-from commands import client
+from commands import client, ssh
 from commands.errors import Refused, UsageError
 from commands.join_remote import JOINED, PLAN_NAME, Plan
 from node import program
@@ -23,15 +21,13 @@ from node.cookie import COOKIE_NAME
 from node.terminal import say, show
 
 USAGE = "leoronic_join [OPTION...] [USER@]HOST... [-- SSH_OPTION...]"
-SSH_FAILED = 255
 CONNECT_S = 15
 VISIBLE_S = 20.0  # until this node lists one that has joined another
+JOINING_S = 900.0  # to copy the program to a slow machine and start it
 POLL_S = 0.2
-# The login shell there may be any shell, so bash gets this as one quoted word.
-REMOTE_SCRIPT = (
-    'folder=$(mktemp -d) || exit; tar -xzmf - -C "$folder" && '
-    'bash "$folder/leoronic" --join-here; code=$?; rm -rf "$folder"; exit $code'
-)
+REMOTE_SCRIPT = """unset -f mktemp tar bash rm; folder=$(mktemp -d) || exit
+trap 'rm -rf -- "$folder"' EXIT
+tar -xzmf - -C "$folder" && bash "$folder/leoronic" --join-here"""
 
 
 def join(arguments: Sequence[str]) -> int:
@@ -56,6 +52,7 @@ def join(arguments: Sequence[str]) -> int:
         port=config["LEORONIC_PORT"],
         discovery=config["LEORONIC_DISCOVERY"],
         peers=[row["address"] for row in nodes if row["role"] == "comrade"],
+        mark=ssh.MARK,
     )
     extra = {
         COOKIE_NAME: program.read(config["LEORONIC_COOKIE_FILE"]),
@@ -86,25 +83,37 @@ def _parse(arguments: Sequence[str]) -> tuple[list[str], list[str], list[str]]:
 
 def _add_machine(host: str, ssh_options: list[str], archive: bytes) -> str:
     """Return what to tell the user, or raise Refused."""
-    ssh = ["ssh", *ssh_options, "-T", "-o", f"ConnectTimeout={CONNECT_S}", "--", host]
-    done = subprocess.run(
-        [*ssh, "bash -c " + shlex.quote(REMOTE_SCRIPT)],
-        input=archive,
-        stdout=subprocess.PIPE,
-    )
-    if done.returncode == SSH_FAILED:
-        raise Refused(f"ssh failed. Check that this works: ssh {shlex.quote(host)}")
-    # A login script may have printed something first.
-    _, marker, report = os.fsdecode(done.stdout).rpartition(JOINED)
-    if done.returncode or not marker:
-        raise Refused("see the message above")
-    addresses, _, description = report.strip().partition("\n")
+    addresses, description = json.loads(_run_there(host, ssh_options, archive))
     deadline = time.monotonic() + VISIBLE_S
     while time.monotonic() < deadline:
-        if set(addresses.split()) <= {row["address"] for row in client.present_nodes()}:
-            return description
+        if set(addresses) <= {row["address"] for row in client.present_nodes()}:
+            return str(description)
         time.sleep(POLL_S)
     raise Refused("its node runs, but this one does not see it. See: leoronic_doctor")
+
+
+def _run_there(host: str, ssh_options: list[str], archive: bytes) -> str:
+    """Run join_remote.py on a machine, and return its answer."""
+    options = [*ssh_options, *ssh.overrides(host, ssh_options)]
+    command = ["ssh", *options, "-T", "-o", f"ConnectTimeout={CONNECT_S}", "--", host]
+    session = ssh.Session(command, REMOTE_SCRIPT)
+    try:
+        first = session.begin(archive)
+        session.send(b"")
+        answer = session.receive(JOINING_S)
+        last = session.receive()
+    except TimeoutError:
+        raise Refused("it does not answer") from None
+    finally:
+        code = session.close()
+    if answer.kind == JOINED:
+        return answer.text
+    if last.text:
+        raise Refused("see the message above")
+    if code == ssh.SSH_FAILED or first.kind == ssh.BEGIN:
+        check = " ".join(map(shlex.quote, ["ssh", *ssh_options, host]))
+        raise Refused(f"ssh failed. Check that this works: {check}")
+    raise Refused(ssh.not_run(first.said))
 
 
 def main(arguments: Sequence[str]) -> int:

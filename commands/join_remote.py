@@ -1,7 +1,7 @@
 """The half of `leoronic join` that runs on the new machine, from a temporary folder.
 
-On success it prints JOINED, the addresses of the nodes that it now sees, and a line for
-the user. A machine that has another cluster's cookie is left untouched.
+On success it answers (ssh.py) with the addresses of the nodes that it now sees, and a
+line for the user. A machine that has another cluster's cookie is left untouched.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from node.terminal import show
 from node.update.replacing import UpdateError, replace
 
 PLAN_NAME = "join.json"
-JOINED = "leoronic joined:"
+JOINED = "joined"  # the kind of that answer
 FOLDER = os.path.expanduser("~/leoronic")
 WORK = os.path.expanduser("~/leoronic-work")
 BACKUP = os.path.join(FOLDER, ".leoronic_previous")
@@ -40,6 +40,7 @@ class Plan(NamedTuple):
     port: str
     discovery: str
     peers: list[str]
+    mark: str
 
 
 def join_here(arguments: Sequence[str]) -> int:
@@ -55,11 +56,11 @@ def join_here(arguments: Sequence[str]) -> int:
     has_unit = plan.starts_at_boot and _start_at_boot(plan, environment)
     if not was_running:
         _start(plan, environment, has_unit)
-    addresses = " ".join(_await_cluster(plan))
+    addresses = sorted(_await_cluster(plan))
     role = "ghost" if plan.is_ghost else "comrade"
     outcome = "has joined already" if was_running else f"joined as a {role}"
     outcome += ", and starts at boot" if plan.starts_at_boot else ""
-    return show(f"{JOINED} {addresses}\n{outcome}\n")
+    return show(f"\n{plan.mark} {JOINED} {json.dumps([addresses, outcome])}\n")
 
 
 def _is_running() -> bool:

@@ -37,11 +37,21 @@ StrictHostKeyChecking no
 BatchMode yes
 LogLevel ERROR
 """
+INTERACTIVE_HOST = """
+RemoteCommand tmux attach
+RequestTTY force
+StdinNull yes
+RemoteForward 22 127.0.0.1:22
+ExitOnForwardFailure yes
+"""
 
 
 @pytest.fixture
-def network(lab, tmp_path):  # noqa: F811
-    """Yield a function that joins, a running node, and two machines with only sshd."""
+def network(lab, tmp_path, request):  # noqa: F811
+    """Yield a function that joins, a running node, and two machines with only sshd.
+
+    A parameter gives a further line for the configuration of each sshd.
+    """
     keygen = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f"]
     subprocess.run([*keygen, str(tmp_path / "key")], check=True)
     (tmp_path / "bin").mkdir()
@@ -52,9 +62,10 @@ def network(lab, tmp_path):  # noqa: F811
     lan = lab(3, is_up=False)
     first, *bare = lan.nodes
     first.start()
-    for machine in bare:
+    for machine, more in zip(bare, getattr(request, "param", ["", ""])):
         config, python = tmp_path / machine.name, machine.env["LEORONIC_PYTHON"]
-        config.write_text(SERVER.format(keys=tmp_path, home=machine.top, python=python))
+        text = SERVER.format(keys=tmp_path, home=machine.top, python=python)
+        config.write_text(text + more)
         script = 'mount -t tmpfs none /run && mkdir /run/sshd && exec "$0" -f "$1"'
         unshare = [*machine.prefix, "unshare", "--mount"]
         subprocess.run([*unshare, "sh", "-c", script, SSHD, str(config)], check=True)
@@ -93,6 +104,21 @@ def test_a_comrade_and_a_ghost_join_and_run_tasks(network):
     until("it has stopped", lambda: not (second.home / "control").exists())
     until("it is missed", lambda: second.address not in first.ready())
     assert join(host) == (0, f"{host}: joined as a comrade\n", "")
+
+
+@pytest.mark.parametrize(
+    "network", [["MaxSessions 1", "ForceCommand timeout 1 cat >~/got"]], indirect=True
+)
+def test_the_habits_of_a_login_do_not_matter_or_are_named(network, tmp_path):
+    join, first, (second, third) = network
+    with (tmp_path / "client").open("a") as client:
+        client.write(INTERACTIVE_HOST)
+    (second.top / ".bashrc").write_text("read x; export BASH_ENV=~/noise; . ~/noise")
+    (second.top / "noise").write_text("printf hello; trap 'echo ~; exit 3' EXIT")
+    code, out, err = join(second.address, third.address)
+    assert (code, out) == (1, f"{second.address}: joined as a comrade\n")
+    assert f"{third.address} has not joined: the login works, but commands" in err
+    assert (third.top / "got").read_bytes().replace(b"exit", b"").strip() == b""
 
 
 def test_obstacles_are_named_and_do_not_hold_up_other_machines(network):
