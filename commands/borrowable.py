@@ -31,8 +31,8 @@ async def borrowable(call: Call) -> None:
     """leoronic_borrowable CORES MEMORY SECONDS [SESSION]: count a pilot's tasks.
 
     Prints JSON: this comrade's address and port, the tasks, the cores that they
-    need, and why there are none. A MEMORY of 0 means that it is not known.
-    SESSION identifies the borrow that asks.
+    need, why there are none, and the names that a pilot may not take. A MEMORY
+    of 0 means that it is not known. SESSION identifies the borrow that asks.
     """
     words = call.parse(3, 4)[1]
     cores, memory, seconds = (
@@ -58,8 +58,15 @@ async def borrowable(call: Call) -> None:
         "tasks": tasks,
         "cores": wanted,
         "why_none": "" if tasks else why_none or "no task is waiting",
+        "names": sorted(_own_names(core)),
     }
     call.line(json.dumps(answer))
+
+
+def _own_names(core: Core) -> set[str]:
+    """Return the names and tags of the nodes that are not borrowed, in lower case."""
+    own = [facts for facts in core.members.members.values() if not facts["lease"]]
+    return {word.lower() for facts in own for word in (facts["name"], *facts["tags"])}
 
 
 def _ready(backlog: Backlog) -> Iterator[tuple[Record, int]]:

@@ -7,6 +7,11 @@ from typing import Sequence
 BORROWED = "borrowed"  # the tag of every pilot
 JOB_TAG = "slurm-"  # followed by the job id
 MARGIN_S_MIN, MARGIN_S_MAX = 10.0, 60.0  # a pilot stops this long before its limit
+# Variables that change which jobs Slurm's commands list or cancel, or that make sbatch
+# wait or submit several jobs. Others, such as SBATCH_ACCOUNT, stay in effect.
+SLURM_PREFERENCES = (
+    r"SQUEUE_|SCANCEL_|(SLURM|SBATCH)_CLUSTERS$|SBATCH_(ARRAY_INX|WAIT)$"
+)
 
 
 def is_borrowed(tags: Sequence[str]) -> bool:

@@ -13,6 +13,7 @@ It differs from a ghost at home because it is about to disappear:
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import socket
@@ -33,7 +34,14 @@ from node.terminal import say
 from node.units import format_duration
 from records.ended import LEASE_ENDED, Ended
 from records.record import SMALL_BYTES
-from roles.lease import BORROWED, JOB_TAG, parse_time_left, session_of, usable_s
+from roles.lease import (
+    BORROWED,
+    JOB_TAG,
+    SLURM_PREFERENCES,
+    parse_time_left,
+    session_of,
+    usable_s,
+)
 from roles.machine import STOP_SIGNALS
 from roles.shared_inputs import CACHE_BYTES_MAX, SHARED_BYTES_MIN, SharedInputs
 
@@ -214,10 +222,12 @@ def _read_address(path: str) -> tuple[str, int]:
 
 def _seconds_left(job: str, requested_s: float) -> float:
     """Ask Slurm, since the user's options for sbatch may have changed the limit."""
-    command = ["squeue", "-h", "-j", job, "-o", "%L"]
+    command = ["squeue", "-h", "-a", "-j", job, "-o", "left %L"]
+    env = {k: v for k, v in os.environ.items() if not re.match(SLURM_PREFERENCES, k)}
     try:
-        done = subprocess.run(command, capture_output=True, timeout=SQUEUE_S)
-        return parse_time_left(done.stdout.decode())
+        done = subprocess.run(command, env=env, capture_output=True, timeout=SQUEUE_S)
+        (left,) = re.findall(rb"left ([\d:-]+)$", done.stdout, re.MULTILINE)
+        return parse_time_left(left.decode())
     except (OSError, ValueError, subprocess.TimeoutExpired):
         return requested_s
 

@@ -15,6 +15,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
+import zlib
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -24,7 +25,10 @@ from nodes import Member
 
 psutil = pytest.importorskip("psutil")
 
-PACKAGES = "slurmctld slurmd slurm-client munge openssh-server openssh-client".split()
+PACKAGES = (
+    *("slurmctld", "slurmd", "slurm-client", "munge"),
+    *("openssh-server", "openssh-client", "tcsh"),
+)
 HOME_ADDRESS, LOGIN_ADDRESS = "10.77.0.11", "10.77.0.20"
 MACHINES = {"login": "10.88.0.1", "n1": "10.88.0.11", "n2": "10.88.0.12"}
 USER, UID = "guest", 4242
@@ -47,6 +51,7 @@ MessageTimeout=60
 NodeName=n1,n2 CPUs=64 RealMemory=8000
 PartitionName=short Nodes=ALL Default=YES MaxTime=60 DefMemPerCPU=100
 PartitionName=closed Nodes=ALL State=DOWN DefMemPerCPU=100
+PartitionName=secret Nodes=ALL Hidden=YES MaxTime=60 DefMemPerCPU=100
 """
 PREPARE = """
 hostname "$NAME"; ip link set lo up
@@ -67,29 +72,37 @@ def output(*words, **more):
     return done.stdout
 
 
-def unpacked():
+def unpacked(packages=PACKAGES):
     """Return the directory with the packages that the host lacks; fetch them once."""
     script = 'source "$0"; cache_folder'
     cache = output("bash", "-c", script, str(CHECKOUT / "tests/environments.bash"))
-    folder = Path(cache.strip(), "slurm")
+    folder = Path(cache.strip(), "slurm-%d" % zlib.crc32(" ".join(packages).encode()))
     if not folder.exists():
-        plan = output("apt-get", "-s", "install", "--no-install-recommends", *PACKAGES)
+        plan = output("apt-get", "-s", "install", "--no-install-recommends", *packages)
         lines = [line.split() for line in plan.splitlines()]
-        names = {*PACKAGES, *(words[1] for words in lines if words[0] == "Inst")}
+        names = {*packages, *(words[1] for words in lines if words[0] == "Inst")}
         new = Path(tempfile.mkdtemp(dir=str(folder.parent)))
         output("apt-get", "download", *names, cwd=str(new))
         for package in list(new.glob("*.deb")):
             output("dpkg", "-x", str(package), str(new))
             package.unlink()
+        for path in list(new.glob("bin/*")):  # Only /usr is laid over the host's.
+            path.rename(new / "usr/bin" / path.name)
         for daemon in ("slurmctld", "slurmd", "slurmstepd"):
             if not (new / "usr/sbin" / daemon).exists():
                 (new / "usr/sbin" / daemon).symlink_to(daemon + "-wlm")
-        new.rename(folder)
+        new.chmod(0o755)
+        try:
+            new.rename(folder)
+        except OSError:  # Another test file has been faster.
+            shutil.rmtree(str(new))
     return folder
 
 
 class SlurmLab:
     """The machines. `at_home` is the prefix that runs a command on the home machine."""
+
+    packages, slurm_conf = PACKAGES, SLURM_CONF
 
     def __init__(self):
         needed = ("unshare", "nsenter", "ip", "apt-get", "ssh", "/usr/bin/python3")
@@ -188,6 +201,39 @@ class SlurmLab:
         path = "%s/bin:%s" % (self.top, os.environ["PATH"])
         return Member(prefix=self.at_home, env={"PATH": path, "LEORONIC_CORES": "1"})
 
+    @contextmanager
+    def customs(self, sshd="", ssh="", shell="/bin/bash", profile="", home=()):
+        """Add to the configuration of sshd, ssh and /etc/profile for a while.
+
+        `home` maps names in the user's home directory to scripts.
+        """
+        added = {"etc/lab-sshd.conf": sshd, "ssh.conf": ssh}
+        added.update({"etc/profile.d/lab.sh": profile, "etc/passwd": ""})
+        before = {name: (self.top / name).read_text() for name in added}
+        texts = {name: before[name] + added[name] + "\n" for name in added}
+        texts["etc/passwd"] = before["etc/passwd"].rpartition(":")[0] + ":%s\n" % shell
+        for name in home:
+            (self.shared / name).parent.mkdir(exist_ok=True)
+            (self.shared / name).write_text(home[name] + "\n")
+            (self.shared / name).chmod(0o755)
+        self._reconfigure(texts)
+        try:
+            yield
+        finally:
+            self._reconfigure(before)
+            for name in home:
+                (self.shared / name).unlink()
+
+    def _reconfigure(self, texts):
+        def starts():
+            return self.on("login", "cat /run/sshd.log").count("listening on 0.0.0.0")
+
+        for name, text in texts.items():
+            (self.top / name).write_text(text)
+        earlier = starts()
+        self.on("login", "kill -HUP $(cat /run/pid)")
+        until("sshd listens again", lambda: starts() > earlier, PATIENCE_S)
+
     def cut_ssh(self):
         """End every ssh connection, as a router's restart would."""
         for process in self.processes("login"):
@@ -200,13 +246,14 @@ class SlurmLab:
     def _write_files(self):
         hosts = {"localhost": "127.0.0.1", **MACHINES}
         files = {
-            "etc/slurm/slurm.conf": SLURM_CONF,
+            "etc/slurm/slurm.conf": self.slurm_conf,
             "etc/slurm/cgroup.conf": "CgroupPlugin=cgroup/v1\n",
             "etc/hosts": "".join("%s %s\n" % (a, name) for name, a in hosts.items()),
             "etc/nsswitch.conf": "hosts: files\n",
             "etc/passwd": "root:x:0:0::/:/bin/bash\nsshd:x:101:100::/:/bin/false\n"
             "%s:*:%d:100::/home/%s:/bin/bash\n" % (USER, UID, USER),
-            "etc/lab-sshd.conf": "HostKey /etc/lab-key\nUseDNS no\nPidFile none\n",
+            "etc/lab-sshd.conf": "HostKey /etc/lab-key\nUseDNS no\nPidFile /run/pid\n",
+            "etc/profile.d/lab.sh": "",
             "etc/lab-munge.key": os.urandom(64).hex(),
             "bin/ssh": '#!/bin/sh\nexec %s -F %s/ssh.conf "$@"\n'
             % (shutil.which("ssh"), self.top),
@@ -237,9 +284,8 @@ class SlurmLab:
             until("its first process", first.children)
         self.at_home = self.prefix("home", "-n")
         for name in MACHINES:
-            self.on(
-                name, PREPARE, NAME=name, LAB=str(self.top), UNPACKED=str(unpacked())
-            )
+            folder = str(unpacked(self.packages))
+            self.on(name, PREPARE, NAME=name, LAB=str(self.top), UNPACKED=folder)
         self._ip("home", "link set lo up")
         self._ip("login", "link add cluster up type bridge")
         self._ip("login", "addr add %s/24 dev cluster" % MACHINES["login"])
@@ -257,10 +303,14 @@ class SlurmLab:
     def _ip(self, machine, words):
         output(*self.prefix(machine, "-n"), "ip", *words.split())
 
+    def _start_accounting(self):
+        """Start what must run before the controller; this cluster needs nothing."""
+
     def _start_services(self):
         quiet = " </dev/null >/dev/null 2>&1"
         munge = "munged --force --key-file /etc/lab-munge.key --log-file /run/munge.log"
         self.on("login", munge + " --seed-file /run/munge.seed" + quiet)
+        self._start_accounting()
         self.on("login", "slurmctld -c -L /run/slurm.log" + quiet)
         self.on(
             "login", "/usr/sbin/sshd -f /etc/lab-sshd.conf -E /run/sshd.log" + quiet

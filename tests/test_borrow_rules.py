@@ -41,7 +41,7 @@ def request(verb, by=PILOT, **args):
 
 @pytest.fixture
 def guard():
-    made = Guard(PILOT)
+    made = Guard(PILOT, {"pi-7"}.__contains__)
     made.from_home("RECORDS", records(granted()))
     return made
 
@@ -141,6 +141,25 @@ def test_a_pilot_may_read_the_catalog_of_a_task_but_not_its_variables(guard):
     assert [refusal is None for refusal in refusals] == [True, False]
 
 
+def test_a_pilot_does_not_learn_the_digest_of_the_variables(guard):
+    task = NewTask("true", Needs(files=(File(VARIABLES_NAME, SECRET, 9, 0),)))
+    queue = Queue(lambda *change: None)
+    queue.join(queue.new(KEY, task, "old1", 1.0))
+    passed = guard.from_home("RECORDS", records(queue)).forward
+    assert SECRET not in str(passed) and decode(passed["r"][0]).command == "true"
+    assert guard.from_pilot("RECORDS", passed).forward == records(queue)
+
+
+@pytest.mark.parametrize("name", ["laptop", "gpu", "PI-7", "laptop n1-7", "n1-7"])
+def test_a_pilot_cannot_take_the_name_or_a_tag_of_a_node_at_home(guard, name):
+    me = Identity(PILOT, PILOT, name, "10.0.0.1", tags=["slurm-7"])
+    offer = Executor(granted(), me, set(), bool, None).offer
+    offer["holds"] = ["worker:on " + name, "worker:is " + name]
+    frame = {"offer": offer, "session": 1, "term": 0, "former": []}
+    passed = guard.from_pilot("OFFER", frame).forward["offer"]
+    assert (passed["name"] == name) == bool(passed["holds"]) == (name == "n1-7")
+
+
 def test_no_cookie_passes_in_either_direction(guard):
     frame = {"body": b"secret"}
     assert guard.from_home("COOKIE", frame) == Verdict()
@@ -186,6 +205,19 @@ def test_it_gives_up_after_three_pilots_that_never_arrive():
 def test_doubtful_options_are_refused(line):
     with pytest.raises(UsageError):
         parse(line.split())
+
+
+@pytest.mark.parametrize("word", "--array=1-4 --arr -a2 -W --wait --wrap=ls :".split())
+def test_options_after_which_sbatch_makes_no_single_pilot_are_refused(word):
+    with pytest.raises(UsageError, match="sbatch cannot be given"):
+        parse(["--", "--account=a", "-Aa", "--wait-all-nodes=1", word])
+    assert parse(["--", "--account=a", "-Aa", "--wait-all-nodes=1"]).clusters == ""
+
+
+@pytest.mark.parametrize("line", ["-Mb", "-M a -M b", "--clusters=b", "--cluster b"])
+def test_every_spelling_of_the_cluster_is_understood(line):
+    words = ["--", *line.split(), "--cluster-constraint=c", "--comment=not -M d"]
+    assert parse(words).clusters == "b"
 
 
 def test_slurms_times():

@@ -4,6 +4,7 @@
     '---- at home ----'           login node     compute nodes
 
 borrow is an ordinary client of its node. main.py runs it, policy.py decides when to ask
-for pilots, site.py and slurm.py reach the cluster, and gateway.py with guard.py stand
+for pilots, and slurm.py asks. Its commands go through site.py and connection.py to
+agent.py on the login node, which setup.py prepares for. gateway.py and guard.py stand
 between the pilots and the comrade. The pilot itself is roles/pilot.py.
 """

@@ -4,8 +4,8 @@
 
 sshd binds a reverse tunnel to loopback, where compute nodes cannot reach it. This
 script listens on a free port of the login node instead, and writes that address to the
-file that pilots read before they dial. It ends when its standard input does, or stays
-silent for SILENT_S: a tunnel can break without closing.
+file that pilots read before they dial. It ends when its standard input does, which is
+a pipe from agent.py.
 
 It is a standalone script and imports nothing of Leoronic's. It has one thread, because
 login nodes often limit their number.
@@ -19,7 +19,6 @@ import sys
 from contextlib import closing, suppress
 from functools import partial
 
-SILENT_S = 60.0
 CHUNK_BYTES = 1 << 16
 BACKLOG = 512  # After a broken tunnel, all pilots dial at once.
 
@@ -55,9 +54,7 @@ async def serve(tunnel_port: int, address_file: str) -> None:
     stdin = asyncio.StreamReader()
     protocol = partial(asyncio.StreamReaderProtocol, stdin)
     await asyncio.get_running_loop().connect_read_pipe(protocol, sys.stdin)
-    with suppress(OSError, asyncio.TimeoutError):
-        while await asyncio.wait_for(stdin.read(CHUNK_BYTES), SILENT_S):
-            pass
+    await stdin.read()
 
 
 if __name__ == "__main__":

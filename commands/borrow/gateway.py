@@ -34,6 +34,7 @@ class Home(NamedTuple):
     address: str
     port: int
     cookie_file: str
+    names: AbstractSet[str]  # of the cluster's own nodes, and their tags; in lower case
     program: str = ""  # Both are empty so that no other cookie is looked for.
     user_home: str = ""
 
@@ -140,7 +141,8 @@ class Gateway:
                 pilot.close()
                 continue
             self._dialling.add(home)
-            guard = self._guards.setdefault(pilot.writer, Guard(pilot.writer))
+            guard = Guard(pilot.writer, lambda word: word in self.home.names)
+            guard = self._guards.setdefault(pilot.writer, guard)
             self._pairs[pilot] = self._pairs[home] = Pair(pilot, home, guard)
 
     def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> None:

@@ -10,7 +10,7 @@ never reaches a pilot.
 from __future__ import annotations
 
 import re
-from typing import NamedTuple, Pattern
+from typing import Callable, NamedTuple, Pattern
 
 import conditions
 from cluster.frames import (
@@ -33,6 +33,7 @@ MANIFEST = re.compile(rb'"([0-9a-f]{64})"')
 LARGE_FILE = re.compile(rb',%d,"([0-9a-f]{64})"' % NOT_INLINE)
 # Any other word could be a tag of the user's.
 ARCHITECTURE = re.compile(r"x86_64|i[3-6]86|aarch64|armv\dl|ppc64(le)?|riscv64|s390x")
+NO_DIGEST = "0" * 64
 OVERLAP_BYTES = 80  # more than either, which may be split between two frames
 NOT_ALLOWED = "a borrowed node may not do that"
 NOT_AVAILABLE = "a borrowed node does not take part in that"
@@ -54,12 +55,15 @@ class Verdict(NamedTuple):
 
 
 class Guard:
-    """The rights of one pilot. A malformed frame raises ValueError or LookupError."""
+    """The rights of one pilot. A malformed frame raises ValueError or LookupError.
 
-    def __init__(self, writer: str) -> None:
+    `is_taken` says whether a lower-case word is the name or a tag of a node at home.
+    """
+
+    def __init__(self, writer: str, is_taken: Callable[[str], bool]) -> None:
         self.job = ""  # as the pilot says
         self.has_worked = False
-        self._writer = writer
+        self._writer, self._is_taken = writer, is_taken
         self._term = 0  # the highest that the comrade has mentioned
         self._records: dict[str, str] = {}  # as the comrade sent them, by key
         self._readable: set[str] = set()  # digests
@@ -71,8 +75,9 @@ class Guard:
     def from_home(self, kind: str, fields: Fields) -> Verdict:
         """Judge a frame from the comrade, and learn from it what the pilot may do."""
         if kind == "RECORDS":
-            self._learn_records(fields)
-        elif kind == "FETCH":
+            texts = list(map(self._learn_record, parse_records(fields)))
+            return Verdict({**fields, "r": texts})
+        if kind == "FETCH":
             self._readable.add(parse_order(fields).digest)
         elif kind == "NEWS":
             self._term = max(self._term, parse_news(fields)["term"])
@@ -102,16 +107,20 @@ class Guard:
             return Verdict(fields if fields["n"] < 0 or not fields["body"] else None)
         return Verdict(fields if kind in UNCHECKED_FROM_PILOT else None)
 
-    def _learn_records(self, fields: Fields) -> None:
-        for text in parse_records(fields):
-            record = decode(text)
-            self._records.pop(record.key, None)
-            self._records[record.key] = text
-            files = (f for f in record.needs.files if f.name != VARIABLES_NAME)
-            self._readable.update(file.digest for file in files)
-            self.has_worked = True
-        while len(self._records) > RECORDS_MAX:
+    def _learn_record(self, text: str) -> str:
+        """Remember a task, and return it as the pilot may see it."""
+        record = decode(text)
+        self._records.pop(record.key, None)
+        self._records[record.key] = text
+        if len(self._records) > RECORDS_MAX:
             del self._records[next(iter(self._records))]
+        self.has_worked = True
+        for file in record.needs.files:
+            if file.name == VARIABLES_NAME:  # A digest is enough to get at a content.
+                text = text.replace(file.digest, NO_DIGEST)
+            else:
+                self._readable.add(file.digest)
+        return text
 
     def _learn_listing(self, kind: str, fields: Fields) -> None:
         number = -fields["n"]
@@ -148,10 +157,18 @@ class Guard:
         offer["tags"] = [BORROWED, *jobs[:1]]
         if ARCHITECTURE.fullmatch(offer["architecture"]):
             offer["tags"].append(offer["architecture"])
+        offer["name"] = self._own_name(offer["name"])
         offer["lasting_id"] = session_of(self._writer)  # It is nobody's last resort.
         offer["holds"] = [text for text in offer["holds"] if _may_hold(text, offer)]
         offer["lease"], offer["whole"] = max(offer["lease"], 1), False
         return {**frame, "former": [], "term": min(frame["term"], self._term)}
+
+    def _own_name(self, claimed: str) -> str:
+        """Return a name that does not attract the tasks that are meant for others."""
+        is_usual = re.fullmatch(r"[\w-]+-" + self.job, claimed)
+        if is_usual and not self._is_taken(claimed.lower()):
+            return claimed
+        return "pilot-" + self._writer
 
     def _may_open(self, number: int, verb: str, args: Fields) -> bool:
         if verb == "chain" and args["key"] in self._records:

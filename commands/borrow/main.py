@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import time
 from typing import Sequence
 
 from commands import client
+from commands.borrow.connection import Disconnected, NoRoute, SiteError
 from commands.borrow.gateway import Gateway, Home
 from commands.borrow.options import Options, parse
 from commands.borrow.policy import Demand, Pilots
-from commands.borrow.site import Disconnected, Site, SiteError
+from commands.borrow.site import Site
 from commands.borrow.slurm import Slurm
 from commands.errors import Refused, Unreachable
 from commands.wording import counted
@@ -21,6 +23,8 @@ STEP_S = 1.0  # between two looks at our own queue
 # Slurm's controller serves many users, so it is asked less often while nothing changes.
 LISTING_FIRST_S, LISTING_MOST_S = 2.0, 30.0
 RECONNECT_FIRST_S, RECONNECT_MOST_S = 1.0, 60.0
+# Sites lock an account after repeated logins, and each may ring the user's phone.
+REFUSALS_MAX, REFUSED_S = 3, 20.0
 LEAVING_S = 20.0  # for cancelled pilots to requeue their tasks and end
 
 
@@ -40,6 +44,8 @@ class Borrower:
         self._why_none = ""  # as the user was last told
         self._demand = Demand(0, 0, "")
         self._listing_at, self._listing_s = 0.0, LISTING_FIRST_S
+        self._is_unsure = False  # A submission that failed may have made a job.
+        self._may_log_in = True
 
     def run(self) -> None:
         """Borrow until interrupted. Raises CommandError if it cannot go on."""
@@ -53,7 +59,7 @@ class Borrower:
         say(f"borrowing from {self._site.name} while tasks wait; Ctrl-C ends this")
         while True:
             try:
-                if not self._site.has_tunnel():
+                if not self._site.is_connected():
                     raise Disconnected("the tunnel has closed")
                 self._step()
             except Disconnected as error:
@@ -67,7 +73,8 @@ class Borrower:
     def _ask_node(self) -> tuple[Demand, Home]:
         size = self._options.cores, self._options.memory, self._options.seconds
         answer = json.loads(client.ask("borrowable", *map(str, size), self._session))
-        home = Home(answer["address"], answer["port"], self._cookie_file)
+        names = frozenset(answer.get("names", ()))
+        home = Home(answer["address"], answer["port"], self._cookie_file, names)
         return Demand(answer["tasks"], answer["cores"], answer["why_none"]), home
 
     def _step(self) -> None:
@@ -80,7 +87,8 @@ class Borrower:
         for event in self._gateway.take_events():
             say(event)
             self._list_soon()
-        if self._pilots.states and time.monotonic() >= self._listing_at:
+        is_due = self._pilots.states and time.monotonic() >= self._listing_at
+        if is_due or self._is_unsure:
             self._list_jobs(demand)
         # A task that was added a moment ago may be about to start at home.
         lasting = demand._replace(cores=min(demand.cores, earlier.cores))
@@ -94,7 +102,9 @@ class Borrower:
             say(f"cancelled {counted(len(plan.cancel), 'pending pilot')}")
         for _ in range(plan.submit):
             self._list_soon()
+            self._is_unsure = True
             job = self._slurm.submit()
+            self._is_unsure = False
             self._pilots.on_submitted(job)
             say(f"{counted(demand.tasks)} could use a pilot; submitted job {job}")
         self._explain(plan.why_none)
@@ -112,59 +122,84 @@ class Borrower:
         self._listing_s = min(1.5 * self._listing_s, LISTING_MOST_S)
         self._listing_at = time.monotonic() + self._listing_s
         states, seen = self._slurm.jobs(), self._gateway.sightings()
+        self._is_unsure = False
         for job in self._pilots.on_listing(states, seen, demand):
             outcome = "ended" if job in seen.arrived else "ended without arriving"
-            last_words = self._slurm.last_words(job).replace("leoronic: ", "", 1)
-            say(f"pilot {job} {outcome}: {last_words}")
+            say(f"pilot {job} {outcome}: {self._site.last_words(job)}")
         self._gateway.forget(seen.arrived - states.keys())
         if self._pilots.failure():
             raise Refused(f"giving up: {self._pilots.failure()}")
 
     def _pause(self, seconds: float) -> None:
         until = time.monotonic() + seconds
-        while time.monotonic() < until and self._site.has_tunnel():
+        while time.monotonic() < until and self._site.is_connected():
             time.sleep(STEP_S)
 
     def _reconnect(self) -> None:
-        delay = RECONNECT_FIRST_S
+        delay, refusals = RECONNECT_FIRST_S, 0
         while True:
             try:
                 self._site.connect()
                 self._site.open_tunnel(self._gateway.start())
-                self._list_jobs(self._demand)  # A submission may have got through.
-            except SiteError:
+            except NoRoute:
                 time.sleep(delay)
                 delay = min(2 * delay, RECONNECT_MOST_S)
+            except SiteError as error:
+                refusals += 1
+                self._may_log_in = False
+                if refusals == REFUSALS_MAX:
+                    raise Refused(f"giving up: {error}") from None
+                say(f"{error}; trying again in {REFUSED_S:.0f} s")
+                time.sleep(REFUSED_S)
             else:
+                self._may_log_in = True
                 say(f"connected to {self._site.name} again")
                 return
 
     def close(self) -> None:
         """Cancel the pilots, which are useless without us, and remove our files."""
+        site = self._site
         try:
-            if self._site.directory:
-                self._cancel_pilots()
-                self._site.remove_directory()
+            if site.may_have_files:
+                self._clean_up_at_last()
         except SiteError as error:
-            say(f"cannot clean up on {self._site.name}: {error}")
-            remedy = (
-                f"scancel -n leoronic-{self._session}; rm -r {self._site.directory}"
-            )
+            say(f"cannot clean up on {site.name}: {error}")
+            steps = self._slurm.cancel_line(), "rm -r " + shlex.quote(site.directory)
+            remedy = "; ".join(filter(None, steps))
             say(f"pilots end by themselves. To do it now, run there: {remedy}")
         finally:
-            self._site.close()
+            site.close()
+
+    def _clean_up_at_last(self) -> None:
+        try:
+            self._clean_up()
+        except Disconnected:
+            if not self._may_log_in:
+                raise
+            self._site.connect(may_ask=False)
+            self._clean_up()
+
+    def _clean_up(self) -> None:
+        site = self._site
+        if self._slurm.has_submitted:
+            self._cancel_pilots()
+        if not site.remove_directory():
+            say(f"left {site.directory} on {site.name}: this borrow did not make it")
 
     def _cancel_pilots(self) -> None:
-        if not self._slurm.has_submitted:
+        count = self._slurm.cancel_all()
+        if not count:
             return
-        jobs = self._slurm.jobs()
-        if jobs:
-            self._slurm.cancel_all()
-            say(f"cancelled {counted(len(jobs), 'pilot')}; their tasks are requeued")
+        say(f"cancelled {counted(count, 'pilot')}; their tasks are requeued")
         until = time.monotonic() + LEAVING_S
-        while jobs and time.monotonic() < until:
+        while True:
             time.sleep(STEP_S)
             jobs = self._slurm.jobs()
+            if not jobs or time.monotonic() >= until:
+                break
+        staying = [job for job, state in jobs.items() if state != "COMPLETING"]
+        if staying:
+            raise SiteError(f"Slurm still lists {counted(len(staying), 'pilot')}")
 
 
 def borrow(arguments: Sequence[str]) -> int:
@@ -180,7 +215,7 @@ def borrow(arguments: Sequence[str]) -> int:
     --time T       time limit of each pilot (default 1h)
     --at-most N    pilots at a time (default 1)
     --idle T       a pilot ends after this long without a task (default 5m)
-    --setup LINE   bash to run there first, such as 'module load python'
+    --setup LINE   bash to run there first, in a login shell: 'module load python'
     """
     borrower = Borrower(parse(arguments))
     try:

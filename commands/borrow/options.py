@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import getopt
+import re
 from typing import Callable, NamedTuple, Sequence, TypeVar
 
 from commands.errors import UsageError, invalid_argument, parse_argument
@@ -10,6 +11,11 @@ from node.units import parse_duration, parse_size
 
 T = TypeVar("T")
 PILOTS_MAX = 500  # A cluster knows 1,000 nodes at most.
+# Options of sbatch after which it would not submit one job that runs a pilot, and end.
+UNSUITABLE = re.compile(
+    r"--(ar\w*|wait|wr\w*|tes[\w-]*)(=.*)?|-[HOQksv]*(a.*|W.*)|:|--", re.DOTALL
+)
+CLUSTERS = re.compile(r"(?:^| )(?:--clusters?[= ]|-[HOQksv]*M ?)(\S+)")
 
 
 class Options(NamedTuple):
@@ -21,8 +27,14 @@ class Options(NamedTuple):
     seconds: int
     at_most: int
     idle_s: float
-    setup: str  # a line of bash that runs before python3 on the cluster
+    setup: str  # bash that runs before python3 on the cluster
     sbatch: Sequence[str]
+
+    @property
+    def clusters(self) -> str:
+        """The value of sbatch's --clusters, or ''."""
+        words = (word.replace(" ", "_") for word in self.sbatch)
+        return "".join(CLUSTERS.findall(" ".join(words))[-1:])
 
 
 def parse(arguments: Sequence[str]) -> Options:
@@ -37,6 +49,11 @@ def parse(arguments: Sequence[str]) -> Options:
         raise UsageError(f"{error.msg}. Options for sbatch go after --") from None
     if len(hosts) > 1:
         raise UsageError(f"only one host can be given, not {' and '.join(hosts)}")
+    for word in filter(UNSUITABLE.fullmatch, sbatch):
+        raise UsageError(
+            f"sbatch cannot be given {word}: borrow submits each pilot as a job of its "
+            "own. For several pilots, use --at-most N"
+        )
     given = dict(pairs)
 
     def value(name: str, default: str, read: Callable[[str], T], remedy: str) -> T:

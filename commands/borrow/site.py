@@ -1,8 +1,10 @@
 """The machine from which Slurm is called: a login node through ssh, or this one.
 
-All commands share one ssh connection, so a password or second factor is typed once.
-borrow keeps a private directory there, on the file system that compute nodes share:
+One session runs agent.py there for as long as borrow is connected, so login scripts and
+--setup run once, and an sshd with `MaxSessions 1` is enough. The agent keeps a private
+directory, on the file system that compute nodes share:
 
+    made-by       the proof that this borrow made the directory, and may remove it
     program/      this version of Leoronic, without the cookie
     credential    what pilots prove to the gateway
     address       the host and port of the forwarder
@@ -12,40 +14,28 @@ borrow keeps a private directory there, on the file system that compute nodes sh
 
 from __future__ import annotations
 
+import base64
 import io
-import os
-import select
+import json
 import shlex
-import shutil
-import subprocess
 import tarfile
 import tempfile
-import threading
-import time
 from contextlib import suppress
 from typing import IO, Sequence
 
+from commands import ssh
+from commands.borrow import setup
+from commands.borrow.connection import Connection, Disconnected, SiteError
 from node import program
+from records.checks import Parser, T, flag, mapping, string
 
-COMMAND_S = 120.0  # A busy Slurm controller can take this long to answer.
-ALIVE_S = 10.0  # between two signs of life to the forwarder, which waits a minute
-MASTER_OPTIONS = (
-    "ControlMaster=yes",
-    "ControlPersist=30",  # It ends by itself if borrow is killed.
-    "ServerAliveInterval=5",
-    "ServerAliveCountMax=3",
-    "ConnectTimeout=20",
-)
-SSH_FAILED = 255
+AGENT = program.FOLDER + "/commands/borrow/agent.py"
+START = "LEORONIC_BORROW_START"  # the variable for the directory that --setup runs in
+VARIABLES = (START, "SBATCH_CLUSTERS", "SLURM_CLUSTERS")  # that borrow needs to know
+NO_PYTHON = "no-python"  # a kind of answer
+STARTING_AGENT = """python3 -c {check} </dev/null || {{ {no_python}; exit 1; }}
+exec python3 -I -c 'import sys; exec(sys.stdin.buffer.read({size}))' {mark}"""
 PYTHON_CHECK = "import sqlite3, sys; sys.exit(sys.version_info < (3, 7))"
-
-
-class SiteError(Exception):
-    """A command on the cluster failed; the text is what it said."""
-
-
-class Disconnected(SiteError):
-    """The ssh connection failed, so the command may or may not have run."""
 
 
 class Site:
@@ -53,141 +43,162 @@ class Site:
 
     def __init__(self, host: str, setup: str, session: str) -> None:
         self.name = host or "this machine"
-        self.directory = ""  # absolute, once installed
-        self._host, self._setup, self._session = host, setup, session
-        self._sockets = tempfile.mkdtemp(prefix="leoronic-ssh-")
-        self._ssh = ["ssh", "-S", self._sockets + "/master"]
-        self._forwarder: subprocess.Popen[bytes] | None = None
+        self.directory = self.user = ""  # known once connected; the user is a number
+        self.variables: dict[str, str] = {}
+        self.may_have_files = False
+        self._setup, self._folder_name = setup, ".leoronic-borrow-" + session
+        self._connection = Connection(host) if host else None
+        self._session: ssh.Session | None = None
+        self._requests = 0
 
-    def connect(self) -> None:
-        """Open the ssh connection. ssh may ask questions on the terminal."""
-        if not self._host:
-            return
-        if shutil.which("ssh") is None:
-            raise SiteError("ssh is not installed here: apt install openssh-client")
-        self._disconnect()
-        options = [word for option in MASTER_OPTIONS for word in ("-o", option)]
-        words = [*self._ssh, *options, "--", self._host, "true"]
-        if subprocess.call(words, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL):
-            raise Disconnected(f"cannot connect to {self._host}")
+    def connect(self, may_ask: bool = True) -> None:
+        """Start the agent, after a new login only if the connection has gone."""
+        self._end_session()
+        connection = self._connection
+        if connection is not None and connection.is_open():
+            with suppress(SiteError):
+                self._start_agent(connection.session_command())
+                return
+        if connection is not None:
+            self._end_session()
+            connection.log_in(may_ask)
+        self._start_agent(connection.session_command() if connection else [])
 
-    def run(self, script: str, stdin: bytes = b"") -> str:
-        """Run a line of bash on the cluster and return its output."""
-        return self._call(self._words(script), stdin)
-
-    def command_line(self, *words: str) -> str:
-        """Return a line of bash that runs the user's --setup and then a program."""
-        program = " ".join(map(shlex.quote, words))
-        return f"eval {shlex.quote(self._setup)} >&2 </dev/null; exec {program}"
+    def is_connected(self) -> bool:
+        """Return whether the agent, and with it the tunnel, is still there."""
+        with suppress(TimeoutError):
+            return self._session is not None and self._session.receive(0)[0] != ssh.END
+        return True
 
     def install(self, credential: bytes) -> None:
         """Create the private directory, with the program and the pilots' credential."""
-        try:
-            self.run(self.command_line("python3", "-c", PYTHON_CHECK))
-        except Disconnected:
-            raise
-        except SiteError as error:
-            raise SiteError(
-                f"{self.name} needs python3, version 3.7 or newer, with sqlite3 "
-                f"({error}). Try: --setup 'module load python'"
-            ) from None
-        directory = "~/.leoronic-borrow-" + self._session
-        script = f"mkdir -m 700 {directory} && cd {directory} && pwd"
-        # Known before it is filled, so that it is removed if that fails.
-        self.directory = self.run(script).splitlines()[-1]
-        self.run("tar -xzmf - -C " + shlex.quote(self.directory), _archive(credential))
+        self.may_have_files = True
+        self._ask(repr, "install", base64.b64encode(_archive(credential)).decode())
 
     def open_tunnel(self, gateway_port: int) -> None:
         """Let connections to the login node reach the gateway on this machine."""
-        port = str(gateway_port)
-        if self._host:
-            request = ["-O", "forward", "-R", f"127.0.0.1:0:127.0.0.1:{port}"]
-            try:
-                port = self._call([*self._ssh, *request, "--", self._host])
-            except SiteError as error:
-                raise SiteError(f"{self._host} refuses a tunnel: {error}") from None
-        script = self.directory + "/program/commands/borrow/forwarder.py"
-        address_file = self.directory + "/address"
-        line = self.command_line("python3", "-I", script, port, address_file)
-        self._forwarder = forwarder = subprocess.Popen(
-            self._words(line),
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            bufsize=0,
-            start_new_session=True,  # Ctrl-C must leave it up for the last results.
-        )
-        assert forwarder.stdout is not None
-        # In a thread, because Slurm may keep the caller waiting for minutes.
-        threading.Thread(
-            target=_keep_alive, args=[forwarder.stdin], daemon=True
-        ).start()
-        while select.select([forwarder.stdout], [], [], COMMAND_S)[0]:
-            said = forwarder.stdout.readline()  # Login scripts may print lines first.
-            if said.startswith(b"listening at"):
-                return
-            if not said:
-                break
-        raise Disconnected(f"cannot listen for pilots on {self.name}")
+        connection = self._connection
+        port = connection.forward(gateway_port) if connection else gateway_port
+        self._ask(repr, "listen", port)
 
-    def has_tunnel(self) -> bool:
-        """Return whether the forwarder is running."""
-        return self._forwarder is not None and self._forwarder.poll() is None
+    def run(self, words: Sequence[str], stdin: str, unset: str) -> str:
+        """Run a program without the variables that match `unset`; return its output."""
+        return self._ask(str, "run", words, stdin, unset)
 
-    def remove_directory(self) -> None:
-        """Remove all that borrow has put on the cluster."""
-        if self.directory:
-            self.run("rm -rf " + shlex.quote(self.directory))
+    def job_script(self, words: Sequence[str]) -> str:
+        """Return a script that runs the user's --setup and then a program."""
+        start = shlex.quote(self.variables.get(START, "."))
+        then = "exec " + " ".join(map(shlex.quote, words))
+        return f"#!/bin/bash\n{setup.with_setup(self._setup, start, then)}\n"
+
+    def last_words(self, job: str) -> str:
+        """Return why a pilot ended, from its log."""
+        log, reader = self._ask(string, "log", job), ssh.Reader()
+        reader.feed(log.encode())
+        reader.finish()
+        failure = setup.failure(reader.answers)
+        if failure:
+            return f"{failure} (--setup failed)"
+        # A site's epilog may have added its own lines.
+        own = [line for line in log.splitlines() if line.startswith("leoronic: ")]
+        if own:
+            return own[-1].replace("leoronic: ", "", 1)
+        return reader.answers[-1].said or "it left no log"
+
+    def remove_directory(self) -> bool:
+        """Remove the directory if this borrow made it. Return whether it is gone."""
+        return self._ask(flag, "remove")
 
     def close(self) -> None:
-        """End the tunnel and the connection."""
-        self._disconnect()
-        shutil.rmtree(self._sockets, ignore_errors=True)
+        """End the agent, the tunnel and the connection."""
+        self._end_session()
+        if self._connection is not None:
+            self._connection.close()
 
-    def _disconnect(self) -> None:
-        if self._forwarder is not None:
-            with self._forwarder:  # Leaving closes its pipes and waits for it.
-                self._forwarder.terminate()
-            self._forwarder = None
-        master = self._sockets + "/master"
-        if os.path.exists(master):
-            with suppress(SiteError):
-                self._call([*self._ssh, "-O", "exit", "--", self._host])
-            with suppress(FileNotFoundError):
-                os.unlink(master)
+    def _end_session(self) -> None:
+        session, self._session = self._session, None
+        if session is not None:
+            session.close()
 
-    def _words(self, script: str) -> list[str]:
-        if not self._host:
-            return ["bash", "-c", script]
-        # ProxyCommand: if the shared connection is gone, fail instead of logging in.
-        shared = ["-T", "-o", "ControlMaster=no", "-o", "ProxyCommand=false"]
-        return [*self._ssh, *shared, "--", self._host, "bash -c " + shlex.quote(script)]
+    def _start_agent(self, command: Sequence[str]) -> None:
+        source = program.read(AGENT)
+        then = STARTING_AGENT.format(
+            check=shlex.quote(PYTHON_CHECK),
+            no_python=ssh.answering(NO_PYTHON),
+            size=len(source),
+            mark=ssh.MARK,
+        )
+        script = (
+            f"exec 2>&1; export {START}=$PWD "
+            f"LEORONIC_BORROW_DIRECTORY=~/{self._folder_name}\n"
+        ) + setup.with_setup(self._setup, f'"${START}"', then)
+        with tempfile.TemporaryFile() as errors:
+            self._session = ssh.Session(command, script, errors)
+            try:
+                first = self._session.begin(source)
+            except TimeoutError:
+                raise self._silence() from None
+            if first.kind != ssh.BEGIN:
+                self._end_session()
+                raise SiteError(f"{self.name}: {_why_not_run(first.said, errors)}")
+        found = self._ask(mapping, "describe", VARIABLES)
+        self.variables = {name: str(value) for name, value in found.items()}
+        self.directory = self.variables.pop("directory")
+        self.user = self.variables.pop("user")
 
-    def _call(self, words: Sequence[str], stdin: bytes = b"") -> str:
+    def _ask(self, parse: Parser[T], method: str, *arguments: object) -> T:
+        """Call a method of the agent, and return its result."""
+        if self._session is None:
+            raise Disconnected("the connection has closed")
+        self._requests += 1
+        request = json.dumps([self._requests, method, *arguments])
+        self._session.send(request.encode() + b"\n")
+        others: list[ssh.Answer] = []
         try:
-            done = subprocess.run(
-                words,
-                input=stdin,
-                capture_output=True,
-                timeout=COMMAND_S,
-                start_new_session=True,
-            )
-        except subprocess.TimeoutExpired:
-            raise Disconnected(f"{self.name} does not answer") from None
-        if done.returncode:
-            said = "; ".join(done.stderr.decode(errors="replace").strip().splitlines())
-            is_ssh = self._host and done.returncode == SSH_FAILED
-            error = Disconnected if is_ssh else SiteError
-            raise error(said or f"exit {done.returncode}")
-        return done.stdout.decode(errors="replace").strip()
+            while not others or others[-1].kind != ssh.END:
+                answer = self._session.receive()
+                if answer.kind != "result":
+                    others = [*others[-2:], answer]
+                    continue
+                number, error, result = json.loads(answer.text)
+                if number == self._requests:  # Ctrl-C may have interrupted another.
+                    if error:
+                        raise SiteError(error)
+                    return parse(result)
+        except TimeoutError:
+            raise self._silence() from None
+        except (TypeError, ValueError):
+            self._end_session()
+            raise Disconnected(f"an answer from {self.name} was damaged") from None
+        self._end_session()
+        raise self._why_ended(others)
+
+    def _silence(self) -> Disconnected:
+        self._end_session()
+        return Disconnected(f"{self.name} does not answer")
+
+    def _why_ended(self, answers: Sequence[ssh.Answer]) -> SiteError:
+        failure = setup.failure(answers)
+        if failure:
+            return SiteError(f"--setup failed on {self.name}: {failure}")
+        for kind, _, said in answers:
+            if kind == NO_PYTHON:
+                return SiteError(
+                    f"{self.name} needs python3, version 3.7 or newer, with sqlite3 "
+                    f"({said or 'it is older'}). Try: --setup 'module load python'"
+                )
+        return Disconnected(answers[-1].said or "the connection has closed")
 
 
-def _keep_alive(forwarder: IO[bytes]) -> None:
-    """Tell a forwarder that borrow is still here, for as long as its pipe is open."""
-    with suppress(OSError, ValueError):
-        while True:
-            forwarder.write(b"\n")
-            time.sleep(ALIVE_S)
+def _why_not_run(printed: str, errors: IO[bytes]) -> str:
+    errors.seek(0)
+    reader = ssh.Reader()
+    reader.feed(errors.read())
+    reader.finish()
+    said = reader.answers[-1].said
+    if "Session open refused" in said:  # ssh's other lines are about its fallback.
+        return "its sshd allows no session; see MaxSessions in its configuration"
+    return ssh.not_run("; ".join(filter(None, [printed, said])))
 
 
 def _archive(credential: bytes) -> bytes:
@@ -199,6 +210,6 @@ def _archive(credential: bytes) -> bytes:
     with tarfile.open(fileobj=packed, mode="w:gz") as archive:
         for name, data in files.items():
             member = tarfile.TarInfo(name)
-            member.size, member.mode = len(data), 0o600
+            member.size = len(data)
             archive.addfile(member, io.BytesIO(data))
     return packed.getvalue()

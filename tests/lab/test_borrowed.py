@@ -4,7 +4,7 @@ import os
 
 import pytest
 from helpers import copy_program, until
-from slurmlab import Borrowing, SlurmLab
+from slurmlab import PATIENCE_S, Borrowing, SlurmLab
 
 pytestmark = pytest.mark.timeout(600)
 SHARED_BYTES = 20 << 20
@@ -93,6 +93,16 @@ def test_a_pilot_that_is_left_alone_ends_and_leaves_nothing_on_its_node(slurm):
     assert slurm.on("login", "ps -u guest -o args= || :") == ""
     for name in ("n1", "n2"):
         assert slurm.on(name, "ls -A /tmp; ps -u guest -o args= || :") == ""
+
+
+def test_after_three_refused_logins_it_stops_and_says_what_is_left(slurm):
+    with slurm.comrade() as home, Borrowing(home) as borrow:
+        borrow.await_saying("borrowing from")
+        (slurm.shared / ".ssh/authorized_keys").unlink()
+        slurm.cut_ssh()
+        assert borrow.process.wait(PATIENCE_S) == 1
+        assert borrow.said().count("Permission denied") == 3
+        assert "run there: rm -r /home/guest/.leoronic-borrow-" in borrow.said()
 
 
 def test_without_a_host_it_calls_sbatch_here(slurm):
