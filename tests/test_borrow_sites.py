@@ -1,5 +1,7 @@
 """leoronic borrow on sites with their own shells, sshd and habits of Slurm."""
 
+import subprocess
+
 import pytest
 from helpers import until
 from slurmlab import PATIENCE_S, Borrowing, SlurmLab
@@ -157,6 +159,18 @@ def test_a_setup_that_fails_in_the_job_stops_the_pilot_and_is_shown(lab, home):
 def test_an_sshd_that_cannot_serve_is_refused_once(lab, home, sshd, reason):
     with lab.customs(sshd):
         assert reason in refusal(lab, home)
+
+
+def test_the_site_does_not_get_the_users_ssh_agent(lab, home):
+    path, setup = lab.top / "agent", 'echo "agent=$SSH_AUTH_SOCK."; false'
+    words = ["ssh-agent", "-D", "-a", str(path)]
+    with subprocess.Popen(words, stdout=subprocess.DEVNULL) as agent:
+        try:
+            until("the agent listens", path.exists)
+            with lab.customs(ssh="IdentityAgent %s\nForwardAgent yes" % path):
+                assert "agent=." in refusal(lab, home, "--setup", setup)
+        finally:
+            agent.terminate()
 
 
 def test_ctrl_c_cancels_pilots_although_the_connection_has_just_broken(lab, home):

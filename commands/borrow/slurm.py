@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 import re
 import shlex
+from contextlib import suppress
 from typing import Iterable
 
 from commands.borrow.connection import SiteError
@@ -88,7 +89,8 @@ class Slurm:
                 if is_ours and state not in ENDED:
                     states[job], clusters[job] = state, cluster
         # A job that cannot be seen cannot be counted, so make sure that it has ended.
-        self._cancel(self._unlisted - states.keys())
+        with suppress(SiteError):
+            self._cancel(self._unlisted - states.keys())
         self._jobs, self._unlisted = clusters, set()
         return states
 
