@@ -95,6 +95,26 @@ def test_results_come_home_despite_a_scancel_and_a_cut_tunnel(lab, home):
     assert [home.output(task) for task in tasks] == [numbers, numbers]
 
 
+def test_a_pilots_results_stay_inside_the_directory(lab, home):
+    keys = home.top / "keys"
+    keys.mkdir()
+    (home.directory / "mine").symlink_to(keys)
+    script = """
+        run() { leoronic_run -n --no-send "$@" 2>&1; }
+        run --on borrowed --name link 'ln -s ../keys d; ln -s x fine'
+        run --on borrowed 'mkdir d mine; echo 1 | tee d/x >mine/x'
+        run --on borrowed --after link 'test -L d'
+        run --on "$HOME_NODE" --after link 'test -L fine && ! test -L d'
+    """
+    with Borrowing(home):
+        told = shell(home, f"set -e; HOME_NODE={home.address}\n{script}")
+    lab.await_clean()
+    assert not os.listdir(str(keys)) and "d stayed behind" in told
+    assert "may not write to mine; the result is in mine.1" in told
+    for name in ("d/x", "mine.1/x"):
+        assert (home.directory / name).read_text() == "1\n"
+
+
 def test_an_idle_pilot_ends_and_is_missed_by_nobody(lab, home):
     with Borrowing(home, "--idle", "5s") as borrow:
         assert shell(home, "leoronic_run -n --on borrowed hostname") in ("n1\n", "n2\n")

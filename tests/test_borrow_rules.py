@@ -61,6 +61,13 @@ def test_a_pilot_reports_its_run_but_cannot_change_the_task(guard):
     assert record.runs[RUN].phase is Phase.STARTED
 
 
+def test_a_pilot_cannot_deny_that_its_run_is_borrowed(guard):
+    queue = granted()
+    queue.advance(KEY, RUN, Phase.ENDED, exit=0, borrowed=False)
+    (text,) = guard.from_pilot("RECORDS", records(queue)).forward["r"]
+    assert decode(text).runs[RUN].is_borrowed
+
+
 @pytest.mark.parametrize(
     "asked",
     [
