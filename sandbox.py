@@ -40,9 +40,10 @@ from records.compat import Protocol
 from records.ended import CROWDED, Ended
 from records.record import Content, Record
 
+# `wait` knows only bash's own children. Descriptor 9 reaches all that they start too.
 LEFT_RUNNING = (
     "background processes were stopped, so their results may be incomplete. "
-    "End the command with: wait"
+    "To wait for them, write: set -o pipefail; ( COMMAND ) 9>&1 | cat"
 )
 CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
@@ -408,9 +409,10 @@ class Sandbox:
         is_requeued = self._executor.killed.get(run.key, DELETED) != DELETED
         # The executor accepts a success that was quicker than the order to stop.
         is_wanted = not ended.lack and (not is_requeued or not ended.exit)
-        was_interrupted = run.execution is not None and run.execution.was_interrupted
-        notes = [LEFT_RUNNING] if was_interrupted and not ended.exit else []
+        notes = [LEFT_RUNNING] if _has_cut_work(run, ended) else []
         try:
+            if notes and not run.record.needs.results:  # No delivery will report them.
+                await run.capture.add_error(f"leoronic: {LEFT_RUNNING}\n")
             results = await run.workspace.collect(is_wanted, notes)
         finally:
             if run.capture.is_on_disk:
@@ -425,6 +427,15 @@ class Sandbox:
         left = None if results.left is None else Content(*results.left)
         ended = ended._replace(out=Content(*out), err=Content(*err))
         return ended._replace(left=left, large=large)
+
+
+def _has_cut_work(run: Run, ended: Ended) -> bool:
+    """Return whether the user must hear that processes were stopped after bash."""
+    execution = run.execution
+    if execution is None or not execution.was_interrupted:
+        return False
+    is_private = run.record.needs.results is not None
+    return execution.has_cut_consumers or (is_private and not ended.exit)
 
 
 def _cut_output(run: Run, ended: Ended) -> str:

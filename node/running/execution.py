@@ -4,6 +4,9 @@ Invariants
 1. D13: `is_gone` is set only when everything that the task started has ended, except
    for processes of another user (sudo), which cannot be signalled.
 2. A run that was told to stop never reports exit code 0.
+
+When bash ends by itself, what it has left running gets TERM after `linger_s`, and KILL
+after GRACE_S more. Consumers (consumers.py) are spared until they have finished.
 """
 
 from __future__ import annotations
@@ -14,11 +17,13 @@ from typing import Callable, Sequence
 
 from node.loop import clock
 from node.running import resources
+from node.running.consumers import Consumers
 from node.running.processes import Process, send_signal, signal_name
 from node.running.slots import Slot
 
 GRACE_S = 5.0  # between TERM and KILL
-LINGER_S = 2.0  # for what outlives its bash by a moment, such as >(gzip >out.gz)
+LINGER_S = 2.0  # for what outlives its bash by a moment, such as `cp a b &`
+SETTLE_S = 0.1  # for a process that bash has just forked to connect its standard input
 STUCK_S = 2.0  # after KILL; a parent process that still reports nothing is killed too
 SIGNALLED = 128  # plus the signal's number: a shell's exit code for a killed command
 
@@ -39,6 +44,7 @@ class Execution:
         self.exit: int | None = None  # set when bash has ended
         self.cause = ""  # why it failed, if not by its own exit code
         self.is_gone = False
+        self.has_cut_consumers = False  # their time was up
         self.cpu_s = 0.0
         self.peak_bytes = self.memory_bytes = 0
         self.timeout_s = 0.0  # 0: none
@@ -51,6 +57,9 @@ class Execution:
         self._parent_signal = 0
         self._has_parent = True
         self._terminate_at = 0.0
+        self._consumers: Consumers | None = None  # while they would be spared
+        self._spared: set[int] = set()  # at the last `press`
+        self._waiting_since = 0.0  # moves forward by the length of each pause
         self._terminated: set[int] = set()  # processes that were sent TERM
         self._frozen: list[int] = []  # processes that were sent STOP, in that order
         slot.on_reply = self._on_reply
@@ -64,6 +73,11 @@ class Execution:
     def was_interrupted(self) -> bool:
         """Whether any of its processes had to be told to end."""
         return bool(self._terminated)
+
+    @property
+    def is_consuming(self) -> bool:
+        """Whether its bash has ended, and consumers go on."""
+        return bool(self._spared)
 
     # --- what happens to it -----------------------------------------------------------
 
@@ -111,10 +125,13 @@ class Execution:
             self.cause = "signal " + signal_name(number)
         self._ended_at = self.paused_at or clock()
         self.exit = code
-        linger_s = 0.0 if code or self.kill_at is not None else self.linger_s
+        if self.kill_at is not None:
+            self.stop("", GRACE_S)
+            return
+        linger_s = max(SETTLE_S, 0.0 if code else self.linger_s)
         self.stop("", linger_s + GRACE_S)  # whatever it left running
-        if linger_s:
-            self._terminate_at = clock() + linger_s
+        self._terminate_at, self._waiting_since = clock() + linger_s, clock()
+        self._consumers = Consumers(self.slot.pid, self.running_s, self.timeout_s)
 
     def _is_oom(self, number: int) -> bool:
         return number == signal.SIGKILL and resources.oom_kills() > self.oom_kills
@@ -136,8 +153,13 @@ class Execution:
         """Send TERM now, and KILL after the grace period. The first cause is kept."""
         if self.exit is None:
             self.cause = self.cause or cause
+        elif cause and self._spared and not self.exit:  # Its work is not done.
+            self.exit, self.cause = SIGNALLED + signal.SIGTERM, cause
         kill_at = clock() + grace_s
+        if self._spared:  # They have had no TERM yet.
+            self.kill_at = kill_at
         self.kill_at, self._terminate_at = min(self.kill_at or kill_at, kill_at), 0.0
+        self._consumers, self._spared = None, set()
         self._on_stopping()
 
     def time_out(self) -> None:
@@ -149,6 +171,9 @@ class Execution:
     def press(self, processes: Sequence[Process]) -> None:
         """Signal the processes that are left, and notice when none is."""
         assert self.kill_at is not None
+        if self._spared and self.paused_at is not None:
+            return
+        self._spare_consumers(processes)
         now = clock()
         ours = [process for process in processes if self._signal(process.pid, now)]
         if self._has_parent:
@@ -162,9 +187,22 @@ class Execution:
         if processes or not (self._has_parent and self.slot.is_reaper):
             self._finish()  # Otherwise the reaper reports it, without any race.
 
+    def _spare_consumers(self, processes: Sequence[Process]) -> None:
+        if self._consumers is None:
+            return
+        found = self._consumers.among(processes, self._spared)
+        self._spared = {process.pid for process in found}
+        waited_s = clock() - self._waiting_since
+        if found and not self._consumers.may_go_on(found, waited_s):
+            self.has_cut_consumers = True
+            self.stop("", GRACE_S)
+
     def _signal(self, pid: int, now: float) -> bool:
         """Tell a process to end; return False if it belongs to another user."""
+        if pid in self._spared:
+            return send_signal(pid, signal.SIGCONT)
         if self.kill_at is not None and now >= self.kill_at:
+            self._terminated.add(pid)
             return send_signal(pid, signal.SIGKILL)
         if pid not in self._terminated and now >= self._terminate_at:
             self._terminated.add(pid)
@@ -188,6 +226,8 @@ class Execution:
         """Continue the processes that `freeze` stopped."""
         if self.paused_at is not None and self._ended_at is None:
             self._started_at += clock() - self.paused_at
+        elif self.paused_at is not None:
+            self._waiting_since += clock() - max(self.paused_at, self._waiting_since)
         self.paused_at = None
         alive = {process.pid for process in processes}
         while self._frozen:

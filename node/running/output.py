@@ -168,6 +168,14 @@ class Capture:
         except OSError as error:
             self.error = error
 
+    async def add_error(self, text: str) -> None:
+        """Append a message of the node's to stderr, if there is room for it."""
+        if self.err.fits_in_memory(text.encode()):
+            self.err.write(text.encode())
+        elif self.error is None:
+            with suppress(OSError):
+                await self._writer.submit(self.err.write, text.encode())
+
     def close(self) -> None:
         """Close the pipes."""
         for fd in self.pipes:

@@ -23,6 +23,7 @@ from node.running.slots import Inherited, Slot
 
 IDLE_S = 3.0  # an unused slot is kept this long; an idle node has none
 PRESS_S = 0.02  # between two rounds of signals
+CONSUMING_S = 0.25  # ... while only consumers are waited for, which may take minutes
 FREEZE_ROUNDS = 25  # then once a second: a process inside a system call stops late
 STOPPED_S = 0.5  # a parent process that is stopped this long was not merely suspended
 SAMPLE_FIRST_S, SAMPLE_MOST_S = 0.5, 10.0  # between two measurements of memory
@@ -180,6 +181,8 @@ class Supervisor:
             table = ProcessTable()
             for execution in stopping:
                 execution.press(_members(table, execution))
+            if all(each.is_consuming for each in stopping):
+                self._loop.timers[self._press] = clock() + CONSUMING_S
 
     def _living(self) -> list[Execution]:
         return [each for each in self._executions.values() if not each.is_gone]
@@ -194,7 +197,7 @@ class Supervisor:
     def _freeze(self) -> None:
         table, is_moving = ProcessTable(), False
         for execution in self._living():
-            if execution.kill_at is None:
+            if execution.kill_at is None or execution.is_consuming:
                 is_moving |= execution.freeze(_members(table, execution))
         self._freeze_rounds += 1
         if is_moving:  # A process may have forked since the snapshot.
