@@ -377,6 +377,7 @@ class Sandbox:
             why = "its results could not be kept: " + describe(error)
             self._executor.killed.setdefault(run.key, why)  # Another node tries it.
             ended = ended._replace(exit=code or 1, cause=cause or why)
+        self.disks.on_printed(ended.out.size + ended.err.size)
         if ended.exit or took_s > FRESH_S:
             self.disks.expire()  # What it used is free again.
         if ended.exit:

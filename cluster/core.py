@@ -14,6 +14,7 @@ Pure (D6); node.py explains how a role drives it.
     placement   where large contents are copied                placement.py
     safety      when a request is acknowledged                 safety.py
     deliveries  which results are brought home                 delivery.py
+    readers     which outputs commands have yet to print       readers.py
     ghosts      those that work through this comrade           clairvoyance.py
 
 Every change of a record passes through `_on_change`, which tells the parts. `_turn`
@@ -39,6 +40,7 @@ from cluster.membership import Membership
 from cluster.node import PAUSE_S, Node
 from cluster.pausing import Releases
 from cluster.placement import Placement
+from cluster.readers import Readers
 from cluster.safety import Adding, Safety
 from cluster.scheduling import Scheduler
 from cluster.worker import Identity
@@ -69,6 +71,7 @@ class Core(Node):
         )
         self.stock.sent_listeners.append(self.safety.on_sent)
         self.deliveries = Deliveries(queue, self.chains, self._local_node, self)
+        self.readers = Readers(queue)
         self.placement = Placement(self.scheduler, self._dispatch, self)
         self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
         self.ghosts = self._clairvoyance.ghosts
@@ -215,6 +218,7 @@ class Core(Node):
         self.scheduler.on_change(record, old, new, self.now)
         self.replicas.on_change(record, is_gone=new is None)
         self.deliveries.on_change(record, is_gone=new is None)
+        self.readers.on_change(record)
         source = self.replicas.source
         for run_key, run in record.runs.items():
             _, term, leader, _ = run_order(run_key)

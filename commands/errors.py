@@ -34,7 +34,7 @@ class NoSuchProgram(Refused):
 
 
 class WrongOutput(CommandError):
-    """Tasks have succeeded, but what was printed is not their output."""
+    """Tasks have succeeded, but what was printed is not exactly their output."""
 
     code = 1
 

@@ -6,20 +6,38 @@ the output is a content that any holder can supply. One offset covers both.
 A run may be replaced after a part of its output was printed: its node is lost, or it is
 void. The next run usually begins with the same bytes, and those are not printed again.
 If it does not, what was printed cannot be taken back, and the caller must be told.
+
+An output that no node supplies is skipped, and noted for gaps.py to report.
 """
 
 from __future__ import annotations
 
 from hashlib import sha256
-from typing import Callable, Sequence, Tuple
+from typing import TYPE_CHECKING, Callable, Sequence, Tuple
 
 from cluster.verdicts import QUICK_S
+from commands import gaps
 from commands.call import Call
 from commands.errors import Refused
+from commands.gaps import Unavailable
 from commands.lookup import title
+from node.disk import free_bytes
+from node.files.contents import FREE_BYTES
 from node.files.serving import piece_of
 from node.running.output import CUT_MARK, KEPT_BYTES
-from records.record import LIVING, Phase, Record, Run
+from records.record import (
+    LIVING,
+    SMALL_BYTES,
+    UNFINISHED,
+    Content,
+    Phase,
+    Record,
+    Run,
+    State,
+)
+
+if TYPE_CHECKING:
+    from cluster.core import Core
 
 # Which of a task's streams to print, each with the kind of answer line that carries it.
 Streams = Sequence[Tuple[str, str]]
@@ -32,6 +50,7 @@ ANSWER_S = 5.0  # a working node sends a piece within this time, even at 26 kbit
 # A running task is asked for new output at intervals that double between these two.
 POLL_FIRST_S, POLL_MAX_S = 0.1, 0.5
 UNKNOWN_SIZE = -1
+RETURN_S = 10.0  # a node that has restarted or lost its link is back within this time
 
 
 class _Progress:
@@ -80,6 +99,8 @@ class OutputPrinter:
         self.is_complete = False  # and the run that counts has ended
         self.may_hold_back = not call.caller.is_terminal(1)  # see `_is_on_probation`
         self.is_spoiled = False  # stdout has a part that the run that counts lacks
+        self.missing: list[Unavailable] = []  # the streams that were skipped
+        self.is_patient = True  # it waits for a node that has just left
         self._call, self._streams, self._on_stderr = call, streams, on_stderr
         self._run_key = record.telling_run() or ""
         self._progress = {which: _Progress() for which, _ in streams}
@@ -92,15 +113,17 @@ class OutputPrinter:
         """Print the next piece of each stream. Say whether to call again at once."""
         now, current_key = self._call.core.now, record.telling_run() or ""
         run = record.runs.get(self._run_key)
+        if self._is_forgotten(record):
+            return False
+        if run is not None and self._is_discounted(record, run):
+            self._switch_to(record, current_key)
+            return True
         if run is not None and run.phase in LIVING:
             if self._is_on_probation(record, run):
                 self.poll_at = max(self.poll_at, self._followed_at + QUICK_S)
             if now < self.poll_at:
                 return False
         has_ended = run is None or run.phase not in LIVING
-        if run is not None and record.is_excused(run):
-            self._switch_to(record, current_key)
-            return True
         has_printed = await self._print_pieces(record, has_ended)
         if has_printed:
             self._poll_s, self.poll_at = POLL_FIRST_S, now
@@ -115,6 +138,24 @@ class OutputPrinter:
             self.is_caught_up = False
         self.is_complete = has_ended and self.is_caught_up
         return has_printed
+
+    def _is_forgotten(self, record: Record) -> bool:
+        """Give up if the task was removed before its end was known here."""
+        if (
+            record.state in UNFINISHED
+            and record.key not in self._call.core.queue.records
+        ):
+            streams = (which for which, _ in self._streams)
+            self.missing = [Unavailable(record, each, gaps.REMOVED) for each in streams]
+            self.is_caught_up = self.is_complete = True
+            return True
+        return False
+
+    @staticmethod
+    def _is_discounted(record: Record, run: Run) -> bool:
+        """Return whether a run's failure is excused, or another run has outrun it."""
+        is_outrun = record.state is State.DONE and run.phase in LIVING
+        return is_outrun or record.is_excused(run)
 
     def _is_on_probation(self, record: Record, run: Run) -> bool:
         """Return whether output is held back, because a quick failure would not count.
@@ -137,9 +178,10 @@ class OutputPrinter:
         has_printed, self.is_caught_up = False, True
         for which, kind in self._streams:
             progress = self._progress[which]
-            data, size = await read_piece(
-                self._call, record, self._run_key, which, progress.offset
-            )
+            piece = await self._read(record, which, progress.offset)
+            if piece is None:
+                continue
+            data, size = piece
             new = progress.take(data)
             is_all_read = progress.offset == size
             if new is None or (has_ended and is_all_read and progress.is_behind):
@@ -152,6 +194,24 @@ class OutputPrinter:
             has_printed |= bool(data)
             self.is_caught_up &= is_all_read
         return has_printed
+
+    async def _read(
+        self, record: Record, which: str, offset: int
+    ) -> tuple[bytes, int] | None:
+        """Like `read_piece`, but note an output that is missing, and return None."""
+        call = self._call
+        while not any(each.which == which for each in self.missing):
+            try:
+                return await read_piece(call, record, self._run_key, which, offset)
+            except Unavailable as problem:
+                worker = record.runs[self._run_key].worker
+                left_at = call.core.members.missed.get(worker, -RETURN_S)
+                is_recent = call.core.now < left_at + RETURN_S
+                if self.is_patient and problem.cause.can_return and is_recent:
+                    await call.sleep(POLL_MAX_S)
+                else:
+                    self.missing.append(problem)
+        return None
 
     def _begin_again(self, record: Record, which: str, kind: str) -> None:
         self._progress[which] = _Progress()
@@ -171,6 +231,14 @@ class OutputPrinter:
         self._run_key, self._followed_at = run_key, self._call.core.now
         self.poll_at = min(self.poll_at, self._followed_at + POLL_FIRST_S)
         self.is_caught_up = self.is_complete = False
+        self.missing = []
+
+
+def newest(core: Core, record: Record) -> Record:
+    """Return what the queue knows of a task now, unless nothing more can be known."""
+    if record.state is State.DONE and not record.is_away:
+        return record
+    return core.queue.records.get(record.key, record)
 
 
 async def read_piece(
@@ -191,14 +259,55 @@ async def read_piece(
     size, digest = content
     if offset >= size:
         return b"", size
-    found = await role.files.find(digest, size, run.worker)
+    worker = _successor(call.core, run)
+    piece = await _read_stored(
+        call, Content(size, digest), worker or run.worker, offset
+    )
+    if piece is not None:
+        return piece, size
+    if record.key not in call.core.queue.records:
+        raise Unavailable(record, which, gaps.REMOVED)
+    ask = {"digest": digest, "offset": offset}
+    answer = await role.streams.ask(worker, "piece", ANSWER_S, **ask) if worker else {}
+    if "body" in answer:
+        return answer["body"], size
+    away = gaps.out_of_reach(run.detail.get("node", "its node"))
+    raise Unavailable(record, which, gaps.DROPPED if answer else away)
+
+
+def _successor(core: Core, run: Run) -> str:
+    """Return the writer that a run's node has now, or '' if it is not present."""
+    if run.worker in core.members.present:
+        return run.worker
+    for writer in core.members.present:
+        facts = core.members.facts_of(core.members.present[writer])
+        names = facts["name"], f"{facts['name']}@{facts['address']}"
+        if run.detail.get("node") in names:
+            return writer
+    return ""
+
+
+async def _read_stored(
+    call: Call, content: Content, worker: str, offset: int
+) -> bytes | None:
+    """Return a piece of a finished output. It is copied here first, if it fits."""
+    role, (size, digest) = call.role, content
+    contents, disk = role.store.contents, role.store.disk
+    if size > SMALL_BYTES and digest not in contents.held:
+        if await disk.submit(free_bytes, contents.folder) < size + FREE_BYTES:
+            for node in [worker, *call.core.holders(digest)]:
+                answer = await role.streams.ask(
+                    node, "piece", ANSWER_S, digest=digest, offset=offset
+                )
+                if "body" in answer:
+                    return bytes(answer["body"])
+    found = await role.files.find(digest, size, worker)
     if found is None:
-        node = run.detail.get("node", "its node")
-        raise Refused(
-            f"the output of {title(record)} is not available from {node}, where it "
-            f"ran. Try again later, or run it again with: leoronic_retry {record.shown}"
-        )
-    return (await piece_of(found, offset, role.store.disk))["body"], size
+        return None
+    try:
+        return bytes((await piece_of(found, offset, disk))["body"])
+    except FileNotFoundError:  # It has just been evicted.
+        return None
 
 
 async def dropped_bytes(call: Call, record: Record, which: str) -> int:
@@ -206,24 +315,30 @@ async def dropped_bytes(call: Call, record: Record, which: str) -> int:
     run_key = record.telling_run() or ""
     if run_key not in record.runs or record.runs[run_key].phase in LIVING:
         return 0
-    piece, _ = await read_piece(call, record, run_key, which, KEPT_BYTES)
+    try:
+        piece, _ = await read_piece(call, record, run_key, which, KEPT_BYTES)
+    except Unavailable:
+        return 0
     mark = CUT_MARK.match(piece)
     return int(mark[1]) if mark else 0
 
 
-async def print_so_far(call: Call, record: Record, streams: Streams) -> None:
-    """Print what a task has printed until now."""
+async def print_so_far(
+    call: Call, record: Record, streams: Streams
+) -> list[Unavailable]:
+    """Print what a task has printed until now; return what no node has supplied."""
     core = call.core
     if not record.telling_run():
         advice = f"See: leoronic_why {record.shown}"
         raise Refused(f"{title(record)} has not started yet. {advice}")
     printer = OutputPrinter(call, record, streams)
-    printer.may_hold_back, deadline = False, core.now + ANSWER_S
+    printer.may_hold_back = printer.is_patient = False
+    deadline = core.now + ANSWER_S
     while True:
         printer.poll_at = core.now
         has_printed = await printer.print_more(record)
         if printer.is_caught_up:
-            return
+            return printer.missing
         if has_printed:
             deadline = core.now + ANSWER_S
             await call.wait_for_room()

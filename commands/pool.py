@@ -14,7 +14,7 @@ from commands import lookup, reasons, waiting
 from commands.adding.enqueue import add_to_queue
 from commands.call import ANY_NUMBER, Call
 from commands.errors import IdTaken, Refused, invalid_argument, parse_seconds
-from commands.output import STDOUT
+from commands.output import STDOUT, print_so_far
 from commands.short.verbs import make_tasks
 from node.futures import NEVER
 from node.terminal import printable
@@ -172,12 +172,12 @@ async def _report(call: Call, record: Record) -> bool:
     record = core.queue.records.get(record.key, record)
     run_key = record.telling_run() or ""
     has_output = run_key in record.runs and record.runs[run_key].phase is Phase.ENDED
-    try:
-        await waiting.attend(call, [record], STDOUT if has_output else ())
-    except Refused as problem:  # No node has the output.
+    missing = await print_so_far(call, record, STDOUT) if has_output else []
+    if missing:
         core.on_result_lost(record.key, run_key)
-        call.put("K", printable(f"{record.name} lost {problem}"))
+        call.put("K", printable(f"{record.name} lost {missing[0]}"))
         return False
+    await waiting.attend(call, [record], ())
     record = core.queue.records.get(record.key, record)
     ending = printable(reasons.ending(record))
     if record.delivery_error:

@@ -13,6 +13,7 @@ from commands import lookup, reasons
 from commands.call import ANY_NUMBER, Call
 from commands.errors import Refused, UsageError
 from commands.lookup import Match, title
+from commands.reading import unread_tasks
 from commands.wording import counted
 from node.futures import from_callback
 from records.record import UNFINISHED, Record, State
@@ -96,25 +97,23 @@ async def clean(call: Call) -> int:
 
     Their output and stored files go with them, and their ids become free. Without
     arguments, all finished tasks are removed. A task stays if another task is
-    waiting for its success, or if its results have not been delivered.
+    waiting for its success, if its results have not been delivered, or if a
+    running command has yet to print its output.
 
-    --force   remove tasks even if their results have not been delivered
+    --force   remove tasks even if their results or output have not arrived
     """
     core = call.core
     options, words = call.parse(0, ANY_NUMBER, "force")
     problems: list[str] = []
     is_all = words in ([], ["all"])
-    keys, by_id = [], set()
+    by_id: set[str] = set()
     if is_all:
         heads = core.queue.records.heads()
         keys = [key for _, key, state in heads if state not in UNFINISHED]
-    for found in [] if is_all else await _matches(call, words, problems):
-        if found.job:
-            for newest in found.records:
-                keys += [newest.root, *core.queue.tries.get(newest.root, ())]
-        else:
-            keys.append(found.records[0].key)
-            by_id.add(found.records[0].key)
+    else:
+        keys, by_id = _all_tries(core, await _matches(call, words, problems))
+    if "force" not in options:
+        keys = await _without_unread(call, keys)
     for key in dict.fromkeys(keys):
         await call.checkpoint()
         record = core.queue.records.get(key)
@@ -132,6 +131,31 @@ async def clean(call: Call) -> int:
             core.queue.purge([key])
     problems += _not_durable(await call.sync())
     return reasons.report(call, problems, "all")
+
+
+def _all_tries(core: Core, matches: list[Match]) -> tuple[list[str], set[str]]:
+    """Return the keys that some words mean, and those that were named by id."""
+    keys, by_id = [], set()
+    for found in matches:
+        if found.job:
+            for newest in found.records:
+                keys += [newest.root, *core.queue.tries.get(newest.root, ())]
+        else:
+            keys.append(found.records[0].key)
+            by_id.add(found.records[0].key)
+    return keys, by_id
+
+
+async def _without_unread(call: Call, keys: list[str]) -> list[str]:
+    """Leave out the finished tasks that a command has yet to print, and say so."""
+    unread = await unread_tasks(call)
+    kept = {
+        key for key in unread.intersection(keys) if not lookup.is_open(call.core, key)
+    }
+    if kept:
+        why = "because a running command has yet to print the output"
+        call.err(f"kept {counted(len(kept))}, {why}")
+    return [key for key in keys if key not in kept]
 
 
 def _objection(core: Core, record: Record, is_named: bool, is_forced: bool) -> str:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from commands import causes, lookup, output, reasons
 from commands.call import ANY_NUMBER, Call
-from commands.errors import TIMED_OUT, WrongOutput, parse_seconds
+from commands.errors import TIMED_OUT, Refused, WrongOutput, parse_seconds
+from commands.gaps import Gaps
 from commands.lookup import is_awaited, title
 from commands.output import OnStderr, OutputPrinter, Streams
 from commands.progress import Progress
+from commands.reading import Reading, catch_up
 from commands.wording import counted
 from node.files.report import split_report
 from node.futures import NEVER
@@ -119,23 +121,40 @@ async def attend(
 
     Meanwhile print their `streams`, one task after the other. Return the tasks that
     failed, were deleted or could not deliver. Raise Refused if the rest cannot start,
-    and WrongOutput if all succeeded but a replaced run has left a part on stdout.
+    and WrongOutput if all succeeded but an output is missing, or a replaced run has
+    left a part on stdout.
 
     Tasks are removed from `remaining` as they finish, because each holds 1.5 KB. Those
     still in it on return were unfinished at the deadline.
     """
+    with Reading(call, remaining, streams) as reading:
+        notes = Notes(call, reading)
+        try:
+            failures = await _follow(call, remaining, streams, until, on_stderr, notes)
+        except Refused:
+            notes.gaps.report(call)
+            raise
+    notes.conclude(has_failures=bool(failures or remaining))
+    return failures
+
+
+async def _follow(
+    call: Call,
+    remaining: list[Record],
+    streams: Streams,
+    until: float,
+    on_stderr: OnStderr | None,
+    notes: Notes,
+) -> list[Record]:
     core = call.core
     failures: list[Record] = []
     progress = Progress(call, remaining, is_logged=not streams)
-    notes = Notes(call)
     remaining.reverse()
     printer: OutputPrinter | None = None
     is_batching = False
     while remaining:
         version = core.queue.version
-        record = remaining[-1]
-        if record.state is not State.DONE or record.is_away:  # More may be known now.
-            record = core.queue.records.get(record.key, record)
+        record = output.newest(core, remaining[-1])
         is_finished = not is_awaited(core, record)
         printer = printer or OutputPrinter(call, record, streams, on_stderr)
         if notes.has_same_errors(record):
@@ -145,7 +164,7 @@ async def attend(
         is_all_printed = printer.is_complete or (is_unchanged and not has_printed)
         if is_finished and is_all_printed and not is_awaited(core, record):
             remaining.pop()
-            notes.report(record, printer.is_spoiled)
+            notes.report(record, printer)
             printer = None
             is_batching = bool(streams) and len(remaining) >= BATCH_FROM_TASKS
             if reasons.is_unsuccessful(record):
@@ -163,15 +182,16 @@ async def attend(
         else:
             poll_at = printer.poll_at if streams and record.living() else NEVER
             await call.wait_for_change(min(until, progress.due_at, poll_at))
-    notes.conclude(has_failures=bool(failures or remaining))
     return failures
 
 
 class Notes:
     """Tells the user what else became of the tasks of a wait, and repeats nothing."""
 
-    def __init__(self, call: Call) -> None:
-        self._call = call
+    def __init__(self, call: Call, reading: Reading) -> None:
+        self.gaps = Gaps()
+        self._call, self._reading = call, reading
+        self._jobs: set[str] = set()  # the labels of the tasks with gaps
         self._has_reported_removal = False  # once for a call is enough
         self._avoidances = causes.Avoidances(call)
         self._errors: set[str] = set()  # digests of failed tasks' stderr
@@ -182,24 +202,32 @@ class Notes:
         return bool(self._errors) and _errors_of(record) in self._errors
 
     def conclude(self, has_failures: bool) -> None:
-        """Print what concerns all tasks. A spoiled output must not pass for success."""
+        """Print what concerns all tasks. A wrong output must not pass for success."""
         self._avoidances.report()
-        record = self._spoiled
-        if record is None:
-            return
-        problem = (
-            f"the output is wrong: it includes a part from a run of {title(record)} "
-            "that did not count. For the right one, see: leoronic_get_output "
-            + (record.label.name or record.shown)
-        )
-        if not has_failures:
-            raise WrongOutput(problem)
-        self._call.err(problem)
+        call, record = self._call, self._spoiled
+        problems = list(self.gaps.messages())
+        if record is not None:
+            problems.append(
+                f"the output is wrong: it includes a part from a run of {title(record)}"
+                " that did not count. For the right one, see: leoronic_get_output "
+                + (record.label.name or record.shown)
+            )
+        last = problems.pop() if problems and not has_failures else ""
+        for problem in problems:
+            call.err(problem)
+        if last:
+            for label in self._jobs:  # Otherwise the same map would attach to it again.
+                call.forget(call.core.queue.labels.get(label, ()))
+            raise WrongOutput(last)
 
-    def report(self, record: Record, is_spoiled: bool) -> None:
+    def report(self, record: Record, printer: OutputPrinter) -> None:
         """Print what delivery has renamed, kept or left out of a finished task."""
         self._avoidances.note(record)
-        if is_spoiled:
+        self._reading.on_printed(record)
+        self.gaps.note(record, printer.missing)
+        if printer.missing:
+            self._jobs.add(record.label)
+        if printer.is_spoiled:
             self._spoiled = record
         if _errors_of(record):
             self._errors.add(_errors_of(record))
@@ -222,8 +250,8 @@ async def get_output(call: Call) -> int:
     """leoronic_get_output [--stderr] [--follow] ID|NAME: print a task's output.
 
     The output is exact, byte for byte, and is available while the task runs. For a
-    job, the outputs follow each other in the order of its tasks. Returns 1 if a
-    part was dropped because the output filled its node's disk.
+    job, the outputs follow each other in the order of its tasks. If an output
+    or a part of one is gone, it prints the rest, names those tasks and returns 1.
 
     --stderr   print its standard error instead of its standard output
     --follow   keep printing until the task has finished
@@ -232,16 +260,42 @@ async def get_output(call: Call) -> int:
     streams = output.STDERR_AS_DATA if "stderr" in options else output.STDOUT
     records = await lookup.select(call, words)
     if "follow" in options:
-        await attend(call, list(records), streams)
-    code = 0
+        code = await _print_to_the_end(call, records, streams)
+    else:
+        code = await _print_all_so_far(call, records, streams)
     for record in records:
-        if "follow" not in options:
-            await output.print_so_far(call, record, streams)
-        record = call.core.queue.records.get(record.key, record)
+        record = output.newest(call.core, record)
         dropped = await output.dropped_bytes(call, record, streams[0][0])
         if dropped:
             lack = f"{format_size(dropped)} are missing from its middle"
             call.err(f"the output of {title(record)} filled its node's disk: {lack}")
             code = 1
         await call.checkpoint()
+    return code
+
+
+async def _print_to_the_end(call: Call, records: list[Record], streams: Streams) -> int:
+    try:
+        await attend(call, list(records), streams)
+    except WrongOutput as error:
+        call.err(str(error))
+        return error.code
+    return 0
+
+
+async def _print_all_so_far(call: Call, records: list[Record], streams: Streams) -> int:
+    gaps = Gaps()
+    with Reading(call, records, streams) as reading:
+        behind = await catch_up(call, records)
+        try:
+            for record in records:
+                record = output.newest(call.core, record)
+                if record.key in behind and record.living():
+                    what = f"{title(record)} has ended, but this node has not heard how"
+                    raise Refused(f"{what}. Try again later")
+                gaps.note(record, await output.print_so_far(call, record, streams))
+                reading.on_printed(record)
+                await call.checkpoint()
+        finally:
+            code = gaps.report(call)
     return code

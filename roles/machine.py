@@ -35,6 +35,7 @@ from node.terminal import say
 from node.version import VERSION
 from records.ended import Ended
 from roles.files import TaskFiles
+from roles.outputs import serve_pieces
 from roles.requests import Requests
 from roles.sharing import Sharing
 
@@ -92,6 +93,8 @@ class Machine(Generic[CoreT]):
         self.sandbox = sandbox.Sandbox(
             loop, config, core.executor, self.store.contents, self.task_files.runs, self
         )
+        self.sandbox.disks.check_room = self.store.check_room
+        serve_pieces(self.streams, self.store)
         self.sharing = Sharing(loop, config, core, self.sandbox, self.tell)
         self.streams.verbs.update(pause=self.sharing.on_pause)
         self.streams.verbs.update(Requests(self).verbs(), cookie=self.keyring.status)

@@ -112,7 +112,8 @@ class Desk:
         self.log = SimpleNamespace(write=self.logged.append)
         self.streams = SimpleNamespace(ask=self.ask_node)
         self.files = SimpleNamespace(find=self.find)
-        self.store = SimpleNamespace(disk=self, contents=ContentStore(self._state.name))
+        contents = ContentStore(self._state.name)
+        self.store = SimpleNamespace(disk=self, contents=contents, release=bool)
         self.config = SimpleNamespace(
             program="/none", home="/none", cookie_file="/none"
         )
@@ -150,6 +151,8 @@ class Desk:
         self.asked.append((to, verb, args))
         if verb == "drain":
             self.core.executor.offer["draining"] = args["is_on"]
+        if verb == "piece":
+            return {"is_missing": True}
         data = self.live.get((args.get("run"), args.get("which")))
         at = args.get("offset")
         piece = {"size": len(data), "body": data[at:][:PIECE_BYTES]} if data else {}

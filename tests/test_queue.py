@@ -223,7 +223,7 @@ def test_output_comes_byte_for_byte_or_it_is_said_who_has_it(mixed):
     )
     mixed.outputs = {}
     answer = mixed.ask("get_output", "t-done")
-    told = "the output of t-done is not available from old1, where it ran. Try again"
+    told = "the output of t-done is gone: it was dropped to free disk space. Run it"
     assert answer.code == 1 and told in answer.err[0]
 
 

@@ -26,6 +26,7 @@ from node.files import contents
 from node.files.contents import digest_of
 from node.loop import Loop, clock
 from node.store import InUse, Store, database, journal
+from node.store.archive import Archive
 from records.record import File, Needs, NewTask
 from taskqueue import Queue
 
@@ -126,7 +127,7 @@ def test_a_first_start_that_was_cut_short_isnt_called_damage(home):
     assert opened(home).notices == []
 
 
-def test_outputs_are_found_by_their_digests_until_they_are_too_many(home, monkeypatch):
+def test_outputs_are_found_by_their_digests_also_after_a_restart(home):
     desk = Desk(home)
     (home / "out").write_bytes(LARGE)
     digests = [
@@ -140,11 +141,37 @@ def test_outputs_are_found_by_their_digests_until_they_are_too_many(home, monkey
     assert desk.output(digests[0]) == b"hello\n"
     assert Path(desk.store.contents.path(digests[1])).read_bytes() == LARGE
     assert desk.output("0" * 64) is None
-    monkeypatch.setattr(journal, "OUTPUTS_BYTES_MAX", 1000)
-    new = [desk.store.keep_output(b"%d" % n * 500) for n in range(9)]
+    desk.close()
+
+
+def archive_some(desk):
+    """Keep more small outputs than the queue's database holds; return them."""
+    outputs = [os.urandom(60_000) for _ in range(200)]
+    digests = list(map(desk.store.keep_output, outputs))
     desk.write({})
-    assert desk.output(digests[0]) is None
-    assert desk.output(new[-1])
+    archive = Archive(desk.store.home)
+    desk.until(lambda: archive.measure() or archive.size >= 4 << 20)
+    return digests, outputs
+
+
+def test_older_outputs_move_to_the_archive_and_are_found_there(home):
+    desk = Desk(home)
+    digests, outputs = archive_some(desk)
+    desk.close()
+    desk = Desk(home)
+    assert list(map(desk.output, digests)) == outputs
+    desk.close()
+
+
+def test_a_damaged_archive_costs_only_its_own_outputs(home):
+    desk = Desk(home)
+    digests, outputs = archive_some(desk)
+    desk.close()
+    (home / "outputs.db").write_bytes(b"no database" * 1000)
+    desk = Desk(home)
+    assert (desk.output(digests[0]), desk.output(digests[-1])) == (None, outputs[-1])
+    digests, outputs = archive_some(desk)
+    assert list(map(desk.output, digests)) == outputs
     desk.close()
 
 

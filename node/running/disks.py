@@ -23,6 +23,7 @@ ANSWER_S = 3.0  # a disk that takes longer is hanging
 FRESH_S = 1.0  # an inspection is trusted this long
 AGAIN_S = 5.0  # between two inspections of a disk that fails, or is being printed to
 PROBE_BYTES = 4096
+STALE_BYTES = 2 << 20  # of new outputs; then an inspection is trusted no longer
 CROWDING_BYTES = 4 << 20  # less in the store is not what a task lacked
 
 HANGS = "a disk doesn't answer"
@@ -69,6 +70,9 @@ class DiskWatch:
     ) -> None:
         self.trouble = ""
         self.latest = Inspection()
+        # Called in the thread; it raises OSError if the store has no room for a task.
+        self.check_room: Callable[[], None] = lambda: None
+        self._printed_bytes = 0  # since the last inspection began
         self._loop, self._on_trouble = loop, on_trouble
         self._work, self._state, self._store = work, state, store
         self._thread = loop.thread()
@@ -120,6 +124,12 @@ class DiskWatch:
         """Make the next `refresh` inspect again."""
         self._inspected_at = -NEVER
 
+    def on_printed(self, size: int) -> None:
+        """Count the outputs of a run that has ended."""
+        self._printed_bytes += size
+        if self._printed_bytes >= STALE_BYTES:
+            self.expire()
+
     def inspect_later(self) -> None:
         """Inspect within AGAIN_S, even if nobody asks."""
         self._loop.timers.setdefault(self._start, clock() + AGAIN_S)
@@ -134,7 +144,7 @@ class DiskWatch:
 
     async def _inspect_in_thread(self) -> None:
         inspection = self._thread.submit(self._inspect)
-        self._is_inspecting = True
+        self._is_inspecting, self._printed_bytes = True, 0
         self._loop.timers[self._on_hang] = clock() + ANSWER_S
         try:
             self.latest, trouble = await inspection, ""
@@ -159,6 +169,7 @@ class DiskWatch:
         """In a thread: try both disks. Raise OSError if tasks cannot use one."""
         os.chdir(self._work)  # It may have been replaced.
         self._store.make_room(FREE_BYTES, FETCHED_S)  # so that a full node recovers
+        self.check_room()
         for directory in (self._work, self._state):
             status = os.statvfs(directory)
             if status.f_files and status.f_bavail and not status.f_favail:

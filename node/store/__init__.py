@@ -3,6 +3,7 @@
     home/lock        flocked while in use; holds the process id        directory.py
     home/format      the format number                                 migrations.py
     home/queue/db    SQLite: tasks, facts of this node, small outputs  database.py
+    home/outputs.db  older small outputs, kept as outputs.py says      archive.py
     home/ballast     space held back for a full disk                   journal.py
     home/files       inputs, results and large outputs, by SHA-256     files/contents.py
     home/damaged-*   what could not be read, set aside                 salvage.py
@@ -17,7 +18,7 @@ import os
 import threading
 from functools import partial
 from sqlite3 import DatabaseError
-from typing import TYPE_CHECKING, Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Callable, Iterator, Sequence, TypeVar
 
 from node.disk import write_atomically
 from node.errors import Quit
@@ -27,6 +28,7 @@ from node.loop import Loop, clock
 from node.store import database, directory, journal, migrations
 from node.store.directory import InUse as InUse
 from node.store.journal import Change, Journal, OnWritten
+from node.store.outputs import Outputs
 from node.units import format_size
 from records.compat import Protocol
 
@@ -36,6 +38,8 @@ if TYPE_CHECKING:
 SCAN_ROWS = 2000  # read at once, so that writes need not wait long
 INSPECTION_S = 1.0  # how long the doctor waits for this disk
 NEARLY_FULL_BYTES = 1 << 30  # less than this, and less than 5% of the disk, is reported
+
+T = TypeVar("T")
 
 
 class Stock(Protocol):
@@ -80,6 +84,7 @@ class Store:
         self._loop, self._on_trouble = loop, on_trouble
         self._lock = -1
         self._journal: Journal
+        self._outputs: Outputs
         self._queue: Queue | None = None
         self._unnamed: set[str] = set()  # contents that no loaded record names
         self._problems: list[tuple[str, str]] = []
@@ -97,14 +102,15 @@ class Store:
             db = migrations.open_database(self.home, former_homes, notices)
             self.meta = database.facts(db)
             self.contents.open()
+            listeners = self._on_trouble, self.contents.on_record
+            self._journal = Journal(db, self.home, self._loop, *listeners)
         except (OSError, DatabaseError) as problem:
             self._unlock()
             raise Quit(journal.describe(problem, self.home)) from problem
         except InUse:
             self._unlock()
             raise
-        on_record = self.contents.on_record
-        self._journal = Journal(db, self.home, self._loop, self._on_trouble, on_record)
+        self._outputs = Outputs(self.home, self._loop, self._journal, self.contents)
         return notices
 
     def follow(self, core: Core, is_ghost: bool = False) -> None:
@@ -121,11 +127,21 @@ class Store:
         contents.needed = partial(self._in_loop, core.needed_contents)
         contents.is_ghosts, self._queue = is_ghost, core.queue
 
-    def _in_loop(self, ask: Callable[[], set[str]]) -> set[str]:
+    def keep_unread(
+        self, digests: Callable[[], set[str]], is_worker_needed: Callable[[], bool]
+    ) -> None:
+        """Keep the outputs that commands have yet to print; see outputs.py."""
+        self.contents.unread = lambda: self._in_loop(digests)
+        self._outputs.is_worker_needed = lambda: self._in_loop(is_worker_needed)
+
+    def _in_loop(self, ask: Callable[[], T]) -> T:
         if threading.current_thread() is threading.main_thread():
             return ask()
-        answer: set[str] = self._loop.wait(lambda then: then(ask()))
-        return answer
+
+        def answer(then: Callable[[T], None]) -> None:
+            then(ask())
+
+        return self._loop.wait(answer)
 
     def load(self) -> Iterator[str]:
         """Yield every task's record. Read to the end before anything is written."""
@@ -229,13 +245,34 @@ class Store:
 
     def find(self, digest: str) -> bytes | None:
         """Look up a small output, blocking. For use before the event loop runs."""
-        return self._journal.find_output(digest)
+        return self._journal.find_output(digest) or self._outputs.archive.find(digest)
+
+    def check_room(self) -> None:
+        """In a thread: raise OSError if another task could displace unread outputs."""
+        self._outputs.check_room()
+
+    async def sweep_archive(self) -> float:
+        """Remove the archived outputs that no record names; return the time to look."""
+        archive, contents, began = self._outputs.archive, self.contents, clock()
+        if not archive.size or await self.disk.submit(contents.is_frozen):
+            return 0.0
+        unnamed = await self.unnamed(await self._loop.in_thread(archive.digests))
+        unnamed -= contents.needed() | contents.unread()
+        reading_s = clock() - began
+        if unnamed:
+            await self._loop.in_thread(archive.remove, unnamed)
+        return reading_s
 
     # --- contents ---------------------------------------------------------------------
 
     def watch_removals(self, then: Callable[[set[str]], object]) -> None:
         """Whenever records are removed, report the contents that they named."""
         self._journal.on_removed = then
+
+    def release(self, digests: set[str]) -> None:
+        """Report these contents as if a record that named them had been removed."""
+        if self._journal.on_removed is not None:
+            self._journal.on_removed(digests)
 
     async def unnamed(self, digests: set[str]) -> set[str]:
         """Return those of these contents that no stored record names."""
@@ -276,7 +313,7 @@ class Store:
                 f"and the files of tasks take {stored}"
             )
             problems.append((what, "free some space there, or run: leoronic_clean"))
-        self._problems = problems
+        self._problems = problems + self._outputs.problems(free)
 
 
 def _damage_problem(path: str) -> tuple[str, str]:

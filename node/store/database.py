@@ -1,7 +1,7 @@
 """The queue's SQLite database: its tables, and how it is created, opened and checked.
 
     records   key, value, hash: one row for each task, and one for each fact of the node
-    outputs   small outputs by digest, in the order of their arrival
+    outputs   the newest small outputs by digest, in the order of their arrival
 
 SQLite does not notice a flipped bit inside a value, so each record has a hash of its
 own. An output is checked against its digest when it is read.
@@ -10,6 +10,7 @@ own. An output is checked against its digest when it is read.
 from __future__ import annotations
 
 import os
+from contextlib import closing
 from hashlib import blake2b
 from sqlite3 import Connection, DatabaseError, connect
 from typing import Iterable, Iterator
@@ -148,6 +149,35 @@ def task_texts(db: Connection, after: bytes, count: int) -> tuple[bytes, str]:
     query = f"SELECT max(key), group_concat(value) FROM ({rows})"
     last, texts = db.execute(query, (after, count)).fetchall()[0]
     return last or b"", (texts or b"").decode("ascii", "replace")
+
+
+def outputs_bytes(db: Connection) -> int:
+    """Return the size of all small outputs together."""
+    return int(db.execute("SELECT total(length(data)) FROM outputs").fetchall()[0][0])
+
+
+def oldest_outputs(db: Connection, size: int) -> tuple[int, list[tuple[bytes, bytes]]]:
+    """Return about so many bytes of outputs with their digests, and the last number."""
+    last, rows = 0, []
+    with closing(db.execute("SELECT n, digest, data FROM outputs ORDER BY n")) as found:
+        for number, digest, data in found:
+            last = number
+            if isinstance(data, bytes):  # A flipped bit can change a type.
+                rows.append((digest, data))
+                size -= len(data)
+            if size <= 0:
+                break
+    return last, rows
+
+
+def remove_outputs(db: Connection, last: int) -> None:
+    """Remove the outputs up to this number, without overwriting their pages."""
+    (usual,) = db.execute("PRAGMA secure_delete").fetchall()[0]
+    db.execute("PRAGMA secure_delete=OFF").fetchall()
+    try:
+        db.execute("DELETE FROM outputs WHERE n <= ?", (last,))
+    finally:
+        db.execute(f"PRAGMA secure_delete={usual}").fetchall()
 
 
 def remove(db: Connection, keys: Iterable[bytes]) -> None:

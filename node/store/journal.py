@@ -25,10 +25,13 @@ from node.disk import discard, free_bytes, no_space
 from node.files.contents import DIGEST, digest_of
 from node.loop import Loop, clock
 from node.store import database
+from node.store.archive import Rows
 from records.compat import Protocol
 
 BALLAST_BYTES = 4 << 20  # hundreds of changes, and room for SQLite's log
-OUTPUTS_BYTES_MAX = 64 << 20  # of all small outputs together; the oldest go first
+OUTPUTS_BYTES = 8 << 20  # of the newest small outputs; outputs.py takes older ones
+OUTPUTS_BYTES_MAX = 64 << 20  # beyond this they go even if it cannot take them
+MOVED_BYTES = 2 << 20  # of outputs at once, so that changes need not wait long
 UNSAVED_BYTES_MAX = 8 << 20  # of small outputs in memory, while the disk fails
 ROWS_MAX = 333  # in one statement: older versions of SQLite take 999 values
 RETRY_S = 1.0
@@ -68,6 +71,14 @@ class Outcome(NamedTuple):
     released: set[str]  # digests that removed records named
 
 
+class Surplus(NamedTuple):
+    """The oldest small outputs."""
+
+    rows: Rows
+    last: int  # the number of the last one
+    must_go: bool  # even if there is no other place for them
+
+
 def describe(problem: Exception, home: str) -> str:
     """Say what is wrong with a state directory."""
     text = str(problem.strerror if isinstance(problem, OSError) else problem)
@@ -96,6 +107,8 @@ class Journal:
         self.unsaved_outputs: dict[str, bytes] = {}  # by digest; any thread may add
         # Told in the event loop which contents were named by records that are removed.
         self.on_removed: Callable[[set[str]], object] | None = None
+        # Called in the event loop when there may be `surplus_outputs`.
+        self.on_many_outputs: Callable[[], object] = bool
         self._released: set[str] = set()
         self._home, self._loop = home, loop
         self._on_trouble, self._on_record = on_trouble, on_record
@@ -104,7 +117,11 @@ class Journal:
         self._is_healthy = False  # the disk accepted the last transaction
         self._facts: dict[str, str] = {}
         self._saved_facts: dict[str, str] = {}
-        self._outputs_bytes = OUTPUTS_BYTES_MAX + 1  # an upper bound until counted
+        self._outputs_bytes = database.outputs_bytes(db)  # or more, after repetitions
+        # The file does not shrink, so it keeps as many as an earlier release left.
+        self._outputs_limit = min(
+            max(self._outputs_bytes, OUTPUTS_BYTES), OUTPUTS_BYTES_MAX
+        )
 
     # --- in the event loop ------------------------------------------------------------
 
@@ -133,6 +150,8 @@ class Journal:
             then(change.number, error)
         if outcome.released and self.on_removed is not None:
             self.on_removed(outcome.released)
+        if self._outputs_bytes > self._outputs_limit:
+            self.on_many_outputs()
 
     # --- in the writer's thread -------------------------------------------------------
 
@@ -239,17 +258,34 @@ class Journal:
         self.db.execute("DELETE " + rows, keys)
 
     def _put_outputs(self, outputs: Mapping[str, bytes]) -> None:
-        """Write small outputs. If they take too much space, drop the oldest eighth."""
         rows = [(digest.encode(), data) for digest, data in outputs.items()]
         self.db.executemany(database.PUT_OUTPUT, rows)
         self._outputs_bytes += sum(map(len, outputs.values()))
-        if self._outputs_bytes <= OUTPUTS_BYTES_MAX:
-            return
-        query = "SELECT coalesce(sum(length(data)), 0), min(n), max(n) FROM outputs"
-        self._outputs_bytes, first, last = self.db.execute(query).fetchone()
-        if self._outputs_bytes > OUTPUTS_BYTES_MAX:
-            oldest = first + (last - first) // 8
-            self.db.execute("DELETE FROM outputs WHERE n <= ?", (oldest,))
+
+    def surplus_outputs(self) -> Surplus | None:
+        """Return some of the oldest small outputs, if there are too many."""
+        if not self._is_healthy or self._outputs_bytes <= self._outputs_limit:
+            return None
+        try:
+            size = self._outputs_bytes = database.outputs_bytes(self.db)
+            if size <= self._outputs_limit - MOVED_BYTES:
+                return None
+            last, rows = database.oldest_outputs(self.db, MOVED_BYTES)
+        except DatabaseError:  # A write reports it, if that fails too.
+            return None
+        return Surplus(rows, last, must_go=size > OUTPUTS_BYTES_MAX)
+
+    def remove_outputs(self, surplus: Surplus) -> bool:
+        """Remove these outputs; return whether that worked."""
+        if not self._is_healthy:
+            return False
+        try:
+            database.remove_outputs(self.db, surplus.last)
+        except DatabaseError:  # The next write finds out what is wrong.
+            self._is_healthy = False
+            return False
+        self._outputs_bytes -= sum(len(data) for _, data in surplus.rows)
+        return True
 
     def _limit_unsaved_outputs(self) -> None:
         outputs = self.unsaved_outputs.copy()  # other threads add to it

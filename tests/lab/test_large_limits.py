@@ -40,13 +40,11 @@ def test_only_the_newest_hundred_thousand_finished_tasks_are_kept():
         assert len(shown) >= 100_000 and shown >= set(ids)
 
 
-def test_the_oldest_small_outputs_are_dropped_beyond_64_mib():
+def test_small_outputs_are_kept_while_the_disk_has_room():
     with capped_node(400, 120) as node:
         ids = node.add_all(["head -c 65536 /dev/urandom"] * 1300)
         assert node.wait(seconds=120) == 0
-        assert len(node.output(ids[-900])) == 65536
-        code, out, err = node.ask("get_output", ids[0])
-        assert (code, out) == (1, b"") and err.startswith(b"leoronic: ")
+        assert len(node.output(ids[0])) == len(node.output(ids[-1])) == 65536
 
 
 def test_a_slow_regular_expression_over_many_tasks_leaves_the_node_answering():

@@ -1,0 +1,82 @@
+"""Which outputs the commands at this comrade have yet to print. Pure (D6).
+
+A map prints in the order of its values and no faster than its caller reads, so the
+output of a finished task may have to wait for hours. The store keeps such outputs
+(node/store/outputs.py), and the command copies them here (commands/reading.py).
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Sequence
+
+from records.record import NO_CONTENT, UNFINISHED, Content, Record, State
+from taskqueue import Queue
+
+
+class Reader:
+    """One command's tasks. `streams` has "out", "err" or both.
+
+    `on_finished` is called with each of them that has finished, and its outputs.
+    """
+
+    def __init__(
+        self,
+        streams: Sequence[str],
+        on_finished: Callable[[Record, Sequence[Content]], None],
+    ) -> None:
+        # By task, in the order of printing; an unfinished task has none yet.
+        self.unread: dict[str, Sequence[Content]] = {}
+        self._streams, self._on_finished = streams, on_finished
+
+    def note(self, record: Record) -> None:
+        """Add a task, or follow a change of one."""
+        outputs: Sequence[Content] = ()
+        if record.state not in UNFINISHED:
+            outputs = tuple(filter(_has_bytes, self._printed_by(record)))
+        is_new = outputs != self.unread.get(record.key, ())
+        self.unread[record.key] = outputs
+        if is_new:
+            self._on_finished(record, outputs)
+
+    def _printed_by(self, record: Record) -> list[Content]:
+        run = record.runs.get(record.telling_run() or "")
+        if run is None:
+            return []
+        both = {
+            "out": run.detail.get("out", NO_CONTENT),
+            "err": run.detail.get("err", NO_CONTENT),
+        }
+        return [both[which] for which in self._streams]
+
+
+def _has_bytes(content: Content) -> bool:
+    return content.size > 0
+
+
+class Readers:
+    """All commands that are printing outputs."""
+
+    def __init__(self, queue: Queue) -> None:
+        self.active: set[Reader] = set()
+        self._queue = queue
+
+    def on_change(self, record: Record) -> None:
+        """Follow one change of the queue."""
+        for reader in self.active:
+            if record.key in reader.unread:
+                reader.note(record)
+
+    def tasks(self) -> set[str]:
+        """Return the keys of the tasks whose output has yet to be printed."""
+        return {key for reader in self.active for key in reader.unread}
+
+    def digests(self) -> set[str]:
+        """Return the outputs that exist and have yet to be printed."""
+        by_task = (each for reader in self.active for each in reader.unread.values())
+        return {content.digest for outputs in by_task for content in outputs}
+
+    def need_a_worker(self) -> bool:
+        """Return whether a command cannot print until a waiting task is started."""
+        firsts = (next(iter(reader.unread), "") for reader in self.active)
+        records = filter(None, map(self._queue.records.live.get, firsts))
+        return any(record.state is State.WAITING for record in records)
