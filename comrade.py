@@ -54,6 +54,7 @@ from node.terminal import say, show
 from node.units import format_size
 from node.version import VERSION
 from roles.machine import Machine
+from roles.outputs import serve_readers
 from roles.starting import Start
 
 JOIN_S = 0.4  # how long a start listens for other comrades before it is ready
@@ -92,6 +93,7 @@ class Comrade(Machine[Core]):
         self.equip(self.links.links)
         self.task_files.attach(self.core)
         Sweeper(self.loop, self.streams, self.store, self._own_ghosts)
+        serve_readers(self.streams, self.store, self.core)
         self.relay = Relay(self.loop, self.core, self, config.home)
         self.control = Control(self, verbs.of_comrade())
         self.streams.verbs.update(call=self.control.serve, nodes=self._on_nodes)

@@ -211,3 +211,13 @@ def test_what_is_not_a_digest_never_becomes_a_path(net):
     )
     net.run()
     assert stream.error == "that is not a digest"
+
+
+def test_a_download_is_completed_although_the_user_who_asked_has_left(net):
+    a, b, _ = net.nodes.values()
+    digest = b.put(bytes(24 * MIB))
+    user = spawn(a.transfers.find(digest, 24 * MIB, "b"))
+    run_until(net, "DATA", 8)
+    user.cancel()
+    found = result_of(net, a.transfers.find(digest, 24 * MIB, "b"))
+    assert found == a.contents.path(digest) and not a.transfers.server.downloads

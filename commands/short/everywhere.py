@@ -6,8 +6,10 @@ from commands import reasons, waiting
 from commands.adding.enqueue import add_to_queue
 from commands.call import Call
 from commands.errors import Refused
+from commands.gaps import Gaps, Unavailable
 from commands.nodes import node_rows
 from commands.output import BOTH, read_piece
+from commands.reading import Reading
 from node.futures import Cancelled
 from records.record import NewTask, Record
 
@@ -28,16 +30,20 @@ async def run_everywhere(call: Call, task: NewTask) -> int:
     ]
     records = await add_to_queue(call, copies, wait_for_files=False, is_tied=True)
     keys = [record.key for record in records]
+    gaps = Gaps()
     try:
-        for record in records:
-            unsuccessful = await waiting.attend(call, [record], ())
-            problems += map(reasons.ending, unsuccessful)
-            await _print_labelled(call, call.core.queue.records.get(record.key, record))
+        with Reading(call, records, BOTH) as reading:
+            for record in records:
+                unsuccessful = await waiting.attend(call, [record], ())
+                problems += map(reasons.ending, unsuccessful)
+                ended = call.core.queue.records.get(record.key, record)
+                gaps.note(ended, await _print_labelled(call, ended))
+                reading.on_printed(ended)
     except (Cancelled, Refused):  # The caller has left, or a task can never start.
         call.core.delete(keys)
         raise
     call.forget(keys)
-    return reasons.report(call, problems)
+    return max(gaps.report(call), reasons.report(call, problems))
 
 
 def _places(call: Call) -> tuple[dict[str, str], list[str]]:
@@ -56,13 +62,18 @@ def _places(call: Call) -> tuple[dict[str, str], list[str]]:
     return places, [text for place, text in absent.items() if place not in places]
 
 
-async def _print_labelled(call: Call, record: Record) -> None:
-    """Print a finished task's output, with its node's name before each line."""
+async def _print_labelled(call: Call, record: Record) -> list[Unavailable]:
+    """Print an output with its node's name before each line; return what is missing."""
+    missing = []
     label, run_key = record.value.encode() + b": ", record.telling_run() or ""
     for which, kind in BOTH:
         offset, rest = 0, b""
         while True:
-            data, _ = await read_piece(call, record, run_key, which, offset)
+            try:
+                data, _ = await read_piece(call, record, run_key, which, offset)
+            except Unavailable as problem:
+                missing.append(problem)
+                data = b""
             offset += len(data)
             *lines, rest = (rest + data).split(b"\n")
             if rest and (not data or len(rest) > LINE_BYTES_MAX):
@@ -71,3 +82,4 @@ async def _print_labelled(call: Call, record: Record) -> None:
             await call.wait_for_room()
             if not data:
                 break
+    return missing

@@ -67,7 +67,9 @@ class Sweeper:
             while self._released:
                 await self._loop.sleep(rest_s)
                 released, self._released = self._released, {}
-                rest_s = max(DELAY_S, REST_FACTOR * await self._sweep(released))
+                reading_s = await self._sweep(released)
+                reading_s += await self._store.sweep_archive()
+                rest_s = max(DELAY_S, REST_FACTOR * reading_s)
         finally:
             self._is_busy = False
 
@@ -84,7 +86,7 @@ class Sweeper:
             return 0.0
         reading_began = clock()
         unnamed = await store.unnamed(idle | (released & at_ghosts))
-        unnamed -= store.contents.needed()
+        unnamed -= store.contents.needed() | store.contents.unread()
         reading_s = clock() - reading_began
         await self._loop.in_thread(store.contents.drop, unnamed & idle, began)
         for ghost, answer in answers.items():

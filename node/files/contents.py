@@ -4,7 +4,8 @@ It holds tasks' inputs and results, and outputs too large for the database. Its 
 may block on the disk, so they are for threads, and any thread may call them.
 
 When space is short, contents are evicted: inputs first, then delivered results, then
-outputs, each in the order of their last use. Three kinds are never removed:
+outputs, each in the order of their last use. Outputs that a command has yet to print
+are left to node/store/outputs.py. Three kinds are never removed:
 
     needed   what unfinished tasks and undelivered results need; the core says which
     fresh    what was just stored and no record names yet, because its add or its run's
@@ -27,7 +28,7 @@ import time
 from functools import partial
 from hashlib import sha256
 from itertools import islice
-from typing import Callable, Iterable, Iterator, Sequence
+from typing import Callable, Collection, Iterable, Iterator, Sequence
 
 from node.disk import discard, free_bytes, no_space, start_flushing, sync
 from node.futures import NEVER
@@ -113,8 +114,12 @@ class ContentStore:
         self.folder = home + "/files"
         self.is_ghosts = False
         self.held: dict[str, int] = {}  # the sizes of the contents that are here
+        self.lost_outputs = 0  # how many were evicted, for the doctor
         # Set by the owner, and called in threads.
         self.needed: Callable[[], set[str]] = lambda: set(self.held)
+        self.unread: Callable[[], set[str]] = set  # outputs that a command waits for
+        self.make_more_room: Callable[[int, float], None] = lambda size, age_s: None
+        self.archived_bytes: Callable[[], int] = int  # what that could free
         self.is_frozen: Callable[[], bool] = lambda: False
         self.on_stored: Callable[[str, int], object] = lambda digest, size: None
         self.on_dropped: Callable[[str], object] = lambda digest: None
@@ -277,16 +282,21 @@ class ContentStore:
         for digest in digests:
             self._fresh.pop(digest, None)
 
-    def on_served(self, digests: Iterable[str]) -> None:
+    def on_served(self, digests: Collection[str]) -> None:
         """Note that another node has taken copies. Does not block.
 
         A ghost stores no record of an add or of a delivery, so this is how it learns
         that it no longer has the only copy.
         """
+        self.on_printed(digests)
         if self.is_ghosts:
             for digest in digests:
                 self._fresh.pop(digest, None)
                 self._unserved.pop(digest, None)
+
+    def on_printed(self, digests: Iterable[str]) -> None:
+        """Let outputs that have reached their reader go sooner. Does not block."""
+        self._printed.difference_update(digests)
 
     def on_record(self, text: str) -> None:
         """Take note of a stored record: the contents it introduces are no longer fresh.
@@ -323,9 +333,15 @@ class ContentStore:
 
         An output younger than `age_s` stays.
         """
-        if self._available() >= size or not self.held or self.is_frozen():
+        if self._available() >= size or not self.stored_bytes() or self.is_frozen():
             return
         began = clock()
+        self.evict(self.unneeded(), size, age_s, began)
+        if self._available() < size:
+            self.make_more_room(size, age_s)
+
+    def evict(self, digests: set[str], size: int, age_s: float, began: float) -> None:
+        """Do `make_room` with these contents, unless used since `began`."""
         ranked = sorted(
             (
                 digest in self._printed,
@@ -333,7 +349,7 @@ class ContentStore:
                 self._last_use(digest),
                 digest,
             )
-            for digest in self.unneeded()
+            for digest in digests.intersection(self.held.copy())
         )
         for is_output, _, used_at, digest in ranked:
             if self._available() >= size:
@@ -341,16 +357,20 @@ class ContentStore:
             is_young = is_output and abs(time.time() - used_at) < age_s
             if not is_young and self._may_evict(digest):
                 self._drop(digest, began)
+                self.lost_outputs += is_output and digest not in self.held
 
     def unneeded(self) -> set[str]:
-        """Return the contents that the core does not need."""
-        return set(self.held) - self.needed()
+        """Return the contents that neither the core nor a command needs."""
+        return set(self.held) - self.needed() - self.unread()
 
     def reclaimable_bytes(self, directory: str) -> int:
         """Return how much more would be free in a directory after all evictions."""
-        if not self.held or not self.shares_disk_with(directory) or self.is_frozen():
+        archived = self.archived_bytes()
+        is_useful = (self.held or archived) and self.shares_disk_with(directory)
+        if not is_useful or self.is_frozen():
             return 0
-        return sum(self.held.get(d, 0) for d in self.unneeded() if self._may_evict(d))
+        size = sum(self.held.get(d, 0) for d in self.unneeded() if self._may_evict(d))
+        return size if not archived or self.unread() else size + archived
 
     def could_hold(self, size: int) -> bool:
         """Return whether so many more bytes would fit, and leave room for tasks."""
@@ -403,5 +423,5 @@ class ContentStore:
         return free_bytes(self.folder) - promised
 
     def stored_bytes(self) -> int:
-        """Return the size of all contents together."""
-        return sum(self.held.copy().values())
+        """Return the size of all contents and archived outputs together."""
+        return sum(self.held.copy().values()) + self.archived_bytes()

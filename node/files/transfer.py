@@ -264,14 +264,17 @@ class Transfers:
         self._downloads[digest] = download
         self.recent.append(download)
         self.server.download_began.set()
-        error = await self._receive(download, is_coming)
+        spawn(self._complete(download, is_coming))  # even if this caller is cancelled
+        return await download.outcome
+
+    async def _complete(self, download: Download, is_coming: bool) -> None:
+        digest, error = download.digest, await self._receive(download, is_coming)
         del self._downloads[digest]
         if error and download in self.recent:
             self.recent.remove(download)
         if error not in ("", MISSING, ABANDONED):
             self._loop.log(f"{digest} from {download.source}: {error}")
         download.finish(error)
-        return error
 
     async def _receive(self, download: Download, is_coming: bool) -> str:
         stream = download.stream = (download.streams or self._streams).open(
