@@ -7,6 +7,8 @@ node. update_verbs.py distributes the version, and node/update/ restarts each no
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 import tempfile
 import time
 from typing import Mapping, Sequence
@@ -15,12 +17,17 @@ from commands import client
 from commands.errors import CommandError, Refused, UsageError
 from commands.wording import quoted
 from node import program
+from node.errors import words
 from node.terminal import say, show
-from node.update import trial
-from node.update.replacing import UpdateError
+from node.update import UpdateError, last_line, trial
 
-RETURN_S = 120.0  # for all nodes to be back; each tries the version twice first
+RETURN_S = 120.0  # for all nodes to be back; each tries the version first
 POLL_S = 0.5
+# Only a version itself knows which files it has.
+ARCHIVE = (
+    "import sys; sys.path.append(sys.argv[1]); from node import program; "
+    "sys.stdout.buffer.write(program.archive())"
+)
 MISSING = (
     "it has not rejoined. It may still be starting, or it stayed on a version that "
     "cannot talk to this one; see its log"
@@ -32,22 +39,26 @@ def update(arguments: Sequence[str]) -> int:
 
     Without FOLDER, this machine's copy is used. The version travels through the
     running cluster, and each node restarts with the same settings. Running
-    tasks are requeued; that does not count as an attempt.
+    tasks are requeued; that does not count as an attempt. A waiting run, map
+    or wait continues, and new commands wait until the node is back.
 
     Each node keeps its cookie and its marked lines. It stays on its old version
     if the new one does not start there; the exit code is then 1.
     """
     folder = _parse(arguments)
     client.present_nodes()  # Fail at once if there is no cluster.
-    archive = program.archive(folder)
+    archive = _archive_of(folder)
     with tempfile.TemporaryDirectory(prefix="leoronic-update-") as temporary:
         try:
             trial.unpack(archive, f"{temporary}/program")
-            trial.try_alone(f"{temporary}/program", "comrade")
+            trial.try_alone(f"{temporary}/program")
+            with open(f"{temporary}/archive", "wb") as file:
+                file.write(archive)
         except UpdateError as error:
             raise Refused(f"nothing was changed, because {error}") from None
-        with open(f"{temporary}/archive", "wb") as file:
-            file.write(archive)
+        except OSError as error:
+            problem = f"{os.path.dirname(temporary)} cannot hold it: {words(error)}"
+            raise Refused(f"nothing was changed, because {problem}") from None
         nodes = client.ask_rows("update_start", f"{temporary}/archive")
 
     failures = [_report(row["name"], row["problem"]) for row in nodes if row["problem"]]
@@ -71,6 +82,15 @@ def _parse(arguments: Sequence[str]) -> str:
     if not os.path.isfile(os.path.join(folder, "node/update/receiving.py")):
         raise UsageError(f"{quoted(folder)} is not a Leoronic folder of 1.2 or later")
     return folder
+
+
+def _archive_of(folder: str) -> bytes:
+    command = [sys.executable, "-ISB", "-c", ARCHIVE, os.path.abspath(folder)]
+    done = subprocess.run(command, input=b"", capture_output=True)
+    if done.returncode:
+        problem = last_line(done.stderr)
+        raise Refused(f"nothing was changed, because {folder} is unreadable: {problem}")
+    return done.stdout
 
 
 def _outcomes() -> list[Mapping[str, str]]:

@@ -6,6 +6,9 @@ That calls `main` in MODULE, such as comrade or ghost. The module is imported ra
 than run, because Python caches the bytecode of a module but compiles a script at every
 start, and the compiler's memory stays with the process.
 
+An update that was killed may have left the files of two versions in this folder. This
+file needs none of them to finish that update, and does so first.
+
 At the top level, import only modules that Python has already loaded at startup. Until
 `_start` has fixed the import path, any other name could resolve to a task's file.
 """
@@ -43,6 +46,59 @@ def run_after_exit(successor: "list[str]") -> None:
     _successor[:] = successor
 
 
+def _cache_only_whole_bytecode() -> None:
+    """On a full disk, Python may cache part of a module and then never import it."""
+    from importlib import machinery
+
+    class Loader(machinery.SourceFileLoader):
+        def set_data(self, path: str, data: object, *, _mode: int = 0o666) -> None:
+            assert isinstance(data, (bytes, bytearray))
+            super().set_data(path, data, _mode=_mode)
+            try:
+                if os.path.getsize(path) < len(data):
+                    os.unlink(path)
+            except OSError:
+                pass  # Nothing was cached.
+
+    extensions = machinery.ExtensionFileLoader, machinery.EXTENSION_SUFFIXES
+    sources = Loader, machinery.SOURCE_SUFFIXES
+    compiled = machinery.SourcelessFileLoader, machinery.BYTECODE_SUFFIXES
+    hook = machinery.FileFinder.path_hook(extensions, sources, compiled)
+    sys.path_hooks.insert(0, hook)
+
+
+def _finish_updates(program: str, module: str) -> None:
+    """Carry out committed journals (update/switching.py), and then start afresh."""
+    journals = program + "/.leoronic_update"
+    if not os.path.isdir(journals):
+        return
+    import glob
+    import runpy
+
+    scripts = glob.glob(glob.escape(journals) + "/*/finish.py")
+    for script in scripts:
+        try:
+            runpy.run_path(script, run_name="__main__")
+        except OSError as error:
+            if os.path.exists(script):  # Otherwise another process has finished it.
+                problem = f"an update of {program} was cut short and cannot be finished"
+                sys.stderr.write(f"leoronic: {problem}: {error}\n")
+                sys.exit(111)
+    if scripts:
+        os.execv(sys.executable, command(module) + sys.argv[2:])
+
+
+def _is_on_trial() -> bool:
+    """Return whether an update has started this node. Version 1.2 does not say so."""
+    try:
+        with open("/proc/%d/cmdline" % os.getppid(), "rb") as file:
+            parent = file.read().split(b"\0")[1 + len(OPTIONS) :][1:2]
+    except OSError:
+        parent = []
+    installers = [b"commands.update"], [b"node.update.restart"]
+    return "leoronic_installer" in os.environ or parent in installers
+
+
 def _start(module: str, arguments: "list[str]") -> int:
     # The standard library comes first: a task may write `re.py` into our folder.
     program = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
@@ -53,6 +109,8 @@ def _start(module: str, arguments: "list[str]") -> int:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, lambda number, frame: os._exit(0))
+    _cache_only_whole_bytecode()
+    _finish_updates(program, module)
     main = __import__(module, fromlist=["main"]).main
     import node  # This file again: here it is __main__, and `node` is another copy.
     from node.errors import Quit
@@ -61,6 +119,10 @@ def _start(module: str, arguments: "list[str]") -> int:
     umask = os.umask(0)  # Nodes change it.
     os.umask(umask)
     try:
+        if module in ("comrade", "ghost") and _is_on_trial():
+            from node.update import candidate
+
+            candidate.prepare()
         code = int(main(arguments) or 0)
         if node._successor:
             os.umask(umask)

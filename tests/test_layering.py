@@ -25,7 +25,7 @@ HEAVY = set(
 )
 SHORT_LIVED = re.compile(  # modules that no lasting node loads
     r"commands\.borrow(\..*)?|roles\.(pilot|shared_inputs)|"
-    r"commands\.(client|join.*|ssh|update|web.*)|node\.update\.(replacing|restart|trial)"
+    r"commands\.(client|join.*|ssh|update|web.*)|node\.update\.(?!receiving).*"
 )
 # What only a comrade has: 0.6 MiB that others don't load.
 NOT_LOADED = {

@@ -1,6 +1,6 @@
 """The stream verb "update": what a running node does for `leoronic update`.
 
-    store     receive a version; answer with a ticket, or with the reason for refusing
+    store     receive a version; answer with the reason for refusing it, if there is one
     restart   stop, and hand this process over to restart.py
     status    after the restart: answer with the ticket and what went wrong, if anything
 
@@ -11,28 +11,25 @@ the actions, the answers and the outcome file must stay compatible.
 from __future__ import annotations
 
 import os
-from functools import partial
 from typing import Callable
 
 import node
 from node import program
-from node.disk import write_atomically
+from node.disk import discard, write_atomically
 from node.errors import words
-from node.loop import Loop, clock
+from node.loop import Loop
 from node.settings import Settings
 from node.streams import Stream
+from node.update import ARCHIVE, FOLDER, OUTCOME, last_line
 
-FOLDER = "update"  # in the state directory
-ARCHIVE = "version.tar.gz"
-OUTCOME = "outcome"  # the ticket, a newline, and the problem if there was one
-RESTART_DELAY_S = 1.0  # orders for other nodes may still have to pass through this one
+INSTALLER_MODULE = "node.update.restart"
 
 
 class Receiver:
-    """Serves one node's part of an update."""
+    """Serves one node's part of an update. `leave` ends the node's work."""
 
-    def __init__(self, config: Settings, loop: Loop, stop: Callable[[], None]) -> None:
-        self._config, self._loop, self._stop = config, loop, stop
+    def __init__(self, config: Settings, loop: Loop, leave: Callable[[], None]) -> None:
+        self._config, self._loop, self._leave = config, loop, leave
         self._folder = os.path.join(config.home, FOLDER)
 
     async def serve(
@@ -43,29 +40,34 @@ class Receiver:
             data = await stream.read_all()
             return {"problem": await self._loop.in_thread(self._store, ticket, data)}
         if action == "restart":
-            self._loop.timers[partial(self._restart, ticket)] = (
-                clock() + RESTART_DELAY_S
-            )
+            installer = node.command(INSTALLER_MODULE)
+            node.run_after_exit([*installer, self._config.home, ticket])
+            self._leave()
             return {"problem": ""}
         ticket, problem = await self._loop.in_thread(self._read_outcome)
         return {"ticket": ticket, "problem": problem}
 
-    def _restart(self, ticket: str) -> None:
-        helper = node.command("node.update.restart")
-        node.run_after_exit([*helper, self._config.home, ticket])
-        self._stop()
-
     def _store(self, ticket: str, data: bytes) -> str:
         """Keep a version for the restart. Return why that is impossible, or ''."""
+        import subprocess
+
         folder = self._config.program
         if os.path.exists(os.path.join(folder, program.INSTALLED_MARKER)):
             return "it was installed as a package; upgrade the package there"
         if not os.access(folder, os.W_OK):
             return f"its folder {folder} is read-only"
+        # Once this node has stopped, only the installer can start it again.
+        check = node.command(INSTALLER_MODULE)
+        done = subprocess.run(check, input=b"", capture_output=True)
+        if done.returncode:
+            cause = last_line(done.stderr)
+            return f"its folder {folder} is damaged ({cause}); replace it by hand"
+        archive = os.path.join(self._folder, f"{ticket}-{ARCHIVE}")
         try:
             os.makedirs(self._folder, exist_ok=True)
-            write_atomically(os.path.join(self._folder, f"{ticket}-{ARCHIVE}"), data)
+            write_atomically(archive, data)
         except OSError as error:
+            discard(archive + ".part")
             return f"it cannot store the new version: {words(error)}"
         return ""
 

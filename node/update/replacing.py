@@ -1,69 +1,147 @@
-"""Copy a version of the program over an existing folder, keeping what is the user's.
+"""Copy a version of the program over an existing folder: all of it, or nothing.
 
-The marked lines in `leoronic`, the cookie and the user's other files stay. Each file is
-replaced atomically, so several nodes that share a folder may do this at the same time.
+The marked lines in `leoronic`, the cookie and the user's other files stay. Everything
+is first written to a journal in that folder, so a full disk changes nothing. One rename
+commits the journal, and switching.py moves its files into place. Each node has its own
+journal, so several nodes that share a folder may do this at the same time.
 """
 
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import shutil
 import subprocess
+from hashlib import sha256
+from typing import Mapping, Sequence
 
 from node import program
+from node.errors import words
+from node.program import LAUNCHER
+from node.update import UpdateError as UpdateError
+from node.update import switching
+from node.update.sources import Sources
 
-LAUNCHER = "leoronic"
 MARKED_START = re.compile(rb"^(?:leoronic_)?when_up\(\) \{\r?\n", re.MULTILINE)
 MARKED_END = re.compile(rb"^\}", re.MULTILINE)
 CODE_FOLDERS = ("cluster/", "commands/", "node/", "records/", "roles/")
+FINISH_SOURCE = program.read(switching.__file__)  # before another node replaces it
 
 
-class UpdateError(Exception):
-    """A version cannot be used; the text says why."""
+def replace(source: str, target: str, backup: str, paths: Sequence[str] = ()) -> None:
+    """Make `target` the version in `source`; keep what it had before in `backup`.
 
-
-def replace(source: str, target: str, backup: str) -> None:
-    """Make `target` the version in `source`; keep what it had before in `backup`."""
-    new = {
-        path: program.read(f"{source}/{path}") for path in program.list_files(source)
-    }
+    `paths` are that version's files, unless it is this version.
+    """
+    journal = journal_of(target, backup)
+    if os.path.exists(f"{journal}/{switching.SCRIPT}"):
+        switching.finish(journal)
+    paths = paths or program.list_files(source)
+    new = {path: program.read(f"{source}/{path}") for path in paths}
     with contextlib.suppress(FileNotFoundError):
         own_lines = marked_lines(program.read(f"{target}/{LAUNCHER}"))
         new[LAUNCHER] = with_marked_lines(new[LAUNCHER], own_lines)
-    # A leftover package would hide a new module of the same name.
-    obsolete = [
+    changed = {path: data for path, data in new.items() if _lacks(target, path, data)}
+    obsolete = _obsolete(target, new)
+    if not changed and not obsolete:
+        return
+    try:
+        _back_up(target, [*changed, *obsolete], backup)
+        _write_journal(journal, target, changed, obsolete)
+    except BaseException:
+        switching.drop(journal)
+        raise
+    try:
+        problem = switching.finish(journal)
+    except OSError as error:
+        raise UpdateError(
+            f"{target} is partly replaced: {words(error)}. The next start tries again"
+        ) from None
+    if problem is not None:
+        place = problem.filename2 or problem.filename
+        raise UpdateError(f"cannot replace {place}: {words(problem)}")
+
+
+def journal_of(target: str, backup: str) -> str:
+    """Return the journal of the node that has this backup folder."""
+    name = sha256(os.fsencode(os.uname().nodename + backup)).hexdigest()[:16]
+    return f"{target}/{switching.JOURNALS}/{name}"
+
+
+def _lacks(target: str, path: str, data: bytes) -> bool:
+    try:
+        return program.read(f"{target}/{path}") != data
+    except FileNotFoundError:
+        return True
+    except OSError as error:
+        raise UpdateError(f"cannot replace {target}/{path}: {words(error)}") from None
+
+
+def _obsolete(target: str, new: Mapping[str, bytes]) -> list[str]:
+    """Return the modules that only the old version has; the user's own are not."""
+    extra = [
         path
         for path in program.list_files(target)
         if path not in new and path.startswith(CODE_FOLDERS) and path.endswith(".py")
     ]
-    changed = [path for path in new if _contents(f"{target}/{path}") != new[path]]
-    for path in changed + obsolete:
+    needed = Sources(target).needed if extra else set()
+    # A leftover package would hide a new module of the same name.
+    hiding = {path[: -len(".py")] + "/__init__.py" for path in new}
+    return [path for path in extra if path in needed or path in hiding]
+
+
+def _back_up(target: str, paths: list[str], backup: str) -> None:
+    shutil.rmtree(backup, ignore_errors=True)
+    for path in paths:
+        os.makedirs(os.path.dirname(f"{backup}/{path}"), exist_ok=True)
         with contextlib.suppress(FileNotFoundError):
-            os.makedirs(os.path.dirname(f"{backup}/{path}"), exist_ok=True)
             shutil.copy(f"{target}/{path}", f"{backup}/{path}")
 
-    # Write everything before renaming anything: a full disk must not leave a mixture.
-    partial = {path: f"{target}/{path}.{os.urandom(4).hex()}" for path in changed}
+
+def _write_journal(
+    journal: str, target: str, changed: Mapping[str, bytes], obsolete: list[str]
+) -> None:
+    """Write a change to the disk, and commit it."""
+    switching.drop(journal)
+    written = []
+    for path, data in changed.items():
+        new, old = f"{switching.NEW}/{path}", f"{switching.OLD}/{path}"
+        write_file(f"{journal}/{new}", data)
+        try:
+            link_or_copy(f"{target}/{path}", f"{journal}/{old}")
+        except FileNotFoundError:
+            write_file(f"{journal}/{old}{switching.ABSENT}", b"")
+        written += [new, old]
+    plan = json.dumps([list(changed), obsolete]).encode()
+    write_file(f"{journal}/{switching.PLAN}", plan)
+    script = f"{journal}/{switching.SCRIPT}"
+    write_file(script + ".part", FINISH_SOURCE)
+    inside = os.path.relpath(journal, target)
+    switching.sync_folders(target, [f"{inside}/{path}" for path in written])
+    os.replace(script + ".part", script)
+    switching.sync_folders(journal, [switching.SCRIPT])
+
+
+def link_or_copy(source: str, target: str) -> None:
+    """Give a file a second name, or copy it where the file system has no links."""
+    os.makedirs(os.path.dirname(target), exist_ok=True)
     try:
-        for path in changed:
-            write_file(partial[path], new[path])
-        for path in changed:
-            os.replace(partial[path], f"{target}/{path}")
-    finally:
-        _remove(list(partial.values()))
-    _remove([f"{target}/{path}" for path in obsolete])
+        os.link(source, target, follow_symlinks=False)
+    except OSError:
+        shutil.copy2(source, target)
 
 
-def write_file(path: str, data: bytes) -> None:
+def write_file(path: str, data: bytes, is_synced: bool = True) -> None:
     """Write one of the program's files, and any missing directories above it."""
     os.makedirs(os.path.dirname(path), exist_ok=True)
     flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
     with open(os.open(path, flags, program.mode_for(data)), "wb") as file:
         file.write(data)
         file.flush()
-        os.fsync(file.fileno())
+        if is_synced:
+            os.fsync(file.fileno())
 
 
 def marked_lines(launcher: bytes) -> bytes:
@@ -88,16 +166,3 @@ def _find_marked_lines(launcher: bytes) -> tuple[int, int]:
             if check.returncode == 0:
                 return opening.end(), closing.start()
     raise UpdateError("cannot find the function when_up in the file leoronic")
-
-
-def _contents(path: str) -> bytes | None:
-    try:
-        return program.read(path)
-    except FileNotFoundError:
-        return None
-
-
-def _remove(paths: list[str]) -> None:
-    for path in paths:
-        with contextlib.suppress(FileNotFoundError):
-            os.unlink(path)

@@ -1,0 +1,44 @@
+"""Clean up after an update that was killed, or that version 1.2 has installed.
+
+    leftovers HOME NAME...
+
+A starting node runs this as a process if it finds such names in HOME/update.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from typing import Sequence
+
+from node import program
+from node.disk import discard
+from node.update import BY_RELEASE_1_2, FOLDER, PREVIOUS, switching
+from node.update.replacing import journal_of
+from node.update.sources import Sources
+
+
+def main(arguments: Sequence[str]) -> None:
+    """Remove these names, and a journal that was not committed."""
+    home, *names = arguments
+    previous = f"{home}/{FOLDER}/{PREVIOUS}"
+    if BY_RELEASE_1_2 in names:
+        _restore_users_modules(previous)
+    switching.drop(journal_of(program.FOLDER, previous))
+    for path in (f"{home}/{FOLDER}/{name}" for name in names):
+        if os.path.isdir(path):
+            shutil.rmtree(path)
+        else:
+            discard(path)
+
+
+def _restore_users_modules(previous: str) -> None:
+    """Put back the user's Python files, which version 1.2 takes for obsolete ones."""
+    removed = [
+        path
+        for path in program.list_files(previous)
+        if not os.path.lexists(f"{program.FOLDER}/{path}")
+    ]
+    needed = Sources(program.FOLDER, earlier=previous).needed if removed else set()
+    for path in set(removed) - needed:
+        shutil.copy(f"{previous}/{path}", f"{program.FOLDER}/{path}")
