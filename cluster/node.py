@@ -51,6 +51,7 @@ class Node:
         self.lookups = Lookups(self.executor.offer, self)
         self.reports = Reports(me.writer, self.inventory, self.replicas, self)
         self.pausing = Pausing(self.executor, self)
+        self.refused = ""  # why a peer's record was last set aside, for the doctor
         self._bye_at: float | None = None
 
     # --- what a comrade and a ghost do differently ------------------------------------
@@ -135,6 +136,7 @@ class Node:
 
     def on_frame(self, peer: str, kind: str, fields: Fields) -> None:
         """Handle a frame; a malformed one ends its link (D9)."""
+        known = len(self.queue.malformed)
         try:
             if peer in self.replicas.boxes:
                 self._take(peer, kind, fields)
@@ -142,6 +144,9 @@ class Node:
         except (ValueError, TypeError, LookupError, AttributeError) as problem:
             self.emit(Log("%s from %s: %r" % (kind, peer, problem)))
             self.close(peer, "bad frame")
+        for why in self.queue.malformed[known:]:
+            self.refused = why
+            self.emit(Log("a record from %s is set aside: %.300s" % (peer, why)))
 
     def send(self, peer: str, kind: str, fields: Mapping[str, object]) -> None:
         """Send a frame with the effects of this turn."""

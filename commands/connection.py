@@ -10,6 +10,7 @@ import hmac
 import os
 from typing import Awaitable, Callable, Optional
 
+from commands.bookmark import VERB, Released
 from commands.call import Call, Context
 from commands.channel import Channel
 from commands.errors import CommandError
@@ -30,6 +31,7 @@ class Connection:
     ) -> None:
         self.outbox, self.inbox = channel.outbox, channel.inbox
         self.has_token = False
+        self.is_leaving = False  # its ghost is about to restart
         self.call: Call | None = None  # None until the request is complete
         self.header: list[str] = []
         self._context, self._token = context, token + b"\0"
@@ -83,6 +85,10 @@ class Connection:
         except CommandError as error:
             call.err(str(error))
             code = error.code
+        except Released as released:
+            call.put("T", str(released))
+            self.outbox.is_ended = True
+            return
         except Exception:  # A bug must cost one call, not the node.
             call.role.log.write(traced())
             call.err("this is a bug in Leoronic; the node's log has the details")
@@ -94,6 +100,19 @@ class Connection:
         """Return the request for a call, without a token, to pass it on."""
         words = [call.name, *call.args]
         return os.fsencode("\0".join([str(len(words)), *self.header, *words, ""]))
+
+    def release(self) -> None:
+        """End the call if it is waiting and can attach again after a restart."""
+        call = self.call
+        if call is None or call.is_over or not call.caller.can_ask:
+            return
+        if call.bookmark.place is None or self._activity is None:
+            return
+        workers = call.core.scheduler.workers.values()
+        saved = call.bookmark.save([w.lasting_id for w in workers if not w.lease])
+        if saved is not None:
+            call.on_interrupt("the tasks continue. See: leoronic_get_queue")
+            self._activity.cancel(Released(f"{VERB} {saved.encode()}"))
 
     def close(self) -> None:
         """Cancel the verb, because the client has gone."""

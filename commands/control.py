@@ -14,7 +14,10 @@ which are the verb and its arguments. The answer is a series of lines:
     N text      a note to print if the user interrupts the call
     B address   a page to open in the browser; only if leoronic__display is set
     I, F, V...  a question, which the client replies to (caller.py)
+    T words     the node restarts; call these words once it is back (bookmark.py)
     X code      the exit code. An answer without it was cut short
+
+While the node restarts for an update, the file is named `restarting`, and shells wait.
 
 A client without the token is dropped before anything is parsed. A ghost answers the
 verbs that concern its own machine, and passes the others to its clairvoyant through a
@@ -29,7 +32,7 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
-from commands import old_shells, usage, verbs
+from commands import bookmark, old_shells, usage, verbs
 from commands.call import Call, Context, Verb
 from commands.channel import Channel, Detach, Outbox, WholeParts
 from commands.connection import Connection
@@ -39,6 +42,7 @@ from commands.short import service
 from commands.wording import quoted
 from node.futures import NEVER, Future, spawn
 from node.streams import UNREACHABLE, Stream
+from node.update import is_trial
 
 if TYPE_CHECKING:
     from cluster.ghostcore import GhostCore
@@ -61,8 +65,10 @@ class Control(Context):
         super().__init__(role, verbs)
         self.token = (TOKEN_PREFIX + os.urandom(16).hex()).encode("ascii")
         self.clients: dict[SocketClient | GhostClient, None] = {}  # oldest first
-        self._is_ghosts = is_ghosts
-        self._path = ""
+        self.is_ghosts = is_ghosts
+        self._path = self._restart_path = ""
+        self._is_leaving = False
+        self._others_due = 0.0  # after an update: until when other nodes may return
         self._listener: socket.socket | None = None
 
     def open(self, home: str) -> None:
@@ -79,6 +85,24 @@ class Control(Context):
         with open(os.open(self._path + ".new", flags, 0o600), "w") as file:
             file.writelines(f"{line}\n" for line in lines)
         os.replace(self._path + ".new", self._path)
+        self._restart_path = os.path.join(home, "restarting")
+        with suppress(OSError, ValueError), open(self._restart_path) as file:
+            os.unlink(self._restart_path)
+            self._others_due = self.role.loop.clock() + bookmark.RETURN_S
+            for shell, *keys in map(str.split, list(file)[len(lines) :]):
+                self.added_by(shell).update(keys)
+
+    def leave(self) -> None:
+        """Before a restart: have new calls wait, and waiting calls attach again."""
+        self._is_leaving = True
+        with suppress(OSError):
+            os.replace(self._path, self._restart_path)
+
+    def release_calls_of(self, ghost: str) -> None:
+        """Have the calls attach again that a ghost has passed on, as it restarts."""
+        for client in self.clients:
+            call = client.connection.call
+            client.connection.is_leaving |= call is not None and call.ghost == ghost
 
     def _accept(self, listener: socket.socket) -> None:
         try:
@@ -102,11 +126,12 @@ class Control(Context):
         return Connection(self, self.token, self._dispatch, channel)
 
     async def _dispatch(self, connection: Connection, call: Call) -> int | None:
-        if (
-            not call.ghost
-        ):  # Otherwise the ghost has done this, near the caller's files.
+        if is_trial() and call.name != "get_tags":
+            raise Unreachable("nothing was done: the node is being updated. Try again")
+        if not call.ghost:  # Otherwise the ghost has done this, near the files.
             await old_shells.translate(call)
-        if self._is_ghosts and not verbs.is_local(call.name, call.args):
+        if self.is_ghosts and not verbs.is_local(call.name, call.args):
+            await self._await_comrade(call)
             await _pass_on(connection, call)
             return None
         if call.name not in self.verbs:
@@ -120,9 +145,21 @@ class Control(Context):
             return None
         return await verb(call)
 
+    async def _await_comrade(self, call: Call) -> None:
+        """Wait while this ghost is attaching, or its comrade may be restarting."""
+        core = cast("GhostCore", self.role.core)
+        is_resumed = call.name == bookmark.VERB
+        due = core.now + bookmark.RETURN_S if is_resumed else self._others_due
+        while not core.clairvoyant:
+            if not (core.peer or core.choice.is_moving or core.now < due):
+                return
+            await call.sleep(ATTACH_POLL_S)
+
     def flush(self) -> None:
         """Send what verbs have printed during this turn of the event loop."""
         for client in list(self.clients):
+            if self._is_leaving or client.connection.is_leaving:
+                client.connection.release()
             outbox = client.connection.outbox
             if len(outbox) or outbox.is_ended:
                 client.flush()
@@ -132,6 +169,10 @@ class Control(Context):
         # The file goes first: a client that hears of the stop may call again at once.
         with suppress(OSError):
             os.unlink(self._path)
+        if self._is_leaving:
+            with suppress(OSError), open(self._restart_path, "a") as file:
+                for shell, keys in self._unwaited.items():
+                    print(shell, *keys, file=file)
         if self._listener is not None:
             self._listener.close()
         self.stopped.set()
@@ -268,14 +309,13 @@ class GhostClient:
 
 async def _pass_on(connection: Connection, call: Call) -> None:
     """Let this ghost's clairvoyant answer a call."""
-    core = cast("GhostCore", call.role.core)
-    while (core.peer or core.choice.is_moving) and not core.clairvoyant:
-        await call.sleep(ATTACH_POLL_S)
     with closing(call.role.streams.open("", "call", NEVER)) as stream:
         upload = spawn(_upload(connection, connection.encode_request(call), stream))
         parts = WholeParts()
         try:
             data = await stream.read()
+            if call.name == bookmark.VERB and not data and stream.error != UNREACHABLE:
+                raise bookmark.Released(" ".join([call.name, *call.args]))
             while data:
                 connection.outbox.put_encoded(parts.feed(data))
                 await call.wait_for_room()

@@ -34,6 +34,7 @@ from commands.usage import PREFIX
 GHOST_MODULES = ("doctor", "files", "nodes", "pool_link", "sharing", "web.launch")
 COMRADE_MODULES = (
     "adding.verbs",
+    "attaching",
     "borrowable",
     "completion",
     "cookie",

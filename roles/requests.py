@@ -2,39 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Awaitable, Callable, Mapping
+from typing import Awaitable, Callable
 
-from cluster.node import Node
 from net import Fields
 from node import usage
 from node.files.serving import piece_of
-from node.files.transfer import Transfers
-from node.loop import Loop
-from node.settings import Settings
-from node.store import Store
 from node.streams import Stream
 from records.compat import Protocol
+from roles import updating
 from sandbox import Sandbox
 
 
-class Owner(Protocol):
+class Owner(updating.Owner, Protocol):
     """The parts of a comrade or a ghost that requests concern."""
 
-    config: Settings
-    files: Transfers
-    loop: Loop
     sandbox: Sandbox
-    store: Store
-
-    @property
-    def core(self) -> Node:
-        """The decisions of this node."""
-
-    def health(self) -> Mapping[str, object]:
-        """Return this node's report for leoronic_doctor."""
-
-    def stop(self) -> None:
-        """Begin to stop this node."""
 
 
 class Requests:
@@ -42,6 +24,7 @@ class Requests:
 
     def __init__(self, owner: Owner) -> None:
         self._owner = owner
+        self._updating = updating.Updating(owner)
 
     def verbs(self) -> dict[str, Callable[..., Awaitable[Fields | None]]]:
         """Return the handlers, by the name of their stream verb."""
@@ -51,9 +34,10 @@ class Requests:
             "live": self._live_output,
             "look_up": self._look_up,
             "memory": self._memory,
+            "release_calls": self._updating.on_release_calls,
             "stop": self._stop,
             "transfers": self._transfers,
-            "update": self._update,
+            "update": self._updating.on_update,
             "usage": self._usage,
         }
 
@@ -65,17 +49,10 @@ class Requests:
         self._owner.loop.call_soon(self._owner.stop)  # The answer leaves first.
         return {"ok": True}
 
-    async def _update(self, stream: Stream, action: str, ticket: str) -> Fields:
-        from node.update.receiving import Receiver  # An idle node does without it.
-
-        owner = self._owner
-        receiver = Receiver(owner.config, owner.loop, owner.stop)
-        return await receiver.serve(stream, action, ticket)
-
     async def _health(self, stream: Stream) -> Fields:
         await self._owner.sandbox.disks.refresh()
         await self._owner.store.inspect()
-        return dict(self._owner.health())
+        return {**self._owner.health(), "refused": self._owner.core.refused}
 
     async def _look_up(self, stream: Stream, requirements: list[str]) -> Fields:
         """Say which requirements this machine meets, for tasks that are being added."""

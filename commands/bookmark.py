@@ -1,0 +1,84 @@
+"""Where a waiting call is, so that it can continue after its node has restarted.
+
+A node that restarts for an update ends each such call with the answer line
+`T update_attach BOOKMARK`. The client waits for the node and makes that call
+(attaching.py). The bookmark holds everything, because through a ghost another comrade
+may answer. Its reader is newer than its writer, so the fields must stay compatible.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from binascii import a2b_base64, b2a_base64
+from typing import Callable, Mapping, NamedTuple, Sequence, Tuple
+
+VERB = "update_attach"
+RETURN_S = 60.0  # how long such a call waits for other nodes to return
+
+Marks = Mapping[str, Tuple[int, str]]  # a stream's bytes that were printed, and hash
+
+
+class Place(NamedTuple):
+    """How far `waiting.attend` has come. Tasks are given by their keys."""
+
+    remaining: Sequence[str] = ()
+    failures: Sequence[str] = ()
+    flaws: Sequence[str] = ()  # messages about what is wrong with the output so far
+    # What has been printed of the first remaining task:
+    run: str = ""
+    marks: Marks = {}
+    is_spoiled: bool = False
+
+
+class Saved(NamedTuple):
+    """A bookmark as it travels."""
+
+    ending: str  # a key of attaching.ENDINGS
+    facts: Mapping[str, object]  # the arguments of that function
+    place: Place
+    nodes: Sequence[str]  # the lasting ids of the nodes that were present
+
+    def encode(self) -> str:
+        """Return it as one word. The keys of a job are alike, and compress well."""
+        packed = zlib.compress(json.dumps(self).encode())
+        return b2a_base64(packed, newline=False).decode()
+
+
+def decode(word: str) -> Saved:
+    """Read what `Saved.encode` wrote, or raise ValueError."""
+    try:
+        ending, facts, place, nodes = json.loads(zlib.decompress(a2b_base64(word)))
+        return Saved(ending, facts, Place(*place), nodes)
+    except (TypeError, zlib.error) as error:
+        raise ValueError(error) from None
+
+
+class Released(BaseException):
+    """Raised in a verb that is to attach again. Unlike Cancelled, it stops no task."""
+
+
+class Bookmark:
+    """One call's means of continuing. The verb names its ending before it waits."""
+
+    def __init__(self) -> None:
+        self.start = Place()  # where the next `attend` begins
+        self.place: Callable[[], Place] | None = None  # set while the call waits
+        self._ending = ""
+        self._facts: Callable[[], Mapping[str, object]] = dict
+
+    def ends_as(self, ending: str, facts: Callable[[], Mapping[str, object]]) -> None:
+        """Say which function takes over after a restart, and with which arguments."""
+        self._ending, self._facts = ending, facts
+
+    def save(self, nodes: Sequence[str]) -> Saved | None:
+        """Return the bookmark, if the call could continue from it right now."""
+        place = self.place() if self._ending and self.place else Place()
+        if not place.remaining:
+            return None
+        return Saved(self._ending, self._facts(), place, nodes)
+
+    def take_start(self) -> Place:
+        """Return where to begin. That concerns only the first wait of a call."""
+        start, self.start = self.start, Place()
+        return start
