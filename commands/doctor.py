@@ -33,6 +33,7 @@ class Report(Node, total=False):
     ahead: float  # by how many seconds that is ahead of ours
     stuck: str  # why it takes no tasks
     problems: list[tuple[str, str]]  # of its state directory, each with its remedy
+    refused: str  # why it has last set aside a record from another node
 
     port: int
     hears: list[str]  # the ids of the comrades that it has links to
@@ -170,6 +171,15 @@ def _check_version(node: Report, nodes: list[Report]) -> Iterator[Finding]:
         )
 
 
+def _check_records(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+    if node.get("refused"):
+        yield Finding(
+            "it cannot read some tasks of other nodes, so those may stall: "
+            + node["refused"],
+            "give all nodes the same program: leoronic_update NEWEST_FOLDER",
+        )
+
+
 def _version_numbers(node: Report) -> list[int]:
     return [int(number) for number in re.findall("[0-9]{1,9}", node["version"])]
 
@@ -206,4 +216,11 @@ def _check_tasks(node: Report, nodes: list[Report]) -> Iterator[Finding]:
         yield Finding(what, f"fix the cause, then: leoronic_get {task} [DEST]")
 
 
-CHECKS = (_check_links, _check_clock, _check_version, _check_worker, _check_tasks)
+CHECKS = (
+    _check_links,
+    _check_clock,
+    _check_version,
+    _check_records,
+    _check_worker,
+    _check_tasks,
+)

@@ -328,6 +328,8 @@ def decode(text: str) -> Record:
         for name, value in {"k": "", "c": "", **json.loads(text)}.items():
             attribute, parse = FIELDS[name]
             setattr(record, attribute, parse(value))
+    except KeyError as unknown:
+        raise ValueError(f"this version knows no field {unknown!s:.50}") from None
     # A peer can send anything, so each of these errors means a malformed record.
     except (ValueError, TypeError, LookupError, AttributeError, RecursionError) as why:
         raise ValueError(f"{name:.50} is not valid: {why!r:.200}") from None

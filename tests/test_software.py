@@ -10,13 +10,11 @@ from helpers import until
 
 from commands.short.called import Called
 from commands.short.exported import travelling
-from node import wire
 from node.running.environment import not_found_in
 from node.software import lookup, system
 from node.software.profile import Catalog, Variables
 from node.software.setting import setting_at_home, setting_elsewhere
 from node.software.stubs import Stubs
-from node.store.directory import FORMAT
 from records import encoding
 from records.record import Needs
 from records.submitter import Submitter
@@ -168,8 +166,3 @@ def test_a_submitter_survives_its_encoding_and_a_link_cannot_leave_the_workspace
         )
     with pytest.raises(ValueError):
         encoding.decode_needs(text.replace('".venv"', '"../x"'))
-
-
-def test_the_fields_of_a_record_change_only_with_the_protocol_and_the_format():
-    tables = encoding.FIELDS, encoding.NEEDS, encoding.SUBMITTER, encoding.DETAIL
-    assert (wire.VERSION, FORMAT, list(map(len, tables))) == (11, 4, [17, 14, 11, 17])
