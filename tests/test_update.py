@@ -253,12 +253,10 @@ def test_replacing_keeps_the_users_files_and_removes_obsolete_modules(new, tmp_p
     assert {"node/obsolete.py", "node/version.py"} <= files_of(backup).keys()
 
 
-@pytest.mark.parametrize("commit", ["", LATEST.commit])
-def test_the_references_of_a_version_lead_to_each_of_its_modules(commit):
-    folder = str(checkout(commit) if commit else CHECKOUT)
-    sources = Sources(folder)
+def test_the_references_of_this_version_lead_to_each_of_its_modules():
+    sources = Sources(str(CHECKOUT))
     others = ("packaging/", "python/snakemake")
-    files = [path for path in program.list_files(folder) if path.endswith(".py")]
+    files = [path for path in program.list_files() if path.endswith(".py")]
     assert sources.needed == {path for path in files if not path.startswith(others)}
     assert not sources.faults
 

@@ -107,10 +107,6 @@ def new(tmp_path_factory):
     return folder, archive_of(folder, folder.parent / "archive")
 
 
-def test_a_node_that_is_killed_during_the_trial_starts_as_it_was(new):
-    assert kill_an_update(*new, "terminate", 1) not in ("9.9", None)
-
-
 def test_a_node_that_is_killed_between_two_renames_finishes_the_update(new):
     assert kill_an_update(*new, "/program/ghost.py')", 1) == "9.9"
 

@@ -14,7 +14,7 @@ def new(tmp_path_factory):
     return folder, archive_of(folder, folder.parent / "archive")
 
 
-@pytest.mark.parametrize("call", ["replace", "rmdir", "run", "execv"])
+@pytest.mark.parametrize("call", ["replace", "rmdir", "run", "terminate", "execv"])
 def test_a_node_survives_a_kill_before_each_call_of_its_update(new, call):
     step = 10 if call == "rmdir" else 1  # one for each folder of the unpacked version
     versions = []
