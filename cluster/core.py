@@ -33,7 +33,7 @@ from cluster.chains import Result, parents_of
 from cluster.clairvoyance import Clairvoyance
 from cluster.deadends import DeadEnds
 from cluster.delivery import Deliveries, Delivery
-from cluster.effects import Acked, Log, OnAcked, Want
+from cluster.effects import Acked, OnAcked, Want
 from cluster.frames import Fields, Order, first_facts, parse_order
 from cluster.inputs import is_large
 from cluster.membership import Membership
@@ -80,7 +80,6 @@ class Core(Node):
         self._releases = Releases(self.pausing, self.scheduler, self)
         self._awaited: dict[str, float] = {}  # a comrade's id -> until when
         self._forget_at = 0.0
-        self._malformed = 0  # how many of Queue.malformed have been logged
         self._version = -1  # of the membership, as the scheduler knows it
 
     # --- starting and stopping --------------------------------------------------------
@@ -406,9 +405,6 @@ class Core(Node):
             FRAMES[kind](self, peer, fields)
         else:
             self.replicas.on_frame(peer, kind, fields)
-        for why in self.queue.malformed[self._malformed :]:
-            self.emit(Log("a record from %s is set aside: %.300s" % (peer, why)))
-        self._malformed = len(self.queue.malformed)
 
     def _dispatch(self, order: Order) -> None:
         """Obey an order of the leader, or pass it on towards its node."""

@@ -30,7 +30,7 @@ from cluster.frames import (
 from cluster.membership import HEARTBEAT_S
 from cluster.node import Node
 from cluster.owner import NEVER
-from cluster.worker import Identity
+from cluster.worker import HANDED_BACK, Identity
 from records.record import SMALL_BYTES, UNFINISHED, Phase, Record, Run, State
 
 __all__ = ["Choice", "GhostCore"]
@@ -126,9 +126,17 @@ class GhostCore(Node):
             del self.disk.dirty[record.key]  # Only ends are written.
 
     def _ends(self, record: Record) -> list[Run]:
-        """Return the runs of a task that ended on this ghost."""
-        ours, runs = (self.me.writer, *self.former), record.runs.values()
-        return [run for run in runs if run.phase is Phase.ENDED and run.worker in ours]
+        """Return a task's runs that ended on this ghost, or that a stop handed back.
+
+        Its clairvoyant may have stopped first, and would take the latter for lost.
+        """
+        ours = (self.me.writer, *self.former)
+        return [
+            run
+            for run in record.runs.values()
+            if run.worker in ours
+            and (run.phase is Phase.ENDED or run.detail.get("why") == HANDED_BACK)
+        ]
 
     def send(self, peer: str, kind: str, fields: Mapping[str, object]) -> None:
         """Send a frame. Small outputs go ahead of the records that name them."""

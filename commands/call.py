@@ -16,6 +16,7 @@ import socket
 from typing import TYPE_CHECKING, Awaitable, Callable, Iterable, Optional, cast
 
 from commands import usage
+from commands.bookmark import Bookmark
 from commands.caller import Caller
 from commands.channel import BUFFER_BYTES, Channel
 from commands.errors import UsageError
@@ -86,6 +87,7 @@ class Call:
         self.caller = Caller(description, columns, channel.outbox, channel.inbox)
         self.ghost = channel.ghost  # the id of the ghost that the caller is at, or ""
         self.width = self.caller.columns if self.caller.is_terminal(1) else 0
+        self.bookmark = Bookmark()
         self._outbox, self._detach = channel.outbox, channel.detach
         self._is_progress_shown = False
         self._is_mid_line = False  # raw output has not ended with a newline

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Callable, Sequence, Tuple
 
 from cluster.verdicts import QUICK_S
 from commands import gaps
+from commands.bookmark import Place
 from commands.call import Call
 from commands.errors import Refused
 from commands.gaps import Unavailable
@@ -56,15 +57,20 @@ RETURN_S = 10.0  # a node that has restarted or lost its link is back within thi
 class _Progress:
     """How far one stream has been read and printed."""
 
-    def __init__(self) -> None:
+    def __init__(self, printed: int = 0, digest: str = "") -> None:
         self.offset = 0  # in the current run's output
-        self._printed, self._printed_hash = 0, sha256()  # by all runs
+        self._printed, self._printed_hash = printed, sha256()  # by all runs
+        self._digest = digest  # replaces that hash until it is known; see `mark`
         self._repeated_hash = sha256()  # of the current run's output up to `_printed`
 
     @property
     def is_behind(self) -> bool:
         """Whether earlier runs have printed more than was read of the current one."""
         return self.offset < self._printed
+
+    def mark(self) -> tuple[int, str]:
+        """Return the arguments with which another call can continue."""
+        return self._printed, self._digest or self._printed_hash.hexdigest()
 
     def restart(self) -> None:
         """Continue with another run of the task."""
@@ -76,8 +82,9 @@ class _Progress:
         self._repeated_hash.update(repeated)
         self.offset += len(repeated)
         if repeated and not self.is_behind:
-            if self._repeated_hash.digest() != self._printed_hash.digest():
+            if self._repeated_hash.hexdigest() != self.mark()[1]:
                 return None
+            self._digest, self._printed_hash = "", self._repeated_hash.copy()
         new = data[len(repeated) :]
         self._printed_hash.update(new)
         self._printed += len(new)
@@ -108,6 +115,16 @@ class OutputPrinter:
         # Most tasks of a map end before the first poll, which spares their workers.
         self._poll_s = POLL_FIRST_S
         self.poll_at = call.core.now + POLL_FIRST_S
+
+    def place(self) -> Place:
+        """Return how far it has come, for `continue_from`."""
+        marks = {w: each.mark() for w, each in self._progress.items() if each.mark()[0]}
+        return Place(run=self._run_key, marks=marks, is_spoiled=self.is_spoiled)
+
+    def continue_from(self, place: Place) -> None:
+        """Skip what an earlier call has printed of this task."""
+        self._run_key, self.is_spoiled = place.run, place.is_spoiled
+        self._progress.update((w, _Progress(*mark)) for w, mark in place.marks.items())
 
     async def print_more(self, record: Record) -> bool:
         """Print the next piece of each stream. Say whether to call again at once."""
@@ -239,6 +256,17 @@ def newest(core: Core, record: Record) -> Record:
     if record.state is State.DONE and not record.is_away:
         return record
     return core.queue.records.get(record.key, record)
+
+
+def continued(
+    call: Call, remaining: list[Record], streams: Streams, place: Place
+) -> OutputPrinter | None:
+    """Return a printer for the last of these tasks, if an earlier call has begun it."""
+    if not place.run:
+        return None
+    printer = OutputPrinter(call, remaining[-1], streams)
+    printer.continue_from(place)
+    return printer
 
 
 async def read_piece(

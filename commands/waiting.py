@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Sequence
+
 from commands import causes, lookup, output, reasons
+from commands.bookmark import Place
 from commands.call import ANY_NUMBER, Call
 from commands.errors import TIMED_OUT, Refused, WrongOutput, parse_seconds
 from commands.gaps import Gaps
@@ -52,8 +55,42 @@ async def wait(call: Call) -> int:
     else:
         remaining, by_id = await _named(call, words)
         covered = {record.key for record in remaining}
-    total = len(remaining)
-    failures: list[Record] = []
+    return await _await_all(call, remaining, by_id, covered, deadline, [])
+
+
+async def resume_wait(
+    call: Call,
+    remaining: list[Record],
+    by_id: list[str],
+    failed: list[str],
+    seconds: float,
+    deadlines: dict[str, float],
+) -> int:
+    """Continue a wait after an update. A deadline holds only on its node's clock."""
+    covered = {*failed, *call.bookmark.start.failures, *(r.key for r in remaining)}
+    deadline = min(call.core.now + seconds, deadlines.get(call.core.me.node_id, NEVER))
+    failures = await lookup.load(call, failed)
+    return await _await_all(call, remaining, set(by_id), covered, deadline, failures)
+
+
+async def _await_all(
+    call: Call,
+    remaining: list[Record],
+    by_id: set[str],
+    covered: set[str],
+    deadline: float,
+    failures: list[Record],
+) -> int:
+    core, total = call.core, len(remaining)
+    call.bookmark.ends_as(
+        "wait",
+        lambda: {
+            "by_id": list(by_id),
+            "failed": [record.key for record in failures],
+            "seconds": deadline - core.now,
+            "deadlines": {core.me.node_id: deadline},
+        },
+    )
     while remaining:
         failures += await attend(call, remaining, (), deadline)
         if remaining:
@@ -146,11 +183,13 @@ async def _follow(
     on_stderr: OnStderr | None,
     notes: Notes,
 ) -> list[Record]:
-    core = call.core
-    failures: list[Record] = []
+    core, start = call.core, call.bookmark.take_start()
+    failures = await lookup.load(call, start.failures)
+    notes.earlier_flaws = start.flaws
     progress = Progress(call, remaining, is_logged=not streams)
     remaining.reverse()
-    printer: OutputPrinter | None = None
+    printer = output.continued(call, remaining, streams, start)
+    call.bookmark.place = lambda: _place(remaining, failures, notes, printer)
     is_batching = False
     while remaining:
         version = core.queue.version
@@ -182,7 +221,21 @@ async def _follow(
         else:
             poll_at = printer.poll_at if streams and record.living() else NEVER
             await call.wait_for_change(min(until, progress.due_at, poll_at))
+    call.bookmark.place = None
     return failures
+
+
+def _place(
+    remaining: list[Record],
+    failures: list[Record],
+    notes: Notes,
+    printer: OutputPrinter | None,
+) -> Place:
+    return (printer.place() if printer else Place())._replace(
+        remaining=[record.key for record in reversed(remaining)],
+        failures=[record.key for record in failures],
+        flaws=notes.flaws(),
+    )
 
 
 class Notes:
@@ -190,6 +243,7 @@ class Notes:
 
     def __init__(self, call: Call, reading: Reading) -> None:
         self.gaps = Gaps()
+        self.earlier_flaws: Sequence[str] = ()  # from before an update
         self._call, self._reading = call, reading
         self._jobs: set[str] = set()  # the labels of the tasks with gaps
         self._has_reported_removal = False  # once for a call is enough
@@ -201,17 +255,21 @@ class Notes:
         """Return whether a task has failed with the very stderr of an earlier one."""
         return bool(self._errors) and _errors_of(record) in self._errors
 
-    def conclude(self, has_failures: bool) -> None:
-        """Print what concerns all tasks. A wrong output must not pass for success."""
-        self._avoidances.report()
-        call, record = self._call, self._spoiled
-        problems = list(self.gaps.messages())
+    def flaws(self) -> list[str]:
+        """Return what is wrong with the output that has been printed."""
+        record, problems = self._spoiled, [*self.earlier_flaws, *self.gaps.messages()]
         if record is not None:
             problems.append(
                 f"the output is wrong: it includes a part from a run of {title(record)}"
                 " that did not count. For the right one, see: leoronic_get_output "
                 + (record.label.name or record.shown)
             )
+        return problems
+
+    def conclude(self, has_failures: bool) -> None:
+        """Print what concerns all tasks. A wrong output must not pass for success."""
+        self._avoidances.report()
+        call, problems = self._call, self.flaws()
         last = problems.pop() if problems and not has_failures else ""
         for problem in problems:
             call.err(problem)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from commands import reasons, waiting
+from commands import lookup, reasons, waiting
 from commands.adding.enqueue import add_to_queue
 from commands.call import Call
 from commands.errors import Refused
@@ -29,11 +29,27 @@ async def run_everywhere(call: Call, task: NewTask) -> int:
         for place, name in places.items()
     ]
     records = await add_to_queue(call, copies, wait_for_files=False, is_tied=True)
+    return await _collect(call, records, problems)
+
+
+async def resume(
+    call: Call, current: list[Record], later: list[str], problems: list[str]
+) -> int:
+    """Continue after an update."""
+    return await _collect(call, current + await lookup.load(call, later), problems)
+
+
+async def _collect(call: Call, records: list[Record], problems: list[str]) -> int:
     keys = [record.key for record in records]
-    gaps = Gaps()
+    gaps, later = Gaps(), list(keys)
+    call.bookmark.ends_as(
+        "everywhere",
+        lambda: {"later": later, "problems": [*gaps.messages(), *problems]},
+    )
     try:
         with Reading(call, records, BOTH) as reading:
             for record in records:
+                del later[0]
                 unsuccessful = await waiting.attend(call, [record], ())
                 problems += map(reasons.ending, unsuccessful)
                 ended = call.core.queue.records.get(record.key, record)

@@ -67,10 +67,16 @@ async def run(call: Call) -> int:
         return 0
     if "--everywhere" in options:
         return await run_everywhere(call, built.tasks[0])
-    complaints = hints.Complaints()
-    (record,) = await add_to_queue(
-        call, built.tasks, wait_for_files=False, is_tied=True
-    )
+    records = await add_to_queue(call, built.tasks, wait_for_files=False, is_tied=True)
+    return await finish_run(call, records, built)
+
+
+async def finish_run(
+    call: Call, records: list[Record], built: Built | None = None
+) -> int:
+    """Wait for the task of a run. After an update, `built` is no longer known."""
+    (record,), complaints = records, hints.Complaints()
+    call.bookmark.ends_as("run", dict)
     try:
         problems = await waiting.attend(call, [record], BOTH, on_stderr=complaints.read)
     except (Cancelled, Refused):  # The caller has left, or the task can never start.
@@ -79,7 +85,8 @@ async def run(call: Call) -> int:
     call.forget([record.key])
     if problems:
         _end_run(call, problems[0])
-    await _hint(call, built, record.key, problems, complaints)
+    if built is not None:
+        await _hint(call, built, record.key, problems, complaints)
     return (reasons.detail(problems[0]).get("exit") or 1) if problems else 0
 
 
@@ -194,15 +201,11 @@ async def _run_job(
     built.tasks.clear()
     waits = "--no-wait" not in options
     added: list[Record] = []
-    complaints = hints.Complaints()
     if built.rest is not None:
         added = await growing.add_while_reading(call, new, built.rest)
         count = len(added)
     if waits and count:
-        call.on_interrupt(
-            f"the tasks of {name} continue. Repeat the command to attach to them, or "
-            f"stop them with: leoronic_del_task {name}"
-        )
+        _say_on_interrupt(call, name)
     if built.rest is None and (new or not count):
         added = await add_to_queue(call, new, not waits)
     if not waits:
@@ -214,10 +217,39 @@ async def _run_job(
     keys = [record.key for record in (*added, *continuation.reused.values())]
     keys += [record.key for record in continuation.replaced.values()]
     del added
+    return await _finish_map(call, records, name, count, keys, built)
+
+
+async def resume_map(call: Call, records: list[Record], name: str, count: int) -> int:
+    """Continue a map after an update."""
+    _say_on_interrupt(call, name)
+    keys = list(call.core.queue.labels.get(records[0].label, ()))
+    return await _finish_map(call, records, name, count, keys, None)
+
+
+def _say_on_interrupt(call: Call, name: str) -> None:
+    call.on_interrupt(
+        f"the tasks of {name} continue. Repeat the command to attach to them, or "
+        f"stop them with: leoronic_del_task {name}"
+    )
+
+
+async def _finish_map(
+    call: Call,
+    records: list[Record],
+    name: str,
+    count: int,
+    keys: list[str],
+    built: Built | None,
+) -> int:
+    """Wait for the tasks of a map. `keys` are those that the shell then knows about."""
+    complaints = hints.Complaints()
+    call.bookmark.ends_as("map", lambda: {"name": name, "count": count})
     problems = await waiting.attend(call, records, BOTH, on_stderr=complaints.read)
     call.forget(keys)
     code = await causes.report_failures(call, problems)
-    await _hint(call, built, "".join(keys[:1]), problems, complaints)
+    if built is not None:
+        await _hint(call, built, "".join(keys[:1]), problems, complaints)
     failed = sum(record.state is State.FAILED for record in problems)
     if failed:
         call.err(
