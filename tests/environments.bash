@@ -101,3 +101,10 @@ make_environment() { # PYTHON FOLDER REQUIREMENT...
 	fi
 	touch "$folder/complete"
 }
+
+# Run a script again in a mount namespace of its own, so that no disk that it mounts outlasts it.
+keep_mounts_private() { # SCRIPT ARGUMENT...
+	[[ ${TESTS_MOUNTS-} != "$(readlink /proc/self/ns/mnt)" ]] && unshare --mount true 2>/dev/null || return 0
+	# shellcheck disable=SC2016 # the inner bash expands them
+	exec unshare --mount bash -c 'TESTS_MOUNTS=$(readlink /proc/self/ns/mnt) exec bash "$@"' bash "$@"
+}
