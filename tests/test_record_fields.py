@@ -16,8 +16,8 @@ FIELDS = {
     "Record": "k o by at id label re home c n del gu up got fail val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by",
     "Submitter": "id os use one req far size exe ln var rep",
-    "Detail": "node at why exit cause end took out err left large cpu peak "
-    "lack sign blame",
+    "Detail": "node at why exit cause end took out err left large borrowed cpu "
+    "peak lack sign blame",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "Layer": "manifest only",
