@@ -19,6 +19,7 @@ from typing import Iterable
 
 from node.files.manifest import Entry, Kind, Reach, parents
 
+O_PATH: int = getattr(os, "O_PATH", 0o10000000)  # conda's Python 3.7 lacks the name
 DESCRIPTORS_SHARE = 0.5  # of the node's limit; the rest stays free for its other work
 
 
@@ -40,7 +41,7 @@ class StandIns:
         most = resource.getrlimit(resource.RLIMIT_NOFILE)[0] * DESCRIPTORS_SHARE
         with suppress(OSError):
             for entry in wanted:
-                self._held.append(os.open(f"{self._top}/{entry.path}", os.O_PATH))
+                self._held.append(os.open(f"{self._top}/{entry.path}", O_PATH))
                 if self._held[-1] > most:  # Linux returns the lowest free number.
                     os.close(self._held.pop())
                     break
