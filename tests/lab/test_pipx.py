@@ -16,7 +16,7 @@ def test_pipx_gives_the_command_and_a_node_that_finds_psutil(tmp_path):
     python = tmp_path / "pipx/venvs/leoronic/bin/python"
     env = first_session(tmp_path, tmp_path / "bin", python)
     assert (tmp_path / "man/man1/leoronic.1").exists()
-    script = "LEORONIC_BATTERY=off leoronic --background >&2; trap 'leoronic stop' EXIT"
+    script = "LEORONIC_YIELD=on leoronic --background >&2; trap 'leoronic stop' EXIT"
     script += "; p=$(sed -n 3p ~/.leoronic/*/control); for i in {1..200}; do "
     script += "grep -q psutil /proc/$p/maps && exit; sleep 0.1; done; false"
     run("bash", "-c", script, cwd=str(tmp_path / "work"), env=env)
