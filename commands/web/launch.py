@@ -74,14 +74,15 @@ async def _is_logged(call: Call) -> bool:
     if not call.caller.can_ask or os.isatty(1):
         return False
     pid = await call.caller.variable("BASHPID")
-    return await call.in_thread(_is_marked_lines_with_our_stdout, f"/proc/{pid}")
+    stdout = await call.caller.variable("leoronic__stdout")
+    return await call.in_thread(_is_marked_lines_with_our_stdout, pid, stdout)
 
 
-def _is_marked_lines_with_our_stdout(process: str) -> bool:
+def _is_marked_lines_with_our_stdout(pid: str | None, stdout: str | None) -> bool:
     try:
-        with open(f"{process}/cmdline", "rb") as file:
+        with open(f"/proc/{pid}/cmdline", "rb") as file:
             is_marked = file.read().endswith(b"\0--marked-lines\0")
-        return is_marked and os.path.samestat(os.stat(f"{process}/fd/1"), os.fstat(1))
+        return is_marked and stdout == os.readlink("/proc/self/fd/1")
     except OSError:
         return False
 
