@@ -54,7 +54,7 @@ from node.terminal import say, show
 from node.units import format_size
 from node.version import VERSION
 from roles.machine import Machine
-from roles.outputs import serve_readers
+from roles.output_readers import serve_readers
 from roles.starting import Start
 
 JOIN_S = 0.4  # how long a start listens for other comrades before it is ready

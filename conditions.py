@@ -6,7 +6,7 @@ wrote into such texts once, when the task is added, and records store them:
     "queue:is_first; worker:tag  gpu"  --parse-->  ["queue:is_first", "worker:tag gpu"]
 
 VERBS lists each verb with its argument and its line of help. `holds` decides the
-`worker:` conditions, and cluster/backlog.py the `queue:` ones.
+`worker:` conditions, and backlog.py the `queue:` ones.
 
 `split` refuses from a peer what `parse` refuses from a user (D9), except that it does
 not compile regular expressions: versions of Python disagree about which are valid.

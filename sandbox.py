@@ -53,7 +53,7 @@ DELETED = "deleted"  # the executor's reason for stopping a run whose files are 
 
 
 class Executor(Protocol):
-    """The part of the core that the sandbox reports to (cluster/worker.py)."""
+    """The part of the core that the sandbox reports to (worker.py)."""
 
     killed: dict[str, str]  # runs that are requeued instead of failing, and why
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import NamedTuple, Sequence
 
+from cluster.base import Node
 from cluster.frames import Fields, News, clipped, parse_ghost_offer
-from cluster.membership import Membership, in_order
-from cluster.node import Node
-from cluster.scheduling import Scheduler
-from cluster.worker import CLAIRVOYANT
+from cluster.replication.membership import Membership, in_order
+from cluster.scheduling.scheduler import Scheduler
+from cluster.working.worker import CLAIRVOYANT
 
 
 class Ghost(NamedTuple):

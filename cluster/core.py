@@ -1,20 +1,20 @@
 """The core of a comrade: its parts, and the order in which they act.
 
-Pure (D6); node.py explains how a role drives it.
+Pure (D6); base.py explains how a role drives it.
 
     queue       all tasks, and how copies of them merge        taskqueue.py
     members     who is present, who leads, who is gone         membership.py
     replicas    what each peer lacks                           replication.py
     disk        what the disk lacks                            persistence.py
-    scheduler   which task goes where                          scheduling.py
+    scheduler   which task goes where                          scheduler.py
     dead ends   which tasks wait in vain                       deadends.py
     executor    what this process offers, and what it runs     worker.py
     stock       the contents in this node's store              stock.py
     inventory   which node has which large content             inventory.py
     placement   where large contents are copied                placement.py
-    safety      when a request is acknowledged                 safety.py
-    deliveries  which results are brought home                 delivery.py
-    readers     which outputs commands have yet to print       readers.py
+    safety      when a request is acknowledged                 acknowledging.py
+    deliveries  which results are brought home                 due_results.py
+    readers     which outputs commands have yet to print       awaited_outputs.py
     ghosts      those that work through this comrade           clairvoyance.py
 
 Every change of a record passes through `_on_change`, which tells the parts. `_turn`
@@ -27,23 +27,23 @@ from __future__ import annotations
 from itertools import islice
 from typing import Callable, Iterable, Mapping
 
-from cluster.adding import Adder
-from cluster.backlog import Matcher
-from cluster.chains import Result, parents_of
+from cluster.awaited_outputs import Readers
+from cluster.base import PAUSE_S, Node
 from cluster.clairvoyance import Clairvoyance
-from cluster.deadends import DeadEnds
-from cluster.delivery import Deliveries, Delivery
+from cluster.contents.demand import is_large
+from cluster.contents.due_results import Deliveries, Delivery
+from cluster.contents.inheritance import Result, parents_of
 from cluster.effects import Acked, OnAcked, Want
 from cluster.frames import Fields, Order, first_facts, parse_order
-from cluster.inputs import is_large
-from cluster.membership import Membership
-from cluster.node import PAUSE_S, Node
-from cluster.pausing import Releases
-from cluster.placement import Placement
-from cluster.readers import Readers
-from cluster.safety import Adding, Safety
-from cluster.scheduling import Scheduler
-from cluster.worker import Identity
+from cluster.replication.acknowledging import Adding, Safety
+from cluster.replication.adding import Adder
+from cluster.replication.membership import Membership
+from cluster.scheduling.backlog import Matcher
+from cluster.scheduling.deadends import DeadEnds
+from cluster.scheduling.placement import Placement
+from cluster.scheduling.scheduler import Scheduler
+from cluster.working.pausing import Releases
+from cluster.working.worker import Identity
 from records.keys import NUMBER_MAX, run_order
 from records.record import FINAL, SMALL_BYTES, UNFINISHED, File, NewTask, Record, State
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Iterable, Mapping, NamedTuple, Sequence
 
-from cluster.inventory import Holding, Presence
+from cluster.contents.inventory import Holding, Presence
 from records.checks import (
     DIGEST,
     NUMBER,

@@ -1,6 +1,6 @@
 """The core of a ghost: a worker without a queue, which works through one comrade.
 
-Pure (D6); node.py explains how a role drives it. A ghost keeps only the records of the
+Pure (D6); base.py explains how a role drives it. A ghost keeps only the records of the
 tasks that it runs or ran. It uses a comrade's parts: Executor for its runs, and
 Replication with its *clairvoyant* as the only peer.
 
@@ -17,7 +17,8 @@ from __future__ import annotations
 
 from typing import Iterable, Mapping, Sequence
 
-from cluster.choice import Choice
+from cluster.attachment import Choice
+from cluster.base import Node
 from cluster.effects import Dial, Log, Push, Rows
 from cluster.frames import (
     Fields,
@@ -27,10 +28,9 @@ from cluster.frames import (
     parse_number,
     parse_order,
 )
-from cluster.membership import HEARTBEAT_S
-from cluster.node import Node
 from cluster.owner import NEVER
-from cluster.worker import HANDED_BACK, Identity
+from cluster.replication.membership import HEARTBEAT_S
+from cluster.working.worker import HANDED_BACK, Identity
 from records.record import SMALL_BYTES, UNFINISHED, Phase, Record, Run, State
 
 __all__ = ["Choice", "GhostCore"]

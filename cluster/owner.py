@@ -11,7 +11,7 @@ NEVER = float("inf")  # as a time
 
 
 class Owner(Protocol):
-    """A clock, and a sink for effects. cluster/node.py implements it."""
+    """A clock, and a sink for effects. base.py implements it."""
 
     now: float
 

@@ -8,19 +8,19 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Iterator
 
 import conditions
-from cluster.capacity import Worker
-from cluster.eligibility import FIT, HISTORY, Pairing
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.eligibility import FIT, HISTORY, Pairing
 from commands.call import Call
 from commands.errors import parse_argument
 from commands.wording import counted
 from records.keys import NUMBER_MAX
+from records.lease import BORROWED, usable_s
 from records.record import Record, State
-from roles.lease import BORROWED, usable_s
 
 if TYPE_CHECKING:
-    from cluster.backlog import Backlog
     from cluster.core import Core
-    from cluster.scheduling import Scheduler
+    from cluster.scheduling.backlog import Backlog
+    from cluster.scheduling.scheduler import Scheduler
 
 SCAN_MAX = 2000  # tasks that are examined one by one, in a line or outside all lines
 NAMING = ("worker:tag", "worker:is", conditions.ON)  # They choose among nodes.

@@ -15,7 +15,7 @@ from records.record import Record, State
 
 if TYPE_CHECKING:
     from cluster.core import Core
-    from cluster.verdicts import Finding, Findings
+    from cluster.scheduling.verdicts import Finding, Findings
 
 CAUSES_SHOWN = 10  # then the rest are only counted
 MACHINES_SHOWN = 4

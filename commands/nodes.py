@@ -11,7 +11,7 @@ import os
 from itertools import chain
 from typing import TYPE_CHECKING, Mapping, cast
 
-from cluster.membership import GONE_SILENT_S, in_order
+from cluster.replication.membership import GONE_SILENT_S, in_order
 from commands.call import ANY_NUMBER, Call
 from commands.errors import (
     NO_COMRADE,
@@ -28,7 +28,7 @@ from node.running import resources
 from node.terminal import printable
 from node.units import format_size
 from records.compat import TypedDict
-from roles.lease import is_borrowed
+from records.lease import is_borrowed
 
 if TYPE_CHECKING:
     from cluster.core import Core

@@ -15,7 +15,7 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import TYPE_CHECKING, Callable, Sequence, Tuple
 
-from cluster.verdicts import QUICK_S
+from cluster.scheduling.verdicts import QUICK_S
 from commands import gaps
 from commands.bookmark import Place
 from commands.call import Call

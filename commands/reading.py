@@ -12,7 +12,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Iterable, NamedTuple, Sequence
 
-from cluster.readers import Reader
+from cluster.awaited_outputs import Reader
 from commands.call import Call
 from commands.output import Streams, newest
 from node.disk import free_bytes

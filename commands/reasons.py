@@ -12,7 +12,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Iterator, NamedTuple
 
 import conditions
-from cluster.eligibility import (
+from cluster.scheduling.eligibility import (
     CONDITIONS,
     FAVOUR,
     FIT,
@@ -35,8 +35,8 @@ from records.keys import run_order
 from records.record import UNFINISHED, Detail, Phase, Record, State
 
 if TYPE_CHECKING:
-    from cluster.capacity import Worker
     from cluster.core import Core
+    from cluster.scheduling.capacity import Worker
 
 UNSUCCESSFUL = (State.FAILED, State.DELETED)
 OUT_OF_MEMORY = "out of memory"  # the cause that the sandbox records

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Mapping
 from records.compat import Protocol
 
 if TYPE_CHECKING:
-    from cluster.node import Node
+    from cluster.base import Node
     from node.files.transfer import Transfers
     from node.keyring import Keyring
     from node.log import LogFile
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from node.settings import Settings
     from node.store import Store
     from node.streams import Streams
-    from roles.files import TaskFiles
+    from roles.deliveries import TaskFiles
 
 
 class Role(Protocol):

@@ -14,7 +14,7 @@ from commands.call import Call
 from commands.nodes import node_rows
 from node import wire
 from node.futures import Future, spawn
-from roles.lease import is_borrowed
+from records.lease import is_borrowed
 
 T = TypeVar("T")
 

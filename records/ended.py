@@ -26,6 +26,6 @@ class Ended(NamedTuple):
     large: Sequence[File] | None = None  # the contents that this manifest refers to
     cpu: float | None = None  # seconds of processor time
     peak: int | None = None  # bytes of memory
-    # For cluster/verdicts.py, which decides what they mean.
+    # For verdicts.py, which decides what they mean.
     lack: str = ""  # what the submitter has, the run called for, and this machine lacks
     difference: str = ""  # of this machine's software, which may explain a failure

@@ -183,7 +183,7 @@ class Detail(TypedDict, total=False):
     borrowed: bool  # its worker is a pilot; the gateway sets this, not the pilot
     cpu: float  # seconds of processor time
     peak: int  # bytes of memory
-    # The evidence of void runs and suspect failures; see cluster/verdicts.py.
+    # The evidence of void runs and suspect failures; see verdicts.py.
     lack: str  # what it lacked
     sign: str  # what its machine has that may have made it fail
     blame: str  # what the job is to avoid: a node's lasting id, or a system
@@ -237,7 +237,7 @@ class Checking(IntEnum):
 
 
 class Standing(NamedTuple):
-    """What the runs of its job mean for a waiting task; see cluster/verdicts.py."""
+    """What the runs of its job mean for a waiting task; see verdicts.py."""
 
     avoided: frozenset[str] = frozenset()  # blames
     doubted: frozenset[str] = frozenset()  # blames that wait for a check

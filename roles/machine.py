@@ -17,8 +17,8 @@ from typing import Generic, TypeVar
 import net
 import sandbox
 from cluster import effects
-from cluster.node import Node
-from cluster.worker import Identity
+from cluster.base import Node
+from cluster.working.worker import Identity
 from commands.control import Control
 from commands.web.launch import resume_metrics
 from node import beacons, settings, wire
@@ -34,10 +34,10 @@ from node.streams import Streams
 from node.terminal import say
 from node.version import VERSION
 from records.ended import Ended
-from roles.files import TaskFiles
-from roles.outputs import serve_pieces
-from roles.requests import Requests
-from roles.sharing import Sharing
+from roles.deliveries import TaskFiles
+from roles.machine_sharing import Sharing
+from roles.node_requests import Requests
+from roles.output_readers import serve_pieces
 
 CoreT = TypeVar("CoreT", bound=Node)
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

@@ -23,7 +23,7 @@ import tempfile
 from typing import Sequence
 
 from cluster import effects
-from cluster.worker import STOP_GRACE_S
+from cluster.working.worker import STOP_GRACE_S
 from ghost import Ghost
 from node import program, settings
 from node.errors import words
@@ -33,8 +33,7 @@ from node.loop import clock
 from node.terminal import say
 from node.units import format_duration
 from records.ended import LEASE_ENDED, Ended
-from records.record import SMALL_BYTES
-from roles.lease import (
+from records.lease import (
     BORROWED,
     JOB_TAG,
     SLURM_PREFERENCES,
@@ -42,6 +41,7 @@ from roles.lease import (
     session_of,
     usable_s,
 )
+from records.record import SMALL_BYTES
 from roles.machine import STOP_SIGNALS
 from roles.shared_inputs import CACHE_BYTES_MAX, SHARED_BYTES_MIN, SharedInputs
 

@@ -16,7 +16,7 @@ from typing import List, NamedTuple, Optional
 
 from cluster.core import Core
 from cluster.effects import Acked, Check, Kill, LookUp, Persist, Start, Stopped
-from cluster.worker import Identity
+from cluster.working.worker import Identity
 from commands.control import Control
 from commands.verbs import of_comrade
 from node.files.contents import ContentStore

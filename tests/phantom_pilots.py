@@ -10,7 +10,7 @@ from cluster import effects
 from node import wire
 from node.futures import NEVER, spawn
 from node.streams import CUT, UNREACHABLE, Streams
-from roles.lease import BORROWED, JOB_TAG
+from records.lease import BORROWED, JOB_TAG
 
 LOGIN = MACHINES["login"]
 

@@ -16,9 +16,10 @@ from typing import Any, Callable, List, Optional
 from helpers import COOKIE
 
 import net
-from cluster import effects, worker
+from cluster import effects
 from cluster.effects import Dial
 from cluster.ghostcore import Choice, GhostCore
+from cluster.working import worker
 from node.loop import Loop, clock
 from records.ended import Ended
 

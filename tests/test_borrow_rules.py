@@ -5,16 +5,16 @@ import json
 import pytest
 from test_scheduling import Bench, W
 
-from cluster.worker import Executor, Identity
+from cluster.working.worker import Executor, Identity
 from commands.borrow.guard import NOT_ALLOWED, Guard, Verdict
 from commands.borrow.options import parse
 from commands.borrow.policy import Demand, Pilots, Plan, Sightings
 from commands.errors import UsageError
 from node.files.manifest import Entry, Kind, ManifestWriter
 from records.encoding import decode, text_of
+from records.lease import parse_time_left
 from records.record import File, Needs, NewTask, Phase
 from records.submitter import CATALOG_NAME, VARIABLES_NAME
-from roles.lease import parse_time_left
 from taskqueue import Queue
 
 PILOT, COMRADE = "a" * 16, "b" * 16

@@ -6,7 +6,7 @@ from test_membership import A, process
 from test_scheduling import Bench
 from test_taskqueue import V, W, add, make
 
-from cluster.delivery import AT_ONCE, Delivery
+from cluster.contents.due_results import AT_ONCE, Delivery
 from cluster.effects import Bring
 from records.checks import canonical
 from records.keys import format_1_mark

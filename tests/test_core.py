@@ -12,10 +12,10 @@ from test_membership import GHOST, OFFER, A, B, D, facts, process
 from test_scheduling import calls_of, matches
 
 import net
-from cluster import worker
+from cluster.contents.due_results import Delivery
 from cluster.core import Core
-from cluster.delivery import Delivery
 from cluster.effects import Acked, Bring, Check, Persist, Send, Start
+from cluster.working import worker
 from node import wire
 from records.checks import canonical
 from records.encoding import encode_needs

@@ -14,7 +14,7 @@ from helpers import Told, free_port
 from test_net import SECRET, Loop
 
 import net
-from cluster.worker import Identity
+from cluster.working.worker import Identity
 from node import beacons, discovery, peers, wire
 from node.beacons import ALSO_HERE, HERE, WHO, Beacons, bound
 from node.discovery import Links

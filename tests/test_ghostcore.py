@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.choice import FIND_S, ROUND_S, Choice
+from cluster.attachment import FIND_S, ROUND_S, Choice
 
 FOUND = ["10.0.0.10", "10.0.0.9", "10.0.0.2"]
 LOWEST, SECOND, _ = ALL = ["10.0.0.2", "10.0.0.9", "10.0.0.10"]

@@ -29,7 +29,12 @@ SHORT_LIVED = re.compile(  # modules that no lasting node loads
 )
 # What only a comrade has: 0.6 MiB that others don't load.
 NOT_LOADED = {
-    "ghost": {"cluster.core", "cluster.scheduling", "commands.adding", "comrade"},
+    "ghost": {
+        "cluster.core",
+        "cluster.scheduling.scheduler",
+        "commands.adding",
+        "comrade",
+    },
     "node.relay": {"cluster.core", "cluster.ghostcore", "taskqueue", "comrade"},
 }
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)

@@ -2,9 +2,9 @@
 
 import pytest
 
-from cluster import membership
 from cluster.frames import MEMBERS_MAX, TERM_MAX, first_facts
-from cluster.membership import PROMISE_S, Membership
+from cluster.replication import membership
+from cluster.replication.membership import PROMISE_S, Membership
 
 A, B, C, D = (letter * 16 for letter in "abcd")
 GHOST, F = "e" * 16, "f" * 16

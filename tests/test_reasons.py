@@ -4,7 +4,7 @@ import pytest
 from desk import GIB, Desk, task
 from test_membership import B, facts, process
 
-from cluster.scheduling import STREAK
+from cluster.scheduling.scheduler import STREAK
 from commands.nodes import node_rows
 from commands.reasons import reason
 from records.record import File, Needs, NewTask, Phase

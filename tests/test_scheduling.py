@@ -9,11 +9,11 @@ from functools import partial
 import pytest
 from test_membership import facts
 
-from cluster import backlog, scheduling
-from cluster.eligibility import HISTORY, Pairing
+from cluster.contents.inventory import Inventory
 from cluster.frames import Ballot
-from cluster.inventory import Inventory
-from cluster.scheduling import DOUBT_S, PATIENCE_S, Scheduler
+from cluster.scheduling import backlog, scheduler
+from cluster.scheduling.eligibility import HISTORY, Pairing
+from cluster.scheduling.scheduler import DOUBT_S, PATIENCE_S, Scheduler
 from records.checks import canonical
 from records.encoding import text_of
 from records.record import UNFINISHED, File, Needs, NewTask, Phase, State
@@ -414,7 +414,7 @@ def test_where_all_fails_little_is_tried():
     bench.now += DOUBT_S
     run_all(bench, bad, 0)
     assert run_all(bench, bad, 0, 60) > 90
-    for _ in range(2 * scheduling.STREAK):  # Deleted ones say nothing against it.
+    for _ in range(2 * scheduler.STREAK):  # Deleted ones say nothing against it.
         task = bench.take(bad)
         bench.queue.change(task.key, "deleted", True)
         bench.end(task, 143)

@@ -80,7 +80,7 @@ SENSE = """
 import sys
 from types import SimpleNamespace
 sys.path.append(%r)
-from roles.sharing import Sharing
+from roles.machine_sharing import Sharing
 sharing = Sharing.__new__(Sharing)
 sharing._config = SimpleNamespace(yields=False, max_temp=80)
 sharing._sensed = ["LEORONIC_MAX_TEMP"]

@@ -18,7 +18,7 @@ from records.record import NewTask, Record
 if TYPE_CHECKING:
     from cluster.core import Core
     from cluster.effects import Acked
-    from cluster.safety import Adding
+    from cluster.replication.acknowledging import Adding
 
 CHECKED_MAX = 10  # of the tasks just added, how many are checked for being impossible
 PROGRESS_S = 0.5

@@ -23,8 +23,8 @@ from cluster.frames import (
 from net import Fields
 from node.files.manifest import NOT_INLINE
 from records.encoding import decode, text_of
+from records.lease import BORROWED, JOB_TAG, session_of
 from records.submitter import VARIABLES_NAME
-from roles.lease import BORROWED, JOB_TAG, session_of
 
 RECORDS_MAX = 5000  # remembered for each pilot; a ghost keeps fewer
 # How the answer to `chain` names a manifest, and how a manifest names a large file.

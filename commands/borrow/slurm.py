@@ -18,7 +18,7 @@ from commands.borrow.options import Options
 from commands.borrow.site import Site
 from commands.errors import Refused
 from node import OPTIONS as PYTHON_OPTIONS
-from roles.lease import SLURM_PREFERENCES
+from records.lease import SLURM_PREFERENCES
 
 PENDING = "PENDING"
 ENDED = {  # A site's wrapper may list these too.

@@ -1,7 +1,7 @@
 """Asking the machines about a call's programs, before its tasks are added.
 
 The answers decide whether a program that the caller lacks is anywhere, and what the
-user is told. Placing the tasks does not depend on them: that is cluster/eligibility.py.
+user is told. Placing the tasks does not depend on them: that is eligibility.py.
 Where all nodes are known to have everything, nobody is asked.
 """
 
@@ -16,13 +16,13 @@ from commands.errors import NoSuchProgram
 from commands.short import hints
 from commands.short.survey import Survey
 from commands.wording import lacking, listed, quoted
+from records.lease import BORROWED, JOB_TAG
 from records.record import Needs
 from records.submitter import MINE, Submitter, shown_requirement
-from roles.lease import BORROWED, JOB_TAG
 
 if TYPE_CHECKING:
-    from cluster.capacity import Worker
     from cluster.core import Core
+    from cluster.scheduling.capacity import Worker
 
 Answers = Mapping[str, Mapping[str, object]]  # by node id, then by requirement
 # A program may be installed while a task waits for one of these conditions.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Iterable, Sequence
 
-from cluster.verdicts import NOT_FOUND
+from cluster.scheduling.verdicts import NOT_FOUND
 from commands import causes, reasons, waiting
 from commands.adding.enqueue import add_and_print_ids, add_to_queue
 from commands.call import Call

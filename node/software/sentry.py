@@ -6,7 +6,7 @@ A missing program is noticed in one of three ways:
 2. The run opens a file of its workspace that cannot be executed here.
 3. The run bypasses the stubs, and its stderr says that the program was not found.
 
-Here a lack is only noticed. cluster/verdicts.py decides what becomes of the run.
+Here a lack is only noticed. verdicts.py decides what becomes of the run.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A small output begins in the queue's database. A comrade later moves it to the archive,
 and a ghost, whose clairvoyant has a copy, drops it. A large one is a content. An output
-is *unread* while a command at this comrade has yet to print it (cluster/readers.py).
+is *unread* while a command at this comrade has yet to print it (awaited_outputs.py).
 
 As the free space shrinks, this happens in turn:
 

@@ -27,11 +27,12 @@ from test_streams import Net
 
 import conditions
 import net
-from cluster import core, replication
+from cluster import core
 from cluster.effects import Log
 from cluster.frames import Order
 from cluster.ghostcore import Choice, GhostCore
-from cluster.worker import Identity
+from cluster.replication import replication
+from cluster.working.worker import Identity
 from commands import nodes, reasons
 from commands.adding import fields as task_fields
 from commands.adding import lists

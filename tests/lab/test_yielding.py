@@ -8,9 +8,9 @@ from figures import within
 from helpers import until
 from nodes import Member
 
-from cluster.pausing import IN_USE, QUIET_S
+from cluster.working.pausing import IN_USE, QUIET_S
 from node.running.processes import read_process
-from roles.sharing import BUSY_S, IDLE_S
+from roles.machine_sharing import BUSY_S, IDLE_S
 
 pytest.importorskip("psutil")
 BURN = "while :; do :; done"

@@ -8,7 +8,7 @@ product sends those first.
 
 from collections import Counter
 
-from cluster.delivery import Delivery
+from cluster.contents.due_results import Delivery
 from records.record import SMALL_BYTES
 
 STEP_S = 0.02

@@ -22,9 +22,10 @@ from judge import FINISHED, Broken
 from machines import NEW, OLD
 from world import World
 
-from cluster import pausing, replication
-from cluster.pausing import Reading
-from cluster.scheduling import DOUBT_S
+from cluster.replication import replication
+from cluster.scheduling.scheduler import DOUBT_S
+from cluster.working import pausing
+from cluster.working.pausing import Reading
 from commands.reasons import reason
 from records.record import LIVING, UNFINISHED, File, Phase, State
 from records.submitter import Submitter

@@ -28,10 +28,10 @@ raises Broken at once, with the number of a rule:
 
 import json
 
-from cluster import pausing
-from cluster.membership import GONE_EOF_S, GONE_SILENT_S
-from cluster.replication import WINDOW
-from cluster.worker import DUPLICATE
+from cluster.replication.membership import GONE_EOF_S, GONE_SILENT_S
+from cluster.replication.replication import WINDOW
+from cluster.working import pausing
+from cluster.working.worker import DUPLICATE
 from net import DEAD_S
 from records.keys import run_order, split_key
 from records.record import FINAL, LIVING, Phase, State

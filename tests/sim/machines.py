@@ -12,11 +12,11 @@ from pathlib import Path
 
 from contents import RATE, Store
 
-from cluster import worker
-from cluster.choice import Choice
+from cluster.attachment import Choice
 from cluster.core import Core
 from cluster.effects import Persist, Send
 from cluster.ghostcore import GhostCore
+from cluster.working import worker
 from ghost import FORMER_MAX
 from net import DEAD_S
 from node.relay import FRESH_S
@@ -426,7 +426,7 @@ class Worker(Process, Store):
         world.after(0.03 + took, self._end_unless_frozen, self._frozen_for(), end)
 
     def _freeze(self, is_frozen):
-        """Let the tasks stand still or continue, as roles/sharing.py does."""
+        """Let the tasks stand still or continue, as roles/machine_sharing.py does."""
         if is_frozen and self.frozen_at is None:
             self.frozen_at = self.world.t
         elif not is_frozen and self.frozen_at is not None:

@@ -6,29 +6,24 @@ arguments. Where there is none, one of the first seeds must fail, or a test of a
 
 import machines
 import test_membership as ballots
-import test_scheduling as scheduler
+import test_scheduling as grants
 from faults import simulate
 
-from cluster import (
-    ghostcore,
-    membership,
-    persistence,
-    replication,
-    scheduling,
-    verdicts,
-    worker,
-)
-from cluster.choice import Choice
+from cluster import ghostcore
+from cluster.attachment import Choice
 from cluster.clairvoyance import Clairvoyance
 from cluster.core import Core
-from cluster.deadends import DeadEnds
 from cluster.ghostcore import GhostCore
-from cluster.membership import Membership
-from cluster.persistence import Persistence
-from cluster.replication import Replication
-from cluster.scheduling import Scheduler
-from cluster.verdicts import Verdicts
-from cluster.worker import Executor
+from cluster.replication import membership, persistence, replication
+from cluster.replication.membership import Membership
+from cluster.replication.persistence import Persistence
+from cluster.replication.replication import Replication
+from cluster.scheduling import scheduler, verdicts
+from cluster.scheduling.deadends import DeadEnds
+from cluster.scheduling.scheduler import Scheduler
+from cluster.scheduling.verdicts import Verdicts
+from cluster.working import worker
+from cluster.working.worker import Executor
 from records.purged import Purged
 from records.record import Phase, Standing
 from taskqueue import Queue
@@ -176,7 +171,7 @@ rule("a file isn't waited for for ever", worker, "FILE_S", 1e9)
 rule("what was refused waits", Scheduler, "_refuse", nothing)
 rule("a retry goes elsewhere", Scheduler, "_failed_on", always(set()))
 rule("where all fails little is tried", Scheduler, "is_failing", no)
-rule("who kills its nodes is given up", scheduling, "LOSSES_MAX", 99)
+rule("who kills its nodes is given up", scheduler, "LOSSES_MAX", 99)
 rule("a ghost's index counts all comrades", Choice, "is_meant", yes)
 rule("a job avoids what its runs have blamed", Verdicts, "standing", always(Standing()))
 rule("a failure on another system is checked", verdicts, "QUICK_S", -1.0)
@@ -197,10 +192,8 @@ catches("3 a leader is above all terms used")(
 catches("9 who promises nothing is cut off")(
     ballots.test_who_promises_nothing_is_cut_off
 )
-catches("a retry goes elsewhere")(scheduler.test_a_retry_goes_elsewhere_if_it_can)
-catches("where all fails little is tried")(
-    scheduler.test_where_all_fails_little_is_tried
-)
+catches("a retry goes elsewhere")(grants.test_a_retry_goes_elsewhere_if_it_can)
+catches("where all fails little is tried")(grants.test_where_all_fails_little_is_tried)
 
 
 def seeds():

@@ -12,7 +12,7 @@ from machines import DISK, MEMORY
 from rules import RULES, SEEN_BY, catches, seeds
 from world import World
 
-from cluster import replication
+from cluster.replication import replication
 from records.record import File, Phase, State
 
 pytestmark = pytest.mark.timeout(300)  # Some take 20 s of processor time.

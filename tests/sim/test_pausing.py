@@ -3,8 +3,8 @@
 import pytest
 from test_histories import added, begun, cluster
 
-from cluster import pausing
-from cluster.pausing import Reading
+from cluster.working import pausing
+from cluster.working.pausing import Reading
 from records.record import Phase
 
 LONG = "100000 0"

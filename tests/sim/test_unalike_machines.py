@@ -4,8 +4,8 @@ import pytest
 from machines import NEW, OLD
 from world import World
 
-from cluster import deadends
-from cluster.verdicts import DOUBTS_MAX
+from cluster.scheduling import deadends
+from cluster.scheduling.verdicts import DOUBTS_MAX
 from commands import reasons
 from records.record import Phase, State
 from records.submitter import Submitter

@@ -25,12 +25,21 @@ from __future__ import annotations
 from itertools import chain, islice
 from typing import Callable, Iterator, Mapping
 
-from cluster.backlog import SCAN, Backlog, Matcher, Rank, rank
-from cluster.capacity import Refusal, Runs, Worker
-from cluster.eligibility import FAVOUR, FIT, HISTORY, INPUTS, OPEN, ROOM, SPEED, Pairing
+from cluster.contents.inventory import Inventory
 from cluster.frames import Ballot, Facts
-from cluster.inventory import Inventory
-from cluster.speeds import Speeds, job_of
+from cluster.scheduling.backlog import SCAN, Backlog, Matcher, Rank, rank
+from cluster.scheduling.capacity import Refusal, Runs, Worker
+from cluster.scheduling.eligibility import (
+    FAVOUR,
+    FIT,
+    HISTORY,
+    INPUTS,
+    OPEN,
+    ROOM,
+    SPEED,
+    Pairing,
+)
+from cluster.scheduling.speeds import Speeds, job_of
 from records.ended import CROWDED
 from records.record import LIVING, UNFINISHED, Phase, Record, Run, Shape, State
 from taskqueue import Queue

@@ -28,9 +28,9 @@ from typing import Callable, Iterable
 
 from cluster import frames
 from cluster.frames import Fields, Mark
-from cluster.outbox import COMPARE, Entries, Outbox
 from cluster.owner import Owner
-from cluster.persistence import Persistence
+from cluster.replication.outbox import COMPARE, Entries, Outbox
+from cluster.replication.persistence import Persistence
 from records.hashtree import FAN, leaf_of
 from records.record import Record
 from taskqueue import Queue

@@ -11,12 +11,12 @@ from __future__ import annotations
 from functools import partial
 from typing import Iterable, Sequence
 
+from cluster.contents.demand import Inputs, is_large
+from cluster.contents.inventory import Holding, Inventory, Presence
 from cluster.effects import Acked, OnAcked
-from cluster.inputs import Inputs, is_large
-from cluster.inventory import Holding, Inventory, Presence
-from cluster.membership import Membership
 from cluster.owner import NEVER, Owner
-from cluster.replication import PATIENCE_S, Replication
+from cluster.replication.membership import Membership
+from cluster.replication.replication import PATIENCE_S, Replication
 from records.record import UNFINISHED, Record
 from taskqueue import Queue
 

@@ -1,4 +1,4 @@
-"""Connects cluster/pausing.py with this machine: its clock, sensors and tasks.
+"""Connects pausing.py with this machine: its clock, sensors and tasks.
 
 A node without any of the settings measures nothing and loads no psutil.
 """
@@ -9,8 +9,8 @@ import sys
 import time
 from typing import TYPE_CHECKING, Callable
 
-from cluster.node import Node
-from cluster.pausing import Reading
+from cluster.base import Node
+from cluster.working.pausing import Reading
 from net import Fields
 from node.futures import spawn
 from node.loop import Loop

@@ -22,11 +22,11 @@ from __future__ import annotations
 from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
 
 import conditions
-from cluster.capacity import Worker
-from cluster.inputs import Inputs
-from cluster.inventory import Inventory
-from cluster.speeds import Speeds
-from cluster.verdicts import Verdicts
+from cluster.contents.demand import Inputs
+from cluster.contents.inventory import Inventory
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.speeds import Speeds
+from cluster.scheduling.verdicts import Verdicts
 from records.compat import Protocol
 from records.ended import LEASE_ENDED
 from records.record import Checking, File, Record

@@ -16,11 +16,11 @@ from __future__ import annotations
 
 from itertools import islice
 
-from cluster.backlog import SCAN
-from cluster.capacity import Worker
-from cluster.eligibility import FIT, HISTORY, ROOM, SPEED, Pairing
-from cluster.scheduling import Scheduler
-from cluster.transfers import Transfers, Urgency
+from cluster.scheduling.backlog import SCAN
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.copy_orders import Transfers, Urgency
+from cluster.scheduling.eligibility import FIT, HISTORY, ROOM, SPEED, Pairing
+from cluster.scheduling.scheduler import Scheduler
 from records.record import File, Record
 
 AHEAD = 2  # tasks for each core whose inputs are fetched before the core is free

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Callable, Iterator
 
 from cluster.owner import Owner
-from cluster.persistence import Persistence
+from cluster.replication.persistence import Persistence
 from records.checks import canonical
 from records.encoding import NEEDS_BYTES_MAX, LazyText, text_of, text_of_needs
 from records.keys import split_key

@@ -3,7 +3,7 @@
 Small inputs go to every comrade at once. Large ones would saturate the network,
 so the leader orders each copy, in this order of urgency:
 
-1. Feeding: to the worker that will run the task next (feeding.py).
+1. Feeding: to the worker that will run the task next (prefetch.py).
 2. Second copies (D10): to a comrade that could run the task, waiting tasks first. A
    task is granted where its inputs are, so this copy is usually the only one it needs.
 3. Spreading: to all other comrades, when nothing more urgent is under way. In time any
@@ -22,15 +22,15 @@ from enum import Enum
 from functools import partial
 from typing import Callable
 
-from cluster.capacity import Worker
-from cluster.chains import parents_of
-from cluster.feeding import BUSY_MAX, Round
+from cluster.contents.demand import is_large
+from cluster.contents.inheritance import parents_of
+from cluster.contents.inventory import Holding, Presence
 from cluster.frames import Order
-from cluster.inputs import is_large
-from cluster.inventory import Holding, Presence
 from cluster.owner import NEVER, Owner
-from cluster.scheduling import Scheduler
-from cluster.transfers import PAUSE_S, Transfers, Urgency
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.copy_orders import PAUSE_S, Transfers, Urgency
+from cluster.scheduling.prefetch import BUSY_MAX, Round
+from cluster.scheduling.scheduler import Scheduler
 from records.record import File, Phase, State
 
 ROUND_S = 0.01  # the least time between two rounds ...

@@ -24,7 +24,7 @@ from typing import Callable, Iterable, NamedTuple, Sequence
 from cluster.effects import Check, Kill, Start, Want
 from cluster.frames import Offer, clipped
 from cluster.owner import Owner
-from cluster.verdicts import verdict_on
+from cluster.scheduling.verdicts import verdict_on
 from records.ended import Ended
 from records.keys import run_order
 from records.record import File, Phase, Record, State

@@ -12,7 +12,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Callable
 
-from cluster.chains import Chains, Parents, parents_of
+from cluster.contents.inheritance import Chains, Parents, parents_of
 from cluster.effects import Bring
 from cluster.owner import Owner
 from records.encoding import WORDS_CHARS

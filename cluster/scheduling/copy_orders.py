@@ -20,11 +20,11 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Callable, NamedTuple, Tuple
 
-from cluster.capacity import Worker
+from cluster.contents.inventory import Holding, Presence
 from cluster.frames import Order
-from cluster.inventory import Holding, Presence
 from cluster.owner import Owner
-from cluster.scheduling import Scheduler
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.scheduler import Scheduler
 from records.record import File
 
 # A link takes another transfer while it carries fewer transfers and bytes than these.

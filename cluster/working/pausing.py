@@ -14,11 +14,11 @@ from __future__ import annotations
 from typing import Callable, Iterable, Mapping, NamedTuple
 
 import conditions
-from cluster.capacity import Worker
-from cluster.eligibility import CONDITIONS, FIT, Board, Pairing
 from cluster.frames import Facts, Fields
 from cluster.owner import NEVER, Owner
-from cluster.worker import KILL_GRACE_S, Executor
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.eligibility import CONDITIONS, FIT, Board, Pairing
+from cluster.working.worker import KILL_GRACE_S, Executor
 from records.checks import sequence, string
 from records.record import Record
 

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import Callable, Iterable, Sequence
 
-from cluster.membership import in_order
 from cluster.owner import NEVER
+from cluster.replication.membership import in_order
 
 FIND_S = 1.0  # answers on the LAN take 0.2 s
 SPREAD_S = 0.8  # the ghosts of a lost clairvoyant reach the next one within this time

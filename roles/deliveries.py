@@ -135,7 +135,7 @@ class TaskFiles:
         return Request(directory, overwrite, manifest, large, holders, origin)
 
     def _report(self, record: Record, run_key: str, outcome: Outcome) -> None:
-        from cluster.delivery import Delivery  # A ghost does not load it.
+        from cluster.contents.due_results import Delivery  # A ghost does not load it.
 
         status = Delivery[outcome.status.name]
         self._core.on_delivery(record.key, run_key, status, outcome.text)

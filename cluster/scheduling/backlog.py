@@ -21,11 +21,11 @@ from operator import attrgetter
 from typing import Callable, Iterable, Iterator, Tuple
 
 import conditions
-from cluster.capacity import Worker
-from cluster.chains import Chains, parents_of
-from cluster.inputs import Inputs
-from cluster.inventory import Holding, Inventory, Presence
-from cluster.verdicts import Verdicts
+from cluster.contents.demand import Inputs
+from cluster.contents.inheritance import Chains, parents_of
+from cluster.contents.inventory import Holding, Inventory, Presence
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.verdicts import Verdicts
 from records.keys import hash64
 from records.record import UNFINISHED, Record, Shape, State
 from records.submitter import demands_of

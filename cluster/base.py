@@ -15,16 +15,16 @@ from __future__ import annotations
 
 from typing import Mapping
 
+from cluster.contents.inventory import Inventory
+from cluster.contents.stock import Stock
 from cluster.effects import Effect, Log, Persist, Rows, Send, Stopped
 from cluster.frames import Fields
-from cluster.inventory import Inventory
-from cluster.lookups import Lookups
-from cluster.pausing import Pausing
-from cluster.persistence import Persistence
-from cluster.replication import Replication
-from cluster.reports import Reports
-from cluster.stock import Stock
-from cluster.worker import SUSPENDED, Executor, Identity
+from cluster.replication.holdings import Reports
+from cluster.replication.persistence import Persistence
+from cluster.replication.replication import Replication
+from cluster.working.lookups import Lookups
+from cluster.working.pausing import Pausing
+from cluster.working.worker import SUSPENDED, Executor, Identity
 from records.record import Record, State
 from taskqueue import Queue
 

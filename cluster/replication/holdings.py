@@ -10,10 +10,10 @@ from __future__ import annotations
 from itertools import islice
 from typing import Iterable, Mapping
 
+from cluster.contents.inventory import Holding, Inventory
 from cluster.frames import Fields, parse_holds, parse_number
-from cluster.inventory import Holding, Inventory
 from cluster.owner import Owner
-from cluster.replication import Replication
+from cluster.replication.replication import Replication
 
 FRAME_HOLDINGS = 300  # about 30 KB
 

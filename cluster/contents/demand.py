@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Callable, Iterable
 
-from cluster.chains import Chains, parents_of
+from cluster.contents.inheritance import Chains, parents_of
 from records.record import SMALL_BYTES, UNFINISHED, File, Record, State
 
 

@@ -10,13 +10,13 @@ from __future__ import annotations
 from itertools import islice
 
 import conditions
-from cluster.backlog import SCAN
-from cluster.capacity import Worker
-from cluster.eligibility import CONDITIONS, FIT, HARDWARE, SOFTWARE, Pairing
-from cluster.membership import Membership
 from cluster.owner import Owner
-from cluster.scheduling import Scheduler
-from cluster.verdicts import Findings
+from cluster.replication.membership import Membership
+from cluster.scheduling.backlog import SCAN
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.eligibility import CONDITIONS, FIT, HARDWARE, SOFTWARE, Pairing
+from cluster.scheduling.scheduler import Scheduler
+from cluster.scheduling.verdicts import Findings
 from records.encoding import GIVEN_UP_BYTES_MAX
 from records.ended import NO_MACHINE
 from records.record import Checking, Record, Shape, State

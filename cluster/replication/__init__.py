@@ -1,0 +1,1 @@
+"""Who is present, and how their copies of the queue are kept equal. Pure (D6)."""

@@ -1,0 +1,1 @@
+"""A worker's decisions: what it offers, what it runs, and when it pauses. Pure (D6)."""
