@@ -2,7 +2,7 @@
 
     bash leoronic -- comrade.py -+- core       what is decided (cluster/)
                                  +- machine    disk, tasks and files (roles/machine.py)
-    other comrades ------- TCP --+- links      (node/discovery.py)
+    other comrades ------- TCP --+- links      (discovery.py)
     ghosts -- relay process -----+- relay      (node/relay.py)
     this machine's shells -------+- control    (commands/)
 
@@ -36,21 +36,22 @@ from cluster.core import Core
 from commands import doctor, nodes, verbs
 from commands.control import Control
 from commands.wording import counted
-from node import beacons, discovery, setting_slips, settings
-from node.cookie import COOKIE_NAME, find_cookie, make_cookie
+from node.config import node_settings, setting_slips
+from node.config.cookie import COOKIE_NAME, find_cookie, make_cookie
+from node.config.homes import is_same_place, place_of
+from node.contents.content_store import DIGEST
 from node.errors import Misuse, Quit
-from node.files.cleaning import Sweeper
-from node.files.contents import DIGEST
-from node.homes import is_same_place, place_of
-from node.keyring import Keyring
+from node.links import beacons, discovery
+from node.links.keyring import Keyring
+from node.links.streams import Stream
 from node.log import open_log
 from node.loop import clock
 from node.patterns import Searcher
 from node.relay import Relay
 from node.running import resources
-from node.store.directory import mark_used
-from node.streams import Stream
+from node.state.state_directory import mark_used
 from node.terminal import say, show
+from node.transfer.cleaning import Sweeper
 from node.units import format_size
 from node.version import VERSION
 from roles.machine import Machine
@@ -81,7 +82,7 @@ Settings (environment variables, with their current values):
 class Comrade(Machine[Core]):
     """The parts of one comrade."""
 
-    def __init__(self, config: settings.Settings) -> None:
+    def __init__(self, config: node_settings.Settings) -> None:
         super().__init__(config)
         self._start = Start(config, self.loop, self.tell)
         self.keyring = Keyring(
@@ -333,7 +334,7 @@ class Comrade(Machine[Core]):
 # --- the program ----------------------------------------------------------------------
 
 
-def detach(config: settings.Settings) -> int:
+def detach(config: node_settings.Settings) -> int:
     """Start a comrade in the background, and return once it is ready.
 
     This forks before any thread exists. The child keeps the user's stdout until it has
@@ -373,11 +374,11 @@ def main(args: Sequence[str]) -> int:
     if option == "--version":
         return show("leoronic %s\n" % VERSION)
     program = os.path.dirname(os.path.abspath(__file__))
-    config = settings.read_settings(os.environ, program)
+    config = node_settings.read_settings(os.environ, program)
     if option == "--help":
         for notice in setting_slips.notices(os.environ, config.user_home):
             say(notice)
-        return show(USAGE + settings.help_table(config, *resources.measure()[:2]))
+        return show(USAGE + node_settings.help_table(config, *resources.measure()[:2]))
     if option == "--background":
         return detach(config)
     Comrade(config).run(lambda line: show(line + "\n"))

@@ -10,7 +10,7 @@
 This file creates the parts and connects them. It makes no decision about tasks. While a
 ghost has no clairvoyant, it asks on the LAN who is there and tries LEORONIC_PEERS. It
 dials comrades. It accepts connections only from this machine's shells, and for a moment
-from a ghost that is to fetch a large file from it (node/detours.py).
+from a ghost that is to fetch a large file from it (ghost_links.py).
 
 Attached and idle, it wakes once a second for its heartbeat (D5). SIGINT, SIGTERM and
 SIGHUP requeue the running tasks and end the process with exit code 0 within 2 s.
@@ -33,19 +33,20 @@ from cluster import effects, ghostcore
 from commands import verbs
 from commands.control import Control
 from commands.wording import counted
-from node import beacons, settings
-from node.cookie import cookie_places, find_cookie
-from node.detours import Detours
+from node.config import node_settings
+from node.config.cookie import cookie_places, find_cookie
+from node.config.homes import is_same_place, place_of
 from node.errors import Misuse
-from node.files.cleaning import serve_sweeps
-from node.files.serving import RELAY
 from node.futures import spawn
-from node.homes import is_same_place, place_of
-from node.keyring import Keyring
+from node.links import beacons
+from node.links.ghost_links import Detours
+from node.links.keyring import Keyring
+from node.links.peers import Peers
 from node.loop import clock
-from node.peers import Peers
 from node.store import InUse
 from node.terminal import show
+from node.transfer.cleaning import serve_sweeps
+from node.transfer.serving import RELAY
 from node.units import format_size
 from records.ended import Ended
 from records.record import Record
@@ -69,7 +70,7 @@ The settings are those that `bash leoronic --help` lists.
 class Ghost(Machine[ghostcore.GhostCore]):
     """The parts of one ghost."""
 
-    def __init__(self, config: settings.Settings, wanted: str) -> None:
+    def __init__(self, config: node_settings.Settings, wanted: str) -> None:
         super().__init__(config)
         self._start = Start(config, self.loop, self.tell)
         cookie = find_cookie(config, self.tell)
@@ -270,11 +271,11 @@ def main(args: Sequence[str]) -> int:
     wanted, program = " ".join(args), os.path.dirname(os.path.abspath(__file__))
     if wanted in ("--help", "-h"):
         return show(USAGE)
-    if wanted and not (wanted.isdecimal() or settings.is_unicast(wanted)):
+    if wanted and not (wanted.isdecimal() or node_settings.is_unicast(wanted)):
         text = "%s is neither a number nor a comrade's address; see --help"
         raise Misuse(text % wanted)
     while True:
-        config = settings.read_settings(os.environ, program, "ghost")
+        config = node_settings.read_settings(os.environ, program, "ghost")
         try:
             Ghost(config, wanted).run()
             return 0

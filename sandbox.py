@@ -23,17 +23,17 @@ from functools import partial
 from typing import Iterable, Mapping, Sequence
 
 import conditions
+from node.config.node_settings import Settings
 from node.futures import Activity, Event, spawn
 from node.loop import Loop, clock
 from node.running.disks import ANSWER_S, FRESH_S, NO_SPACE, DiskWatch, Evictor, describe
 from node.running.environment import task_environ, which
 from node.running.execution import GRACE_S, LINGER_S, Execution
-from node.running.output import PIPE_BYTES, Capture, OutputStore
+from node.running.interfaces import Prepared, Workspace, Workspaces
+from node.running.output_capture import PIPE_BYTES, Capture, OutputStore
 from node.running.resources import read_kernel_file
 from node.running.slots import Inherited, Slot
 from node.running.supervisor import Supervisor
-from node.running.workspace import Prepared, Workspace, Workspaces
-from node.settings import Settings
 from node.software.sentry import Sentry, Watch
 from node.units import format_size
 from records.compat import Protocol

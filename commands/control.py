@@ -41,7 +41,7 @@ from commands.role import Role
 from commands.short import service
 from commands.wording import quoted
 from node.futures import NEVER, Future, spawn
-from node.streams import UNREACHABLE, Stream
+from node.links.streams import UNREACHABLE, Stream
 from node.update import is_trial
 
 if TYPE_CHECKING:

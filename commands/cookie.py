@@ -1,11 +1,11 @@
-"""Replacing the cluster's cookie while it runs; node/keyring.py spreads the new one."""
+"""Replacing the cluster's cookie while it runs; keyring.py spreads the new one."""
 
 from __future__ import annotations
 
 from commands.call import Call
 from commands.errors import invalid_argument, parse_seconds
 from commands.nodes import Node, own_nodes
-from node.keyring import GRACE_S_MAX
+from node.links.keyring import GRACE_S_MAX
 from node.units import format_duration
 
 GRACE_S_MIN = 10.0  # every linked node has the new cookie by then

@@ -16,10 +16,10 @@ from commands.call import Call
 from commands.errors import Refused, UsageError
 from commands.nodes import Node, own_nodes
 from commands.wording import amount, counted, listed, quoted
+from node.contents.delivery_notes import DELIVERED
+from node.contents.filesystem import make_directories
+from node.delivery.delivery import Status
 from node.errors import words
-from node.files.delivery import Status
-from node.files.report import DELIVERED
-from node.files.tree import make_directories
 from records.record import Record, State
 
 UNSAFE_IN_NAME = re.compile(r"[^A-Za-z0-9._@-]")

@@ -17,7 +17,7 @@ from commands import client, ssh
 from commands.errors import Refused, UsageError
 from commands.join_remote import JOINED, PLAN_NAME, Plan
 from node import program
-from node.cookie import COOKIE_NAME
+from node.config.cookie import COOKIE_NAME
 from node.terminal import say, show
 
 USAGE = "leoronic_join [OPTION...] [USER@]HOST... [-- SSH_OPTION...]"

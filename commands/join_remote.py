@@ -16,7 +16,7 @@ from typing import Mapping, NamedTuple, Sequence
 from commands import client
 from commands.errors import CommandError, Refused
 from node import program
-from node.cookie import COOKIE_NAME
+from node.config.cookie import COOKIE_NAME
 from node.disk import write_atomically
 from node.terminal import show
 from node.update.replacing import UpdateError, replace

@@ -23,7 +23,7 @@ from commands.errors import (
 )
 from commands.layout import cut, table_lines
 from commands.wording import counted, quoted
-from node import setting_slips, settings
+from node.config import node_settings, setting_slips
 from node.running import resources
 from node.terminal import printable
 from node.units import format_size
@@ -265,11 +265,11 @@ async def config(call: Call) -> None:
     """
     options, _ = call.parse(0, 0, "json")
     cores, memory, _ = await call.in_thread(resources.measure)
-    rows = await call.in_thread(settings.describe, call.role.config, cores, memory)
+    rows = await call.in_thread(node_settings.describe, call.role.config, cores, memory)
     if "json" in options:
         await call.print_all([json.dumps([row._asdict() for row in rows]) + "\n"])
     else:
-        for line in chain.from_iterable(map(settings.lines_of, rows)):
+        for line in chain.from_iterable(map(node_settings.lines_of, rows)):
             call.line(line)
     user_home = call.role.config.user_home
     for notice in await call.in_thread(setting_slips.notices, os.environ, user_home):

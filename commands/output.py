@@ -22,10 +22,10 @@ from commands.call import Call
 from commands.errors import Refused
 from commands.gaps import Unavailable
 from commands.lookup import title
+from node.contents.content_store import FREE_BYTES
 from node.disk import free_bytes
-from node.files.contents import FREE_BYTES
-from node.files.serving import piece_of
-from node.running.output import CUT_MARK, KEPT_BYTES
+from node.running.output_capture import CUT_MARK, KEPT_BYTES
+from node.transfer.serving import piece_of
 from records.record import (
     LIVING,
     SMALL_BYTES,

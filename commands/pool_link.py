@@ -16,8 +16,8 @@ from commands.call import Call
 from node.futures import NEVER, Future
 
 if TYPE_CHECKING:
+    from node.links.streams import Stream
     from node.loop import Loop
-    from node.streams import Stream
 
 JOINED = b"J\n"
 READ_BYTES = 1 << 20

@@ -15,8 +15,8 @@ from typing import Iterable, NamedTuple, Sequence
 from cluster.awaited_outputs import Reader
 from commands.call import Call
 from commands.output import Streams, newest
+from node.contents.content_store import FREE_BYTES
 from node.disk import free_bytes
-from node.files.contents import FREE_BYTES
 from node.futures import spawn
 from records.record import SMALL_BYTES, Content, Record
 

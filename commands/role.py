@@ -8,13 +8,13 @@ from records.compat import Protocol
 
 if TYPE_CHECKING:
     from cluster.base import Node
-    from node.files.transfer import Transfers
-    from node.keyring import Keyring
+    from node.config.node_settings import Settings
+    from node.links.keyring import Keyring
+    from node.links.streams import Streams
     from node.log import LogFile
     from node.loop import Loop
-    from node.settings import Settings
     from node.store import Store
-    from node.streams import Streams
+    from node.transfer.fetching import Transfers
     from roles.deliveries import TaskFiles
 
 

@@ -14,7 +14,7 @@ from commands.output import OnStderr, OutputPrinter, Streams
 from commands.progress import Progress
 from commands.reading import Reading, catch_up
 from commands.wording import counted
-from node.files.report import split_report
+from node.contents.delivery_notes import split_report
 from node.futures import NEVER
 from node.units import format_size
 from records.record import HOME, NO_CONTENT, Record, State

@@ -36,12 +36,12 @@ from typing import TYPE_CHECKING, NamedTuple, Union, cast
 
 import net
 from node import command, wire
-from node.files.serving import RELAY, ContentServer
 from node.futures import spawn
+from node.links.streams import Streams
 from node.log import LogFile
 from node.loop import CLOSE_S, Loop, clock
 from node.store import Store
-from node.streams import Streams
+from node.transfer.serving import RELAY, ContentServer
 from records.compat import Protocol
 
 if TYPE_CHECKING:

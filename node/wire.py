@@ -50,7 +50,7 @@ KINDS = (
     "HEARTBEAT MEMBER RECORDS GOT PURGED TREE LEAF MARK MARKED OFFER NEWS BYE"
     " OUTPUT OPEN DATA MORE END HOLDS FETCH COOKIE RELEASE"
 ).split()
-STREAMS = frozenset(["OPEN", "DATA", "MORE", "END"])  # for node/streams.py
+STREAMS = frozenset(["OPEN", "DATA", "MORE", "END"])  # for streams.py
 SECRET = "COOKIE"  # the kind whose payload is encrypted
 
 _to_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode

@@ -5,21 +5,21 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Sequence
 
-from node.cookie import cookie_places
-from node.files.chains import ChainQueue, Chains, Link
-from node.files.conflicts import Origin
-from node.files.delivery import HOME_IS_GONE, Deliveries, Outcome, Request, Status
-from node.files.destination import Home
-from node.files.folder import Folder
-from node.files.journal import Journal
-from node.files.protected import Protected
-from node.files.report import split_report
-from node.files.runs import RunFiles
-from node.files.transfer import Transfers
+from node.config.cookie import cookie_places
+from node.config.node_settings import Settings
+from node.contents.delivery_notes import split_report
+from node.contents.protected import Protected
+from node.delivery.conflicts import Origin
+from node.delivery.delivery import HOME_IS_GONE, Deliveries, Outcome, Request, Status
+from node.delivery.destination import Home
+from node.delivery.journal import Journal
+from node.delivery.working_directory import Folder
+from node.links.streams import Streams
 from node.loop import Loop
-from node.settings import Settings
 from node.store import Store
-from node.streams import Streams
+from node.transfer.fetching import Transfers
+from node.workspace.earlier_results import ChainQueue, Chains, Link
+from node.workspace.runs import RunFiles
 from records.compat import Protocol
 from records.record import Record, State
 

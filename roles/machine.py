@@ -21,17 +21,19 @@ from cluster.base import Node
 from cluster.working.worker import Identity
 from commands.control import Control
 from commands.web.launch import resume_metrics
-from node import beacons, settings, wire
-from node.files.transfer import Transfers
+from node import wire
+from node.config import node_settings
 from node.futures import spawn
-from node.keyring import Keyring
+from node.links import beacons
+from node.links.keyring import Keyring
+from node.links.streams import Streams
 from node.log import LogFile
 from node.loop import CLOSE_S, STOP_S, Loop, clock
 from node.running import resources
 from node.software import system
 from node.store import Store
-from node.streams import Streams
 from node.terminal import say
+from node.transfer.fetching import Transfers
 from node.version import VERSION
 from records.ended import Ended
 from roles.deliveries import TaskFiles
@@ -50,7 +52,7 @@ class Machine(Generic[CoreT]):
     control: Control
     keyring: Keyring
 
-    def __init__(self, config: settings.Settings) -> None:
+    def __init__(self, config: node_settings.Settings) -> None:
         self.user_umask = os.umask(0o077)
         self.config = config
         self.log = LogFile(os.path.join(config.home, "log"))
@@ -59,7 +61,10 @@ class Machine(Generic[CoreT]):
         self.is_detached = False  # True once stderr is the log
         self.stop_by: float | None = None  # the deadline, once it is stopping
         self._stuck = ""  # why this node takes no tasks, as the user was last told
-        notices = [settings.place_notice(config), *self.store.open(config.former_homes)]
+        notices = [
+            node_settings.place_notice(config),
+            *self.store.open(config.former_homes),
+        ]
         for notice in filter(None, notices):
             self.tell(notice)
 

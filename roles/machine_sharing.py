@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Callable
 from cluster.base import Node
 from cluster.working.pausing import Reading
 from net import Fields
+from node.config.node_settings import Settings
 from node.futures import spawn
+from node.links.streams import Stream
 from node.loop import Loop
 from node.running import battery
-from node.settings import Settings
-from node.streams import Stream
 from sandbox import Sandbox
 
 if TYPE_CHECKING:

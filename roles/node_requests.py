@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Awaitable, Callable
 
 from net import Fields
-from node import usage
-from node.files.serving import piece_of
-from node.streams import Stream
+from node.links.streams import Stream
+from node.running import load
+from node.transfer.serving import piece_of
 from records.compat import Protocol
 from roles import updating
 from sandbox import Sandbox
@@ -62,7 +62,7 @@ class Requests:
 
     async def _usage(self, stream: Stream) -> Fields:
         owner = self._owner
-        sample = await owner.store.disk.submit(usage.sample, owner.config.home)
+        sample = await owner.store.disk.submit(load.sample, owner.config.home)
         return sample._asdict()
 
     async def _memory(self, stream: Stream) -> Fields:

@@ -12,10 +12,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from net import Fields
-from node.files.contents import DIGEST
-from node.files.serving import piece_of
+from node.contents.content_store import DIGEST
+from node.links.streams import Stream, Streams
 from node.store import Store
-from node.streams import Stream, Streams
+from node.transfer.serving import piece_of
 
 if TYPE_CHECKING:
     from cluster.core import Core

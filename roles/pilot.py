@@ -25,12 +25,13 @@ from typing import Sequence
 from cluster import effects
 from cluster.working.worker import STOP_GRACE_S
 from ghost import Ghost
-from node import program, settings
+from node import program
+from node.config import node_settings
 from node.errors import words
-from node.files.serving import RELAY
 from node.futures import NEVER, spawn
 from node.loop import clock
 from node.terminal import say
+from node.transfer.serving import RELAY
 from node.units import format_duration
 from records.ended import LEASE_ENDED, Ended
 from records.lease import (
@@ -59,7 +60,7 @@ class Pilot(Ghost):
 
     def __init__(
         self,
-        config: settings.Settings,
+        config: node_settings.Settings,
         directory: str,
         session: str,
         stop_at: float,
@@ -232,7 +233,7 @@ def _seconds_left(job: str, requested_s: float) -> float:
         return requested_s
 
 
-def _settings(directory: str, top: str, job: str) -> settings.Settings:
+def _settings(directory: str, top: str, job: str) -> node_settings.Settings:
     """Return the settings for this allocation. They do not reach tasks."""
     cores = int(os.environ.get("SLURM_CPUS_ON_NODE", "1"))
     memory_mib = int(os.environ.get("SLURM_MEM_PER_NODE", "0"))
@@ -245,7 +246,7 @@ def _settings(directory: str, top: str, job: str) -> settings.Settings:
         "LEORONIC_MEMORY": f"{memory_mib}M" if memory_mib else "",
         "LEORONIC_TAGS": f"{BORROWED} {JOB_TAG}{job}",
     }
-    config = settings.read_settings(given, program.FOLDER, "ghost")
+    config = node_settings.read_settings(given, program.FOLDER, "ghost")
     return config._replace(hostname=f"{config.hostname.partition('.')[0]}-{job}")
 
 

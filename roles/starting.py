@@ -13,10 +13,10 @@ import os
 import socket
 from typing import Callable
 
-from node import setting_slips
+from node.config import setting_slips
+from node.config.node_settings import Settings
 from node.loop import Loop, clock
-from node.settings import Settings
-from node.store import directory
+from node.state import state_directory
 
 POLL_S = 1.0  # only while the address is missing
 
@@ -33,7 +33,7 @@ class Start:
         for notice in setting_slips.notices(os.environ, config.user_home):
             tell(notice)
         if config.former_homes:  # It has taken over from a node that has run.
-            directory.mark_used(config.home)
+            state_directory.mark_used(config.home)
 
     def finish(self, on_address: Callable[[], object] = bool) -> None:
         """Complete the start. If it has to wait, `on_address` is called afterwards."""
@@ -48,7 +48,7 @@ class Start:
             self._loop.timers[self._poll] = clock() + POLL_S
             return
         self.is_waiting = False
-        directory.mark_used(self._config.home)
+        state_directory.mark_used(self._config.home)
         self._on_address()
 
     def problems(self) -> list[tuple[str, str]]:

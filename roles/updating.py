@@ -14,8 +14,8 @@ from commands.role import Role
 from net import Fields
 from node import update
 from node.futures import spawn
+from node.links.streams import Stream
 from node.loop import clock
-from node.streams import Stream
 from records.compat import Protocol
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from cluster.effects import Acked, Check, Kill, LookUp, Persist, Start, Stopped
 from cluster.working.worker import Identity
 from commands.control import Control
 from commands.verbs import of_comrade
-from node.files.contents import ContentStore
+from node.contents.content_store import ContentStore
 from node.futures import Future
 from records.ended import Ended
 

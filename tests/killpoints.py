@@ -89,7 +89,7 @@ def main(trace, place, times):
     import comrade
     import net
     import sandbox
-    from node.store.journal import Journal
+    from node.state.writer import Journal
     from roles.machine import Machine
 
     killer = Killer(trace, place, int(times))

@@ -35,7 +35,7 @@ import pytest
 from helpers import COOKIE, copy_program, environ_of, until
 from nodes import Ledger, Member, at_once, await_component, await_equal, start_at_once
 
-from node.settings import read_settings
+from node.config.node_settings import read_settings
 
 PREFIX = "leolab"
 PORT = 7117

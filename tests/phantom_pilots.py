@@ -9,7 +9,7 @@ from slurmlab import MACHINES, PATIENCE_S
 from cluster import effects
 from node import wire
 from node.futures import NEVER, spawn
-from node.streams import CUT, UNREACHABLE, Streams
+from node.links.streams import CUT, UNREACHABLE, Streams
 from records.lease import BORROWED, JOB_TAG
 
 LOGIN = MACHINES["login"]

@@ -11,7 +11,7 @@ from helpers import cpu_s
 
 import conditions
 from commands.adding import fields, lists
-from node.files.names import renames
+from node.workspace.copy_names import renames
 from records.record import Needs
 
 

@@ -16,7 +16,7 @@ from phantom_pilots import PhantomPilots
 from slurmlab import PATIENCE_S, Borrowing, SlurmLab
 
 from commands.borrow.guard import NOT_ALLOWED
-from node.files.serving import RELAY
+from node.transfer.serving import RELAY
 from node.wire import End
 from records.record import Needs, NewTask
 

@@ -10,7 +10,7 @@ from commands.borrow.guard import NOT_ALLOWED, Guard, Verdict
 from commands.borrow.options import parse
 from commands.borrow.policy import Demand, Pilots, Plan, Sightings
 from commands.errors import UsageError
-from node.files.manifest import Entry, Kind, ManifestWriter
+from node.contents.manifest import Entry, Kind, ManifestWriter
 from records.encoding import decode, text_of
 from records.lease import parse_time_left
 from records.record import File, Needs, NewTask, Phase

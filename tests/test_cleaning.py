@@ -7,7 +7,7 @@ from haunts import Haunted
 from helpers import until
 from nodes import await_equal
 
-from node.files.contents import digest_of
+from node.contents.content_store import digest_of
 
 
 def test_clean_frees_inputs_outputs_and_results_on_comrades_and_ghosts():

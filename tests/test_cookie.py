@@ -11,9 +11,10 @@ from nodes import Member
 from test_net import ALICE, BOB, SECRET, Loop, Pair
 
 import net
-from node import cookie, wire
+from node import wire
+from node.config import cookie
 from node.errors import Misuse
-from node.keyring import Keyring, rank
+from node.links.keyring import Keyring, rank
 
 CREATED = b"1-" + b"a" * 64
 

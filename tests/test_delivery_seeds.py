@@ -27,10 +27,9 @@ import pytest
 from exfat import ignoring_case
 from trips import Ended, Trips, tree, write
 
-from node.files import staging
-from node.files.contents import digest_of, pieces_of
-from node.files.journal import Journal
-from node.files.manifest import (
+from node.contents.content_store import digest_of, pieces_of
+from node.contents.filesystem import PART_PREFIX
+from node.contents.manifest import (
     DIRECTORY_VERSION,
     MAGIC,
     UNKNOWN_MODE,
@@ -42,7 +41,8 @@ from node.files.manifest import (
     Reach,
     read_manifest,
 )
-from node.files.tree import PART_PREFIX
+from node.delivery import staging
+from node.delivery.journal import Journal
 
 SEEDS = int(os.environ.get("LEORONIC_SIM_SEEDS", "60"))
 STEPS = 60

@@ -7,10 +7,10 @@ import pytest
 from helpers import COOKIE
 
 import net
-from node import detours
 from node.futures import spawn
+from node.links import ghost_links
+from node.links.streams import Streams
 from node.loop import Loop
-from node.streams import Streams
 
 ADDRESS = "127.0.0.1"
 DATA = bytes(range(256)) * 4096
@@ -23,7 +23,7 @@ class Ghost:
         self.name, self.other = name * 16, None
         self.streams = Streams(self.name, loop, {}, self)
         self.streams.verbs.update(content=self.serve, secret=self.serve)
-        self.detours = detours.Detours(
+        self.detours = ghost_links.Detours(
             self.streams,
             net.Hello(self.name, self.name),
             lambda me, is_client: net.Codec(cookie, me, is_client),
@@ -90,8 +90,8 @@ def test_a_port_that_nobody_uses_closes_and_a_stranger_keeps_it_no_longer(monkey
     async def scene(a, b):
         port = (await a.streams.ask(b.name, "detour", 30))["port"]
         with socket.create_connection((ADDRESS, port)) as stranger:
-            await a.streams.loop.sleep(2 * detours.OPEN_S)
+            await a.streams.loop.sleep(2 * ghost_links.OPEN_S)
             return is_open(port), stranger.recv(1)
 
-    monkeypatch.setattr(detours, "OPEN_S", 0.5)
+    monkeypatch.setattr(ghost_links, "OPEN_S", 0.5)
     assert play(scene) == (False, b"")

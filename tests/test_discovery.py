@@ -15,10 +15,11 @@ from test_net import SECRET, Loop
 
 import net
 from cluster.working.worker import Identity
-from node import beacons, discovery, peers, wire
-from node.beacons import ALSO_HERE, HERE, WHO, Beacons, bound
-from node.discovery import Links
-from node.keyring import Keyring
+from node import wire
+from node.links import beacons, discovery, peers
+from node.links.beacons import ALSO_HERE, HERE, WHO, Beacons, bound
+from node.links.discovery import Links
+from node.links.keyring import Keyring
 
 PORT = 7117
 REAL_S = 20.0  # for a test to come to its end

@@ -10,9 +10,9 @@ from helpers import PATIENCE_S, until
 from nodes import Cluster, Member
 from test_packing import fill, tree
 
-from node import streams
-from node.files.names import renames, unique_name
-from node.files.transfer import COMING_MAX, STALL_S
+from node.links import streams
+from node.transfer.fetching import COMING_MAX, STALL_S
+from node.workspace.copy_names import renames, unique_name
 
 MIB = 1 << 20
 

@@ -10,7 +10,7 @@ import sys
 import pytest
 from helpers import CHECKOUT, PATIENCE_S, free_port, processes_of, until
 
-from node.settings import read_settings
+from node.config.node_settings import read_settings
 
 
 class Newcomer:

@@ -11,7 +11,7 @@ from haunts import Ghost, Haunted, relays_of
 from helpers import CHECKOUT, PATIENCE_S, until
 from nodes import Cluster
 
-from node.homes import machine_id
+from node.config.homes import machine_id
 
 
 def test_a_ghost_takes_tasks_with_files_and_gives_their_outputs_back():

@@ -14,7 +14,7 @@ from helpers import copy_program, until
 from nodes import Cluster
 from test_files import Ghost
 
-from node.files.snapshot import BATCH_BYTES_MIN
+from node.workspace.snapshot import BATCH_BYTES_MIN
 
 HOLD = """
 def store_file(contents, path, name, store_file=store_file):
@@ -29,7 +29,7 @@ MAP = """leoronic_map --name %s --env LOG 'echo {} >>"$LOG"; %s' -- a b c"""
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
     program = copy_program(tmp_path_factory.mktemp("growing") / "program")
-    with (program / "node/files/snapshot.py").open("a") as file:
+    with (program / "node/workspace/snapshot.py").open("a") as file:
         file.write(HOLD)
     with Cluster(1, first=131) as cluster:
         (comrade,) = cluster.nodes

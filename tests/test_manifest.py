@@ -8,9 +8,7 @@ import pytest
 from releases import checkout
 from trips import Ended, Trips, tree, write
 
-from node.files.layout import Layout
-from node.files.legacy import load_manifest
-from node.files.manifest import (
+from node.contents.manifest import (
     MAGIC,
     BadManifest,
     Entry,
@@ -18,6 +16,8 @@ from node.files.manifest import (
     ManifestWriter,
     read_manifest,
 )
+from node.legacy.format2 import load_manifest
+from node.workspace.layout import Layout
 
 DIGEST = "0" * 64
 

@@ -21,9 +21,10 @@ from nodes import Member
 from releases import checkout
 from test_upgrade import INPUT, fill
 
-from node.files.contents import digest_of
+from node.contents.content_store import digest_of
 from node.loop import Loop
-from node.store import Store, database
+from node.state import database
+from node.store import Store
 from records.encoding import decode, text_of
 
 MIGRATING = ("migrations.py", "importing.py", "disk.py")

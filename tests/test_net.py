@@ -25,8 +25,8 @@ import net
 from cluster.frames import TERM_MAX
 from net import Link
 from node import loop, wire
-from node.beacons import bound
-from node.discovery import STRANGERS_MAX
+from node.links.beacons import bound
+from node.links.discovery import STRANGERS_MAX
 from node.wire import KINDS, Closed, Codec, End, Hello
 from records.checks import canonical
 from records.encoding import encode_needs

@@ -10,11 +10,11 @@ import requires
 from helpers import CHECKOUT
 from trips import write
 
-from node.files.contents import PIECE_BYTES
-from node.files.packing import COLLECTED, pack_directory, pack_file
-from node.files.protected import PROGRAM_NAMES, Protected
-from node.files.tree import PART_PREFIX
-from node.files.unpacking import SENT, Unpacker
+from node.contents.content_store import PIECE_BYTES
+from node.contents.filesystem import PART_PREFIX
+from node.contents.protected import PROGRAM_NAMES, Protected
+from node.delivery.tar_reader import SENT, Unpacker
+from node.delivery.tar_writer import COLLECTED, pack_directory, pack_file
 
 NOTHING = Protected("/no/program", "/no/state", [])
 

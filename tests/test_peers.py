@@ -12,8 +12,8 @@ import pytest
 import requires
 from helpers import CHECKOUT, COOKIE
 
+from node.config.node_settings import read_settings
 from node.errors import Misuse
-from node.settings import read_settings
 
 SCRIPT = r"""
 set -e

@@ -7,7 +7,7 @@ import pytest
 import requires
 from trips import Trips, write
 
-from node.files import staging
+from node.delivery import staging
 
 PRIVATE_GROUP, STRANGER = 54321, 54322
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for other groups")

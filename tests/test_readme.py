@@ -15,7 +15,8 @@ from helpers import CHECKOUT
 from nodes import Member
 
 import conditions
-from node import program, settings, wire
+from node import program, wire
+from node.config import node_settings
 
 PATHS = [CHECKOUT / "README.md", CHECKOUT / "tests/README.md"]
 PATHS += sorted(CHECKOUT.glob("docs/*.md"))
@@ -44,8 +45,8 @@ def test_the_protocol_table_has_all_kinds_of_frames():
 
 
 def test_the_settings_are_those_that_are_read(tmp_path):
-    bare = settings.read_settings({"HOME": str(tmp_path)}, "/nowhere")
-    names = re.findall(r"^  (LEORONIC_\w+)", settings.help_table(bare, 1, 1), re.M)
+    bare = node_settings.read_settings({"HOME": str(tmp_path)}, "/nowhere")
+    names = re.findall(r"^  (LEORONIC_\w+)", node_settings.help_table(bare, 1, 1), re.M)
     shown = [cell for cell in first_cells("docs/machines.md") if "LEORONIC_" in cell]
     assert shown == [*names, "LEORONIC_PYTHON"]  # which the launcher reads
     for name in ("PORT", "NICE"):

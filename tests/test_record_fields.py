@@ -5,7 +5,7 @@ from nodes import Cluster
 from updates import Ghost, edit
 
 from node import wire
-from node.store.directory import FORMAT
+from node.state.state_directory import FORMAT
 from records import encoding, record
 from records.submitter import Submitter
 

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from trips import Trips, next_tick, tree, write
 
-from node.files import staging
-from node.files.report import DELIVERED, make_report, split_report
-from node.files.staging import Unavailable
+from node.contents.delivery_notes import DELIVERED, make_report, split_report
+from node.delivery import staging
+from node.delivery.staging import Unavailable
 
 
 @pytest.fixture

@@ -154,7 +154,7 @@ def _destination(request, _usual=_destination):
 
 def test_a_home_that_hangs_holds_up_no_other(tmp_path):
     program = copy_program(tmp_path / "program")
-    with open(str(program / "node/files/delivery.py"), "a") as file:
+    with open(str(program / "node/delivery/delivery.py"), "a") as file:
         file.write(HANG)
     write(tmp_path, slow__hang="", quick__other="")
     with Member(program=program) as node:

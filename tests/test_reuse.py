@@ -4,9 +4,9 @@ import os
 
 import pytest
 
-from node.files import reuse
-from node.files.contents import ContentStore
-from node.files.copies import Copies, run_name
+from node.contents.content_store import ContentStore
+from node.workspace import reuse
+from node.workspace.copies import Copies, run_name
 from records.record import File, Needs
 
 DATA = b"scene" * 1000

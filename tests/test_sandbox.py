@@ -20,9 +20,9 @@ from helpers import CHECKOUT, Told, is_alive
 
 import sandbox
 from node import futures
-from node.files.runs import RunFiles
 from node.loop import Loop, clock
-from node.running import disks, output, resources, slots
+from node.running import disks, output_capture, resources, slots
+from node.workspace.runs import RunFiles
 from records.encoding import COMMAND_BYTES_MAX
 from records.record import File, Needs, Record
 
@@ -200,8 +200,8 @@ def test_tasks_yield_to_their_node_and_to_others(tmp_path, monkeypatch):
 
 
 def test_an_endless_output_leaves_room_on_the_disk(box, monkeypatch):
-    monkeypatch.setattr(output, "KEPT_BYTES", 1000)
-    monkeypatch.setattr(output, "free_bytes", lambda _: 5000)
+    monkeypatch.setattr(output_capture, "KEPT_BYTES", 1000)
+    monkeypatch.setattr(output_capture, "free_bytes", lambda _: 5000)
     end = box.run("echo first; head -c 20000000 /dev/zero; echo last; exit 3")
     out = box.small[end.out[1]]
     assert end.exit == 3 and len(out) == end.out[0] < 2 * MIB
@@ -232,7 +232,7 @@ def test_a_task_whose_output_cant_be_written_is_stopped_and_says_why(box, monkey
     for command in ("yes", "head -c 70000 /dev/zero"):
         run = box.start("echo a | tee up; while [ -e up ]; do :; done; " + command)
         box.wait_for("up")
-        monkeypatch.setattr(output, "free_bytes", full)
+        monkeypatch.setattr(output_capture, "free_bytes", full)
         (box.work / "up").unlink()
         box.until(lambda run=run: run in box.ends)
         assert box.ends[run].exit and "No space left" in box.ends[run].cause

@@ -6,8 +6,9 @@ import pytest
 from haunts import Haunted
 from helpers import CHECKOUT
 
-from node import program, setting_slips
-from node.setting_slips import NAMES, NOT_SETTINGS
+from node import program
+from node.config import setting_slips
+from node.config.setting_slips import NAMES, NOT_SETTINGS
 
 
 def notices(home="", **given):

@@ -14,7 +14,8 @@ from helpers import until
 from netlab import lab
 from nodes import Member, await_component
 
-from node import cookie, homes, settings, units
+from node import units
+from node.config import cookie, homes, node_settings
 from node.errors import Misuse
 
 __all__ = ["lab"]
@@ -45,7 +46,7 @@ def read(tmp_path):
     def read(role="comrade", user_home=str(tmp_path / "home"), **given):
         environ = {"LEORONIC_" + name: value for name, value in given.items()}
         environ["HOME"] = user_home
-        return settings.read_settings(environ, str(tmp_path / "program"), role)
+        return node_settings.read_settings(environ, str(tmp_path / "program"), role)
 
     return read
 
@@ -78,7 +79,7 @@ def test_without_any_the_defaults_hold_and_nothing_is_written(read, tmp_path):
     assert (found.address, found.port, found.peers, found.tags) == ("", 7117, (), ())
     assert (found.discovery, found.relay_core, found.nice) == (True, True, 0)
     assert found.cores is found.memory is None
-    assert read(**dict.fromkeys(settings.SETTINGS, "")) == found
+    assert read(**dict.fromkeys(node_settings.SETTINGS, "")) == found
     assert sorted(tmp_path.rglob("*")) == before
 
 
@@ -98,12 +99,12 @@ def test_a_wrong_value_is_refused_with_what_it_must_be(read, given):
 
 
 def test_where_tasks_cant_run_and_where_it_matters_is_said(read, tmp_path):
-    assert settings.place_notice(read()) == ""
+    assert node_settings.place_notice(read()) == ""
     with pytest.raises(Misuse, match="is this directory, where tasks run"):
         read(HOME=".")
     for place in (str(tmp_path / "home"), "/"):
         os.chdir(place)
-        notice = settings.place_notice(read())
+        notice = node_settings.place_notice(read())
         assert notice.startswith(f"tasks run in {place}, where this was started")
     os.chdir(str(tmp_path / "work"))
     (tmp_path / "work").rmdir()

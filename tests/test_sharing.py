@@ -12,7 +12,7 @@ from helpers import CHECKOUT, free_port, is_alive, until
 from nodes import Member
 
 from node import OPTIONS
-from node.hours import parse_hours
+from node.config.hours import parse_hours
 from node.running.processes import read_process
 
 HAS_PSUTIL = importlib.util.find_spec("psutil") is not None

@@ -11,9 +11,9 @@ from helpers import until
 from commands.short.called import Called
 from commands.short.exported import travelling
 from node.running.environment import not_found_in
-from node.software import lookup, system
+from node.software import probing, system
+from node.software.job_setting import setting_at_home, setting_elsewhere
 from node.software.profile import Catalog, Variables
-from node.software.setting import setting_at_home, setting_elsewhere
 from node.software.stubs import Stubs
 from records import encoding
 from records.record import Needs
@@ -92,12 +92,12 @@ def test_without_the_callers_locale_sort_is_missing_and_utf_8_still_works():
 
 
 def test_a_program_needs_its_architecture_and_the_versions_of_its_libraries():
-    first, *libraries = lookup.requirements_of_file(shutil.which("bash"))
+    first, *libraries = probing.requirements_of_file(shutil.which("bash"))
     assert first == "architecture " + system.architecture()
-    assert all(lookup.meets(text, {}) for text in [first, *libraries])
+    assert all(probing.meets(text, {}) for text in [first, *libraries])
     (libc,) = [text for text in libraries if " libc.so.6 GLIBC_2." in text]
-    assert not lookup.meets(libc + "9", {})
-    assert not lookup.meets("architecture elf-999", {})
+    assert not probing.meets(libc + "9", {})
+    assert not probing.meets("architecture elf-999", {})
 
 
 @pytest.mark.parametrize(
@@ -111,7 +111,7 @@ def test_a_program_needs_its_architecture_and_the_versions_of_its_libraries():
 )
 def test_a_script_needs_its_interpreter(tmp_path, start, expected):
     (tmp_path / "s").write_bytes(start)
-    needs = lookup.requirements_of_file(str(tmp_path / "s"))
+    needs = probing.requirements_of_file(str(tmp_path / "s"))
     assert needs == ["program " + name for name in expected]
 
 
@@ -119,11 +119,11 @@ def test_a_folders_programs_follow_installing_and_chmod(tmp_path):
     (tmp_path / "tool").touch()
     (tmp_path / "folder").mkdir()
     os.utime(str(tmp_path), (1e9, 1e9))
-    assert lookup.programs_in(str(tmp_path)) == set()
+    assert probing.programs_in(str(tmp_path)) == set()
     (tmp_path / "tool").chmod(0o755)
-    assert lookup.programs_in(str(tmp_path)) == {"tool"}
+    assert probing.programs_in(str(tmp_path)) == {"tool"}
     (tmp_path / "other").symlink_to("tool")
-    assert lookup.programs_in(str(tmp_path)) == {"tool", "other"}
+    assert probing.programs_in(str(tmp_path)) == {"tool", "other"}
 
 
 def test_stubs_avoid_a_place_that_a_path_cannot_name_and_report_their_caller(tmp_path):

@@ -11,7 +11,7 @@ import pytest
 from faraway import faraway
 from trips import Trips
 
-from node.files import databases
+from node.contents import sqlite_files
 
 SQL = """
 import os, sqlite3, sys
@@ -113,7 +113,7 @@ def test_rows_that_were_added_at_home_meanwhile_stay(tmp_path):
 def test_a_locked_database_stays_and_the_result_is_beside_it(tmp_path, monkeypatch):
     trips = Trips(tmp_path)
     home = trips.directory
-    monkeypatch.setattr(databases, "LOCK_S", 0.0)
+    monkeypatch.setattr(sqlite_files, "LOCK_S", 0.0)
     locally(home, *CREATE, "crash")
     ended = trips.run(trips.add("t.db"), line(INSERT))
     holder = "import sqlite3; d = sqlite3.connect('t.db'); d.execute('begin immediate')"

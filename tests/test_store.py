@@ -21,12 +21,13 @@ import pytest
 from helpers import Told
 
 from cluster.effects import Persist
+from node.contents import content_store
+from node.contents.content_store import digest_of
 from node.errors import Quit
-from node.files import contents
-from node.files.contents import digest_of
 from node.loop import Loop, clock
-from node.store import InUse, Store, database, journal
-from node.store.archive import Archive
+from node.state import database, writer
+from node.state.archive import Archive
+from node.store import InUse, Store
 from records.record import File, Needs, NewTask
 from taskqueue import Queue
 
@@ -202,11 +203,11 @@ def test_what_unfinished_tasks_need_stays_whatever_has_the_same_content(
     it.contents.adopt(str(tmp_path / "out"))
     for age, digest in enumerate(digests):
         os.utime(it.contents.path(digest), (age, age))
-    monkeypatch.setattr(contents, "FREE_BYTES", 0)
-    monkeypatch.setattr(contents, "RESERVED_BYTES", 0)
+    monkeypatch.setattr(content_store, "FREE_BYTES", 0)
+    monkeypatch.setattr(content_store, "RESERVED_BYTES", 0)
     it.contents.release(digests)
     monkeypatch.setattr(
-        contents, "free_bytes", lambda _: 5 - len(os.listdir(it.contents.path("")))
+        content_store, "free_bytes", lambda _: 5 - len(os.listdir(it.contents.path("")))
     )
     it.contents.make_room(3)
     assert (
@@ -233,7 +234,7 @@ def test_a_start_drops_what_no_task_names(home):
 
 
 def test_outputs_that_a_full_disk_doesnt_take_use_little_memory(desk, monkeypatch):
-    monkeypatch.setattr(journal, "free_bytes", lambda _: 0)
+    monkeypatch.setattr(writer, "free_bytes", lambda _: 0)
     desk.store._journal._is_healthy = False
     for n in range(300):
         desk.store.keep_output(b"%06d" % n * 10000)

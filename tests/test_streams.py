@@ -5,10 +5,10 @@ from queue import SimpleQueue
 
 import pytest
 
-from node import streams
 from node.futures import spawn
+from node.links import streams
+from node.links.streams import WINDOW_BYTES_MAX, Streams
 from node.loop import Loop, Thread
-from node.streams import WINDOW_BYTES_MAX, Streams
 
 PATIENCE_S = 60.0
 DATA = bytes(range(256)) * 4096 * 3  # 3 MiB

@@ -6,11 +6,12 @@ from pathlib import Path
 import pytest
 from test_streams import Net, Node
 
-from node.files import contents, serving
-from node.files.contents import DIGEST, SMALL_OUTPUT_BYTES, digest_of
-from node.files.transfer import AGAIN_S, BATCH_MAX, Transfers
+from node.contents import content_store
+from node.contents.content_store import DIGEST, SMALL_OUTPUT_BYTES, digest_of
 from node.futures import spawn
 from node.store import Store
+from node.transfer import serving
+from node.transfer.fetching import AGAIN_S, BATCH_MAX, Transfers
 
 MIB = 1 << 20
 
@@ -196,7 +197,7 @@ def test_requests_for_one_file_share_a_download_that_a_user_keeps_alive(net):
 def test_a_spare_copy_leaves_room_that_an_input_of_a_run_may_take(net, monkeypatch):
     a, b, _ = net.nodes.values()
     digest = b.put(bytes(MIB))
-    monkeypatch.setattr(contents, "free_bytes", lambda _: contents.FREE_BYTES)
+    monkeypatch.setattr(content_store, "free_bytes", lambda _: content_store.FREE_BYTES)
     a.transfers.fetch(digest, MIB, "b", is_spare=True)
     net.run()
     assert a.failed == [digest] and not a.files()

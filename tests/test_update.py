@@ -263,7 +263,7 @@ def test_the_references_of_this_version_lead_to_each_of_its_modules():
 
 def test_every_kind_of_missing_or_damaged_file_is_named(tmp_path):
     folder = copy_program(tmp_path / "program")
-    missing = "node/update/restart.py node/store/salvage.py commands/web/server.py"
+    missing = "node/update/restart.py node/state/salvage.py commands/web/server.py"
     missing += " commands/temporary.bash commands/top.py python/leoronic/control.py"
     for path in missing.split():
         (folder / path).unlink()

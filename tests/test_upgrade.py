@@ -14,7 +14,7 @@ from helpers import CHECKOUT, until
 from nodes import Cluster, Member, await_component, await_equal
 from releases import RELEASES, checkout
 
-from node.store.directory import FORMAT
+from node.state.state_directory import FORMAT
 
 INPUT = random.Random(1).getrandbits(8 * 300_000).to_bytes(300_000, "big")
 LONG_LIST = 1200  # format 1 wrote a list of over 1,000 tasks in several parts

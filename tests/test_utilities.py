@@ -12,7 +12,7 @@ import pytest
 from helpers import PATIENCE_S
 from shells import HOSTILE, UTILITIES, FakeControl, ask, bash, environment, terminal
 
-from node.settings import read_settings
+from node.config.node_settings import read_settings
 
 ODD = (
     b"  \\ \\n %s -n * \x01\x7f\x80\xff\xe9 \xc3( \xe2\x82 \r\t'\"$(id)  "  # as a line

@@ -13,7 +13,7 @@ from helpers import copy_program, free_port, until
 from nodes import Member
 
 from node import wire
-from node.discovery import ALONE
+from node.links.discovery import ALONE
 
 OLD, NEW = "127.0.0.91", "127.0.0.92"
 QUIET_S = 12.0  # long enough for several more dials

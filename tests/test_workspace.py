@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from trips import Trips, tree, write
 
-from node.files import snapshot as snapshots
-from node.files import tree as trees
-from node.files import workspace as workspaces
-from node.files.capture import OVERFLOW_PREFIX
-from node.files.layout import EarlierResult
-from node.files.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind
-from node.files.snapshot import InputError, Snapshot, store_file, stored_versions
+from node.contents import filesystem as trees
+from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind
+from node.workspace import snapshot as snapshots
+from node.workspace import workspace as workspaces
+from node.workspace.layout import EarlierResult
+from node.workspace.result_capture import OVERFLOW_PREFIX
+from node.workspace.snapshot import InputError, Snapshot, store_file, stored_versions
 from records.record import Needs, Workspace
 
 LARGE = "x" * LARGE_BYTES
@@ -90,7 +90,7 @@ def test_tasks_share_bundles_see_only_their_own_and_nothing_is_read_twice(
 
 
 def test_a_record_stays_small_however_many_files_a_task_has(trips, home, monkeypatch):
-    monkeypatch.setattr("node.files.manifest.LARGE_BYTES", 10)
+    monkeypatch.setattr("node.contents.manifest.LARGE_BYTES", 10)
     monkeypatch.setattr(os, "fsync", lambda fd: None)
     write(home, **{f"f{n}": f"{n:10}" for n in range(LARGE_FILES_MAX + 50)})
     (inputs,) = Snapshot(trips.contents, str(home)).take([], [list(tree(home))])

@@ -12,19 +12,19 @@ from commands.short import syntax
 from commands.short.mentions import find_mentions
 from commands.short.selection import Choice, Selector
 from commands.short.tree import Tree
-from node.files.capture import Capture
-from node.files.conflicts import Origin
-from node.files.contents import ContentStore, pieces_of
-from node.files.destination import Home
-from node.files.journal import Journal
-from node.files.layout import EarlierResult, Layout
-from node.files.legacy import load_manifest
-from node.files.manifest import Manifest
-from node.files.placement import Placement
-from node.files.protected import Protected
-from node.files.snapshot import Snapshot
-from node.files.staging import Staging
-from node.files.workspace import Workspace
+from node.contents.content_store import ContentStore, pieces_of
+from node.contents.manifest import Manifest
+from node.contents.protected import Protected
+from node.delivery.conflicts import Origin
+from node.delivery.destination import Home
+from node.delivery.journal import Journal
+from node.delivery.placing import Placement
+from node.delivery.staging import Staging
+from node.legacy.format2 import load_manifest
+from node.workspace.layout import EarlierResult, Layout
+from node.workspace.result_capture import Capture
+from node.workspace.snapshot import Snapshot
+from node.workspace.workspace import Workspace
 
 
 class Task(NamedTuple):

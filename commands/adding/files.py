@@ -12,8 +12,8 @@ from commands.adding.remote import Json, Site
 from commands.call import Call
 from commands.errors import UsageError
 from commands.wording import quoted
-from node.files.names import kept_name, renames
-from node.files.snapshot import InputError, store_whole_files
+from node.workspace.copy_names import kept_name, renames
+from node.workspace.snapshot import InputError, store_whole_files
 from records.encoding import FILES_MAX
 from records.record import File, Needs, NewTask
 

@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Any, Callable, Iterable, Iterator, Mapping, Na
 
 from commands.errors import Refused, UsageError
 from commands.wording import amount, quoted
-from node.cookie import cookie_places
-from node.files.protected import Protected
-from node.files.snapshot import InputError
+from node.config.cookie import cookie_places
+from node.contents.protected import Protected
 from node.futures import NEVER, Future, spawn
 from node.running.environment import task_environ
+from node.workspace.snapshot import InputError
 from records.record import File
 
 if TYPE_CHECKING:
     from commands.call import Call
     from commands.role import Role
-    from node.files.contents import ContentStore
+    from node.contents.content_store import ContentStore
 
 STREAM_VERB, LONG_STREAM_VERB = "inputs", "long_inputs"
 NOTHING_ADDED = "nothing was added: "

@@ -18,7 +18,7 @@ from typing import AbstractSet, NamedTuple
 import net
 from commands.borrow.guard import Guard, Verdict
 from commands.borrow.policy import Sightings
-from node.cookie import find_cookie
+from node.config.cookie import find_cookie
 from node.errors import Misuse
 from node.loop import Loop
 from node.terminal import say

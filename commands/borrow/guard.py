@@ -21,7 +21,7 @@ from cluster.frames import (
     parse_records,
 )
 from net import Fields
-from node.files.manifest import NOT_INLINE
+from node.contents.manifest import NOT_INLINE
 from records.encoding import decode, text_of
 from records.lease import BORROWED, JOB_TAG, session_of
 from records.submitter import VARIABLES_NAME

@@ -13,8 +13,8 @@ from functools import lru_cache
 from typing import Iterator, Mapping, NamedTuple
 
 from commands.short.tree import Outside, Tree
-from node.software import lookup, profile
-from node.software.setting import OF_LOCALE
+from node.software import probing, profile
+from node.software.job_setting import OF_LOCALE
 from records.submitter import ENVIRONMENT, LOCALE, PATH, requirement
 
 SYSTEM_FOLDER = "/usr/bin"  # an environment that comes after it is not an active one
@@ -43,14 +43,14 @@ class Listed(NamedTuple):
 
 def list_programs(environ: Mapping[str, str], tree: Tree) -> Listed:
     """Return the catalog for a caller with these variables and this directory."""
-    folders = lookup.path_folders(environ)
+    folders = probing.path_folders(environ)
     early = folders[: (folders + [SYSTEM_FOLDER]).index(SYSTEM_FOLDER)]
     parents = (folder[: -len("/bin")] for folder in early if folder.endswith("/bin"))
     locales = {value for name, value in environ.items() if OF_LOCALE.fullmatch(name)}
     return _listed(
-        tuple((folder, lookup.programs_in(folder)) for folder in folders),
-        tuple(filter(lookup.is_environment, parents)),
-        tuple(sorted(filter(lookup.has_locale, locales))),
+        tuple((folder, probing.programs_in(folder)) for folder in folders),
+        tuple(filter(probing.is_environment, parents)),
+        tuple(sorted(filter(probing.has_locale, locales))),
         tuple(_dependencies(environ, tree)),
     )
 
@@ -67,7 +67,7 @@ def _dependencies(environ: Mapping[str, str], tree: Tree) -> Iterator[tuple[str,
                 yield requirement(PATH, path), pattern
     order = environ.get("LC_ALL") or environ.get("LC_COLLATE") or environ.get("LANG")
     if order and order.partition(".")[0] not in ("C", "POSIX"):
-        if lookup.has_locale(order):
+        if probing.has_locale(order):
             yield requirement(LOCALE, order), COLLATING
 
 

@@ -1,6 +1,6 @@
 """Which of the caller's exported variables go with a task. Pure.
 
-node/software/setting.py decides which of those only the caller's own machine uses.
+job_setting.py decides which of those only the caller's own machine uses.
 """
 
 from __future__ import annotations

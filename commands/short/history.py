@@ -6,9 +6,9 @@ from typing import Iterable, Mapping
 
 from commands.call import Call
 from commands.short.inputs import Reply
-from node.files.legacy import load_manifest
-from node.files.manifest import BadManifest, Kind
-from node.files.snapshot import layers_of
+from node.contents.manifest import BadManifest, Kind
+from node.legacy.format2 import load_manifest
+from node.workspace.snapshot import layers_of
 from records.record import Layer, Record
 
 ABSENT = ""  # the version of a path that does not exist

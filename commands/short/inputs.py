@@ -25,10 +25,10 @@ from commands.short.selection import Choice, Omission, Reason, Selector
 from commands.short.survey import Shell, Surveyor
 from commands.short.tree import Outside, Tree
 from commands.wording import quoted
-from node.files.manifest import Reach
-from node.files.snapshot import Inputs, Snapshot
-from node.software.lookup import ENVIRONMENT_MARKS
-from node.software.setting import OF_ONE_MACHINE
+from node.contents.manifest import Reach
+from node.software.job_setting import OF_ONE_MACHINE
+from node.software.probing import ENVIRONMENT_MARKS
+from node.workspace.snapshot import Inputs, Snapshot
 from records.record import File, Layer
 
 NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier results

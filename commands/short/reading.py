@@ -10,7 +10,7 @@ from commands.call import Call
 from commands.short import inputs
 from commands.short.inputs import Reply, Request
 from commands.short.survey import Survey, parse_survey
-from node.files.snapshot import Inputs
+from node.workspace.snapshot import Inputs
 
 
 class Reading:

@@ -24,7 +24,7 @@ from commands.short import ignore, programs
 from commands.short.mentions import Extent, Mention, fragments
 from commands.short.tree import SHELL_OPTIONS, Location, Outside, Tree, join
 from node import text
-from node.files.manifest import Reach, parents
+from node.contents.manifest import Reach, parents
 
 MIB = 1 << 20
 DIRECTORY_BYTES_MAX, DIRECTORY_ENTRIES_MAX = 100 * MIB, 10_000

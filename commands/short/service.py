@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.streams import Stream
+from node.links.streams import Stream
 
 if TYPE_CHECKING:
     from commands.role import Role

@@ -11,7 +11,7 @@ from commands.caller import Reply
 from commands.errors import Refused, UsageError
 from commands.short.options import Options
 from commands.wording import amount
-from node.files.contents import ContentStore, Part
+from node.contents.content_store import ContentStore, Part
 from records.record import File
 
 NAME = "(standard input)"  # stands in `Needs.files` where a file's name would

@@ -17,10 +17,10 @@ from commands.short import catalog
 from commands.short.called import Called
 from commands.short.code_variables import Code
 from commands.short.tree import Outside, Tree
-from node.files.contents import ContentStore, digest_of
+from node.contents.content_store import ContentStore, digest_of
 from node.running.environment import is_executable
-from node.software import lookup, profile
-from node.software.setting import OF_ONE_MACHINE
+from node.software import probing, profile
+from node.software.job_setting import OF_ONE_MACHINE
 from records.checks import canonical
 from records.record import SMALL_BYTES, File
 from records.submitter import (
@@ -146,12 +146,12 @@ class Surveyor:
                 self._add_installed(path, None)
 
     def _add_named(self, name: str, certainty: bool | None, sets_locale: bool) -> None:
-        if lookup.is_function(name, self._environ):
+        if probing.is_function(name, self._environ):
             return
         folders = self._environ.get("PATH", "").split(os.pathsep)
         if any(not folder.startswith("/") for folder in folders):
             here = [os.path.join(self._tree.top, f) for f in folders if f[:1] != "/"]
-            if lookup.find_program(name, {"PATH": os.pathsep.join(here)}):
+            if probing.find_program(name, {"PATH": os.pathsep.join(here)}):
                 return  # It is a file of the directory, wherever the task runs.
         needs = self._listed.needs_of(name)
         needs = [
@@ -164,7 +164,7 @@ class Surveyor:
     def _add_installed(self, name: str, certainty: bool | None) -> None:
         """Require a program. A `certainty` of None: only if the caller has it."""
         path, text = (
-            lookup.find_program(name, self._environ),
+            probing.find_program(name, self._environ),
             requirement(PROGRAM, name),
         )
         if path:
@@ -182,13 +182,13 @@ class Surveyor:
             return
         if not location.is_file:
             return
-        for text in lookup.requirements_of_file(self._tree.full(location.path)):
+        for text in probing.requirements_of_file(self._tree.full(location.path)):
             kind, subject = split_requirement(text)
             if kind == PROGRAM and "/" not in subject:
                 self._add_named(subject, False, False)
             elif kind == PROGRAM:
                 self._add_installed(subject, False)
-            elif lookup.meets(text, self._environ):
+            elif probing.meets(text, self._environ):
                 self._required[text] = None
             elif kind == ARCHITECTURE:  # It was built for the other machines.
                 self._absent[text] = False
@@ -201,7 +201,7 @@ class Surveyor:
         parent = os.path.dirname(os.path.normpath(name))
         relative, last = os.path.split(parent)
         top = os.path.join(self._tree.roots[0], os.path.expanduser(relative))
-        if last != "bin" or not lookup.is_environment(top):
+        if last != "bin" or not probing.is_environment(top):
             return False
         is_whole = relative in self._whole
         if is_whole and not is_sourced:
@@ -258,7 +258,7 @@ def _encoded(values: Pairs, redirected: Pairs) -> bytes:
 def _is_program(path: str) -> bool:
     """On FAT and on many shares, every file is executable by its mode."""
     path = os.path.expanduser(path)
-    return is_executable(path) and bool(lookup.requirements_of_file(path))
+    return is_executable(path) and bool(probing.requirements_of_file(path))
 
 
 def _hash_of(variables: Mapping[str, str]) -> str:
@@ -277,4 +277,4 @@ def installed_programs(site: Site, request: Json) -> Json:
     """A job: return those of some names that are programs on a PATH."""
     path, names = request
     environ = {"PATH": path or site.environ["PATH"]}
-    return [name for name in names if lookup.find_program(name, environ)]
+    return [name for name in names if probing.find_program(name, environ)]

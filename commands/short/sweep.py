@@ -11,7 +11,7 @@ from commands.call import Call
 from commands.errors import UsageError
 from commands.short import values
 from commands.short.placeholders import SIMPLE, Fields, PlaceholderError, Slot, Template
-from node.files.names import renames
+from node.workspace.copy_names import renames
 from records.record import File, Needs, NewTask
 
 # With --send, the value's file is called this plus its last part, both in FILES and in

@@ -7,7 +7,7 @@ from commands.call import Call
 from commands.errors import Refused
 from commands.web.task_views import SQUARES_MAX, number, rows, squares
 from commands.wording import quoted
-from node.files.manifest import BadManifest, Kind, Source, read_manifest
+from node.contents.manifest import BadManifest, Kind, Source, read_manifest
 from records.record import Record, State
 
 FAILURES_SHOWN = 50

@@ -12,7 +12,7 @@ from contextlib import suppress
 from commands.call import Call
 from commands.errors import Refused
 from node import command
-from node.settings import Settings
+from node.config.node_settings import Settings
 
 # Every version of Prometheus accepts `bearer_token`; `authorization` needs 2.26.
 SCRAPE_CONFIG = """\

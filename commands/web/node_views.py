@@ -52,7 +52,7 @@ async def now(call: Call) -> object:
 
 
 async def usage(call: Call) -> object:
-    """Return a sample of each node's load (node/usage.py), by node id."""
+    """Return a sample of each node's load (load.py), by node id."""
     return await live.ask_nodes(call, call.core.members.present.values(), "usage")
 
 

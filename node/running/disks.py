@@ -11,12 +11,12 @@ import os
 import re
 from typing import Callable, NamedTuple
 
+from node.contents.content_store import FREE_BYTES
 from node.disk import free_bytes
-from node.files.contents import FREE_BYTES
 from node.futures import NEVER, Event, spawn
 from node.loop import Loop, clock
 from node.running import resources
-from node.running.output import FETCHED_S
+from node.running.output_capture import FETCHED_S
 from records.compat import Protocol
 
 ANSWER_S = 3.0  # a disk that takes longer is hanging

@@ -12,7 +12,7 @@ from typing import Callable, Mapping, NamedTuple, Sequence
 from node.futures import Future
 from node.loop import Loop
 from node.running import processes
-from node.running.workspace import Prepared
+from node.running.interfaces import Prepared
 
 LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
 MARSHAL_VERSION = 4  # every Python since 3.4 reads it

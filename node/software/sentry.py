@@ -19,9 +19,9 @@ from typing import Callable, Hashable, Mapping, Sequence, TypeVar
 from node.futures import Event
 from node.loop import Loop, clock
 from node.running.environment import not_found_in
-from node.running.workspace import Prepared
-from node.software import lookup, profile
-from node.software.setting import Setting, setting_at_home, setting_elsewhere
+from node.running.interfaces import Prepared
+from node.software import probing, profile
+from node.software.job_setting import Setting, setting_at_home, setting_elsewhere
 from node.software.stubs import Stubs
 from node.software.tripwire import Tripwire
 from records.record import Needs
@@ -102,7 +102,7 @@ class Sentry:
     async def look_up(self, requirements: Sequence[str]) -> dict[str, bool]:
         """Return which of some requirements this machine meets."""
         return await self._thread.submit(
-            lambda: {text: lookup.meets(text, self._environ) for text in requirements}
+            lambda: {text: probing.meets(text, self._environ) for text in requirements}
         )
 
     def close(self, wait_s: float) -> None:
@@ -268,8 +268,8 @@ def _examine(unfit: dict[str, str], task: Prepared, environ: Mapping[str, str]) 
         if digest not in unfit:
             unmet = (
                 text
-                for text in lookup.requirements_of_file(f"{task.directory}/{path}")
-                if not (_is_sent_library(text, sent) or lookup.meets(text, environ))
+                for text in probing.requirements_of_file(f"{task.directory}/{path}")
+                if not (_is_sent_library(text, sent) or probing.meets(text, environ))
             )
             unfit[digest] = shown_requirement(next(unmet, ""))
 
@@ -280,4 +280,4 @@ def _is_sent_library(text: str, sent: set[str]) -> bool:
 
 
 def _first_missing(names: Sequence[str], environ: Mapping[str, str]) -> str:
-    return next((name for name in names if not lookup.find_program(name, environ)), "")
+    return next((name for name in names if not probing.find_program(name, environ)), "")

@@ -15,7 +15,7 @@ import shlex
 from contextlib import suppress
 from typing import Iterator, NamedTuple, Sequence
 
-from node.files.tree import remove_tree
+from node.contents.filesystem import remove_tree
 
 PREFIX = "leoronic-stubs"  # of the top folder's name
 READ_BYTES = 1 << 16  # all that a pipe holds

@@ -1,13 +1,13 @@
 """What a node keeps on disk: its queue, what tasks printed, and their files.
 
-    home/lock        flocked while in use; holds the process id        directory.py
+    home/lock        flocked while in use; holds the process id        state_directory.py
     home/format      the format number                                 migrations.py
     home/queue/db    SQLite: tasks, facts of this node, small outputs  database.py
-    home/outputs.db  older small outputs, kept as outputs.py says      archive.py
-    home/ballast     space held back for a full disk                   journal.py
-    home/files       inputs, results and large outputs, by SHA-256     files/contents.py
+    home/outputs.db  older small outputs, kept as output_store.py says      archive.py
+    home/ballast     space held back for a full disk                   writer.py
+    home/files       inputs, results and large outputs, by SHA-256     contents/content_store.py
     home/damaged-*   what could not be read, set aside                 salvage.py
-    home/format-1-*  a backup of the database before its upgrade       importing.py
+    home/format-1-*  a backup of the database before its upgrade       format1_import.py
 
 `Store` joins these parts. After the start, the event loop never waits for the disk.
 """
@@ -20,15 +20,16 @@ from functools import partial
 from sqlite3 import DatabaseError
 from typing import TYPE_CHECKING, Callable, Iterator, Sequence, TypeVar
 
+from node.contents.content_store import DIGEST, FREE_BYTES, ContentStore, digest_of
 from node.disk import write_atomically
 from node.errors import Quit
-from node.files.contents import DIGEST, FREE_BYTES, ContentStore, digest_of
 from node.futures import Event, Future
 from node.loop import Loop, clock
-from node.store import database, directory, journal, migrations
-from node.store.directory import InUse as InUse
-from node.store.journal import Change, Journal, OnWritten
-from node.store.outputs import Outputs
+from node.state import database, state_directory, writer
+from node.state.state_directory import InUse as InUse
+from node.state.writer import Change, Journal, OnWritten
+from node.store import migrations
+from node.store.output_store import Outputs
 from node.units import format_size
 from records.compat import Protocol
 
@@ -79,7 +80,7 @@ class Store:
         self.home = home
         self.meta: dict[str, str] = {}  # the node's facts, as the start found them
         self.contents = ContentStore(home)
-        self.contents.is_frozen = lambda: bool(directory.set_aside(home))
+        self.contents.is_frozen = lambda: bool(state_directory.set_aside(home))
         self.disk = loop.thread()  # for short jobs that may wait for this disk
         self._loop, self._on_trouble = loop, on_trouble
         self._lock = -1
@@ -98,7 +99,7 @@ class Store:
         """
         notices: list[str] = []
         try:
-            self._lock = directory.take(self.home)
+            self._lock = state_directory.take(self.home)
             db = migrations.open_database(self.home, former_homes, notices)
             self.meta = database.facts(db)
             self.contents.open()
@@ -106,7 +107,7 @@ class Store:
             self._journal = Journal(db, self.home, self._loop, *listeners)
         except (OSError, DatabaseError) as problem:
             self._unlock()
-            raise Quit(journal.describe(problem, self.home)) from problem
+            raise Quit(writer.describe(problem, self.home)) from problem
         except InUse:
             self._unlock()
             raise
@@ -130,7 +131,7 @@ class Store:
     def keep_unread(
         self, digests: Callable[[], set[str]], is_worker_needed: Callable[[], bool]
     ) -> None:
-        """Keep the outputs that commands have yet to print; see outputs.py."""
+        """Keep the outputs that commands have yet to print; see output_store.py."""
         self.contents.unread = lambda: self._in_loop(digests)
         self._outputs.is_worker_needed = lambda: self._in_loop(is_worker_needed)
 
@@ -166,14 +167,14 @@ class Store:
                 unreadable[key] = text
         if not unreadable:
             return
-        folder = directory.dated_path(self.home, directory.DAMAGED)
+        folder = state_directory.dated_path(self.home, state_directory.DAMAGED)
         lines = "".join(text + "\n" for text in unreadable.values())
         try:
             os.mkdir(folder, 0o700)
             write_atomically(folder + "/records", lines.encode())
             database.remove(self._journal.db, unreadable)
         except (OSError, DatabaseError) as problem:
-            raise Quit(journal.describe(problem, self.home)) from problem
+            raise Quit(writer.describe(problem, self.home)) from problem
 
     def tidy(self) -> None:
         """After `load`: remove the contents that no record names."""
@@ -302,7 +303,9 @@ class Store:
         await finished.wait(clock() + INSPECTION_S)
 
     def _find_problems(self) -> None:
-        problems = [_damage_problem(path) for path in directory.set_aside(self.home)]
+        problems = [
+            _damage_problem(path) for path in state_directory.set_aside(self.home)
+        ]
         status = os.statvfs(self.home)
         free = status.f_bavail * status.f_frsize
         little = min(status.f_blocks * status.f_frsize // 20, NEARLY_FULL_BYTES)

@@ -9,7 +9,7 @@
 
 Format 2 gets the tables of format 3 in one transaction. A record of format 3 is also
 one of format 4, so only the number changes, before any new record is written. A format
-1 database is *imported* into the current one (importing.py), because by then there may
+1 database is *imported* into the current one (format1_import.py), because by then there may
 be tasks in both.
 
 Every step is one rename or one transaction, and what it replaces stays until it is
@@ -26,7 +26,7 @@ from sqlite3 import Connection, DatabaseError
 from typing import Sequence
 
 from node.disk import discard_folder, sync
-from node.store import database, directory
+from node.state import database, state_directory
 
 UPGRADING = "upgrading"  # a format 1 queue, between its replacement and its import
 # Parts of the schemas, which the first page of a database holds as text.
@@ -45,7 +45,7 @@ def open_database(
     db = _open_or_repair(home, notices)
     try:
         _upgrade_tables(db)
-        directory.record_format(home)
+        state_directory.record_format(home)
         os.makedirs(home + "/files", 0o700, exist_ok=True)
         _import_format_1(db, home, former_homes, notices)
     except BaseException:
@@ -59,20 +59,23 @@ def _ensure_queue(home: str, notices: list[str]) -> None:
     queue, upgrading = home + "/queue", f"{home}/{UPGRADING}"
     if os.path.exists(queue + ".damaged"):  # format 1 was interrupted in a repair
         discard_folder(queue + ".new")
-        os.rename(queue + ".damaged", directory.dated_path(home, directory.DAMAGED))
+        os.rename(
+            queue + ".damaged",
+            state_directory.dated_path(home, state_directory.DAMAGED),
+        )
     if os.path.exists(queue):
         if FORMAT_1_SIGN not in database.first_page(queue):
             return
         database.finish(database.create(queue + ".new"), queue + ".new")
         is_second = os.path.exists(upgrading)  # a backup was restored in mid-upgrade
-        spare = directory.dated_path(home, directory.DAMAGED)
+        spare = state_directory.dated_path(home, state_directory.DAMAGED)
         os.rename(queue, spare if is_second else upgrading)
         os.rename(queue + ".new", queue)
     elif os.path.exists(upgrading) and os.path.exists(queue + ".new"):
         os.rename(queue + ".new", queue)
-    elif os.path.exists(queue + ".new") and directory.set_aside(home):
+    elif os.path.exists(queue + ".new") and state_directory.set_aside(home):
         os.rename(queue + ".new", queue)  # a repair was interrupted at its last step
-        kept = directory.set_aside(home)[-1]
+        kept = state_directory.set_aside(home)[-1]
         notices.append(f"the queue's database was damaged; it is kept as {kept}")
     else:
         if os.path.exists(home + "/files"):
@@ -93,12 +96,12 @@ def _open_or_repair(home: str, notices: list[str]) -> Connection:
     except (DatabaseError, ValueError) as problem:  # ValueError: garbled names
         if "database is locked" in str(problem):
             raise  # It is intact, but another program has it open.
-        from node.store import salvage
+        from node.state import salvage
 
         salvage.rebuild(queue, queue + ".new")
         # The damaged one is closed only after this rename. Under its old name, SQLite
         # would write its log into it and remove the log.
-        kept = directory.dated_path(home, directory.DAMAGED)
+        kept = state_directory.dated_path(home, state_directory.DAMAGED)
         os.rename(queue, kept)
         os.rename(queue + ".new", queue)
         sync(home)
@@ -125,24 +128,24 @@ def _import_format_1(
 
     That includes those set aside as damaged, which is what format 2 did to them.
     """
-    inside = [f"{home}/{UPGRADING}", *directory.set_aside(home)]
+    inside = [f"{home}/{UPGRADING}", *state_directory.set_aside(home)]
     inside = [folder for folder in inside if _may_be_format_1(folder)]
     former = [other for other in former_homes if _may_be_format_1(other + "/queue")]
     if not inside and not former:
         return
-    from node.store import importing  # needed once in a node's life
+    from node.legacy import format1_import  # needed once in a node's life
 
     for folder in inside:
-        notices += importing.import_queue(db, home, folder)
+        notices += format1_import.import_queue(db, home, folder)
     for other in former:
         if not os.path.samefile(other, home):
-            notices += importing.import_home(db, home, other)
+            notices += format1_import.import_home(db, home, other)
 
 
 def _may_be_format_1(folder: str) -> bool:
     """Return whether a folder has a database that is not clearly of a later format."""
     if not os.path.exists(folder + "/db") or os.path.exists(
-        f"{folder}/{directory.EXAMINED}"
+        f"{folder}/{state_directory.EXAMINED}"
     ):
         return False
     return LATER_SIGN not in database.first_page(folder)

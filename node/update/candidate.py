@@ -17,7 +17,7 @@ import time
 from node import program
 from node.disk import discard
 from node.errors import Quit
-from node.store import directory
+from node.state import state_directory
 from node.update import BY_RELEASE_1_2, FOLDER, INSTALLER, STAGED, trial
 from node.update.replacing import write_file
 from node.update.sources import Sources
@@ -67,7 +67,7 @@ def _check_names() -> None:
 
 def _isolate(home: str) -> None:
     """Move to a copy of the state, which the installer removes with this folder."""
-    directory.lock(home)
+    state_directory.lock(home)
     copy = f"{program.FOLDER}/.state"
     trial.copy_state(home, copy)
     os.environ.update(trial.isolation(copy, os.environ.get("LEORONIC_ADDRESS", "")))

@@ -15,11 +15,11 @@ from typing import Callable
 
 import node
 from node import program
+from node.config.node_settings import Settings
 from node.disk import discard, write_atomically
 from node.errors import words
+from node.links.streams import Stream
 from node.loop import Loop
-from node.settings import Settings
-from node.streams import Stream
 from node.update import ARCHIVE, FOLDER, OUTCOME, last_line
 
 INSTALLER_MODULE = "node.update.restart"

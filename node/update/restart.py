@@ -18,11 +18,11 @@ import sys
 from typing import NoReturn, Sequence
 
 from node import program
-from node.cookie import cookie_places
+from node.config.cookie import cookie_places
+from node.config.node_settings import read_settings
 from node.disk import discard, write_atomically
 from node.errors import Quit, words
-from node.settings import read_settings
-from node.store import directory
+from node.state import state_directory
 from node.terminal import say
 from node.update import (
     ARCHIVE,
@@ -50,7 +50,7 @@ def main(arguments: Sequence[str]) -> NoReturn:
             signal.signal(number, lambda number, frame: sys.exit(0))  # ends a trial too
     problem = ""
     try:
-        directory.lock(home)  # until the exec
+        state_directory.lock(home)  # until the exec
         _record(home, ticket, INTERRUPTED)
         _update(home, ticket, role)
     except (Quit, UpdateError) as error:

@@ -38,13 +38,15 @@ from commands.adding import fields as task_fields
 from commands.adding import lists
 from commands.errors import CommandError
 from commands.short import ignore, table
-from node import beacons, settings, wire
+from node import wire
+from node.config import node_settings
+from node.contents.filesystem import PART_PREFIX, remove_tree
+from node.contents.manifest import PATH_BYTES_MAX
+from node.contents.protected import Protected
+from node.delivery.tar_reader import SENT, Unpacker
 from node.errors import Misuse
-from node.files.manifest import PATH_BYTES_MAX
-from node.files.protected import Protected
-from node.files.tree import PART_PREFIX, remove_tree
-from node.files.unpacking import SENT, Unpacker
-from node.software import lookup
+from node.links import beacons
+from node.software import probing
 from node.text import TextError
 from records.checks import canonical
 
@@ -444,7 +446,7 @@ def environment(dice):
     for name in dice.sample(sorted(environ), 3):
         value = mangled(environ[name].encode(), dice).replace(b"\0", b"")
         environ[name] = value.decode("utf-8", "surrogateescape")
-    settings.read_settings(environ, "/tmp")
+    node_settings.read_settings(environ, "/tmp")
 
 
 def rows(dice):
@@ -467,7 +469,7 @@ def executable(dice):
         )
     path = Path(TOP.name, "program")
     path.write_bytes(data)
-    lookup.requirements_of_file(str(path))
+    probing.requirements_of_file(str(path))
 
 
 READERS = [

@@ -14,11 +14,11 @@ import pytest
 from mutations import changed, mangled
 from trips import Ended, Trips, write
 
-from node.files.layout import Layout
-from node.files.legacy import load_manifest
-from node.files.manifest import MAGIC, TRAILER_BYTES, BadManifest
-from node.files.staging import Unavailable
-from node.files.tree import remove_tree
+from node.contents.filesystem import remove_tree
+from node.contents.manifest import MAGIC, TRAILER_BYTES, BadManifest
+from node.delivery.staging import Unavailable
+from node.legacy.format2 import load_manifest
+from node.workspace.layout import Layout
 
 INPUTS = int(os.environ.get("LEORONIC_FUZZ_INPUTS", "1000"))
 PATHS = ["a", "d", "d/x", "link", "link/x", "d/../../x", "../x", "d//x", "\udcc3\udca9"]

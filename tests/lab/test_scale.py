@@ -13,7 +13,7 @@ from netlab import NEVER, PORT
 from nodes import at_once, await_component
 
 from node import wire
-from node.beacons import BEACON, HERE
+from node.links.beacons import BEACON, HERE
 
 
 def test_two_halves_with_a_thousand_waiting_tasks_each_72(lab):

@@ -1,0 +1,152 @@
+"""Small operations on files and directory trees. All of them may block."""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from typing import BinaryIO, Generator, NamedTuple
+
+from node.contents.content_store import PIECE_BYTES
+
+PART_PREFIX = ".leoronic_part_"  # of a file that is still being written
+CHANGED = "it changed while it was read"
+COARSE_NS = 10**7  # exFAT counts time in hundredths of a second, others in seconds
+COARSEST_NS = 2 * 10**9  # FAT
+DEEP_PATH_CHARS = 2000  # well below the longest path that Linux accepts
+
+
+class Signature(NamedTuple):
+    """The parts of a file's status that change when the file does."""
+
+    mode: int
+    inode: int
+    size: int
+    modified_ns: int
+    changed_ns: int
+
+
+def signature(status: os.stat_result) -> Signature:
+    """Return the signature of a file's status."""
+    times = status.st_mtime_ns, status.st_ctime_ns
+    return Signature(status.st_mode, status.st_ino, status.st_size, *times)
+
+
+def status_of(path: str) -> os.stat_result | None:
+    """Return the status of a path without following a link; None if it is free."""
+    try:
+        return os.lstat(path)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+
+
+def has_size_and_time(path: str, size: int, time_ns: int) -> bool:
+    """Return whether a regular file has this size and time, as far as its disk can."""
+    try:
+        status = os.lstat(path)
+    except OSError:
+        return False
+    difference = abs(status.st_mtime_ns - time_ns)
+    is_rounded = status.st_mtime_ns % COARSE_NS == 0 and difference < COARSEST_NS
+    has_time = difference == 0 or is_rounded
+    return stat.S_ISREG(status.st_mode) and status.st_size == size and has_time
+
+
+def unchanging_pieces(path: str) -> Generator[bytes, None, None]:
+    """Yield the bytes of a regular file. Raises OSError if it changes meanwhile."""
+    fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)  # a FIFO must not block us
+    try:
+        before = os.fstat(fd)
+        if stat.S_ISDIR(before.st_mode):
+            raise OSError(errno.EISDIR, os.strerror(errno.EISDIR))
+        if not stat.S_ISREG(before.st_mode):
+            raise OSError(errno.EINVAL, "it is not a regular file")
+        total = 0
+        for piece in iter(lambda: os.read(fd, PIECE_BYTES), b""):
+            total += len(piece)
+            if before.st_size and total > before.st_size:  # files of /proc claim 0
+                raise OSError(errno.EAGAIN, CHANGED)
+            yield piece
+        if signature(os.fstat(fd)) != signature(before):
+            raise OSError(errno.EAGAIN, CHANGED)
+    finally:
+        os.close(fd)
+
+
+def create_private(path: str) -> BinaryIO:
+    """Create a file that only we can read, whatever its directory's default ACL."""
+    return open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb", 0)
+
+
+def write_all(fd: int, data: bytes) -> None:
+    """Write all of `data` to a descriptor."""
+    view = memoryview(data)
+    while view:
+        view = view[os.write(fd, view) :]
+
+
+def make_directories(path: str, mode: int = 0o755) -> None:
+    """Create a directory and its parents with this mode, whatever the node's umask."""
+    for missing in missing_directories(path):
+        try:
+            os.mkdir(missing)
+        except FileExistsError:
+            if not os.path.isdir(missing):  # otherwise another thread made it
+                raise
+        set_mode(missing, mode)
+
+
+def missing_directories(path: str) -> list[str]:
+    """Return which of an absolute path and its parents are missing, outermost first."""
+    missing = []
+    while path not in ("", "/") and not os.path.isdir(path):
+        missing.append(path)
+        path = os.path.dirname(path)
+    return missing[::-1]
+
+
+def set_mode(file: str | int, mode: int) -> None:
+    """Set a mode where the file system allows it: FAT and many servers do not."""
+    try:
+        os.chmod(file, mode)
+    except OSError:
+        pass
+
+
+def set_time(file: str | int, time_ns: int, is_link: bool = False) -> None:
+    """Set the modification time where the file system allows it."""
+    try:
+        os.utime(file, ns=(time_ns, time_ns), follow_symlinks=not is_link)
+    except (OSError, OverflowError):
+        pass
+
+
+def remove_tree(top: str) -> None:
+    """Remove a file, or a directory with all that is in it, whatever its modes."""
+    if not stat.S_ISDIR(os.lstat(top).st_mode):
+        os.unlink(top)
+        return
+    set_mode(top, 0o700)
+    pending = [top]
+    while pending:
+        subdirectories = _remove_files(pending[-1])
+        if not subdirectories:
+            os.rmdir(pending.pop())
+        for path in subdirectories:
+            set_mode(path, 0o700)
+            if len(path) > len(top) + DEEP_PATH_CHARS:  # a task can nest without limit
+                nearer = os.path.join(top, PART_PREFIX + os.urandom(8).hex())
+                os.rename(path, nearer)
+                path = nearer
+            pending.append(path)
+
+
+def _remove_files(directory: str) -> list[str]:
+    """Remove all but the subdirectories of a directory, and return those."""
+    subdirectories = []
+    for child in list(os.scandir(directory)):
+        if child.is_dir(follow_symlinks=False):
+            subdirectories.append(child.path)
+        else:
+            os.unlink(child.path)
+    return subdirectories

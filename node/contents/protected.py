@@ -1,0 +1,52 @@
+"""Leoronic's own files, which no command overwrites or collects."""
+
+from __future__ import annotations
+
+import os
+from typing import NamedTuple, Sequence
+
+from node.contents.manifest import parents
+from node.program import SUBFOLDERS, TOP_FILES
+
+PROGRAM_NAMES = frozenset([*TOP_FILES, *SUBFOLDERS, "tests", "__pycache__"])
+OWN_PREFIXES = (".leoronic_", ".leoronic-")  # of the cookie, and of our bookkeeping
+
+
+class Protected:
+    """The program, the cookie and the state of one node. Every method may block."""
+
+    def __init__(self, program: str, state: str, cookies: Sequence[str]) -> None:
+        self._given = program, state, cookies
+        self._resolved: _Paths | None = None
+
+    def covers(self, path: str) -> bool:
+        """Return whether a path without links must not be written to."""
+        return not self._paths().files.isdisjoint((path, *parents(path)))
+
+    def is_private(self, directory: str, name: str) -> bool:
+        """Return whether a name in a directory without links must not be collected."""
+        paths, path = self._paths(), os.path.join(directory, name)
+        if path in paths.files or path == paths.state:
+            return True
+        if name.startswith(OWN_PREFIXES) or name == ".leoronic":
+            return True
+        # These hold keys, passwords and caches, or the program's own history.
+        is_home = directory in paths.homes or os.path.dirname(directory) == "/home"
+        return name.startswith(".") and (is_home or directory == paths.program)
+
+    def _paths(self) -> _Paths:
+        if self._resolved is None:
+            program, state, cookies = self._given
+            program = os.path.realpath(program)
+            files = {os.path.join(program, name) for name in PROGRAM_NAMES}
+            files.update(map(os.path.realpath, cookies))
+            homes = {os.path.realpath(os.path.expanduser("~")), "/root"}
+            self._resolved = _Paths(program, os.path.realpath(state), files, homes)
+        return self._resolved
+
+
+class _Paths(NamedTuple):
+    program: str
+    state: str
+    files: set[str]
+    homes: set[str]

@@ -1,0 +1,137 @@
+"""One result at its destination: what placing its directories and files have in common.
+
+Everything here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+import time
+
+from node.contents import permissions
+from node.contents.confinement import is_inside
+from node.contents.delivery_notes import abridged
+from node.contents.manifest import Entry, Manifest, Reach
+from node.delivery.conflicts import Action, Origin
+from node.delivery.destination import Home
+from node.delivery.journal import Delivered, Provenance
+from node.delivery.spelling import Spellings, numbered
+
+
+class Arrival:
+    """A result on its way into `top`, an existing directory without links.
+
+    With `overwrite` false, every existing file stays as it is.
+    """
+
+    def __init__(
+        self, home: Home, top: str, manifest: Manifest, origin: Origin, overwrite: bool
+    ) -> None:
+        if manifest.is_confined:
+            origin = origin._replace(is_borrowed=True)
+        self.home, self.top, self.manifest = home, top, manifest
+        self.origin, self.overwrite = origin, overwrite
+        self.notes = list(manifest.notes)
+        self.problems = list(manifest.problems)
+        self.is_whole = True  # false once an entry has been left out
+        self.earlier = home.journal.of_run(origin.run) if overwrite else {}
+        self.placed = Spellings()  # the paths that hold this result
+        self._creation_limits: dict[str, int] = {}  # by directory
+
+    @property
+    def is_trusted(self) -> bool:
+        """Whether the result may replace and remove the task's inputs."""
+        origin = self.origin
+        is_complete = self.is_whole and not self.problems
+        return origin.succeeded and origin.had_everything and is_complete
+
+    def may_touch(self, full: str) -> bool:
+        """Return whether the result's worker has any say over a path without links."""
+        if self.origin.is_borrowed:
+            return is_inside(self.top, full, self.home.protected)
+        return True
+
+    def is_replaceable(self, full: str, status: os.stat_result) -> bool:
+        """Return whether what is at a path may give way to the result at all."""
+        is_plain = stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode)
+        is_open = self.overwrite and not self.home.protected.covers(full)
+        return is_plain and is_open and self.may_touch(full)
+
+    def free_name(self, entry: Entry, full: str, ending: str) -> str:
+        """Return the first numbered name that neither the disk nor the result has."""
+        return next(
+            other
+            for other in numbered(full, ending)
+            if _beside(entry, other) not in self.manifest.entries
+            and not os.path.lexists(other)
+        )
+
+    # --- modes ------------------------------------------------------------------------
+
+    def new_mode(self, entry: Entry, full: str) -> int:
+        """Return the mode for an entry that was just created at a path."""
+        directory = os.path.dirname(full)
+        if directory not in self._creation_limits:
+            limit = permissions.creation_limit(directory)
+            unasked = self.origin.umask if self.origin.is_borrowed else 0
+            self._creation_limits[directory] = limit & ~unasked
+        mode = entry.mode & self._creation_limits[directory]
+        return self.safe_mode(entry, full, mode)
+
+    def safe_mode(self, entry: Entry, full: str, mode: int) -> int:
+        """Return a mode without the rights that need another group or ACL."""
+        safe = mode & permissions.audience_limit(entry, full)
+        if safe != mode:
+            why = "it may be a copy of a file with another group or ACL"
+            self.note(f"{abridged(entry.path)} got mode {safe:o}, since {why}")
+        return safe
+
+    def changed_mode(self, entry: Entry, present: int, is_behind_link: bool) -> int:
+        """Return the mode for an entry whose name has the mode `present` now."""
+        mode = permissions.changed_mode(entry, present, self.origin.umask)
+        present, path = present & 0o777, abridged(entry.path)
+        if is_behind_link and entry.reach is Reach.UNLIKELY:
+            if mode != present:
+                self.note(f"{path} lies behind a link, and keeps its mode")
+            return present
+        is_uncertain = is_behind_link and entry.reach is not Reach.NAMED
+        if not (self.origin.is_borrowed or is_uncertain):
+            return mode
+        allowed = permissions.no_wider(mode, present)
+        if allowed != mode:
+            why = "lies behind a link" if is_uncertain else "is from a borrowed node"
+            self.note(f"{path} {why}, so it was not opened to others")
+        return allowed
+
+    # --- reporting --------------------------------------------------------------------
+
+    def describe(self, action: Action, entry: Entry, other: str) -> str:
+        """Return the note for an action that involves a second name."""
+        shown = other
+        if other.startswith(self.top.rstrip("/") + "/"):
+            shown = os.path.relpath(other, self.top)
+        return action.value.format(path=abridged(entry.path), other=shown)
+
+    def note(self, note: str) -> None:
+        """Tell the user something, unless it is empty."""
+        if note:
+            self.notes.append(note)
+
+    def record(
+        self, entry: Entry, full: str, note: str, provenance: Provenance | None = None
+    ) -> None:
+        """Write the journal. This comes before the change that it describes."""
+        origin = self.origin
+        if provenance is None and entry.version == entry.base:
+            provenance = Provenance.USER
+        elif provenance is None:
+            provenance = Provenance.RESULT if origin.succeeded else Provenance.LEFTOVER
+        if self.overwrite:
+            what = (full, entry.path, note, entry.version, entry.size, provenance)
+            whose = (origin.run, origin.task, origin.task_order, origin.job)
+            self.home.journal.add(Delivered(*what, *whose, time.time_ns()))
+
+
+def _beside(entry: Entry, other: str) -> str:
+    return os.path.join(os.path.dirname(entry.path), os.path.basename(other))

@@ -1,0 +1,117 @@
+"""What happens when a result meets a name that is taken. Nothing here does I/O.
+
+the file at home                                  what happens
+------------------------------------------------  -------------------------------
+changed since the task was added                  it stays; the result is NAME.1
+another result of the same job                    the same, except along --after
+the leftover of a task that failed                replaced
+an input or an earlier delivery, and the task     replaced
+  succeeded with everything that it named
+anything else                                     replaced; kept as NAME.~1~
+
+The task saw a directory where home has a link, so a program may have entered it that
+would have passed the link by. Behind a link, an input therefore counts as one only if
+the line names it, and it stays if nothing suggests that the line follows the link.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import NamedTuple, Sequence
+
+from node.contents.manifest import Entry, Kind, Reach
+from node.delivery.journal import Delivered, Provenance
+from node.workspace.layout import is_cache
+
+USUAL_UMASK = 0o002  # assumed for a caller whose own is unknown
+
+
+class Origin(NamedTuple):
+    """The run that a result comes from."""
+
+    run: str
+    task: str  # the key of the task's first try
+    task_order: int  # greater for a later try
+    job: str  # its label, if it has one
+    after: Sequence[str]  # the tasks that it ran after, by their first tries
+    added_ns: int  # when the task was added, by the clock of the machine at home
+    succeeded: bool
+    had_everything: bool  # nothing that its command names was withheld
+    mirror: bool
+    umask: int = USUAL_UMASK  # the caller's
+    is_borrowed: bool = False  # the worker is not one of the user's machines
+
+
+class Occupant(NamedTuple):
+    """The file or link that has the name now."""
+
+    version: str  # empty if it is certain to match none that we know
+    is_recent: bool  # its status has changed since the task was added
+    delivered: Delivered | None  # the journal's row, if the version is still that
+    is_behind_link: bool = False
+
+
+class Action(Enum):
+    """What to do with one entry of a result. The value is the note for the user."""
+
+    REPLACE = "replace"
+    REFRESH = "refresh"  # The contents are equal: set only the mode and time.
+    SKIP = "skip"
+    BACK_UP = "{path} was replaced; the previous version is in {other}"
+    YIELD_TO_USER = "{path} changed while the task ran; the result is in {other}"
+    YIELD_TO_TASK = "{path} was written by another task; this result is in {other}"
+    YIELD = "{path} cannot be replaced; the result is in {other}"
+    YIELD_AT_LINK = (
+        "{path} lies behind a link, and the line does not name it; "
+        "the result is in {other}"
+    )
+    YIELD_IN_USE = "{path} is a database that is in use; the result is in {other}"
+    CONFINE = "a borrowed node may not write to {path}; the result is in {other}"
+    KEEP_BOTH = "{path} exists; the result is in {other}"
+
+
+def decide(
+    entry: Entry, occupant: Occupant, origin: Origin, is_trusted: bool
+) -> Action:
+    """Choose an action. `is_trusted`: the task succeeded, and its result is whole."""
+    is_equal = occupant.version == entry.version
+    if occupant.is_behind_link and entry.reach is Reach.UNLIKELY:
+        return Action.REFRESH if is_equal else Action.YIELD_AT_LINK
+    is_empty = entry.kind is Kind.LINK or entry.size == 0
+    # Equal contents alone prove nothing: two equal appends are two changes.
+    if is_equal and (entry.base == entry.version or is_empty):
+        return Action.REFRESH
+    conflict = _conflict(entry, occupant, origin)
+    if is_cache(entry.path):
+        return Action.SKIP if conflict else Action.REPLACE
+    if conflict:
+        return conflict
+    if is_equal:
+        return Action.REFRESH
+    provenance = occupant.delivered.provenance if occupant.delivered else None
+    if provenance is Provenance.LEFTOVER:
+        return Action.REPLACE
+    is_reached = entry.reach is Reach.NAMED or not occupant.is_behind_link
+    was_input = bool(entry.base) and occupant.version == entry.base and is_reached
+    if is_trusted and (was_input or provenance is Provenance.RESULT):
+        return Action.REPLACE
+    return Action.BACK_UP
+
+
+def _conflict(entry: Entry, occupant: Occupant, origin: Origin) -> Action | None:
+    """Return whom the result must yield to, if anyone."""
+    delivered = occupant.delivered
+    if delivered is not None:
+        if delivered.task == origin.task:
+            is_older_try = delivered.task_order <= origin.task_order
+            return None if is_older_try else Action.YIELD_TO_TASK
+        if delivered.task in origin.after:
+            return None
+        is_same_job = bool(origin.job) and delivered.job == origin.job
+        if is_same_job or delivered.time_ns > origin.added_ns:
+            return Action.YIELD_TO_TASK
+    if entry.base:
+        has_changed = occupant.version != entry.base
+    else:
+        has_changed = occupant.is_recent and delivered is None
+    return Action.YIELD_TO_USER if has_changed else None

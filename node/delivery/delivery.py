@@ -1,0 +1,247 @@
+"""Delivery: fetching a run's result to the machine that added the task, and placing it.
+
+A comrade delivers to itself, or asks one of its ghosts. The contents are first fetched
+into the store, several results at once. What does not fit the state disk is instead
+read from another node straight into the destination.
+
+Each destination directory has its own thread, so results are placed there one after
+the other, and a directory on a file server that hangs holds up no other.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from contextlib import closing
+from enum import Enum
+from functools import partial
+from typing import Callable, Iterator, NamedTuple, Sequence
+
+from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore, pieces_of
+from node.contents.delivery_notes import join_notes, make_report
+from node.contents.filesystem import make_directories
+from node.contents.manifest import BadManifest, Source
+from node.delivery.conflicts import Origin
+from node.delivery.destination import Home
+from node.delivery.placing import Placement
+from node.delivery.staging import Pieces, Staging, Unavailable
+from node.disk import free_bytes
+from node.errors import words
+from node.futures import NEVER
+from node.legacy.format2 import load_manifest
+from node.links.streams import Stream, Streams
+from node.loop import Loop
+from node.transfer.fetching import STALL_S, Transfers
+
+ATTEMPTS = 6  # then the result counts as lost; its worker may be restarting meanwhile
+PAUSE_S = 2.0  # between two attempts
+LINGER_S = 1.0  # an idle directory keeps its thread this long
+HOME_IS_GONE = "the directory has been moved or removed"
+
+
+class Status(Enum):
+    """How a delivery ended."""
+
+    DELIVERED = "delivered"
+    FAILED = "failed"  # The destination did not take all of it.
+    LOST = "lost"  # No node has it.
+    UNREACHABLE = "unreachable"  # It should be tried again later.
+
+
+class Outcome(NamedTuple):
+    """A status, with the report for the user or the reason for the failure."""
+
+    status: Status
+    text: str = ""
+
+
+class Request(NamedTuple):
+    """One result, and where it is to go."""
+
+    directory: str
+    overwrite: bool  # false for leoronic_get, which also creates the directory
+    manifest: tuple[int, str]  # size and digest
+    large: Sequence[tuple[int, str]]
+    holders: Sequence[str]  # the nodes that may have these contents; the worker first
+    origin: Origin
+
+
+class Deliveries:
+    """Places results on this machine, whose id is `node`, or asks a ghost to."""
+
+    def __init__(
+        self,
+        node: str,
+        loop: Loop,
+        streams: Streams,
+        transfers: Transfers,
+        contents: ContentStore,
+        home: Home,
+    ) -> None:
+        self._node, self._loop, self._streams = node, loop, streams
+        self._transfers, self._contents, self._home = transfers, contents, home
+        self._lanes: dict[str, _Lane] = {}  # by directory
+        streams.verbs.update(deliver=self._serve)
+
+    async def deliver(self, node: str, request: Request) -> Outcome:
+        """Deliver a result on this machine or on a ghost's."""
+        for attempt in range(ATTEMPTS if request.overwrite else 1):
+            if attempt:
+                await self._loop.sleep(PAUSE_S)
+            size, digest = request.manifest
+            small = None
+            if size <= SMALL_OUTPUT_BYTES:  # Every comrade keeps those, and no ghost.
+                small = await self._transfers.find(digest, size, request.holders[0])
+                if small is None:
+                    continue
+            if node == self._node:
+                outcome = await self._deliver_here(request, small)
+            else:
+                outcome = await self._ask(node, request, small)
+            if outcome.status is not Status.LOST:
+                return outcome
+        return Outcome(Status.LOST)
+
+    # --- through a ghost --------------------------------------------------------------
+
+    async def _ask(self, node: str, request: Request, small: Source | None) -> Outcome:
+        head = json.dumps([time.time_ns(), request]).encode("ascii")
+        with closing(self._streams.open(node, "deliver", NEVER)) as stream:
+            stream.end(head + b"\n" + (small if isinstance(small, bytes) else b""))
+            try:
+                status, text = json.loads(await stream.read_all())
+            except OSError:
+                return Outcome(Status.UNREACHABLE)
+        return Outcome(Status(status), str(text))
+
+    async def _serve(self, stream: Stream) -> None:
+        head, _, small = (await stream.read_all()).partition(b"\n")
+        their_now_ns, (*fields, origin_fields) = json.loads(head)
+        origin = Origin(*origin_fields)
+        added_ns = origin.added_ns + time.time_ns() - their_now_ns  # by our own clock
+        request = Request._make([*fields, origin._replace(added_ns=added_ns)])
+        status, text = await self._deliver_here(request, small or None)
+        stream.end(json.dumps([status.value, text]).encode("ascii"))
+
+    # --- on this machine --------------------------------------------------------------
+
+    async def _deliver_here(self, request: Request, small: Source | None) -> Outcome:
+        await self._prefetch(request, has_manifest=small is not None)
+        if request.directory not in self._lanes:
+            forget = partial(self._lanes.pop, request.directory)
+            self._lanes[request.directory] = _Lane(self._loop, forget)
+        try:
+            return await self._lanes[request.directory].run(self._place, request, small)
+        except RuntimeError:  # No thread can be started just now.
+            return Outcome(Status.UNREACHABLE)
+        finally:
+            contents = [request.manifest, *request.large]
+            self._contents.release(digest for _, digest in contents)
+
+    async def _prefetch(self, request: Request, has_manifest: bool) -> None:
+        """Fetch the contents into the store, if that leaves as much room again."""
+        wanted = (
+            [*request.large] if has_manifest else [request.manifest, *request.large]
+        )
+        if not wanted:
+            return
+        try:
+            free = await self._loop.in_thread(free_bytes, self._contents.path(""))
+        except OSError:
+            return
+        if (
+            3 * sum(size for size, _ in wanted) < free
+        ):  # It may be the destination's disk.
+            for size, digest in wanted:
+                await self._transfers.find(digest, size, request.holders[0], True)
+
+    def _place(self, request: Request, source: Source | None) -> Outcome:
+        """In the directory's thread: place a result."""
+        run = request.origin.run if request.overwrite else "get " + request.origin.run
+        try:
+            top = _destination(request)
+            with Staging(run, partial(self._copies, request.holders)) as staging:
+                manifest = load_manifest(
+                    source or self._manifest(request, staging, top)
+                )
+                placement = Placement(
+                    self._home, top, manifest, request.origin, request.overwrite
+                )
+                placement.run(staging)
+        except Unavailable:
+            return Outcome(Status.LOST)
+        except (OSError, BadManifest) as error:
+            return Outcome(Status.FAILED, f"{request.directory}: {words(error)}")
+        if placement.problems:
+            return Outcome(
+                Status.FAILED, join_notes(placement.problems + placement.notes)
+            )
+        return Outcome(
+            Status.DELIVERED, make_report(placement.notes, placement.not_removed)
+        )
+
+    def _manifest(self, request: Request, staging: Staging, top: str) -> str:
+        """Return the path of a large manifest: in the store, or else staged."""
+        digest = request.manifest[1]
+        if os.path.exists(self._contents.path(digest)):
+            return self._contents.path(digest)
+        path = staging.path(top, -1)
+        staging.stage_content(digest, path)
+        return path
+
+    def _copies(self, holders: Sequence[str], digest: str) -> Iterator[Pieces]:
+        yield self._stored_pieces(digest)
+        for node in filter(None, holders):
+            yield self._remote_pieces(node, digest)
+
+    def _stored_pieces(self, digest: str) -> Pieces:
+        yield from pieces_of(self._contents.path(digest))
+
+    def _remote_pieces(self, node: str, digest: str) -> Pieces:
+        def open_stream(then: Callable[[Stream], object]) -> None:
+            then(
+                self._streams.open(
+                    node, "content", STALL_S, digest=digest, is_file=True
+                )
+            )
+
+        stream: Stream = self._loop.wait(open_stream)
+        try:
+            yield from stream.pieces()
+        finally:
+            self._loop.call_soon(stream.close)
+
+
+def _destination(request: Request) -> str:
+    """Return the destination without links. A home is never created again."""
+    if not request.overwrite:
+        make_directories(request.directory, 0o755 & ~request.origin.umask)
+    try:
+        os.stat(request.directory + "/.")
+    except (FileNotFoundError, NotADirectoryError):
+        raise OSError(HOME_IS_GONE) from None
+    return os.path.realpath(request.directory)
+
+
+class _Lane:
+    """The thread of one directory. It ends after a short time without work."""
+
+    def __init__(self, loop: Loop, on_end: Callable[[], object]) -> None:
+        self._loop, self._on_end = loop, on_end
+        self._thread = loop.thread()
+        self._jobs = 0
+
+    async def run(self, job: Callable[..., Outcome], *args: object) -> Outcome:
+        self._loop.timers.pop(self._end, None)
+        self._jobs += 1
+        try:
+            return await self._thread.submit(job, *args)
+        finally:
+            self._jobs -= 1
+            if not self._jobs:
+                self._loop.timers[self._end] = self._loop.clock() + LINGER_S
+
+    def _end(self) -> None:
+        self._on_end()
+        self._thread.close(0)

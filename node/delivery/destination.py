@@ -1,0 +1,88 @@
+"""The user's side of a delivery: examining and claiming names. All of it may block."""
+
+from __future__ import annotations
+
+import os
+import stat
+import threading
+from contextlib import contextmanager, suppress
+from typing import Iterator
+
+from node.contents import sqlite_files
+from node.contents.content_store import digest_of_all, pieces_of
+from node.contents.filesystem import PART_PREFIX, status_of
+from node.contents.manifest import (
+    DIRECTORY_VERSION,
+    Entry,
+    Kind,
+    is_link_version,
+    link_version,
+)
+from node.contents.protected import Protected
+from node.delivery.journal import Journal
+
+
+class Home:
+    """What all deliveries on one machine share."""
+
+    def __init__(self, journal: Journal, protected: Protected) -> None:
+        self.journal, self.protected = journal, protected
+        self._busy: set[str] = set()
+        self._released = threading.Condition()
+
+    @contextmanager
+    def locked(self, path: str) -> Iterator[None]:
+        """Keep other deliveries, as to a parent directory, away from one path."""
+        with self._released:
+            self._released.wait_for(lambda: path not in self._busy)
+            self._busy.add(path)
+        try:
+            yield
+        finally:
+            with self._released:
+                self._busy.remove(path)
+                self._released.notify_all()
+
+
+def version_at(path: str, status: os.stat_result) -> str:
+    """Return the version of what is at a path; empty if it cannot be read."""
+    with suppress(OSError):
+        if stat.S_ISDIR(status.st_mode):
+            return DIRECTORY_VERSION
+        if stat.S_ISLNK(status.st_mode):
+            return link_version(os.readlink(path))
+        if stat.S_ISREG(status.st_mode) and sqlite_files.has_log(path):
+            scratch = f"{os.path.dirname(path)}/{PART_PREFIX}{status.st_ino}"
+            with sqlite_files.whole_copy(path, scratch) as copy:
+                return digest_of_all(pieces_of(copy))
+        if stat.S_ISREG(status.st_mode):
+            return digest_of_all(pieces_of(path))
+    return ""
+
+
+def version_as_sent(path: str, status: os.stat_result, base: str) -> str:
+    """Return the version to compare with a `base`, which may be a link's target's."""
+    if stat.S_ISLNK(status.st_mode) and base and not is_link_version(base):
+        with suppress(OSError):
+            return version_at(os.path.realpath(path), os.stat(path))
+    return version_at(path, status)
+
+
+def has_entry(path: str, entry: Entry) -> bool:
+    """Return whether a path already has an entry's contents."""
+    status = status_of(path)
+    if status is None or (entry.kind is Kind.FILE and status.st_size != entry.size):
+        return False
+    return version_at(path, status) == entry.version
+
+
+def rename_to_free_name(source: str, destination: str) -> None:
+    """Rename a file, but never over one that has appeared since we looked."""
+    try:
+        os.link(source, destination, follow_symlinks=False)
+    except FileExistsError:
+        raise
+    except OSError:  # This file system has no hard links.
+        os.rename(source, destination)
+    else:
+        os.unlink(source)

@@ -1,0 +1,143 @@
+"""Finding or creating the directories of one result at its destination.
+
+A directory has its final rights for others before any file is put into it. Everything
+here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+
+from node.contents.filesystem import set_time, status_of
+from node.contents.manifest import (
+    DIRECTORY_VERSION,
+    Entry,
+    Kind,
+    is_link_version,
+    parents,
+)
+from node.contents.permissions import set_directory_mode
+from node.delivery.arrival import Arrival
+from node.delivery.conflicts import Action
+from node.delivery.destination import version_as_sent
+from node.delivery.spelling import BACKUP, OTHER, numbered
+
+
+class Directories:
+    """The directories of an arrival, by their paths in the result."""
+
+    def __init__(self, arrival: Arrival) -> None:
+        self._arrival = arrival
+        self._found = {"": arrival.top}  # where each is, without links
+        self._linked: set[str] = set()  # a link at home leads to these
+        self._modes: dict[str, int] = {}  # to be set once they are filled
+        self._created: set[str] = set()
+
+    def open(self, path: str) -> str:
+        """Return where a directory is, creating it if necessary."""
+        for each in (*parents(path), path):
+            if each not in self._found:
+                self._found[each] = self._open(each)
+        return self._found[path]
+
+    def is_behind_link(self, path: str) -> bool:
+        """Return whether a link leads to a directory that has been opened."""
+        return path in self._linked
+
+    def finish(self, entry: Entry) -> None:
+        """Give a directory its mode and time, after all that is in it."""
+        if entry.path in self._modes:
+            set_directory_mode(self._found[entry.path], self._modes[entry.path])
+        if entry.path in self._created and not entry.is_fresh:
+            set_time(self._found[entry.path], entry.time_ns)
+
+    def _open(self, path: str) -> str:
+        arrival = self._arrival
+        parent, _, name = path.rpartition("/")
+        implied = Entry(path, Kind.DIRECTORY, 0o755 & ~arrival.origin.umask)
+        entry = arrival.manifest.entries.get(path, implied)
+        full = os.path.join(self._found[parent], name)
+        if not self._is_usable(entry, full):
+            with arrival.home.locked(full):
+                full = self._make(entry, full)
+        real = os.path.realpath(full)
+        if real != full or parent in self._linked:
+            self._linked.add(path)
+        if path in self._created:
+            self._set_mode(entry, real, arrival.new_mode(entry, real))
+        elif entry is not implied and arrival.overwrite:
+            self._change_mode(entry, real)
+        if entry is not implied:
+            arrival.placed.add(real)
+        return real
+
+    def _is_usable(self, entry: Entry, full: str) -> bool:
+        """Return whether a name is, or leads to, the directory that the task meant."""
+        replaces_link = is_link_version(entry.base) or entry.is_recreated
+        if not os.path.isdir(full) or (replaces_link and os.path.islink(full)):
+            return False
+        may_touch = self._arrival.may_touch
+        return may_touch(full) and may_touch(os.path.realpath(full))
+
+    def _make(self, entry: Entry, full: str) -> str:
+        """Create a directory, under another name if need be; return that name."""
+        arrival = self._arrival
+        earlier = arrival.earlier.get(entry.path)
+        if earlier is not None and _is_directory(earlier.path):
+            arrival.note(earlier.note)
+            return earlier.path
+        if self._is_usable(entry, full):  # Another delivery has just made it.
+            return full
+        status = status_of(full)
+        if status is not None and self._was_input(entry, full, status):
+            backup = arrival.free_name(entry, full, BACKUP)
+            self._report(Action.BACK_UP, entry, full, backup)
+            os.rename(full, backup)
+        elif status is not None or not arrival.may_touch(full):
+            is_barred = not arrival.may_touch(os.path.realpath(full))
+            full = self._other_name(entry, full)
+            self._report(Action.CONFINE if is_barred else Action.YIELD, entry, full)
+            if _is_directory(full):
+                return full
+        os.mkdir(full, 0o700)
+        self._created.add(entry.path)
+        return full
+
+    def _was_input(self, entry: Entry, full: str, status: os.stat_result) -> bool:
+        is_meant = entry.base != DIRECTORY_VERSION or entry.is_recreated
+        if not (entry.base and is_meant and self._arrival.is_replaceable(full, status)):
+            return False
+        return version_as_sent(full, status, entry.base) == entry.base
+
+    def _other_name(self, entry: Entry, full: str) -> str:
+        """Return a free name, or the one that the job's other results have taken."""
+        arrival = self._arrival
+        for other in numbered(full, OTHER):
+            if not os.path.lexists(other):
+                break
+            row = arrival.home.journal.at(other)
+            if row and row.job and _is_directory(other):
+                if (row.job, row.entry) == (arrival.origin.job, entry.path):
+                    return other
+        return arrival.free_name(entry, full, OTHER)
+
+    def _report(self, action: Action, entry: Entry, full: str, other: str = "") -> None:
+        note = self._arrival.describe(action, entry, other or full)
+        self._arrival.record(entry, full, note)
+        self._arrival.note(note)
+
+    def _change_mode(self, entry: Entry, real: str) -> None:
+        present = os.stat(real).st_mode & 0o777
+        mode = self._arrival.changed_mode(entry, present, entry.path in self._linked)
+        if mode != present:
+            self._set_mode(entry, real, mode)
+
+    def _set_mode(self, entry: Entry, real: str, mode: int) -> None:
+        self._modes[entry.path] = mode
+        set_directory_mode(real, mode | 0o700)  # Its files are still to come.
+
+
+def _is_directory(full: str) -> bool:
+    status = status_of(full)
+    return status is not None and stat.S_ISDIR(status.st_mode)

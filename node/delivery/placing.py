@@ -1,0 +1,371 @@
+"""Placing one result in a directory of the user's.
+
+1. Create the directories (directories.py), and write every file under a temporary name.
+2. If the result replaces inputs, sync: they may be the user's only copies.
+3. For each file, decide (conflicts.py), write the journal, then rename.
+4. Carry out or report the removals (removals.py).
+
+A file is under its name whole or not at all. After a crash at any point, placing the
+result again completes it without making a second copy of anything. A file that fails
+does not stop the others, but from then on nothing is replaced without a backup.
+
+Everything here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+import time
+from contextlib import contextmanager, suppress
+from itertools import chain, takewhile
+from typing import Iterator, NamedTuple
+
+from node.contents import permissions, sqlite_files
+from node.contents.confinement import has_no_exit, stays_inside
+from node.contents.delivery_notes import abridged, listed
+from node.contents.filesystem import set_mode, set_time, signature, status_of
+from node.contents.manifest import (
+    Entry,
+    Kind,
+    Manifest,
+    Reach,
+    is_link_version,
+    local_times,
+)
+from node.delivery.arrival import Arrival
+from node.delivery.conflicts import Action, Occupant, Origin, decide
+from node.delivery.destination import (
+    Home,
+    has_entry,
+    rename_to_free_name,
+    version_as_sent,
+    version_at,
+)
+from node.delivery.directories import Directories
+from node.delivery.journal import Provenance
+from node.delivery.removals import Removals
+from node.delivery.spelling import BACKUP, OTHER, numbered
+from node.delivery.staging import Staging
+from node.errors import words
+from node.legacy.format2 import matches_stat_version
+
+SKEW_NS = 3 * 10**9  # a greater difference is another clock, not a coarse one
+LOOKS_MAX = 3  # at a name whose file keeps changing while we look
+
+
+class Staged(NamedTuple):
+    """An entry that waits under a temporary name for its destination."""
+
+    entry: Entry
+    temporary: str
+    destination: str
+    is_behind_link: bool  # a link at home leads there
+
+
+class Placement:
+    """One result on its way into `top`; the arguments are those of an Arrival."""
+
+    def __init__(
+        self, home: Home, top: str, manifest: Manifest, origin: Origin, overwrite: bool
+    ) -> None:
+        self._arrival = arrival = Arrival(home, top, manifest, origin, overwrite)
+        self.notes, self.problems = arrival.notes, arrival.problems
+        self.not_removed: list[str] = []
+        self._directories = Directories(arrival)
+        self._times: dict[str, int] = {}
+        self._now_ns = time.time_ns()  # by the destination's clock once we have written
+        self._skew_ns: int | None = None  # of a file server's clock against ours
+        self._refused_links: list[str] = []
+
+    def run(self, staging: Staging) -> None:
+        """Place everything. Raises Unavailable before any file has been replaced."""
+        arrival = self._arrival
+        entries = [entry for _, entry in sorted(arrival.manifest.entries.items())]
+        staged = []
+        for number, entry in enumerate(entries):
+            with self._noting_problems(entry):
+                if entry.kind is Kind.DIRECTORY:
+                    self._directories.open(entry.path)
+                elif entry.kind is not Kind.REMOVED:
+                    staged += self._stage(entry, number, staging)
+        if self._refused_links:
+            links = listed([abridged(path) for path in self._refused_links])
+            why = "a borrowed node's links may not lead out of the directory"
+            arrival.note(f"{links} stayed behind: {why}")
+        if arrival.overwrite and any(map(self._may_destroy, entries)):
+            staging.sync()
+        self._times = local_times(entries, lambda: self._now_ns)
+        # New files come first: one of them may hold what a replaced input held.
+        for each in sorted(staged, key=lambda each: bool(each.entry.base)):
+            with self._noting_problems(each.entry):
+                with arrival.home.locked(each.destination):
+                    self._commit(each, staging)
+        self._finish(entries)
+
+    def _finish(self, entries: list[Entry]) -> None:
+        """Remove names and close directories: each after all that is in it."""
+
+        def order(entry: Entry) -> tuple[int, bool]:  # A database precedes its log.
+            return -entry.path.count("/"), bool(sqlite_files.database_of(entry.path))
+
+        removals = Removals(self._arrival)
+        for entry in sorted(entries, key=order):
+            with self._noting_problems(entry):
+                if entry.kind is Kind.REMOVED and self._arrival.overwrite:
+                    removals.remove(entry)
+                elif entry.kind is Kind.DIRECTORY:
+                    self._directories.finish(entry)
+        self.not_removed = removals.not_mirrored()
+
+    @contextmanager
+    def _noting_problems(self, entry: Entry) -> Iterator[None]:
+        try:
+            yield
+        except (OSError, RecursionError) as error:  # in an endless chain of links
+            self.problems.append(f"{abridged(entry.path)}: {words(error)}")
+
+    def _may_destroy(self, entry: Entry) -> bool:
+        if entry.kind is Kind.REMOVED:
+            return self._arrival.origin.mirror
+        is_changed = entry.base not in ("", entry.version)
+        return entry.kind is not Kind.DIRECTORY and is_changed
+
+    # --- staging ----------------------------------------------------------------------
+
+    def _stage(self, entry: Entry, number: int, staging: Staging) -> list[Staged]:
+        """Write an entry under its temporary name, unless it was placed before."""
+        arrival = self._arrival
+        parent, _, name = entry.path.rpartition("/")
+        destination = os.path.join(self._directories.open(parent), name)
+        if entry.kind is Kind.LINK and not self._may_link(destination, entry.target):
+            self._refused_links.append(entry.path)
+            arrival.is_whole = False
+            return []
+        is_behind_link = self._directories.is_behind_link(parent)
+        if self._writes_through(entry, destination):
+            is_behind_link, real = True, os.path.realpath(destination)
+            if entry.reach is not Reach.UNLIKELY and arrival.may_touch(real):
+                destination = real
+        temporary = staging.path(os.path.dirname(destination), number)
+        earlier = arrival.earlier.get(entry.path)
+        if earlier is not None and has_entry(earlier.path, entry):
+            with suppress(FileNotFoundError):
+                os.unlink(temporary)
+            arrival.placed.add(earlier.path)
+            arrival.note(earlier.note)
+            return []
+        staging.stage(entry, arrival.manifest, temporary)
+        if self._skew_ns is None:
+            self._now_ns = os.lstat(temporary).st_mtime_ns
+            skew_ns = self._now_ns - time.time_ns()
+            self._skew_ns = skew_ns if abs(skew_ns) > SKEW_NS else 0
+        return [Staged(entry, temporary, destination, is_behind_link)]
+
+    def _may_link(self, full: str, target: str) -> bool:
+        arrival = self._arrival
+        if not arrival.origin.is_borrowed:
+            return True
+        real = os.path.realpath(os.path.join(os.path.dirname(full), target))
+        is_plain = stays_inside(os.path.relpath(full, arrival.top), target)
+        if not (is_plain and arrival.may_touch(real)):
+            return False
+        try:
+            return not os.path.isdir(real) or has_no_exit(real, arrival.may_touch)
+        except OSError:
+            return False
+
+    def _writes_through(self, entry: Entry, full: str) -> bool:
+        """Return whether the task wrote into a file whose name is a link at home."""
+        is_new_file = entry.is_recreated or is_link_version(entry.base)
+        if entry.kind is not Kind.FILE or is_new_file or not self._arrival.overwrite:
+            return False
+        return os.path.islink(full) and os.path.isfile(full)
+
+    # --- deciding ---------------------------------------------------------------------
+
+    def _choose(self, staged: Staged) -> tuple[Action, os.stat_result | None]:
+        """Return what to do, and the status of what has the name now."""
+        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        status = status_of(full)
+        if status is not None and not arrival.overwrite:
+            others = takewhile(os.path.lexists, numbered(full, OTHER))
+            is_there = any(has_entry(path, entry) for path in chain([full], others))
+            return Action.SKIP if is_there else Action.KEEP_BOTH, status
+        if not arrival.may_touch(full):
+            return Action.CONFINE, status
+        database = sqlite_files.database_of(full)
+        if sqlite_files.is_database(database) and not arrival.placed.find(database):
+            return Action.YIELD, status  # Another database's log would damage it.
+        for _ in range(LOOKS_MAX):
+            if status is None:
+                return Action.REPLACE, None
+            before = sqlite_files.state(full)
+            action = self._decide(staged, status)
+            # Hashing takes time, in which the user may save.
+            if before[0] == signature(status) and sqlite_files.state(full) == before:
+                return action, status
+            status = status_of(full)
+        return Action.YIELD_TO_USER, status
+
+    def _decide(self, staged: Staged, status: os.stat_result) -> Action:
+        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        if not arrival.is_replaceable(full, status) or arrival.placed.find(full):
+            return Action.SKIP if has_entry(full, entry) else Action.YIELD
+        if self._writes_through(entry, full):  # `_stage` has declined to follow it.
+            is_barred = not arrival.may_touch(os.path.realpath(full))
+            return Action.CONFINE if is_barred else Action.YIELD_AT_LINK
+        if entry.version == entry.base and _has_log(full, status):
+            return Action.REFRESH  # The task has only read it, whatever came since.
+        occupant = self._occupant(staged, status)
+        if matches_stat_version(entry.base, status):
+            entry = entry._replace(base=occupant.version)
+        action = decide(entry, occupant, arrival.origin, arrival.is_trusted)
+        replaces_link = stat.S_ISLNK(status.st_mode) and entry.kind is Kind.FILE
+        return Action.REPLACE if action is Action.REFRESH and replaces_link else action
+
+    def _occupant(self, staged: Staged, status: os.stat_result) -> Occupant:
+        entry, full = staged.entry, staged.destination
+        delivered = self._arrival.home.journal.at(full)
+        sizes = (entry.size, delivered.size if delivered else None)
+        may_match = (
+            entry.base or status.st_size in sizes or stat.S_ISLNK(status.st_mode)
+        )
+        version = version_as_sent(full, status, entry.base) if may_match else ""
+        if delivered is not None and delivered.version != version:
+            delivered = None
+        added_ns = self._arrival.origin.added_ns + (self._skew_ns or 0)
+        is_recent = status.st_ctime_ns > added_ns
+        return Occupant(version, is_recent, delivered, staged.is_behind_link)
+
+    # --- acting -----------------------------------------------------------------------
+
+    def _commit(self, staged: Staged, staging: Staging) -> None:
+        action, status = self._choose(staged)
+        if action is Action.SKIP:
+            self._arrival.placed.add(staged.destination)
+        elif action is Action.REFRESH:
+            assert status is not None
+            self._refresh(staged, status)
+        elif action not in (Action.REPLACE, Action.BACK_UP):
+            self._place_beside(staged, action, status)
+            staging.placed(staged.temporary)
+        elif status is not None and _has_log(staged.destination, status):
+            self._update_database(staged, action, status)
+        else:
+            self._replace(staged, action, status)
+            staging.placed(staged.temporary)
+
+    def _replace(
+        self, staged: Staged, action: Action, status: os.stat_result | None
+    ) -> None:
+        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        backup = note = ""
+        if action is Action.BACK_UP:
+            backup = arrival.free_name(entry, full, BACKUP)
+            note = arrival.describe(action, entry, backup)
+        elif status is None and entry.path in arrival.earlier:
+            note = arrival.earlier[entry.path].note  # A crash came after the backup.
+        self._set_attributes(staged, status)
+        self._set_aside_logs(staged)
+        arrival.record(entry, full, note)
+        if backup:
+            os.rename(full, backup)
+        if status is None or backup:
+            rename_to_free_name(staged.temporary, full)
+        else:
+            os.rename(staged.temporary, full)
+        arrival.placed.add(full)
+        arrival.note(note)
+
+    def _set_aside_logs(self, staged: Staged) -> None:
+        """Keep the logs that a removed database has left from damaging a new one."""
+        arrival = self._arrival
+        for log in sqlite_files.logs_beside(staged.destination):
+            if sqlite_files.is_database(staged.temporary) and not arrival.placed.find(
+                log
+            ):
+                ending = log[len(staged.destination) :]
+                entry = Entry(staged.entry.path + ending, Kind.FILE)
+                backup = arrival.free_name(entry, log, BACKUP)
+                os.rename(log, backup)
+                arrival.note(arrival.describe(Action.BACK_UP, entry, backup))
+
+    def _place_beside(
+        self, staged: Staged, action: Action, status: os.stat_result | None
+    ) -> None:
+        arrival, entry = self._arrival, staged.entry
+        other = arrival.free_name(entry, staged.destination, OTHER)
+        note = arrival.describe(action, entry, other)
+        self._set_attributes(staged, status, entry.mode)
+        arrival.record(entry, other, note)
+        rename_to_free_name(staged.temporary, other)
+        arrival.placed.add(other)
+        arrival.note(note)
+
+    def _update_database(
+        self, staged: Staged, action: Action, status: os.stat_result
+    ) -> None:
+        """Replace the contents of a database that a program may have open."""
+        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        if action is Action.BACK_UP:
+            backup = arrival.free_name(entry, full, BACKUP)
+            with sqlite_files.whole_copy(full, staged.temporary + "_old") as copy:
+                set_mode(copy, status.st_mode & permissions.inherit(copy, full, status))
+                rename_to_free_name(copy, backup)
+            arrival.note(arrival.describe(action, entry, backup))
+        try:
+            if entry.kind is not Kind.FILE:
+                raise OSError("a link is not a database")
+            self._change_mode(staged, status)
+            sqlite_files.write_into(full, staged.temporary)
+        except OSError:
+            self._place_beside(staged, Action.YIELD_IN_USE, status)
+            return
+        # SQLite has counted the change in the header, so the version is a new one.
+        arrival.record(entry._replace(digest=version_at(full, status)), full, "")
+        arrival.placed.add(full)
+
+    def _refresh(self, staged: Staged, status: os.stat_result) -> None:
+        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        if entry.kind is Kind.FILE:
+            self._change_mode(staged, status)
+        if not (staged.is_behind_link and entry.reach is Reach.UNLIKELY):
+            set_time(full, self._times[entry.path], is_link=entry.kind is Kind.LINK)
+        provenance, before = Provenance.USER, arrival.home.journal.at(full)
+        if before is not None and before.version == entry.version:
+            provenance = before.provenance
+        if provenance is Provenance.LEFTOVER and arrival.origin.succeeded:
+            provenance = Provenance.RESULT
+        arrival.record(entry, full, "", provenance)
+        arrival.placed.add(full)
+
+    def _change_mode(self, staged: Staged, status: os.stat_result) -> None:
+        """Give a file that stays in place, and its logs, the mode of the result."""
+        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        mode = arrival.changed_mode(entry, status.st_mode, staged.is_behind_link)
+        mode = arrival.safe_mode(entry, full, mode)
+        if mode != status.st_mode & 0o777:
+            set_mode(full, mode)
+            if _has_log(full, status):
+                for log in sqlite_files.logs_beside(full):
+                    set_mode(log, mode)
+
+    def _set_attributes(
+        self, staged: Staged, occupant: os.stat_result | None, limit: int = 0o777
+    ) -> None:
+        """Prepare a staged entry; it takes after a file that has its name."""
+        arrival, entry, temporary = self._arrival, staged.entry, staged.temporary
+        set_time(temporary, self._times[entry.path], is_link=entry.kind is Kind.LINK)
+        if entry.kind is not Kind.FILE:
+            return
+        if occupant is None or not stat.S_ISREG(occupant.st_mode):
+            set_mode(temporary, arrival.new_mode(entry, temporary))
+            return
+        mode = arrival.changed_mode(entry, occupant.st_mode, staged.is_behind_link)
+        limit &= permissions.inherit(temporary, staged.destination, occupant)
+        set_mode(temporary, arrival.safe_mode(entry, temporary, mode & limit))
+
+
+def _has_log(full: str, status: os.stat_result) -> bool:
+    return stat.S_ISREG(status.st_mode) and sqlite_files.has_log(full)

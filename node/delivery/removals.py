@@ -1,0 +1,97 @@
+"""Carrying out, or reporting, what a task removed. This follows the placing of files.
+
+With --mirror, a name is removed at home only if all of this holds:
+
+1. The task succeeded, and its whole result has been placed.
+2. The name still has the version that the task was given.
+3. It does not hold a part of the result, under another spelling or through a link.
+4. No link leads to it, or the line names it through that link. If the task removed the
+   link's stand-in, only the link goes.
+
+Everything here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+
+from node.contents import sqlite_files
+from node.contents.delivery_notes import abridged
+from node.contents.filesystem import status_of
+from node.contents.manifest import Entry, Kind, Reach, parents
+from node.delivery.arrival import Arrival
+from node.delivery.destination import version_as_sent
+from node.delivery.spelling import respell
+
+
+class Removals:
+    """Those of one arrival."""
+
+    def __init__(self, arrival: Arrival) -> None:
+        self._arrival = arrival
+        self._staying: set[str] = set()
+
+    def not_mirrored(self) -> list[str]:
+        """Return the outermost paths that stay because --mirror was not given."""
+        staying = self._staying
+        return sorted(path for path in staying if staying.isdisjoint(parents(path)))
+
+    def remove(self, entry: Entry) -> None:
+        """Deal with one removal; those below it come first. Raises OSError."""
+        arrival = self._arrival
+        if any(map(self._hides_contents, parents(entry.path))):
+            return
+        named = os.path.join(arrival.top, entry.path)
+        parent, name = os.path.split(named)
+        full = os.path.join(os.path.realpath(parent), name)
+        with arrival.home.locked(full):
+            status = status_of(full)
+            if status is None or sqlite_files.is_database(
+                sqlite_files.database_of(full)
+            ):
+                return  # Only SQLite may take a log away from its database.
+            if not arrival.origin.mirror:
+                self._staying.add(entry.path)
+                return
+            why = self._objection(entry, full, is_behind_link=full != named)
+            why = why or self._carry_out(entry, full, status)
+            if why:
+                arrival.note(f"{abridged(entry.path)} was not removed here: {why}")
+
+    def _hides_contents(self, path: str) -> bool:
+        """Return whether a directory's own entry accounts for all that was in it."""
+        entry = self._arrival.manifest.entries.get(path)
+        if entry is None or entry.kind in (Kind.FILE, Kind.LINK):
+            return entry is not None
+        is_gone = entry.kind is Kind.REMOVED or entry.is_recreated
+        return is_gone and os.path.islink(os.path.join(self._arrival.top, path))
+
+    def _objection(self, entry: Entry, full: str, is_behind_link: bool) -> str:
+        arrival = self._arrival
+        if not arrival.is_trusted:
+            return "the result is incomplete"
+        if arrival.home.protected.covers(full):
+            return "it is a part of Leoronic"
+        if not arrival.may_touch(full):
+            return "a borrowed node may not change it"
+        if is_behind_link and entry.reach is not Reach.NAMED:
+            return "it lies behind a link, and the line does not name it"
+        return ""
+
+    def _carry_out(self, entry: Entry, full: str, status: os.stat_result) -> str:
+        """Remove a name, or return why it stays."""
+        result = self._arrival.placed.find(full)
+        if result == full:
+            return "the result is there now"
+        if result:  # The task changed only the spelling.
+            respell(result)
+        elif version_as_sent(full, status, entry.base) != entry.base:
+            return "it has changed"
+        elif not stat.S_ISDIR(status.st_mode):
+            os.unlink(full)
+        elif os.listdir(full):
+            return "it is not empty"
+        else:
+            os.rmdir(full)
+        return ""

@@ -1,0 +1,123 @@
+"""Writing the files of a result under temporary names, beside their destinations.
+
+The names follow from the run, so a delivery that is repeated after a crash reuses and
+removes what the first one left. Everything here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing, suppress
+from hashlib import sha256
+from typing import BinaryIO, Callable, Generator, Iterable
+
+from node.contents.filesystem import PART_PREFIX, create_private, write_all
+from node.contents.manifest import BadManifest, Entry, Kind, Manifest
+from node.disk import discard, sync
+
+SYNC_EACH_MAX = 8  # for more files, one sync of the whole file system is quicker
+
+Pieces = Generator[bytes, None, None]
+# Given a digest, yields each copy of that content that is worth trying.
+Copies = Callable[[str], Iterable[Pieces]]
+
+
+class Unavailable(Exception):
+    """No node has an intact copy of a part of the result."""
+
+
+class Staging:
+    """The temporary files of one delivery. Use it in a `with` statement."""
+
+    def __init__(self, run: str, copies: Copies) -> None:
+        self._prefix = PART_PREFIX + sha256(run.encode()).hexdigest()[:12]
+        self._copies = copies
+        self._pending: dict[str, None] = {}  # an ordered set of paths
+
+    def __enter__(self) -> Staging:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        for path in self._pending:
+            with suppress(OSError):
+                os.unlink(path)
+
+    def path(self, directory: str, number: int) -> str:
+        """Return the temporary path for an entry's number in its manifest."""
+        return f"{directory}/{self._prefix}_{number}"
+
+    def stage(self, entry: Entry, manifest: Manifest, path: str) -> None:
+        """Write a file or link. Raises OSError from the destination, or Unavailable."""
+        if entry.kind is Kind.LINK:
+            discard(path)
+            os.symlink(entry.target, path)
+            self._pending[path] = None
+        elif entry.is_large:
+            self.stage_content(entry.digest, path)
+        elif not self._write(_inline(manifest, entry), entry.digest, path):
+            raise Unavailable(entry.path)
+
+    def stage_content(self, digest: str, path: str) -> None:
+        """Write a content, from the first node that has an intact copy."""
+        if not any(self._write(copy, digest, path) for copy in self._copies(digest)):
+            raise Unavailable(digest)
+
+    def placed(self, path: str) -> None:
+        """Note that a temporary file has been renamed."""
+        del self._pending[path]
+
+    def sync(self) -> None:
+        """Make the staged files survive a power cut."""
+        paths = [path for path in self._pending if not os.path.islink(path)]
+        if len(paths) > SYNC_EACH_MAX and _sync_file_systems(paths):
+            return
+        for path in paths:
+            sync(path)
+
+    def _write(self, pieces: Pieces, digest: str, path: str) -> bool:
+        """Write a file, and return whether it has the digest."""
+        self._pending[path] = None
+        try:
+            with closing(pieces), _create(path) as file:
+                written = sha256()
+                for piece in _until_error(pieces):
+                    written.update(piece)
+                    write_all(file.fileno(), piece)
+        except OSError:
+            del self._pending[path]
+            with suppress(OSError):
+                os.unlink(path)  # Its room may be enough for the next file.
+            raise
+        return written.hexdigest() == digest
+
+
+def _create(path: str) -> BinaryIO:
+    try:
+        return create_private(path)
+    except FileExistsError:  # left by a crash, and perhaps linked to its final name
+        os.unlink(path)
+        return create_private(path)
+
+
+def _inline(manifest: Manifest, entry: Entry) -> Pieces:
+    yield from manifest.inline_pieces(entry)
+
+
+def _until_error(pieces: Pieces) -> Iterable[bytes]:
+    """Yield what arrives. If the source fails, the digest will not match."""
+    with suppress(OSError, BadManifest):
+        yield from pieces
+
+
+def _sync_file_systems(paths: list[str]) -> bool:
+    """Sync the file systems that hold these files; Python has no call for that."""
+    import subprocess
+
+    directories = {os.path.dirname(path) for path in paths}
+    one_each = {os.stat(directory).st_dev: directory for directory in directories}
+    quiet = subprocess.DEVNULL
+    try:
+        command = ["sync", "-f", *one_each.values()]
+        return subprocess.call(command, stdin=quiet, stdout=quiet, stderr=quiet) == 0
+    except OSError:
+        return False

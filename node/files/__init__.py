@@ -1,1 +1,0 @@
-"""A task's files: stored by content, moved between nodes, and delivered home."""

@@ -1,0 +1,310 @@
+"""A comrade's links: whom it dials, whom it accepts, and which of two links stays.
+
+Nothing is decided here about tasks or members; the core is only told what happens. With
+discovery off, nothing is sent to an address that no user and no peer has named.
+
+A comrade listens on all its addresses unless the user chose one. It dials the sender of
+a beacon once. It dials LEORONIC_PEERS and known members until there is a link, and soon
+after a link breaks; a refusal then proves that the process is dead. The address that it
+announces is the one at which most of its peers reach it.
+
+Of two links to one process, the end that dialled chooses. It hangs up if it already has
+a link; otherwise its first frame says that it uses this one, so an older one must be
+dead. If both ends dial at once, the link of the lower node id stays. Of two processes
+with one node id, the earlier one stays until its link ends.
+
+Invariants
+1. The core sees at most one link to a node, and its end before the next one.
+2. What strangers can cause is bounded: sockets, dials, addresses and messages.
+3. When too many strangers connect, the oldest is dropped. So a thousand silent
+   connections do not keep a real peer out.
+"""
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+from typing import NamedTuple
+
+import net
+from net import End
+from node.config.node_settings import Settings
+from node.links.beacons import (
+    ADDRESSES_MAX,
+    HERE,
+    LONELY_S,
+    SETTLED_S,
+    Beacons,
+    bound,
+    networks,
+)
+from node.links.keyring import Keyring
+from node.links.peers import Peers
+from node.loop import Loop
+from records.compat import Protocol, TypedDict
+
+STRANGERS_MAX = 64  # connections that have not authenticated yet
+BACKLOG = 512  # connections waiting to be accepted; beyond it a dial loses a second
+REDIAL_S = 2.0  # from a failed dial to the next; this bounds a takeover (D12)
+BROKEN_S = 0.5  # from a broken link to the next dial
+UNMET_S = 150.0  # a failed dial is shown this long
+UNANSWERED = ("silent", "eof")
+REPORTED = ("wrong_cookie", "wrong_version", "copy")  # ends that the user is told about
+
+ALONE_S = 30.0  # without company; then the user is told the likely reasons
+ALONE = """no other comrade is found. If there is one, both firewalls must let
+  port %d through, TCP and UDP, and both machines need the same .leoronic_cookie.
+  Where broadcasts don't pass, name it: LEORONIC_PEERS=ADDRESS bash leoronic"""
+
+assert net.DIAL_S + REDIAL_S < net.DEAD_S  # one more attempt before a peer is dead
+
+
+class Identity(Protocol):
+    """Who this process is."""
+
+    @property
+    def node_id(self) -> str: ...
+    @property
+    def writer(self) -> str: ...
+    @property
+    def address(self) -> str: ...
+
+
+class Core(Protocol):
+    """What the core is told about links (cluster/core.py)."""
+
+    @property
+    def me(self) -> Identity: ...
+
+    def on_link(self, peer: str, writer: str) -> None: ...
+    def on_lost(self, peer: str, why: str) -> None: ...
+    def on_dial_refused(self, node_id: str) -> None: ...
+    def on_moved(self, address: str) -> None: ...
+
+
+class Owner(Protocol):
+    """The comrade that has these links."""
+
+    def take(self, peer: str, kind: str, fields: net.Fields) -> None:
+        """Handle a frame from another comrade."""
+
+    def on_ghost(self, link: net.Link) -> None:
+        """Take over the link of a ghost that has authenticated."""
+
+    def tell(self, text: str) -> None:
+        """Tell the user."""
+
+
+class Unmet(NamedTuple):
+    """Why there is no link to an address."""
+
+    at: float
+    how: str  # as Link.how
+    why: str  # as Link.why
+
+
+class Health(TypedDict):
+    """What leoronic_doctor learns about a comrade's links."""
+
+    strange: dict[str, str]  # addresses of nodes that cannot join, and why
+    hears: list[str]  # node ids
+    failing: list[tuple[str, str]]  # addresses, and how dialling them ends
+    port: int
+
+
+class Links:
+    """All links of one comrade."""
+
+    def __init__(
+        self, loop: Loop, core: Core, owner: Owner, keyring: Keyring, config: Settings
+    ) -> None:
+        """Start to listen, or raise OSError."""
+        self.links: dict[str, net.Link] = {}  # those that the core knows, by node id
+        self.targets: dict[str, str] = {}  # addresses to dial, and their node if known
+        self._loop, self._core, self._owner = loop, core, owner
+        self._keyring, self._config = keyring, config
+        self._me = net.Hello(core.me.node_id, core.me.writer)
+        self._open: dict[net.Link, None] = {}  # every connection, the oldest first
+        self._unmet: dict[str, Unmet] = {}  # by address
+        self._members: dict[str, str] = {}
+        self._peers = Peers(loop, config.peers, self._is_linked, self._update_targets)
+        loop.timers[self._tell_why_alone] = loop.clock() + ALONE_S
+        self._listener = bound(socket.SOCK_STREAM, config.address, config.port)
+        self._listener.listen(BACKLOG)
+        loop.watch(self._listener.fileno(), self._accept)
+        self.beacons: Beacons | None = None
+        if config.discovery:
+            names, node_id = keyring.fingerprints, core.me.node_id
+            self.beacons = Beacons(
+                loop, self.on_hint, names, node_id, config.port, HERE
+            )
+            self._announce()
+        self._update_targets()
+
+    def know(self, members: dict[str, str]) -> None:
+        """Replace the addresses of the known members, which are given by node id."""
+        self._members = members
+        self._update_targets()
+
+    def _update_targets(self) -> None:
+        self.targets = dict.fromkeys(self._peers.addresses, "")
+        self.targets.update((address, node) for node, address in self._members.items())
+        self._dial_missing()
+
+    def _is_linked(self, address: str) -> bool:
+        """Return whether an address leads to a linked node, or to this one."""
+        return address not in self.targets or self.targets[address] in self.links
+
+    def _announce(self) -> None:
+        """Say on each network, now and then, that this comrade is here."""
+        if self.beacons is not None:
+            self.beacons.say()
+            pause_s = SETTLED_S if self.links else LONELY_S
+            self._loop.timers[self._announce] = self._loop.clock() + pause_s
+        self._choose_address()
+
+    def _choose_address(self) -> None:
+        """Announce the address at which most peers reach this node."""
+        candidates = [link.here for link in self.links.values()] or list(
+            dict(networks())
+        )
+        if candidates and not self._config.address:
+            best = max(candidates, key=candidates.count)
+            if candidates.count(best) > candidates.count(self._core.me.address):
+                self._core.on_moved(best)
+
+    def stop(self) -> None:
+        """Stop listening and close everything, without telling the core."""
+        self._loop.unwatch(self._listener.fileno())
+        self._listener.close()
+        for link in self._open:
+            link.detach().close()
+
+    # --- dialling and accepting -------------------------------------------------------
+
+    def on_hint(self, address: str, node: str, is_ours: bool) -> None:
+        """Dial a comrade whose beacon was heard."""
+        if not is_ours:
+            self._note(address, "wrong_cookie", End.WRONG_COOKIE.value)
+        elif node not in self.links:
+            self.dial(address)
+
+    def _dial_missing(self) -> None:
+        """Dial the targets without a link, again and again until each has one."""
+        missing = [address for address in self.targets if not self._is_linked(address)]
+        dialling = {x.address for x in self._open if x.is_dialled and not x.node}
+        for address in missing:
+            if address not in dialling:
+                self.dial(address)
+        if missing:
+            self._loop.timers[self._dial_missing] = self._loop.clock() + REDIAL_S
+            self._peers.refresh()
+
+    def dial(self, address: str) -> None:
+        """Connect to an address."""
+        codec, config = self._keyring.codec(self._me, is_client=True), self._config
+        with suppress(OSError):  # No descriptor is free.
+            link = net.dial(
+                self._loop, self, address, config.port, codec, config.address
+            )
+            self._open[link] = None
+
+    def _accept(self) -> None:
+        try:
+            sock, (address, _) = self._listener.accept()
+        except OSError:
+            return
+        codec = self._keyring.codec(self._me, is_client=False)
+        self._open[net.Link(self._loop, self, sock, address, codec)] = None
+        strangers = [link for link in self._open if not (link.is_dialled or link.node)]
+        if len(strangers) > STRANGERS_MAX:
+            strangers[0].close()
+
+    # --- what links report ------------------------------------------------------------
+
+    def on_peer(self, link: net.Link) -> None:
+        """A peer has authenticated. The end that dialled decides about the link."""
+        if link.node == link.writer:  # a ghost
+            del self._open[link]
+            self._owner.on_ghost(link)
+            self._keyring.on_link(link.name)
+            return
+        self._unmet.pop(link.address, None)
+        if link.address in self.targets:
+            self.targets[link.address] = link.node
+        if link.is_dialled and link.node in self.links:
+            link.bye()
+        elif link.is_dialled:
+            self._use(link)
+
+    def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> None:
+        """Pass a frame on. On an accepted link, the first one puts it in use."""
+        old = self.links.get(link.node)
+        if old is not None and old is not link:
+            is_race_won = old.is_dialled and self._me.node < link.node
+            if is_race_won or old.writer != link.writer:
+                link.bye()
+                return
+            old.close()
+        if old is not link:
+            self._use(link)
+        self._owner.take(link.node, kind, fields)
+
+    def _use(self, link: net.Link) -> None:
+        self.links[link.node] = link
+        self._choose_address()
+        self._core.on_link(link.node, link.writer)
+        self._keyring.on_link(link.node)
+
+    def on_ended(self, link: net.Link) -> None:
+        """A link or a dial has ended."""
+        self._open.pop(link, None)
+        if self.links.get(link.node) is link:
+            del self.links[link.node]
+            soon = self._loop.clock() + BROKEN_S
+            self._loop.timers.update({self._dial_missing: soon, self._announce: soon})
+            self._core.on_lost(link.node, link.how)
+        elif link.ended is End.SELF:
+            self.targets.pop(link.address, None)
+        elif link.how in REPORTED or (link.is_dialled and not link.node):
+            self._note(link.address, link.how, link.why)
+            if link.ended is End.REFUSED:
+                self._core.on_dial_refused(self.targets.get(link.address, ""))
+
+    # --- messages for the user --------------------------------------------------------
+
+    def _note(self, address: str, how: str, why: str) -> None:
+        """Remember why an address has no link. Report a node that cannot join, once."""
+        former, now = self._unmet.get(address), self._loop.clock()
+        if former and former.how in REPORTED and now < former.at + UNMET_S:
+            if how in UNANSWERED:
+                return  # A busy node misses a dial, and is still the same node.
+        if former or len(self._unmet) < ADDRESSES_MAX:
+            self._unmet[address] = Unmet(now, how, why)
+            if how in REPORTED and (former is None or former.how not in REPORTED):
+                self._owner.tell("%s: %s" % (address, why))
+
+    def _tell_why_alone(self) -> None:
+        """Explain why no other comrade may have been found, if one is expected."""
+        if self.links:
+            return
+        reasons = {address: unmet.why for address, unmet in self._unmet.items()}
+        failed = [
+            "%s: %s" % each for each in {**self._peers.failures, **reasons}.items()
+        ]
+        if self.beacons is not None and not networks():
+            self._owner.tell("this machine has no network yet; others are met then")
+        elif self.beacons or self.targets or failed:
+            self._owner.tell("\n  ".join([ALONE % self._config.port, *failed[:3]]))
+
+    def health(self) -> Health:
+        """Return who is linked, who cannot join, and which dials fail."""
+        since = self._loop.clock() - UNMET_S
+        recent = {a: unmet for a, unmet in self._unmet.items() if unmet.at >= since}
+        strange = {a: unmet.why for a, unmet in recent.items() if unmet.how in REPORTED}
+        return Health(
+            strange={**self._peers.failures, **strange},
+            hears=sorted(self.links),
+            failing=[(address, unmet.how) for address, unmet in recent.items()],
+            port=self._config.port,
+        )

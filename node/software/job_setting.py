@@ -1,0 +1,116 @@
+"""A job's setting on this machine: its variables, and the programs that are missing.
+
+The submitter's own node runs a line with the caller's variables and PATH. Any other
+keeps its own programs, and so its own values of the variables that find them. Making a
+setting may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Mapping, NamedTuple
+
+from node.software import probing
+from node.software.profile import Catalog, Variables
+from records.submitter import Submitter, shown_requirement
+
+# These belong to the programs of one machine, or to an account on it.
+OF_ONE_MACHINE = re.compile(
+    r"PATH|HOME|USER|USERNAME|LOGNAME|SHELL|LD_\w+|PYTHONHOME|XDG_\w+"
+    r"|CUDA_VISIBLE_DEVICES"
+)
+OF_LOCALE = re.compile(r"LANG|LANGUAGE|LC_\w+")
+PLAIN_LOCALE = "C.UTF-8"  # replaces one that is not installed
+
+
+class Setting(NamedTuple):
+    """How the tasks of a job run here."""
+
+    variables: Mapping[str, str | None]  # laid over the node's; None removes one
+    redirected: Mapping[str, str] = {}  # laid over those; see profile.Variables
+    catalog: frozenset[str] = frozenset()  # empty if no program is watched for
+    absent: frozenset[str] = frozenset()  # the submitter's programs that are not here
+    # Those that are here only in name, as python without its venv -> what is missing.
+    unsuitable: Mapping[str, str] = {}
+    unmet: str = ""  # one of the job's requirements that this machine does not meet
+    other_build: str = (
+        ""  # one of the line's programs that differs from the submitter's
+    )
+
+    @property
+    def lacks_programs(self) -> bool:
+        """Whether the submitter has any program that this machine does not."""
+        return bool(self.absent or self.unsuitable)
+
+
+def setting_at_home(own: Mapping[str, str], caller: Variables) -> Setting:
+    """Return the setting on the submitter's node. `own` are that node's variables."""
+    variables = _over(own, caller.values)
+    if "PATH" in caller.values:  # What only the node's PATH finds is still found.
+        folders = caller.values["PATH"].split(os.pathsep)
+        more = [folder for folder in probing.path_folders(own) if folder not in folders]
+        variables["PATH"] = os.pathsep.join([*folders, *more])
+    return Setting(variables)
+
+
+def setting_elsewhere(
+    own: Mapping[str, str],
+    submitter: Submitter,
+    catalog: Catalog,
+    caller: Variables,
+    given: Mapping[str, str],
+) -> Setting:
+    """Return the setting on any other node. `given` are the variables of --env."""
+    values = {
+        name: _installed_locale(value, catalog) if OF_LOCALE.fullmatch(name) else value
+        for name, value in caller.values.items()
+        if not OF_ONE_MACHINE.fullmatch(name)
+    }
+    active = filter(probing.is_environment, catalog.environments)
+    values["PATH"] = os.pathsep.join([*(f"{path}/bin" for path in active), own["PATH"]])
+    setting = Setting(_over(own, values), caller.redirected)
+    if submitter.is_for_one_machine:
+        return setting
+    environ = {**own, **values, **given}
+    names = frozenset(catalog.names)
+    absent = names.difference(*map(probing.programs_in, probing.path_folders(environ)))
+    unmet = (
+        text for text in submitter.requirements if not probing.meets(text, environ)
+    )
+    return setting._replace(
+        catalog=names,
+        absent=absent,
+        unsuitable={
+            name: shown_requirement(text)
+            for text, dependent in catalog.dependent.items()
+            if not probing.meets(text, environ)
+            for name in dependent
+        },
+        unmet=shown_requirement(next(unmet, "")),
+        other_build=_other_build(submitter, environ),
+    )
+
+
+def _over(own: Mapping[str, str], values: Mapping[str, str]) -> dict[str, str | None]:
+    """Return the changes that lay the caller's variables over the node's."""
+    changes: dict[str, str | None] = {}
+    if any(map(OF_LOCALE.fullmatch, values)):  # The node's LC_ALL would override LANG.
+        changes = {n: None for n in filter(OF_LOCALE.fullmatch, own) if n not in values}
+    changes.update(item for item in values.items() if item not in own.items())
+    return changes
+
+
+def _installed_locale(name: str, catalog: Catalog) -> str:
+    """Programs complain about a missing locale, and then cannot handle UTF-8."""
+    if name not in catalog.locales or probing.has_locale(name):
+        return name
+    return PLAIN_LOCALE if probing.has_locale(PLAIN_LOCALE) else "C"
+
+
+def _other_build(submitter: Submitter, environ: Mapping[str, str]) -> str:
+    for name, size in submitter.builds:
+        path = probing.find_program(name, environ)
+        if path and os.path.getsize(path) != size:
+            return name
+    return ""

@@ -1,0 +1,1 @@
+"""The state directory and the SQLite databases in it. node/store/ puts them to use."""

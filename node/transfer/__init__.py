@@ -1,0 +1,1 @@
+"""Moving contents between nodes, and freeing them on every node."""

@@ -1,0 +1,350 @@
+"""Getting contents from other nodes.
+
+    fetch     one attempt from one node, at once: the core's placement decides
+    want      from any node that has it, in its turn; an input is tried until it arrives
+    abandon   stops either
+    find      for a user or a delivery, who waits for the outcome
+
+Requests for the same file share one download, and bytes are stored only if they match
+their digest. Small contents travel in batches, so that a thousand outputs do not cost a
+thousand round trips and syncs. The other end is serving.py.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections import deque
+from contextlib import closing
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Awaitable, Iterable, NamedTuple, Sequence
+
+from net import Fields
+from node.contents.content_store import SMALL_OUTPUT_BYTES, digest_of
+from node.errors import words
+from node.futures import spawn
+from node.links.streams import Streams
+from node.loop import Loop
+from node.store import Store
+from node.transfer.downloads import ABANDONED, Download, yielding
+from node.transfer.serving import MISSING, ContentServer, Found
+from records.compat import Protocol
+
+if TYPE_CHECKING:
+    from node.links.ghost_links import Detour
+
+COMING_MAX = 4  # wanted files that come at once, and as many batches of small ones
+OUTPUTS_MAX = 10_000  # wanted at once; others are fetched when a user asks for them
+BATCH_MAX = 100  # small contents in one request
+STALL_S = 20.0  # without a byte, the next node is asked; nine may share 64 kbit/s
+AGAIN_S = 2.0  # until nodes are asked again for what none of them had ...
+AGAIN_EACH_S = 0.003  # ... plus this for each, so 10,000 cost no more than 600
+RECENT_MAX = 500  # downloads that are remembered for display
+
+
+class Owner(Protocol):
+    """What transfers need from a comrade or a ghost."""
+
+    def holders(self, node: str) -> list[str]:
+        """Return the nodes that may have a content, this node or writer first."""
+
+    def ways_to_files_of(self, node: str) -> list[str]:
+        """Return the nodes to ask for that node's files; itself comes last."""
+
+
+class Stock(Protocol):
+    """The part of the core that follows transfers."""
+
+    def on_fetch_failed(self, digest: str) -> None:
+        """A `fetch` ended without the content."""
+
+    def on_sent(self, digest: str, size: int) -> None:
+        """Another node has received this many more bytes of a content."""
+
+
+class Core(Protocol):
+    """What transfers need from the core."""
+
+    @property
+    def stock(self) -> Stock:
+        """Where to report progress and failures."""
+
+    def holders(self, digest: str) -> list[str]:
+        """Return the nodes that are known to have a content, the best first."""
+
+
+class Wanted(NamedTuple):
+    """A content to get, and the node or writer to ask first."""
+
+    digest: str
+    size: int
+    node: str
+    is_file: bool  # otherwise it is a small output, which goes into the database
+
+
+class Line:
+    """Wanted contents that wait for their turn."""
+
+    def __init__(self) -> None:
+        self.waiting: dict[Wanted, None] = {}  # an ordered set
+        self.workers = 0
+
+    def take(self, most: int) -> list[Wanted]:
+        """Remove the first one, with the next ones that ask the same node."""
+        first = next(iter(self.waiting))
+        nearby = islice(self.waiting, 4 * most)
+        taken = [wanted for wanted in nearby if wanted.node == first.node][:most]
+        for wanted in taken:
+            del self.waiting[wanted]
+        return taken
+
+
+class Transfers:
+    """One node's downloads, and the server for other nodes' downloads."""
+
+    def __init__(
+        self, loop: Loop, streams: Streams, store: Store, owner: Owner, core: Core
+    ) -> None:
+        self.server = ContentServer(loop, streams, store)
+        self.server.on_sent = core.stock.on_sent
+        self.recent: deque[Download] = deque(maxlen=RECENT_MAX)
+        self._loop, self._streams = loop, streams
+        self._store, self._owner, self._core = store, owner, core
+        self._downloads = self.server.downloads
+        self._wanted: set[tuple[str, bool]] = set()  # digest and is_file
+        self._small, self._large = Line(), Line()  # so that none waits for a large one
+
+    # --- what the core asks for -------------------------------------------------------
+
+    def fetch(self, digest: str, size: int, source: str, is_spare: bool) -> None:
+        """Get a file from one node, which may itself still be receiving it."""
+        spawn(self._fetch(digest, size, source, is_spare))
+
+    async def _fetch(self, digest: str, size: int, source: str, is_spare: bool) -> None:
+        for way in self._owner.ways_to_files_of(source):
+            download = Download(digest, size, way, is_spare)
+            error = await self._download(download, is_coming=way == source)
+            if error != MISSING:
+                break
+        if error not in ("", ABANDONED):
+            self._core.stock.on_fetch_failed(digest)
+
+    async def fetch_over(
+        self,
+        detour: Awaitable[Detour],
+        digest: str,
+        size: int,
+        source: str,
+        is_spare: bool,
+    ) -> None:
+        """Like `fetch`, over a link of its own."""
+        download = Download(digest, size, source, is_spare)
+        try:
+            with closing(await detour) as opened:
+                download.streams = opened.streams
+                error = await self._download(download, is_coming=True)
+        except OSError as problem:
+            error = words(problem)
+            self._loop.log(f"{digest} from {source}: {error}")
+        if error not in ("", ABANDONED):
+            self._core.stock.on_fetch_failed(digest)
+
+    def want(self, digest: str, size: int, node: str, is_file: bool) -> None:
+        """Get a content in its turn. A file is tried until it arrives."""
+        if (digest, is_file) in self._wanted:
+            return
+        if is_file or len(self._wanted) < OUTPUTS_MAX:
+            self._wanted.add((digest, is_file))
+            self._enqueue(Wanted(digest, size, node, is_file))
+
+    def abandon(self, digest: str) -> None:
+        """Stop getting a file, unless a `find` is waiting for it."""
+        self._wanted.discard((digest, True))
+        download = self._downloads.get(digest)
+        if download is not None and not download.is_awaited:
+            download.abandon()
+
+    # --- the lines of wanted contents -------------------------------------------------
+
+    def _enqueue(self, wanted: Wanted) -> None:
+        line = self._small if wanted.size <= SMALL_OUTPUT_BYTES else self._large
+        line.waiting[wanted] = None
+        if line.workers < COMING_MAX:
+            line.workers += 1
+            # Later, so that everything wanted in this turn can join a batch.
+            self._loop.call_soon(lambda: spawn(self._work(line)))
+
+    async def _work(self, line: Line) -> None:
+        try:
+            while line.waiting:
+                taken = line.take(BATCH_MAX if line is self._small else 1)
+                batch = [wanted for wanted in taken if self._is_wanted(wanted)]
+                if line is self._small:
+                    missing = await self._get_small(batch)
+                else:
+                    missing = [w for w in batch if not await self._get_large(w)]
+                for wanted in batch:
+                    if wanted.is_file and wanted in missing:
+                        again = partial(self._enqueue, wanted)
+                        self._loop.timers[again] = self._loop.clock() + self.pause_s()
+                    else:
+                        self._wanted.discard((wanted.digest, wanted.is_file))
+        finally:
+            line.workers -= 1
+
+    def _is_wanted(self, wanted: Wanted) -> bool:
+        return (wanted.digest, wanted.is_file) in self._wanted
+
+    def pause_s(self) -> float:
+        """Return how long to wait before asking again for what no node had."""
+        return AGAIN_S + AGAIN_EACH_S * len(self._wanted)
+
+    # --- getting a content from any node ----------------------------------------------
+
+    async def find(
+        self, digest: str, size: int, node: str, is_file: bool = False
+    ) -> Found:
+        """Return a content from here, from `node` or from any other node, or None.
+
+        A large content is returned as its path. So is any with `is_file`, and it then
+        counts as fresh (see content_store.py) until the caller releases it.
+        """
+        wanted = Wanted(digest, size, node, is_file or size > SMALL_OUTPUT_BYTES)
+        if not wanted.is_file:
+            found = await self._store.output(digest)
+            if found is None and not await self._get_small([wanted]):
+                found = await self._store.output(digest)
+            return found
+        contents = self._store.contents
+        contents.mark_used(digest, is_fresh=is_file)
+        if await self._get_large(wanted, is_awaited=True):
+            return contents.path(digest)
+        return None
+
+    def _sources(self, wanted: Wanted) -> list[str]:
+        """Return the nodes to ask, in order. The last, '', is the nearest comrade."""
+        others = [*self._core.holders(wanted.digest), *self._owner.holders(wanted.node)]
+        return [*dict.fromkeys(filter(None, others)), ""]
+
+    async def _get_large(self, wanted: Wanted, is_awaited: bool = False) -> bool:
+        """Try one node after another; return whether the file is here now."""
+        if await self._is_here(wanted.digest):
+            return True
+        for source in self._sources(wanted):
+            download = Download(wanted.digest, wanted.size, source, is_spare=False)
+            download.is_awaited = is_awaited
+            error = await self._download(download)
+            if not error:
+                return True
+            if error == os.strerror(errno.ENOSPC):
+                break  # No other node can help with that.
+            if not is_awaited and not self._is_wanted(wanted):
+                break
+        return False
+
+    async def _is_here(self, digest: str) -> bool:
+        confirm = self._store.contents.confirm
+        return bool(await self._store.disk.submit(confirm, [digest]))
+
+    async def _download(self, download: Download, is_coming: bool = False) -> str:
+        """Perform a download, after any other of that file; return an error or ''."""
+        digest = download.digest
+        while digest in self._downloads:
+            other = self._downloads[digest]
+            other.is_spare = other.is_spare and download.is_spare
+            other.is_awaited = other.is_awaited or download.is_awaited
+            error = await other.outcome
+            if not error:
+                return ""
+        if digest in self._store.contents.held and await self._is_here(digest):
+            return ""
+        if digest in self._downloads:  # Another began while the disk was asked.
+            return await self._download(download, is_coming)
+        self._downloads[digest] = download
+        self.recent.append(download)
+        self.server.download_began.set()
+        spawn(self._complete(download, is_coming))  # even if this caller is cancelled
+        return await download.outcome
+
+    async def _complete(self, download: Download, is_coming: bool) -> None:
+        digest, error = download.digest, await self._receive(download, is_coming)
+        del self._downloads[digest]
+        if error and download in self.recent:
+            self.recent.remove(download)
+        if error not in ("", MISSING, ABANDONED):
+            self._loop.log(f"{digest} from {download.source}: {error}")
+        download.finish(error)
+
+    async def _receive(self, download: Download, is_coming: bool) -> str:
+        stream = download.stream = (download.streams or self._streams).open(
+            download.source,
+            "content",
+            STALL_S,
+            digest=download.digest,
+            is_file=True,
+            is_spare=download.is_spare,
+            is_coming=is_coming,
+        )
+
+        def must_yield() -> bool:
+            others = list(self._downloads.values())  # at once: the loop changes it
+            return download.is_spare and not all(other.is_spare for other in others)
+
+        pieces = yielding(stream.pieces(), must_yield)
+        try:
+            await self._loop.in_thread(download.receive, self._store.contents, pieces)
+        except OSError as problem:
+            stream.close(words(problem))
+            return words(problem)
+        return ""
+
+    # --- small contents ---------------------------------------------------------------
+
+    async def _get_small(self, batch: Sequence[Wanted]) -> list[Wanted]:
+        """Get small contents that have the same `node`; return those still missing."""
+        missing = await self._not_here(batch)
+        for source in self._sources(missing[0]) if missing else ():
+            digests = [wanted.digest for wanted in missing]
+            answer = await self._streams.ask(source, "small", STALL_S, digests=digests)
+            found = _split(digests, answer)
+            try:
+                await self._keep_small(missing, found)
+            except OSError as problem:
+                self._loop.log(f"can't store small inputs: {words(problem)}")
+                break
+            missing = [wanted for wanted in missing if wanted.digest not in found]
+            if not missing:
+                break
+        return missing
+
+    async def _not_here(self, batch: Sequence[Wanted]) -> list[Wanted]:
+        outputs = await self._store.outputs([w.digest for w in batch if not w.is_file])
+        files = [wanted.digest for wanted in batch if wanted.is_file]
+        if files:
+            files = await self._store.disk.submit(self._store.contents.confirm, files)
+        return [w for w in batch if w.digest not in (files if w.is_file else outputs)]
+
+    async def _keep_small(
+        self, batch: Iterable[Wanted], found: dict[str, bytes]
+    ) -> None:
+        arrived = [wanted for wanted in batch if wanted.digest in found]
+        outputs = {w.digest: found[w.digest] for w in arrived if not w.is_file}
+        if outputs:
+            self._store.printed.update(outputs)
+            self._store.write()
+        files = [([found[w.digest]], w.size) for w in arrived if w.is_file]
+        if files:
+            await self._store.disk.submit(self._store.contents.keep_many, files, False)
+
+
+def _split(digests: Sequence[str], answer: Fields) -> dict[str, bytes]:
+    """Return the contents in an answer to the verb `small` that match their digests."""
+    found, start = {}, 0
+    for digest, size in zip(digests, answer.get("sizes", ())):
+        if size >= 0:
+            data = answer.get("body", b"")[start : start + size]
+            start += size
+            if digest_of(data) == digest:
+                found[digest] = data
+    return found

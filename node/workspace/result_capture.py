@@ -1,0 +1,184 @@
+"""Capturing a run's result: its changes become a manifest and contents in the store.
+
+Large files move into the store by renaming where that is possible. If the state disk
+has no room for one, it stays on the working disk under a hidden name, and the store
+gets a link to it: a result is never lost, or made again, for lack of room in the store.
+
+Everything here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from fnmatch import fnmatchcase
+from typing import Iterator, NamedTuple, Sequence
+
+from node.contents.content_store import (
+    SMALL_OUTPUT_BYTES,
+    ContentStore,
+    digest_of,
+    digest_of_all,
+    pieces_of,
+)
+from node.contents.delivery_notes import listed
+from node.contents.filesystem import set_mode
+from node.contents.manifest import (
+    MAGIC,
+    Entry,
+    Kind,
+    ManifestWriter,
+    choose_large,
+    parents,
+)
+from node.disk import discard
+from node.workspace.changes import Changes
+from records.record import File
+
+EVERYTHING = ["*"]  # the patterns of a task that has no --results
+OVERFLOW_PREFIX = ".leoronic_result_"  # of a content that did not fit the state disk
+ENTRY_BYTES = 200  # roughly, in a manifest's index
+NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+
+
+class Result(NamedTuple):
+    """A captured result. Without changes or notes, it has no manifest."""
+
+    size: int = 0  # of the manifest
+    digest: str = ""
+    large: Sequence[File] = ()
+    small: bytes = b""  # the manifest itself, if it is too small for the store
+
+
+class Capture:
+    """Stores the changes in the workspace at `top`; `scratch` is on the state disk."""
+
+    def __init__(self, contents: ContentStore, top: str, scratch: str) -> None:
+        self._contents, self._top, self._scratch = contents, top, scratch
+
+    def store(
+        self,
+        changes: Changes,
+        patterns: Sequence[str],
+        notes: Sequence[str],
+        is_confined: bool = False,
+    ) -> Result:
+        """Store the changes that match the patterns of --results."""
+        entries = [entry for entry in changes.entries if _matches(entry.path, patterns)]
+        notes = [*notes, *_omissions(changes, patterns)]
+        if not (entries or notes or changes.problems):
+            return Result()
+        entries += _directories_above(entries, changes)
+        sizes = {entry.path: entry.size for entry in entries}
+        large = {path: self._store_large(path) for path in sorted(choose_large(sizes))}
+        files = [
+            File(entry.path, large[entry.path], entry.size, entry.mode)
+            for entry in entries
+            if entry.path in large
+        ]
+
+        def pieces() -> Iterator[bytes]:
+            writer = ManifestWriter(is_confined)
+            yield MAGIC
+            for entry in entries:
+                if entry.kind is Kind.FILE and entry.path not in large:
+                    yield from writer.inline(entry, self._read(entry))
+                else:
+                    writer.add(entry._replace(digest=large.get(entry.path, "")))
+            yield writer.end(notes, changes.problems)
+
+        inline = sum(size for path, size in sizes.items() if path not in large)
+        if inline <= SMALL_OUTPUT_BYTES:
+            data = b"".join(pieces())
+            if len(data) <= SMALL_OUTPUT_BYTES:
+                return Result(len(data), digest_of(data), files, data)
+        try:
+            digest = self._contents.keep(pieces(), inline + ENTRY_BYTES * len(entries))
+        except OSError as error:
+            if error.errno not in NO_ROOM:
+                raise
+            digest = self._overflow_manifest(pieces())
+        return Result(os.path.getsize(self._contents.path(digest)), digest, files)
+
+    def _read(self, entry: Entry) -> Iterator[bytes]:
+        return pieces_of(f"{self._top}/{entry.path}") if entry.size else iter(())
+
+    def _store_large(self, path: str) -> str:
+        full = f"{self._top}/{path}"
+        status = os.stat(full)
+        is_same_disk = status.st_dev == os.stat(self._scratch).st_dev
+        try:
+            if is_same_disk and status.st_nlink == 1 and status.st_uid == os.geteuid():
+                return self._move(full)
+            return self._contents.keep(pieces_of(full), status.st_size)
+        except OSError as error:
+            if error.errno not in NO_ROOM:
+                raise
+        return self._overflow(full, digest_of_all(pieces_of(full)))
+
+    def _move(self, full: str) -> str:
+        set_mode(full, 0o600)
+        os.utime(full)  # The store drops first what was used least recently.
+        try:
+            return self._contents.adopt(full)
+        except OSError as error:
+            if error.errno != errno.EXDEV:  # two mounts of one file system
+                raise
+        return self._contents.keep(pieces_of(full), os.path.getsize(full))
+
+    def _overflow_manifest(self, pieces: Iterator[bytes]) -> str:
+        path = f"{self._top}/{OVERFLOW_PREFIX}{os.urandom(8).hex()}"
+        try:
+            with open(path, "xb") as file:
+                digest = digest_of_all(pieces, file.write)
+            return self._overflow(path, digest)
+        finally:
+            discard(path)
+
+    def _overflow(self, path: str, digest: str) -> str:
+        """Keep a content beside the workspace, with a link to it in the store."""
+        name = f"{OVERFLOW_PREFIX}{digest[:16]}{os.urandom(4).hex()}"
+        kept, link = f"{os.path.dirname(self._top)}/{name}", f"{self._scratch}/{name}"
+        os.rename(path, kept)
+        try:
+            os.symlink(kept, link)
+            self._contents.adopt(link, digest)
+        finally:
+            discard(link)
+            if os.path.realpath(self._contents.path(digest)) != os.path.realpath(kept):
+                discard(kept)  # The store had these bytes already, or has failed.
+        return digest
+
+
+def _directories_above(entries: Sequence[Entry], changes: Changes) -> list[Entry]:
+    """Return the entries of directories that would get a wrong mode without one."""
+    known = {e.path: e for e in changes.entries if e.kind is Kind.DIRECTORY}
+    known.update(changes.closed)
+    present = (entry.path for entry in entries if entry.kind is not Kind.REMOVED)
+    above = {parent for path in present for parent in parents(path)}
+    missing = above.difference(entry.path for entry in entries)
+    return [known[path] for path in sorted(missing) if path in known]
+
+
+def _matches(path: str, patterns: Sequence[str]) -> bool:
+    """Return whether a pattern matches a path, its last part or one of its parents."""
+    if patterns == EVERYTHING:
+        return True
+    names = (path, os.path.basename(path), *parents(path))
+    return any(
+        pattern in (".", name) or fnmatchcase(name, pattern)
+        for pattern in patterns
+        for name in names
+    )
+
+
+def _omissions(changes: Changes, patterns: Sequence[str]) -> Iterator[str]:
+    """Yield a note for everything that the user may expect and will not get."""
+    special = [path for path in changes.special if _matches(path, patterns)]
+    if special:
+        yield f"{listed(special)} stayed behind: only files and links can come back"
+    if patterns != EVERYTHING:
+        made = [e.path for e in changes.entries if e.kind is not Kind.REMOVED]
+        for pattern in patterns:
+            if not any(_matches(path, [pattern]) for path in made):
+                yield f"--results {pattern} matches nothing that the task wrote"

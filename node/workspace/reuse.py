@@ -1,0 +1,95 @@
+"""Large copies of seven-field FILES that a run left untouched, kept for the next run.
+
+Without reflinks, a scene that 48 tasks share would otherwise be written 48 times. A
+copy serves one run at a time, so whatever a task writes affects no other task. As in
+workspace.py, the time of the last status change proves that a file is untouched.
+
+Every method may block, and all are called in one thread.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from itertools import count
+from typing import Callable, Iterable, NamedTuple
+
+from node.contents.filesystem import COARSE_NS, Signature, signature
+from records.record import File
+
+WORTH_KEEPING_BYTES = 16 << 20
+TICK_S = 0.02  # after this, a change gets a later time than the copy has
+
+
+class Copy(NamedTuple):
+    """A copy of a content, and how it looked when that was last known."""
+
+    digest: str
+    path: str
+    signature: Signature
+
+    def is_untouched(self) -> bool:
+        """Return whether it is unchanged and has no second name."""
+        status = os.lstat(self.path)
+        return signature(status) == self.signature and status.st_nlink == 1
+
+
+def is_worth_keeping(file: File) -> bool:
+    """Return whether copying a file again would take noticeably long."""
+    return file.size >= WORTH_KEEPING_BYTES
+
+
+class Reuse:
+    """Idle copies, whose paths begin with `prefix`. `note` is told each beforehand."""
+
+    def __init__(self, prefix: str, note: Callable[[str], None]) -> None:
+        self._prefix, self._note, self._numbers = prefix, note, count()
+        self._in_use: dict[str, list[Copy]] = {}  # by run
+        self._idle: list[Copy] = []
+
+    def watch(self, run: str, file: File, path: str) -> None:
+        """Remember how a run's copy looks before the run starts."""
+        copy = Copy(file.digest, path, signature(os.lstat(path)))
+        if copy.signature.changed_ns % COARSE_NS:  # A coarse time proves nothing.
+            self._in_use.setdefault(run, []).append(copy)
+            time.sleep(TICK_S)
+
+    def keep(self, run: str) -> None:
+        """Set aside the copies that a finished run has not touched."""
+        for copy in self._in_use.pop(run, ()):
+            with suppress(OSError):
+                if copy.is_untouched():
+                    path = f"{self._prefix}-{next(self._numbers)}"
+                    self._note(path)
+                    os.rename(copy.path, path)
+                    self._idle.append(
+                        Copy(copy.digest, path, signature(os.lstat(path)))
+                    )
+
+    def take(self, file: File, path: str) -> bool:
+        """Move an idle copy of a file to a path; return whether there was one."""
+        for copy in [copy for copy in self._idle if copy.digest == file.digest]:
+            self._idle.remove(copy)
+            with suppress(OSError):
+                if copy.is_untouched():
+                    os.rename(copy.path, path)
+                    os.utime(path)  # It is to look like a new copy.
+                    return True
+        return False
+
+    def drop_others(self, files: Iterable[File]) -> None:
+        """Remove the idle copies that a starting run has no use for."""
+        wanted = {file.digest for file in files} if self._idle else set()
+        for copy in [copy for copy in self._idle if copy.digest not in wanted]:
+            self._idle.remove(copy)
+            with suppress(OSError):
+                os.unlink(copy.path)
+
+    def forget(self, run: str) -> None:
+        """Forget the copies of a run, which are being removed."""
+        self._in_use.pop(run, None)
+
+    def forget_idle(self) -> None:
+        """Forget the idle copies, which are being removed."""
+        self._idle.clear()

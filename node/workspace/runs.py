@@ -1,0 +1,364 @@
+"""The files of this node's runs, from before the start until after the end.
+
+A seven-field task runs in the working directory, with copies of its FILES. Any other
+task runs in a workspace. Each workspace has a thread of its own, so a large copy holds
+up no other run. While more tasks are waiting, the workspace and its thread are kept for
+a moment, because the job's next task usually follows at once and needs the same files.
+"""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from typing import Callable, Sequence
+
+import conditions
+from node.contents.content_store import ContentStore
+from node.contents.manifest import BadManifest, Manifest, Source
+from node.errors import words
+from node.futures import Future
+from node.legacy.format2 import load_manifest
+from node.loop import Loop
+from node.running.interfaces import Collected, Prepared
+from node.workspace.copies import Copies, run_name
+from node.workspace.copy_names import renames, unique_name
+from node.workspace.earlier_results import Chains, Link
+from node.workspace.layout import EarlierResult, Layout
+from node.workspace.result_capture import OVERFLOW_PREFIX, Capture, Result
+from node.workspace.reuse import is_worth_keeping
+from node.workspace.snapshot import layers_of
+from node.workspace.workspace import Workspace
+from records.record import Record
+
+LINGER_S = 0.3  # an idle workspace waits this long for the job's next task ...
+LINGER_LARGE_S = 2.0  # ... or this long, if it holds large files
+MANIFESTS_MAX = 4096  # kept parsed while there are workspaces
+
+
+class Slot:
+    """A workspace, with the thread that works on it."""
+
+    def __init__(self, files: RunFiles, name: str) -> None:
+        self.name, self.job = name, ""
+        self.workspace = Workspace(os.path.join(files.directory, name), files.contents)
+        self.thread = files.loop.thread()
+        self.is_noted = False  # so that it is removed after a crash
+        self._files = files
+
+    def retire(self) -> None:
+        """Remove it, once its thread has finished what it is doing."""
+        self._files.forget(self)
+        self.thread.do(self.workspace.release)
+        self.thread.do(partial(self._files.copies.remove, self.name))
+        self.thread.close(0)
+
+
+class RunFiles:
+    """The files of runs in the working `directory`. `notes` is on the state disk."""
+
+    def __init__(
+        self,
+        loop: Loop,
+        directory: str,
+        notes: str,
+        contents: ContentStore,
+        chains: Chains,
+    ) -> None:
+        self.loop, self.directory, self.notes = loop, directory, notes
+        self.contents, self.chains = contents, chains
+        self.copies = Copies(directory, notes, contents)
+        self.copier = loop.thread()  # for all seven-field tasks: they share a directory
+        self.is_closed = False
+        self.is_borrowed = False  # A pilot need not guard itself against its like.
+        # Whether another task may follow this one. The role knows better than this.
+        self.expects_more: Callable[[Record], bool] = lambda record: bool(record.label)
+        self._slots: set[Slot] = set()
+        self._idle: list[Slot] = []
+        self._manifests: dict[str, Manifest] = {}  # by digest; threads share it
+        os.makedirs(notes, 0o700, exist_ok=True)
+        self.copier.do(partial(self._clear, os.listdir(notes)))
+
+    def open(self, run_key: str, record: Record) -> SharedRun | PrivateRun:
+        """Return the files of a new run, without touching a disk."""
+        if record.needs.results is None:
+            return SharedRun(self, run_name(run_key), record)
+        return PrivateRun(self, run_name(run_key), record)
+
+    def has_file(self, name: str) -> bool:
+        """In a thread: decide the condition worker:has_file."""
+        return self.copies.has_file(name)
+
+    def may_place(self, argument: str) -> bool:
+        """In a thread: decide the condition worker:may_place."""
+        return self.copies.may_place(argument)
+
+    def close(self, wait_s: float) -> None:
+        """Remove what was placed for any run, waiting at most this long."""
+        self.is_closed = True
+
+        def remove_all() -> None:
+            for slot in slots:
+                slot.thread.close(wait_s)
+            for run in self.copies.noted_runs():
+                self.copies.remove(run, has_run=True)
+
+        slots = list(self._slots)
+        self.copier.do(remove_all)
+        self.copier.close(wait_s)
+
+    def _clear(self, names: list[str]) -> None:
+        """Remove what a crash has left."""
+        for run in set(names).intersection(self.copies.noted_runs()):
+            self.copies.remove(run)
+        for name in names:
+            if name.startswith((OVERFLOW_PREFIX, "left-")):  # The second is format 2's.
+                os.unlink(os.path.join(self.notes, name))
+
+    # --- for runs ---------------------------------------------------------------------
+
+    def take_slot(self, name: str, job: str) -> Slot:
+        """Return an idle workspace of this job, or a new one."""
+        for slot in reversed(self._idle):
+            if slot.job == job:
+                self._idle.remove(slot)
+                del self.loop.timers[slot.retire]
+                return slot
+        slot = Slot(self, name)
+        self._slots.add(slot)
+        return slot
+
+    def park(self, slot: Slot, job: str) -> None:
+        """Keep a workspace for the next task of a job."""
+        slot.job = job
+        self._idle.append(slot)
+        linger_s = LINGER_LARGE_S if slot.workspace.has_large_files else LINGER_S
+        self.loop.timers[slot.retire] = self.loop.clock() + linger_s
+
+    def retire_idle(self) -> None:
+        """Remove all idle workspaces: they may be in the user's way."""
+        for slot in list(self._idle):
+            slot.retire()
+
+    def remove_idle_copies(self) -> Future[None]:
+        """Remove the copies of FILES that were kept for a next run."""
+        self.loop.timers.pop(self.remove_idle_copies, None)
+        return self.copier.submit(self.copies.remove_idle)
+
+    def forget(self, slot: Slot) -> None:
+        """Forget a workspace that is being removed."""
+        self._slots.discard(slot)
+        if slot in self._idle:
+            self._idle.remove(slot)
+            self.loop.timers.pop(slot.retire, None)
+        if not self._slots:
+            self._manifests.clear()
+
+    def cached_manifest(self, digest: str) -> Manifest | None:
+        """Return a manifest that was read before."""
+        return self._manifests.get(digest)
+
+    def read_manifest(self, digest: str, source: Source) -> Manifest:
+        """In a thread: return a manifest, reading it unless it was read before."""
+        manifest = self._manifests.get(digest) or load_manifest(source)
+        if len(self._manifests) >= MANIFESTS_MAX:
+            self._manifests.clear()
+        self._manifests[digest] = manifest
+        return manifest
+
+
+class SharedRun:
+    """A seven-field task's run in the working directory."""
+
+    def __init__(self, files: RunFiles, name: str, record: Record) -> None:
+        self._files, self._name, self._record = files, name, record
+        self._is_discarded = False
+
+    async def prepare(self) -> Prepared:
+        """Copy its FILES, and put their unique names into its command."""
+        files, needs, command = self._files, self._record.needs, self._record.command
+        if needs.files:
+            place = files.copies.place
+            await files.copier.submit(place, self._name, needs, self._is_cancelled)
+        if needs.files and not needs.keep_names:
+            names = [file.name for file in needs.files]
+            unique = [unique_name(self._name, *each) for each in enumerate(names)]
+            command, _ = renames(command, names, unique.__getitem__)
+        return Prepared(files.directory, command)
+
+    async def collect(self, wanted: bool, notes: Sequence[str]) -> Collected:
+        """Remove or recycle the copies. What the task wrote stays where it is."""
+        files, own = self._files, self._record.needs.files
+        keep = files.expects_more(self._record)
+        if keep and any(map(is_worth_keeping, own)):
+            await files.copier.submit(files.copies.recycle, self._name)
+            files.loop.timers[files.remove_idle_copies] = (
+                files.loop.clock() + LINGER_LARGE_S
+            )
+        elif own:
+            await files.copier.submit(files.copies.remove, self._name, True)
+        if not keep and files.remove_idle_copies in files.loop.timers:
+            await files.remove_idle_copies()
+        return Collected()
+
+    def discard(self) -> None:
+        """Stop copying, and remove the copies."""
+        self._is_discarded = True
+        if self._record.needs.files:
+            self._files.copier.do(partial(self._files.copies.remove, self._name))
+
+    def _is_cancelled(self) -> bool:
+        return self._is_discarded or self._files.is_closed
+
+
+class PrivateRun:
+    """A run in a workspace."""
+
+    def __init__(self, files: RunFiles, name: str, record: Record) -> None:
+        self._files, self._name, self._record = files, name, record
+        self._slot: Slot | None = None
+        self._notes: Sequence[str] = ()
+        self._is_confined = False
+        self._fetched: list[str] = []  # digests; the store keeps them until released
+        self._is_discarded = False
+
+    async def prepare(self) -> Prepared:
+        """Build the workspace from the inputs and the results of earlier tasks."""
+        record, files = self._record, self._files
+        slot = self._slot = files.take_slot(self._name, record.label)
+        links = await files.chains.links(record) if _follows_others(record) else ()
+        try:
+            if links:
+                layout = await self._chained_layout(slot, links)
+                await slot.thread.submit(self._build, slot, lambda: layout)
+            elif _has_inputs(record) or not slot.workspace.is_empty:
+                await slot.thread.submit(self._build, slot, self._input_layout)
+        except RuntimeError:
+            raise OSError("no thread can be started") from None
+        finally:
+            if self._fetched:
+                files.contents.release(self._fetched)
+        path, given = slot.workspace.path, record.needs.workspace
+        variables = {"LEORONIC_WORKSPACE": path}
+        stdin, umask = os.devnull, None
+        if given is not None:
+            variables.update(text.partition("=")[::2] for text in given.env)
+            stdin = files.contents.path(given.stdin) if given.stdin else stdin
+            umask = given.umask
+        submitter = record.needs.submitter
+        runs_files = submitter is not None and submitter.runs_files
+        executables = slot.workspace.executables() if runs_files else {}
+        return Prepared(path, record.command, stdin, variables, umask, executables)
+
+    async def collect(self, wanted: bool, notes: Sequence[str]) -> Collected:
+        """Capture the result if it is wanted, then clear or remove the workspace."""
+        slot, job = self._slot, self._record.label
+        assert slot is not None
+        self._notes = [*self._notes, *notes]
+        keep, is_reusable = self._files.expects_more(self._record), False
+        if not keep:
+            self._files.retire_idle()
+        try:
+            finish = slot.thread.submit(self._finish, slot, wanted, keep)
+            result, is_reusable = await finish
+        except BadManifest as error:
+            return Collected(failure=f"its files cannot be kept: {words(error)}")
+        finally:
+            if is_reusable:
+                self._files.park(slot, job)
+            else:
+                slot.retire()
+        if not wanted or not self._record.needs.results:
+            return Collected()
+        small = {result.digest: result.small} if result.small else {}
+        return Collected((result.size, result.digest), result.large, small)
+
+    def discard(self) -> None:
+        """Stop building, and remove the workspace."""
+        self._is_discarded = True
+        if self._slot is not None:
+            self._slot.retire()
+
+    async def _chained_layout(self, slot: Slot, links: Sequence[Link]) -> Layout:
+        """Fetch what the task receives from earlier tasks, and return the layout."""
+        files, manifests = self._files, []
+        for link in links:
+            manifest = files.cached_manifest(link.digest)
+            if manifest is None:
+                self._fetched.append(link.digest)
+                source = await files.chains.manifest(link)
+                read = files.read_manifest
+                manifest = await slot.thread.submit(read, link.digest, source)
+            manifests.append(manifest)
+        results = [
+            EarlierResult(
+                manifest,
+                link.newer_from_ns,
+                link.newer_until_ns,
+                link.earlier_within,
+                link.later_within,
+                link.is_borrowed and not files.is_borrowed,
+            )
+            for manifest, link in zip(manifests, links)
+        ]
+        layout = await slot.thread.submit(self._input_layout, results)
+        link_of = {manifest.source: link for manifest, link in zip(manifests, links)}
+        for entry, manifest in layout.items.values():
+            if entry.is_large and manifest.source in link_of:
+                self._fetched.append(entry.digest)
+                link = link_of[manifest.source]
+                await files.chains.large_file(link, entry.digest, entry.size)
+        return layout
+
+    # --- in the workspace's thread ----------------------------------------------------
+
+    def _input_layout(self, results: Sequence[EarlierResult] = ()) -> Layout:
+        files, needs = self._files, self._record.needs
+        layout = Layout()
+        for layer in layers_of(needs):
+            source = files.contents.path(layer.manifest)
+            layout.add_inputs(files.read_manifest(layer.manifest, source), layer.only)
+        for path, target in needs.submitter.links if needs.submitter else ():
+            layout.add_link(path, target)
+        if results and needs.workspace is not None:
+            layout.add_results(results, needs.workspace.named)
+        self._notes, self._is_confined = layout.notes, layout.is_confined
+        return layout
+
+    def _build(self, slot: Slot, make_layout: Callable[[], Layout]) -> None:
+        if not slot.is_noted:
+            self._files.copies.note(slot.name, slot.workspace.path)
+            slot.is_noted = True
+        slot.workspace.build(make_layout(), self._is_cancelled)
+
+    def _finish(self, slot: Slot, wanted: bool, keep: bool) -> tuple[Result, bool]:
+        """Return the result, and whether the workspace can serve another run."""
+        files, workspace = self._files, slot.workspace
+        result, is_reusable = Result(), False
+        try:
+            patterns = conditions.split_list(self._record.needs.results or "")
+            if wanted and (patterns or keep):
+                changes = workspace.changes()
+                if patterns:
+                    capture = Capture(files.contents, workspace.path, files.notes)
+                    notes, is_confined = self._notes, self._is_confined
+                    result = capture.store(changes, patterns, notes, is_confined)
+                is_reusable = keep and workspace.tidy(changes)
+        finally:
+            workspace.release()
+            # A large one is removed by `retire`, so that the task's end need not wait.
+            if not is_reusable and not workspace.is_slow_to_remove:
+                files.copies.remove(slot.name)
+        return result, is_reusable
+
+    def _is_cancelled(self) -> bool:
+        return self._is_discarded or self._files.is_closed
+
+
+def _has_inputs(record: Record) -> bool:
+    submitter = record.needs.submitter
+    return bool(layers_of(record.needs) or (submitter and submitter.links))
+
+
+def _follows_others(record: Record) -> bool:
+    is_after = (text.startswith("queue:after ") for text in record.needs.conditions)
+    return record.needs.workspace is not None and any(is_after)

@@ -1,0 +1,411 @@
+"""Snapshots: storing the files that tasks are sent, on the machine that adds them.
+
+The caller decides which paths each task gets. This module reads them and packs them so
+that few contents have to travel, and no task needs much that is meant for others:
+
+- paths that all tasks share go into one manifest;
+- the few files of each single task go into *bundles*, manifests that neighbouring
+  tasks share, and each task takes only its own paths from them;
+- a task with many paths of its own gets a manifest of its own;
+- a large file is a content of its own, read and stored once whoever needs it.
+
+The tasks' own paths can be stored in batches, so that the first tasks start early.
+Everything here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from hashlib import sha256
+from typing import (
+    Callable,
+    Container,
+    Iterable,
+    Iterator,
+    Mapping,
+    NamedTuple,
+    Sequence,
+)
+
+from node.contents import sqlite_files
+from node.contents.content_store import ContentStore
+from node.contents.filesystem import CHANGED, PART_PREFIX, unchanging_pieces
+from node.contents.manifest import (
+    LARGE_BYTES,
+    LARGE_FILES_MAX,
+    MAGIC,
+    Entry,
+    Kind,
+    ManifestWriter,
+    Reach,
+    check_path,
+    choose_large,
+    parents,
+)
+from node.contents.permissions import with_audience
+from node.legacy.format2 import load_manifest
+from records.record import File, Layer, Needs
+
+MANIFEST_NAME = "(inputs)"  # stands in `Needs.files` where a file's name would
+OWN_PATHS_MAX = 32  # that a record lists; a task with more gets its own manifest
+BUNDLE_BYTES = LARGE_BYTES  # a node that runs one task fetches its whole bundle
+BUNDLE_ENTRIES = 256
+ENTRY_BYTES = 200  # roughly, in a manifest's index
+BATCH_BYTES_MIN, BATCH_BYTES_MAX = 16 << 20, 64 << 20  # a batch grows with the total
+BATCHED_BYTES_MIN = 32 << 20  # less is read in a moment
+READ_ATTEMPTS = 3  # for a small file that is being written, such as a log
+
+
+class InputError(OSError):
+    """One of the user's files cannot be sent: `filename` and `strerror` say why."""
+
+
+class Inputs(NamedTuple):
+    """What one task was given."""
+
+    files: tuple[File, ...]  # for `Needs.files`
+    layers: tuple[Layer, ...]  # for `Workspace.layers`
+    fingerprint: str
+
+
+class _Bundle:
+    """A manifest that several tasks will share."""
+
+    def __init__(self) -> None:
+        self.paths: list[str] = []
+        self.size = 0  # of its inline files
+        self.file = File(MANIFEST_NAME, "", 0, 0)  # complete once it is stored
+
+
+def fingerprint(versions: Mapping[str, str]) -> str:
+    """Return a short hash of paths and their versions."""
+    text = "\0".join(f"{path}\0{versions[path]}" for path in sorted(versions))
+    return sha256(os.fsencode(text)).hexdigest()[:16]
+
+
+def store_file(contents: ContentStore, path: str, name: str) -> File:
+    """Store one whole file under a name. Raises InputError, or the store's OSError."""
+    return store_whole_files(contents, [(path, name)])[0]
+
+
+def store_whole_files(
+    contents: ContentStore, files: Sequence[tuple[str, str]]
+) -> list[File]:
+    """Like `store_file` for paths and their names, which share their syncs."""
+    stored: list[File] = []
+
+    def pieces(path: str, name: str, mode: int) -> Iterator[bytes]:
+        size = 0
+        for piece in _read(contents, path, name):
+            size += len(piece)
+            yield piece
+        stored.append(File(name, "", size, mode))
+
+    def source(path: str, name: str) -> tuple[Iterator[bytes], int]:
+        try:
+            status = os.stat(path)
+        except OSError as error:
+            raise _input_error(name, error) from None
+        return pieces(path, name, status.st_mode & 0o777), status.st_size
+
+    digests = contents.keep_many(source(path, name) for path, name in files)
+    return [file._replace(digest=digest) for file, digest in zip(stored, digests)]
+
+
+def stored_versions(contents: ContentStore, needs: Needs) -> dict[str, str]:
+    """Return the version of each file and link that a stored task was sent."""
+    versions = {}
+    for layer in layers_of(needs):
+        entries = load_manifest(contents.path(layer.manifest)).entries
+        for path in layer.only or entries:
+            if path in entries and entries[path].kind is not Kind.DIRECTORY:
+                versions[path] = entries[path].version
+    return versions
+
+
+def layers_of(needs: Needs) -> Sequence[Layer]:
+    """Return a task's layers. In format 2, each of its files is one."""
+    if needs.workspace is None:
+        return [Layer(file.digest) for file in needs.files]
+    return needs.workspace.layers
+
+
+class Snapshot:
+    """The inputs of one call, read from the directory `top`.
+
+    Links stay links, unless they are in `follow` or lead to other listed paths. A path
+    in `optional` that cannot be read is left out and noted in `skipped`. `reach`
+    tells whether the command would follow the links on the way to a path.
+    """
+
+    def __init__(
+        self,
+        contents: ContentStore,
+        top: str,
+        follow: Container[str] = (),
+        optional: Container[str] = (),
+        reach: Callable[[str], Reach] = lambda path: Reach.POSSIBLE,
+    ) -> None:
+        self.versions: dict[str, str] = {}  # of every file and link that was read
+        self.skipped: dict[str, str] = {}  # path -> why
+        self.stored: list[str] = []  # digests, to be released if the add fails
+        self._contents, self._top = contents, top
+        self._follow, self._optional, self._reach = follow, optional, reach
+        self._entries: dict[str, Entry] = {}
+        self._large: dict[str, File] = {}
+        self._parents: set[str] = set()
+        self._bundle_of: dict[str, _Bundle] = {}
+
+    @property
+    def size(self) -> int:
+        """The total size of the files that are sent."""
+        return sum(e.size for e in self._entries.values() if e.path not in self.skipped)
+
+    def take(self, shared: Sequence[str], own: Sequence[Sequence[str]]) -> list[Inputs]:
+        """Store the paths, and return the inputs for each element of `own`.
+
+        Paths are relative and not recursive. Raises InputError or the store's OSError.
+        """
+        (inputs,) = self.take_in_batches(shared, own, may_split=False)
+        return inputs
+
+    def take_in_batches(
+        self, shared: Sequence[str], own: Sequence[Sequence[str]], may_split: bool
+    ) -> Iterator[list[Inputs]]:
+        """Like `take`, but yield the inputs in order as they are stored.
+
+        There are several batches only if there is much to read, and if every file is
+        readable and the disk has room. So a later batch seldom fails.
+        """
+        try:
+            yield from self._take(shared, own, may_split)
+        except OSError:  # What was stored so far must not keep the next add out.
+            self._contents.release(self.stored)
+            raise
+
+    def _take(
+        self, shared: Sequence[str], own: Sequence[Sequence[str]], may_split: bool
+    ) -> Iterator[list[Inputs]]:
+        for paths in (shared, *own):
+            for path in paths:
+                self._parents.update(parents(path))
+        shared = self._describe_all(shared)
+        common = self._whole(shared, LARGE_FILES_MAX - OWN_PATHS_MAX)
+        room = LARGE_FILES_MAX - len(common.files)
+        known = set(shared)
+        wanted = [
+            self._describe_all(path for path in paths if path not in known)
+            for paths in own
+        ]
+        inputs: dict[Sequence[str], Inputs] = {(): common}
+        is_split = may_split and self._is_worth_splitting(wanted)
+        for batch in self._batches(wanted) if is_split else [wanted]:
+            self._bundle(paths for paths in batch if len(paths) <= OWN_PATHS_MAX)
+            for paths in batch:
+                if paths not in inputs:
+                    is_few = len(paths) <= OWN_PATHS_MAX
+                    more = self._part(paths) if is_few else self._whole(paths, room)
+                    inputs[paths] = _combine(common, more)
+            yield [inputs[paths] for paths in batch]
+
+    def _is_worth_splitting(self, tasks: Sequence[Sequence[str]]) -> bool:
+        entries = [self._entries[path] for path in set().union(*tasks)]
+        size = sum(entry.size for entry in entries)
+        files = (f"{self._top}/{e.path}" for e in entries if e.kind is Kind.FILE)
+        return (
+            size >= BATCHED_BYTES_MIN
+            and self._contents.could_hold(size)
+            and all(os.access(path, os.R_OK) for path in files)
+        )
+
+    def _batches(self, tasks: list[tuple[str, ...]]) -> Iterator[list[tuple[str, ...]]]:
+        """Split tasks into batches, which are small at first."""
+        seen: set[str] = set()
+        start = size = total = 0
+        for end, paths in enumerate(tasks, 1):
+            size += sum(self._entries[path].size for path in paths if path not in seen)
+            seen.update(paths)
+            enough = min(max(total // 4, BATCH_BYTES_MIN), BATCH_BYTES_MAX)
+            if size >= enough or end == len(tasks):
+                yield tasks[start:end]
+                start, size, total = end, 0, total + size
+
+    # --- looking at the paths ---------------------------------------------------------
+
+    def _describe_all(self, paths: Iterable[str]) -> tuple[str, ...]:
+        """Look at each path once; return those that can be sent."""
+        usable = []
+        for path in dict.fromkeys(paths):
+            if path == "." or os.path.basename(path).startswith(PART_PREFIX):
+                continue
+            try:
+                for each in (*parents(path), path):
+                    if each not in self._entries:
+                        self._entries[each] = self._describe(each)
+                usable.append(path)
+            except (OSError, ValueError) as error:
+                self._skip(path, error)
+        return tuple(usable)
+
+    def _describe(self, path: str) -> Entry:
+        full = os.path.join(self._top, check_path(path))
+        status = os.lstat(full)
+        is_followed = path in self._parents or path in self._follow
+        stands_in = is_followed and stat.S_ISLNK(status.st_mode)
+        if stands_in:
+            full = os.path.realpath(full)
+            status = os.stat(full)
+        entry = Entry(path, Kind.FILE, status.st_mode & 0o777, status.st_mtime_ns)
+        entry = entry._replace(stands_in=stands_in, reach=self._reach(path))
+        if not stat.S_ISLNK(status.st_mode):
+            entry = with_audience(entry, full, status)
+        if stat.S_ISDIR(status.st_mode):
+            return entry._replace(kind=Kind.DIRECTORY)
+        if path in self._parents:
+            raise OSError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))
+        if stat.S_ISLNK(status.st_mode):
+            return entry._replace(kind=Kind.LINK, target=os.readlink(full))
+        if not stat.S_ISREG(status.st_mode):
+            raise OSError(errno.EINVAL, "it is not a regular file")
+        return entry._replace(size=status.st_size + sqlite_files.log_size(full))
+
+    def _skip(self, path: str, error: Exception) -> None:
+        refusal = _input_error(path, error)
+        if path not in self._optional:
+            raise refusal from None
+        self.skipped[path] = str(refusal.strerror)
+
+    # --- grouping them ----------------------------------------------------------------
+
+    def _whole(self, paths: Sequence[str], large_max: int) -> Inputs:
+        """Store paths as one manifest that a task takes whole."""
+        if not paths:
+            return Inputs((), (), fingerprint({}))
+        large = choose_large(
+            {path: self._entries[path].size for path in paths}, large_max
+        )
+        manifest = self._store_manifest(paths, large)
+        files = [self._large[path] for path in sorted(large) if path in self._large]
+        layers = (Layer(manifest.digest),)
+        return Inputs((manifest, *files), layers, self._fingerprint(paths))
+
+    def _bundle(self, tasks: Iterable[Sequence[str]]) -> None:
+        """Store those of the tasks' paths in bundles that are in none yet."""
+        bundles, bundle_of = [_Bundle()], self._bundle_of
+        for paths in tasks:
+            new = [path for path in paths if path not in bundle_of]
+            sizes = (self._entries[path].size for path in new)
+            size = sum(size for size in sizes if size < LARGE_BYTES)
+            is_full = bundles[-1].size + size > BUNDLE_BYTES
+            if is_full or len(bundles[-1].paths) + len(new) > BUNDLE_ENTRIES:
+                bundles.append(_Bundle())
+            bundles[-1].paths += new
+            bundles[-1].size += size
+            bundle_of.update(dict.fromkeys(new, bundles[-1]))
+        for bundle in bundles:
+            if bundle.paths:
+                large = {
+                    p for p in bundle.paths if self._entries[p].size >= LARGE_BYTES
+                }
+                bundle.file = self._store_manifest(bundle.paths, large)
+
+    def _part(self, paths: Sequence[str]) -> Inputs:
+        """Return the inputs of a task that takes these paths from bundles."""
+        taken: dict[File, list[str]] = {}
+        for path in paths:
+            if path not in self.skipped:
+                taken.setdefault(self._bundle_of[path].file, []).append(path)
+        layers = [Layer(file.digest, tuple(only)) for file, only in taken.items()]
+        large = [self._large[path] for path in paths if path in self._large]
+        return Inputs((*taken, *large), tuple(layers), self._fingerprint(paths))
+
+    def _fingerprint(self, paths: Sequence[str]) -> str:
+        read = (self._entries[path] for path in paths if path in self.versions)
+        return fingerprint({e.path: f"{e.mode} {self.versions[e.path]}" for e in read})
+
+    # --- reading and storing them -----------------------------------------------------
+
+    def _store_manifest(self, paths: Sequence[str], large: set[str]) -> File:
+        for path in sorted(large - self._large.keys()):
+            self._store_large(path)
+        writer = ManifestWriter()
+        inline = sum(self._entries[path].size for path in paths if path not in large)
+        estimate = inline + ENTRY_BYTES * len(paths)
+        digest = self._contents.keep(self._pieces(writer, paths, large), estimate)
+        self.stored.append(digest)
+        for entry in writer.entries:
+            if entry.kind is not Kind.DIRECTORY:
+                self.versions[entry.path] = entry.version
+        return File(MANIFEST_NAME, digest, writer.size, 0)
+
+    def _store_large(self, path: str) -> None:
+        try:
+            file = store_file(self._contents, os.path.join(self._top, path), path)
+        except InputError as error:
+            self._skip(path, error)
+        else:
+            self._large[path] = file
+            self.stored.append(file.digest)
+
+    def _pieces(
+        self, writer: ManifestWriter, paths: Sequence[str], large: set[str]
+    ) -> Iterator[bytes]:
+        yield MAGIC
+        above = {parent for path in paths for parent in parents(path)}
+        for path in sorted(above.union(paths)):
+            entry = self._entries[path]
+            if entry.kind is not Kind.FILE:
+                writer.add(entry)
+            elif path not in large:
+                yield from self._inline(writer, entry)
+            elif path in self._large:
+                file = self._large[path]
+                writer.add(entry._replace(size=file.size, digest=file.digest))
+        yield writer.end()
+
+    def _inline(self, writer: ManifestWriter, entry: Entry) -> Iterator[bytes]:
+        full = os.path.join(self._top, entry.path)
+        if entry.size >= LARGE_BYTES:
+            return writer.inline(entry, _read(self._contents, full, entry.path))
+        try:
+            return writer.inline(entry, _read_small(self._contents, full, entry.path))
+        except InputError as error:
+            self._skip(entry.path, error)
+            return iter(())
+
+
+def _combine(common: Inputs, own: Inputs) -> Inputs:
+    files = tuple(dict.fromkeys(common.files + own.files))
+    both = fingerprint({"shared": common.fingerprint, "own": own.fingerprint})
+    return Inputs(files, common.layers + own.layers, both)
+
+
+def _read(contents: ContentStore, path: str, name: str) -> Iterator[bytes]:
+    """Yield a user's file. Its errors must not be taken for the store's."""
+    try:
+        real = os.path.realpath(path) if os.path.islink(path) else path
+        if sqlite_files.has_log(real):
+            with sqlite_files.whole_copy(real, contents.scratch_path()) as copy:
+                yield from unchanging_pieces(copy)
+        else:
+            yield from unchanging_pieces(path)
+    except OSError as error:
+        raise _input_error(name, error) from None
+
+
+def _read_small(contents: ContentStore, path: str, name: str) -> list[bytes]:
+    for _ in range(READ_ATTEMPTS - 1):
+        try:
+            return list(_read(contents, path, name))
+        except InputError as error:
+            if error.strerror != CHANGED:
+                raise
+    return list(_read(contents, path, name))
+
+
+def _input_error(name: str, error: Exception) -> InputError:
+    if isinstance(error, OSError):
+        return InputError(error.errno, error.strerror or str(error), name)
+    return InputError(errno.EINVAL, str(error), name)

@@ -1,0 +1,245 @@
+"""A workspace on disk: building it from a layout, and clearing it after a run.
+
+One workspace can serve several runs, one after the other. Files that a run left
+untouched stay for the next, so a large input that many tasks share is copied once for
+each slot rather than for each run. They are real copies (or reflinks), never hard
+links: whatever a task writes, it affects no other task.
+
+Everything here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import time
+from contextlib import suppress
+from functools import partial
+from typing import Callable, Iterable
+
+from node.contents import permissions
+from node.contents.content_store import ContentStore
+from node.contents.filesystem import (
+    COARSE_NS,
+    COARSEST_NS,
+    remove_tree,
+    set_mode,
+    set_time,
+    signature,
+    status_of,
+    write_all,
+)
+from node.contents.manifest import Entry, Kind, local_times
+from node.workspace.changes import Changes, Comparison, Placed, Start
+from node.workspace.layout import Item, Layout
+from node.workspace.stand_ins import StandIns
+from records.record import File
+
+FICLONE = 0x40049409  # the ioctl that makes a reflink; fcntl names it since 3.12
+COPY_BYTES = 4 << 20  # between two looks at whether the run was stopped
+CANNOT_SENDFILE = (errno.EINVAL, errno.ENOSYS)  # on some FUSE file systems
+TICK_S = 0.002  # between two looks at whether the kernel's clock has ticked
+TICK_LOOKS = 6  # it ticks at least every 10 ms
+WORTH_WAITING_BYTES = 2 << 20  # hashing this much takes longer than a tick
+SLOW_BYTES, SLOW_PATHS = 32 << 20, 5000  # from here on, a removal is noticeable
+
+
+class Workspace:
+    """A private directory at `path`. It is created by the first `build`."""
+
+    def __init__(self, path: str, contents: ContentStore) -> None:
+        self.path = path
+        self._contents = contents
+        self._placed: dict[str, Placed] = {}
+        self._started_ns = 0  # by the file system's clock; 0: not created yet
+        self._mode = 0
+        self._has_modes = True
+        self._stand_ins = StandIns(path)
+        self._paths_found = 0  # after the last run
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether it exists and holds nothing, so that it needs no `build`."""
+        return self._started_ns != 0 and not self._placed
+
+    @property
+    def has_large_files(self) -> bool:
+        """Whether it would take long to build again."""
+        return any(placed.entry.is_large for placed in self._placed.values())
+
+    @property
+    def is_slow_to_remove(self) -> bool:
+        """Whether its removal would be a noticeable part of a task's time."""
+        size = sum(placed.entry.size for placed in self._placed.values())
+        return size >= SLOW_BYTES or self._paths_found >= SLOW_PATHS
+
+    def executables(self) -> dict[str, str]:
+        """Return the programs and shared libraries in it, each with its digest."""
+        return {
+            path: entry.digest
+            for path, (entry, _) in self._placed.items()
+            if entry.kind is Kind.FILE and (entry.mode & 0o100 or ".so" in path)
+        }
+
+    # --- before a run -----------------------------------------------------------------
+
+    def build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:
+        """Make the directory equal to a layout. Raises OSError or ValueError."""
+        try:
+            self._remove_unwanted(layout)
+        except OSError:  # Someone has meddled with it since the last run.
+            self.remove()
+        if not self._started_ns:
+            os.mkdir(self.path, 0o700)
+            self._has_modes = permissions.make_private(self.path)
+            self._mode = os.stat(self.path).st_mode
+        new = [item for path, item in layout.items.items() if path not in self._placed]
+        # Links come last, so that nothing can be written through one.
+        new.sort(key=lambda item: (item.entry.kind is Kind.LINK, item.entry.path))
+        for item in new:
+            self._create(item, is_cancelled)
+        entries = [item.entry for item in layout.items.values()]
+        directories = [entry for entry in entries if entry.kind is Kind.DIRECTORY]
+        others = [item.entry for item in new if item.entry.kind is not Kind.DIRECTORY]
+        self._set_attributes([*others, *sorted(directories, reverse=True)])
+        self._stand_ins.hold(entries)
+        self._start_clock(sum(entry.size for entry in others))
+
+    def _remove_unwanted(self, layout: Layout) -> None:
+        """Remove what the last run left that this one is not to see."""
+        for path in sorted(self._placed, reverse=True):
+            old, new = self._placed[path], layout.items.get(path)
+            full = self._full(path)
+            if old.entry.kind is Kind.DIRECTORY:
+                is_wanted = new is not None and new.entry.kind is Kind.DIRECTORY
+            else:
+                is_wanted = new is not None and new.entry == old.entry
+                is_wanted = is_wanted and signature(os.lstat(full)) == old.signature
+            if not is_wanted:
+                remove_tree(full)
+                del self._placed[path]
+
+    def _create(self, item: Item, is_cancelled: Callable[[], bool]) -> None:
+        entry, full = item.entry, self._full(item.entry.path)
+        if entry.kind is Kind.DIRECTORY:
+            os.mkdir(full)
+            return
+        if entry.kind is Kind.LINK:
+            os.symlink(entry.target, full)
+            return
+        with open(full, "xb", 0) as file:
+            if entry.is_large:
+                stored = File(entry.path, entry.digest, entry.size, entry.mode)
+                copy_content(self._contents, stored, file.fileno(), is_cancelled)
+            else:
+                _write(item.manifest.inline_pieces(entry), file.fileno(), is_cancelled)
+
+    def _set_attributes(self, entries: list[Entry]) -> None:
+        times = local_times(entries, self._now_ns)
+        for entry in entries:
+            full = self._full(entry.path)
+            if entry.kind is not Kind.LINK:
+                set_mode(
+                    full, entry.mode | (0o500 if entry.kind is Kind.DIRECTORY else 0)
+                )
+            set_time(full, times[entry.path], is_link=entry.kind is Kind.LINK)
+            self._placed[entry.path] = Placed(entry, signature(os.lstat(full)))
+
+    def _start_clock(self, written_bytes: int) -> None:
+        """Note the time; if that saves hashing much later, wait for the next tick."""
+        self._started_ns = written_ns = self._now_ns()
+        if written_bytes >= WORTH_WAITING_BYTES and written_ns % COARSE_NS:
+            for _ in range(TICK_LOOKS):
+                time.sleep(TICK_S)
+                self._started_ns = self._now_ns()
+                if self._started_ns > written_ns:
+                    break
+
+    def _now_ns(self) -> int:
+        """Return the time as this file system would write it now."""
+        try:
+            os.utime(self.path)
+        except PermissionError:  # a FAT disk that is mounted for another user
+            return time.time_ns() // COARSEST_NS * COARSEST_NS
+        return os.stat(self.path).st_mtime_ns
+
+    # --- after a run ------------------------------------------------------------------
+
+    def changes(self) -> Changes:
+        """Compare the directory with what was built. The task must be gone."""
+        self.release()
+        start = Start(self._placed, self._started_ns, self._has_modes, self._stand_ins)
+        changes = Comparison(self.path, start, self._now_ns).changes()
+        self._paths_found = len(changes.present)
+        return changes
+
+    def tidy(self, changes: Changes) -> bool:
+        """Remove all that the run changed. Return whether the rest can be reused."""
+        try:
+            return self._tidy(changes)
+        except OSError:
+            return False
+
+    def _tidy(self, changes: Changes) -> bool:
+        changed = {entry.path for entry in changes.entries}.union(changes.special)
+        top = status_of(self.path)
+        if changes.problems or top is None or top.st_mode != self._mode:
+            return False
+        for path, placed in list(self._placed.items()):
+            status = changes.present.get(path)
+            if status is None or path in changed:
+                if placed.entry.kind is Kind.DIRECTORY:
+                    return False
+                del self._placed[path]
+            elif (
+                placed.entry.kind is Kind.FILE and signature(status) != placed.signature
+            ):
+                del self._placed[path]  # same bytes, but perhaps linked elsewhere now
+        for path in sorted(changes.present.keys() - self._placed.keys(), reverse=True):
+            with suppress(FileNotFoundError):  # It was moved into the store.
+                remove_tree(self._full(path))
+        return True
+
+    def release(self) -> None:
+        """Close what is held open for a run."""
+        self._stand_ins.release()
+
+    def remove(self) -> None:
+        """Remove the directory, with all that is in it."""
+        self.release()
+        self._placed, self._started_ns = {}, 0
+        with suppress(FileNotFoundError):
+            remove_tree(self.path)
+
+    def _full(self, path: str) -> str:
+        return f"{self.path}/{path}"
+
+
+def copy_content(
+    contents: ContentStore, file: File, fd: int, is_cancelled: Callable[[], bool]
+) -> None:
+    """Copy a stored file to an open one: by reflink where the file system has them."""
+    source = contents.path(file.digest)
+    os.utime(source)  # The store drops first what was used least recently.
+    with open(source, "rb", 0) as stored:
+        if os.fstat(stored.fileno()).st_size != file.size:
+            raise ValueError(f"the stored copy of {file.name} is damaged")
+        with suppress(OSError):
+            fcntl.ioctl(fd, FICLONE, stored.fileno())
+            return
+        try:
+            while not is_cancelled():
+                if not os.sendfile(fd, stored.fileno(), None, COPY_BYTES):
+                    return
+        except OSError as error:
+            if error.errno not in CANNOT_SENDFILE:
+                raise
+        _write(iter(partial(stored.read, COPY_BYTES), b""), fd, is_cancelled)
+
+
+def _write(pieces: Iterable[bytes], fd: int, is_cancelled: Callable[[], bool]) -> None:
+    for piece in pieces:
+        if is_cancelled():
+            raise ValueError("the run was stopped")
+        write_all(fd, piece)
