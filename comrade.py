@@ -33,9 +33,11 @@ from typing import Callable, Sequence, cast
 
 import net
 from cluster.core import Core
-from commands import doctor, nodes, verbs
+from commands import verbs
 from commands.control import Control
-from commands.wording import counted
+from commands.machines import nodes
+from commands.port.wording import counted
+from commands.tasks import doctor
 from node.config import node_settings, setting_slips
 from node.config.cookie import COOKIE_NAME, find_cookie, make_cookie
 from node.config.homes import is_same_place, place_of

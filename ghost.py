@@ -32,7 +32,7 @@ import net
 from cluster import effects, ghostcore
 from commands import verbs
 from commands.control import Control
-from commands.wording import counted
+from commands.port.wording import counted
 from node.config import node_settings
 from node.config.cookie import cookie_places, find_cookie
 from node.config.homes import is_same_place, place_of

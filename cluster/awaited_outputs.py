@@ -2,7 +2,7 @@
 
 A map prints in the order of its values and no faster than its caller reads, so the
 output of a finished task may have to wait for hours. The store keeps such outputs
-(output_store.py), and the command copies them here (commands/reading.py).
+(output_store.py), and the command copies them here (unread_outputs.py).
 """
 
 from __future__ import annotations

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from typing import Awaitable, Callable
 
-from commands import bookmark, lookup, waiting
-from commands.call import Call
-from commands.errors import Refused, UsageError
-from commands.short import everywhere, verbs
-from commands.wording import counted
+from commands.following import lookup
+from commands.port import bookmark
+from commands.port.call import Call
+from commands.port.errors import Refused, UsageError
+from commands.port.wording import counted
+from commands.submit import everywhere, run
+from commands.tasks import wait
 
 # Each takes the call, the remaining records and the bookmark's facts.
 ENDINGS: dict[str, Callable[..., Awaitable[int]]] = {
     "everywhere": everywhere.resume,
-    "map": verbs.resume_map,
-    "run": verbs.finish_run,
-    "wait": waiting.resume_wait,
+    "map": run.resume_map,
+    "run": run.finish_run,
+    "wait": wait.resume_wait,
 }
 
 

@@ -10,9 +10,11 @@ from __future__ import annotations
 import re
 from typing import Iterable, Mapping, NamedTuple
 
-from commands import lookup, nodes, usage
-from commands.call import Call
-from commands.usage import INTERNAL, PREFIX
+from commands.following import lookup
+from commands.machines import nodes
+from commands.port import usage
+from commands.port.call import Call
+from commands.port.usage import INTERNAL, PREFIX
 from commands.verbs import PROGRAMS
 from records.record import UNFINISHED, State
 

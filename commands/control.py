@@ -32,14 +32,15 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
-from commands import bookmark, old_shells, usage, verbs
-from commands.call import Call, Context, Verb
-from commands.channel import Channel, Detach, Outbox, WholeParts
-from commands.connection import Connection
-from commands.errors import NO_COMRADE, Unreachable, UsageError
-from commands.role import Role
-from commands.short import service
-from commands.wording import quoted
+from commands import old_shells, verbs
+from commands.inputs import service
+from commands.port import bookmark, usage
+from commands.port.call import Call, Context, Verb
+from commands.port.channel import Channel, Detach, Outbox, WholeParts
+from commands.port.connection import Connection
+from commands.port.errors import NO_COMRADE, Unreachable, UsageError
+from commands.port.role import Role
+from commands.port.wording import quoted
 from node.futures import NEVER, Future, spawn
 from node.links.streams import UNREACHABLE, Stream
 from node.update import is_trial

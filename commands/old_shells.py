@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import os
 
-from commands.call import Call
-from commands.caller import Level
-from commands.errors import UsageError
-from commands.wording import amount, quoted
+from commands.port.call import Call
+from commands.port.caller import Level
+from commands.port.errors import UsageError
+from commands.port.wording import amount, quoted
 from node.errors import words
 
 LIST_BYTES_MAX = 128 << 20  # half of what a request may hold

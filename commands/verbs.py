@@ -27,8 +27,8 @@ from __future__ import annotations
 from importlib import import_module
 from typing import Iterable
 
-from commands.call import Verb
-from commands.usage import PREFIX
+from commands.port.call import Verb
+from commands.port.usage import PREFIX
 
 # Modules in commands/. A ghost loads only the first group, to save memory.
 GHOST_MODULES = ("doctor", "files", "nodes", "pool_link", "sharing", "web.launch")

@@ -20,7 +20,7 @@ from cluster import effects
 from cluster.base import Node
 from cluster.working.worker import Identity
 from commands.control import Control
-from commands.web.launch import resume_metrics
+from commands.web.web import resume_metrics
 from node import wire
 from node.config import node_settings
 from node.futures import spawn

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Callable
 
 import node
-from commands.role import Role
+from commands.port.role import Role
 from net import Fields
 from node import update
 from node.futures import spawn

@@ -10,7 +10,8 @@ from desk import Desk, task
 from helpers import cpu_s
 
 import conditions
-from commands.adding import fields, lists
+from commands.adding import fields
+from commands.seven_fields import task_files
 from node.workspace.copy_names import renames
 from records.record import Needs
 
@@ -256,7 +257,7 @@ SAVED = {
 
 
 def tasks_of(data):
-    return [fields.parse_task(words) for _, words in lists.read_list(data, len)]
+    return [fields.parse_task(words) for _, words in task_files.read_list(data, len)]
 
 
 @pytest.mark.parametrize("form", SAVED)
@@ -284,7 +285,7 @@ def test_words_are_split_as_a_shell_would():
             expected = shlex.split(text)
         except ValueError:
             expected = None
-        assert lists.split_words(text) == expected, text
+        assert task_files.split_words(text) == expected, text
 
 
 def test_a_line_past_the_limit_is_refused_and_not_cut(desk):

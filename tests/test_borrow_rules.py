@@ -6,10 +6,10 @@ import pytest
 from test_scheduling import Bench, W
 
 from cluster.working.worker import Executor, Identity
+from commands.borrow.borrow_options import parse
 from commands.borrow.guard import NOT_ALLOWED, Guard, Verdict
-from commands.borrow.options import parse
 from commands.borrow.policy import Demand, Pilots, Plan, Sightings
-from commands.errors import UsageError
+from commands.port.errors import UsageError
 from node.contents.manifest import Entry, Kind, ManifestWriter
 from records.encoding import decode, text_of
 from records.lease import parse_time_left

@@ -12,10 +12,10 @@ from desk import Desk, parse, request
 from helpers import PATIENCE_S
 
 from commands import control
-from commands.channel import BUFFER_BYTES, Outbox
-from commands.errors import Refused, UsageError
-from commands.layout import Table, cut, width_of
-from commands.wording import quoted
+from commands.port.channel import BUFFER_BYTES, Outbox
+from commands.port.columns import Table, cut, width_of
+from commands.port.errors import Refused, UsageError
+from commands.port.wording import quoted
 from node.futures import Future, spawn
 from node.loop import Loop
 from node.terminal import printable

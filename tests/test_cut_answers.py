@@ -11,7 +11,7 @@ from haunts import Ghost
 from helpers import free_port, until
 from nodes import Member
 
-from commands.channel import WholeParts
+from commands.port.channel import WholeParts
 
 COMRADE, CABLE = "127.0.0.191", "127.0.0.192"
 CUT_AFTER_BYTES = 400_000  # within the second block of output

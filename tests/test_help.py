@@ -8,14 +8,16 @@ import pytest
 from desk import Desk
 from helpers import CHECKOUT
 
-from commands import help as manual
-from commands import usage
+from commands.port import usage
+from commands.programs import help as manual
 from node import command
 
 
 def offline(*args):
     """Run the help program, which needs no node."""
-    done = subprocess.run([*command("commands.help"), *args], capture_output=True)
+    done = subprocess.run(
+        [*command("commands.programs.help"), *args], capture_output=True
+    )
     return done.returncode, done.stdout.decode(), done.stderr.decode()
 
 

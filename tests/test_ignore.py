@@ -8,9 +8,9 @@ import subprocess
 import pytest
 from helpers import CHECKOUT, cpu_s
 
-from commands.short import selection
-from commands.short.ignore import FILE_NAME, IgnoreRules
-from commands.short.tree import Tree
+from commands.ignore import FILE_NAME, IgnoreRules
+from commands.inputs import selection
+from commands.tree import Tree
 from python.leoronic.tree import small_files
 
 SEEDS = int(os.environ.get("IGNORE_SEEDS", 300))

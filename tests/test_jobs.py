@@ -7,8 +7,8 @@ import json
 import pytest
 from desk import Desk
 
-from commands.doctor import health_of_core
-from commands.layout import width_of
+from commands.port.columns import width_of
+from commands.tasks.doctor import health_of_core
 from records.checks import canonical
 from records.record import Phase
 

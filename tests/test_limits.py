@@ -5,9 +5,10 @@ from desk import Desk, task
 from limits import LARGE, SMALL, check_beyond, check_growth, documented
 from nodes import Member
 
-from commands.adding import fields, lists
-from commands.errors import UsageError
-from commands.short import syntax
+from commands.adding import fields
+from commands.bash import syntax
+from commands.port.errors import UsageError
+from commands.seven_fields import task_files
 
 
 @pytest.mark.parametrize("name", SMALL)
@@ -27,9 +28,9 @@ def test_every_documented_limit_of_input_has_a_case():
 def test_too_many_tasks_are_refused_before_the_first_is_parsed(monkeypatch):
     monkeypatch.setattr(fields, "TASKS_MAX", 2)
     two = b"# two tasks\n\n0 1 0 true '' '' \\\na\n0 1 0 true '' '' b\n"
-    assert len(list(lists.read_list(two, print))) == 2
+    assert len(list(task_files.read_list(two, print))) == 2
     with pytest.raises(UsageError, match="more than 2 tasks"):
-        next(lists.read_list(two + b"0 1 0 true '' '' c", print))
+        next(task_files.read_list(two + b"0 1 0 true '' '' c", print))
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,9 @@ from haunts import Haunted
 from helpers import PATIENCE_S, until
 from nodes import Cluster
 
-from commands.doctor import findings
-from commands.layout import width_of
-from commands.nodes import HEADINGS
+from commands.machines.nodes import HEADINGS
+from commands.port.columns import width_of
+from commands.tasks.doctor import findings
 
 
 @pytest.fixture

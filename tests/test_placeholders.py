@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from commands.short.placeholders import Fields, PlaceholderError, Template, join_words
+from commands.bash.placeholders import Fields, PlaceholderError, Template, join_words
 
 VALUES = [
     "plain",

@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from commands.short.selection import Choice, Selector
-from commands.short.tree import Tree
+from commands.inputs.selection import Choice, Selector
+from commands.tree import Tree
 from python.leoronic.tree import matches_of, named_paths, small_files, walk
 
 

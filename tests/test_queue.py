@@ -9,8 +9,8 @@ from desk import Desk, task
 from helpers import cpu_s
 
 import conditions
-from commands.output import POLL_MAX_S
-from commands.queue import FIELDS, HEADINGS
+from commands.following.printing import POLL_MAX_S
+from commands.tasks.get_queue import FIELDS, HEADINGS
 from records.checks import canonical
 from records.record import Phase
 

@@ -5,8 +5,8 @@ from desk import GIB, Desk, task
 from test_membership import B, facts, process
 
 from cluster.scheduling.scheduler import STREAK
-from commands.nodes import node_rows
-from commands.reasons import reason
+from commands.following.reasons import reason
+from commands.machines.nodes import node_rows
 from records.record import File, Needs, NewTask, Phase
 from records.submitter import CATALOG_NAME
 

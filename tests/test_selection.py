@@ -7,12 +7,13 @@ import random
 import pytest
 from helpers import cpu_s
 
-from commands.short import selection, syntax
-from commands.short.ignore import IgnoreRules
-from commands.short.mentions import find_mentions
-from commands.short.placeholders import Fields, PlaceholderError, Template
-from commands.short.selection import Choice, Reason, Selector
-from commands.short.tree import Tree
+from commands.bash import syntax
+from commands.bash.mentions import find_mentions
+from commands.bash.placeholders import Fields, PlaceholderError, Template
+from commands.ignore import IgnoreRules
+from commands.inputs import selection
+from commands.inputs.selection import Choice, Reason, Selector
+from commands.tree import Tree
 
 FILES = "a.txt b.txt c.csv p1.dat p2.dat .hidden d/x.txt d/e/y.txt d/.h".split()
 IN_D = "d/.h d/e/y.txt d/x.txt"

@@ -43,7 +43,7 @@ def test_no_variable_that_the_program_or_its_manual_names_is_reported():
     named = set(re.findall(rb"\bLEORONIC_([A-Z][A-Z_]*)", b"\n".join(texts)))
     assert notices(**{name.decode(): "1" for name in named}) == []
     assert set(NAMES) <= set(map(bytes.decode, named))
-    autostart = (CHECKOUT / "commands/autostart.bash").read_text()
+    autostart = (CHECKOUT / "commands/programs/autostart.bash").read_text()
     assert "NOT_SETTINGS=' %s '" % " ".join(NOT_SETTINGS) in autostart
 
 

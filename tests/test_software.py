@@ -8,8 +8,8 @@ import pytest
 import requires
 from helpers import until
 
-from commands.short.called import Called
-from commands.short.exported import travelling
+from commands.software.called import Called
+from commands.software.exported import travelling
 from node.running.environment import not_found_in
 from node.software import probing, system
 from node.software.job_setting import setting_at_home, setting_elsewhere

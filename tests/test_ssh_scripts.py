@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from commands import ssh
 from commands.borrow import setup
+from commands.programs import ssh
 
 SHELLS = list(filter(shutil.which, "sh bash zsh tcsh bsd-csh fish".split()))
 PROFILE = """PATH=/usr/bin:/bin; echo welcome; read answer; cd /

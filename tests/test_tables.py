@@ -8,10 +8,10 @@ import re
 import pytest
 from faraway import faraway
 
-from commands.errors import UsageError
-from commands.short.braces import check_keys
-from commands.short.placeholders import Fields
-from commands.short.table import NO_SEPARATOR, Wanted, read_table
+from commands.bash.placeholders import Fields
+from commands.port.errors import UsageError
+from commands.submit.braces import check_keys
+from commands.submit.csv_table import NO_SEPARATOR, Wanted, read_table
 from node.text import TextError
 
 

@@ -4,8 +4,9 @@ import codecs
 
 import pytest
 
-from commands.adding import fields, lists
-from commands.errors import UsageError
+from commands.adding import fields
+from commands.port.errors import UsageError
+from commands.seven_fields import task_files
 from node import text
 
 LINES = ["plain", "café crème", "a;b,c\td"]
@@ -91,7 +92,9 @@ def test_colour_codes_are_kept_and_reported():
 
 
 def tasks_of(content):
-    return [fields.parse_task(words) for _, words in lists.read_list(content, print)]
+    return [
+        fields.parse_task(words) for _, words in task_files.read_list(content, print)
+    ]
 
 
 @pytest.mark.parametrize("separator", ",;\t")

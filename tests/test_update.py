@@ -264,17 +264,17 @@ def test_the_references_of_this_version_lead_to_each_of_its_modules():
 def test_every_kind_of_missing_or_damaged_file_is_named(tmp_path):
     folder = copy_program(tmp_path / "program")
     missing = "node/update/restart.py node/state/salvage.py commands/web/server.py"
-    missing += " commands/temporary.bash commands/top.py python/leoronic/control.py"
+    missing += " commands/programs/temporary.bash commands/tasks/top.py python/leoronic/control.py"
     for path in missing.split():
         (folder / path).unlink()
-    (folder / "commands/join.py").write_text("def (")
-    (folder / "commands/borrow/main.py").write_text("")
+    (folder / "commands/programs/join.py").write_text("def (")
+    (folder / "commands/borrow/borrow.py").write_text("")
     late = "def late():\n    import unlisted\n    from node.disk import gone\n"
     append(folder / "node/version.py", late)
     faults = {fault.partition(":")[0] for fault in Sources(str(folder)).faults}
     assert faults == {
         *(f"{path} is missing" for path in [*missing.split(), "unlisted.py"]),
-        "commands/join.py is damaged",
-        "commands/borrow/main.py is empty",
+        "commands/programs/join.py is damaged",
+        "commands/borrow/borrow.py is empty",
         "node/disk.py does not define gone",
     }

@@ -16,7 +16,7 @@ from helpers import copy_program, processes_of, until
 from nodes import Member, of_user
 from releases import checkout
 
-from commands.web import access, peer
+from commands.web import access, socket_owner
 from node.update.replacing import with_marked_lines
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs other accounts")
@@ -139,10 +139,10 @@ def test_a_closed_socket_belongs_to_nobody_although_the_kernel_lists_it_as_root(
         with listener.accept()[0] as accepted:
             client.shutdown(socket.SHUT_WR)  # as `nc -N` does before it reads
             assert accepted.recv(1) == b""
-            assert peer.user_of(*ends) == os.geteuid()
+            assert socket_owner.user_of(*ends) == os.geteuid()
             client.close()
-            assert peer.user_of(*ends) is None
-        assert peer.user_of(*ends) is None
+            assert socket_owner.user_of(*ends) is None
+        assert socket_owner.user_of(*ends) is None
 
 
 # --- the key --------------------------------------------------------------------------

@@ -8,10 +8,10 @@ from itertools import count
 from pathlib import Path
 from typing import NamedTuple
 
-from commands.short import syntax
-from commands.short.mentions import find_mentions
-from commands.short.selection import Choice, Selector
-from commands.short.tree import Tree
+from commands.bash import syntax
+from commands.bash.mentions import find_mentions
+from commands.inputs.selection import Choice, Selector
+from commands.tree import Tree
 from node.contents.content_store import ContentStore, pieces_of
 from node.contents.manifest import Manifest
 from node.contents.protected import Protected

@@ -7,10 +7,10 @@ import time
 from itertools import count
 from typing import TYPE_CHECKING, Mapping
 
-from commands import lookup, reasons
-from commands.call import Call
-from commands.errors import CommandError, IdTaken, Refused, UsageError
-from commands.wording import amount
+from commands.following import lookup, reasons
+from commands.port.call import Call
+from commands.port.errors import CommandError, IdTaken, Refused, UsageError
+from commands.port.wording import amount
 from node.futures import Future, spawn
 from records.keys import is_name
 from records.record import NewTask, Record

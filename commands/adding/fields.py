@@ -10,7 +10,12 @@ from getopt import GetoptError, getopt
 from typing import Sequence, Tuple
 
 import conditions
-from commands.errors import UsageError, invalid_argument, parse_argument, parse_seconds
+from commands.port.errors import (
+    UsageError,
+    invalid_argument,
+    parse_argument,
+    parse_seconds,
+)
 from node import text
 from node.patterns import time_limit
 from node.units import parse_size

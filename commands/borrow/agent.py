@@ -1,7 +1,7 @@
 """On the login node: carry out borrow's requests, one after another.
 
 Each line of stdin is a request in JSON, [NUMBER, METHOD, ARGUMENT...], for a method of
-Agent. The answer is a marked line (commands/ssh.py) with [NUMBER, ERROR, RESULT]. The
+Agent. The answer is a marked line (ssh.py) with [NUMBER, ERROR, RESULT]. The
 agent ends when its stdin does, or stays silent: a tunnel can break without closing.
 
 It is a standalone script that is sent as text. It imports nothing of Leoronic's and has

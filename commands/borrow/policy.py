@@ -8,9 +8,9 @@ from __future__ import annotations
 import math
 from typing import AbstractSet, Mapping, NamedTuple, Sequence
 
-from commands.borrow.options import Options
+from commands.borrow.borrow_options import Options
 from commands.borrow.slurm import PENDING
-from commands.wording import counted
+from commands.port.wording import counted
 
 FAILURES_MAX = 3  # pilots in a row that were of no use
 

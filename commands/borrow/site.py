@@ -23,9 +23,9 @@ import tempfile
 from contextlib import suppress
 from typing import IO, Sequence
 
-from commands import ssh
 from commands.borrow import setup
-from commands.borrow.connection import Connection, Disconnected, SiteError
+from commands.borrow.ssh_master import Connection, Disconnected, SiteError
+from commands.programs import ssh
 from node import program
 from records.checks import Parser, T, flag, mapping, string
 

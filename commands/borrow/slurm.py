@@ -13,10 +13,10 @@ import shlex
 from contextlib import suppress
 from typing import Iterable
 
-from commands.borrow.connection import SiteError
-from commands.borrow.options import Options
+from commands.borrow.borrow_options import Options
 from commands.borrow.site import Site
-from commands.errors import Refused
+from commands.borrow.ssh_master import SiteError
+from commands.port.errors import Refused
 from node import OPTIONS as PYTHON_OPTIONS
 from records.lease import SLURM_PREFERENCES
 

@@ -25,7 +25,7 @@ from email.message import Message
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from commands.web import peer
+from commands.web import socket_owner
 
 KEY_ROUTE = ["api", "key"]
 TICKET_S = 300.0  # A browser may take minutes to start on an old machine.
@@ -46,8 +46,8 @@ class Request(NamedTuple):
     query: dict[str, str]
     is_change: bool
     headers: Message
-    client: peer.Address
-    server: peer.Address
+    client: socket_owner.Address
+    server: socket_owner.Address
 
     def header(self, name: str) -> str:
         """Return a header's value, or "" if it is absent."""
@@ -82,7 +82,10 @@ class Access:
         if self.is_lan and request.is_change:
             raise Refused(403, "the page is read-only with --lan")
         is_private = not self.is_lan or request.route == KEY_ROUTE
-        if is_private and peer.user_of(request.client, request.server) != os.geteuid():
+        if (
+            is_private
+            and socket_owner.user_of(request.client, request.server) != os.geteuid()
+        ):
             raise Refused(403, "this page belongs to another user; run leoronic_web")
         if request.route == KEY_ROUTE:
             self._use_ticket(request.query.get("ticket", ""))

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from commands import jobs, lookup, queue, reasons
-from commands.call import Call
-from commands.errors import Refused
+from commands.following import lookup, reasons
+from commands.port.call import Call
+from commands.port.errors import Refused
+from commands.port.wording import quoted
+from commands.tasks import get_queue, jobs
 from commands.web.task_views import SQUARES_MAX, number, rows, squares
-from commands.wording import quoted
 from node.contents.manifest import BadManifest, Kind, Source, read_manifest
 from records.record import Record, State
 
@@ -99,7 +100,7 @@ async def _failures(call: Call, labels: set[str], most: int) -> dict[str, list[R
     """Return some tasks of each job that failed and were not retried, by job name."""
     table = call.core.queue
     failed = {key for _, key, state in table.records.heads() if state is State.FAILED}
-    failed.update(record.key for record in await queue.load_undelivered(call))
+    failed.update(record.key for record in await get_queue.load_undelivered(call))
     found: dict[str, list[Record]] = {}
     for label in labels:
         keys = [key for key in table.labels.get(label, ()) if key in failed]

@@ -5,10 +5,11 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 
-from commands import live, queue
-from commands.call import Call
-from commands.errors import parse_argument
-from commands.nodes import node_rows
+from commands.machines import live
+from commands.machines.nodes import node_rows
+from commands.port.call import Call
+from commands.port.errors import parse_argument
+from commands.tasks import get_queue
 from commands.web.task_views import COMMAND_CHARS, attempts, rows
 
 FAILURES_SHOWN = 5
@@ -47,7 +48,7 @@ async def now(call: Call) -> object:
         "at": time.time(),
         "nodes": await nodes(call),
         "counts": {state.value: count for state, count in core.queue.counts.items()},
-        "failed": rows(call, queue.last_failed(core, FAILURES_SHOWN)[::-1]),
+        "failed": rows(call, get_queue.last_failed(core, FAILURES_SHOWN)[::-1]),
     }
 
 

@@ -2,7 +2,7 @@
 
     browser  --HTTP-->  this process  --control port-->  comrade.py or ghost.py
 
-leoronic_web starts it (launch.py). It ends when its node stops, or after IDLE_S without
+leoronic_web starts it (web.py). It ends when its node stops, or after IDLE_S without
 a request. access.py decides who may ask for what, and docs/web.md lists the routes.
 """
 
@@ -24,9 +24,9 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from commands.web import body, metrics
 from commands.web.access import KEY_ROUTE, Access, Refused, Request, new_ticket
-from commands.web.launch import token_path
-from commands.web.results import ResultCache, image_type
+from commands.web.result_cache import ResultCache, image_type
 from commands.web.uploads import Uploads, job_directory
+from commands.web.web import token_path
 
 # Calls a verb and returns its stdout. ValueError: it failed. OSError: the node is gone.
 ask: Callable[..., str] = import_module("python.leoronic").ask

@@ -6,11 +6,12 @@ import codecs
 from typing import Iterator, NamedTuple
 
 import conditions
-from commands import lookup, queue, reasons
-from commands.call import Call
-from commands.errors import parse_argument
-from commands.output import read_piece
-from commands.wording import counted
+from commands.following import lookup, reasons
+from commands.following.printing import read_piece
+from commands.port.call import Call
+from commands.port.errors import parse_argument
+from commands.port.wording import counted
+from commands.tasks import get_queue
 from records.record import Record, State
 
 TASKS_MAX = 200  # in one answer
@@ -56,7 +57,7 @@ def attempts(record: Record) -> Iterator[Attempt]:
 def rows(call: Call, records: list[Record]) -> list[dict[str, object]]:
     """Return the rows of `get_queue --json`, with the reason for a failed delivery."""
     records = [record for record in records if record.key in call.core.queue.records]
-    plain = queue.rows(call.core, [record.key for record in records])
+    plain = get_queue.rows(call.core, [record.key for record in records])
     return [
         {**row, "undelivered": record.delivery_error}
         for row, record in zip(plain, records)

@@ -11,8 +11,8 @@ from __future__ import annotations
 import json
 from typing import Awaitable, Callable
 
-from commands.call import Call
-from commands.errors import Refused
+from commands.port.call import Call
+from commands.port.errors import Refused
 from commands.web import job_views, node_views, task_views
 
 VIEWS: dict[str, Callable[..., Awaitable[object]]] = {

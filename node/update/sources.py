@@ -20,7 +20,7 @@ from typing import Iterable, Iterator
 
 from node import program
 
-STARTED = ("comrade", "ghost", "commands.join", "commands.update")
+STARTED = ("comrade", "ghost", "commands.programs.join", "commands.programs.update")
 CLIENT = "python/leoronic/"  # Only its relative imports mean files of ours.
 _PACKAGE = "(?:cluster|commands|node|python|records|roles)"
 _MODULE = re.compile(rf'"({_PACKAGE}(?:\.[a-z]\w*)+)"')

@@ -1,6 +1,6 @@
 """On a node: a warm worker, which runs batches of calls until its script lets it go.
 
-The node joins the worker's socket to the script's (commands/pool_link.py). The main
+The node joins the worker's socket to the script's (pool_join.py). The main
 thread runs calls. A second thread keeps a slow call from holding up the rest of its
 batch: it sends the results so far, and hands back the calls that have not started.
 """

@@ -33,11 +33,13 @@ from cluster.frames import Order
 from cluster.ghostcore import Choice, GhostCore
 from cluster.replication import replication
 from cluster.working.worker import Identity
-from commands import nodes, reasons
+from commands import ignore
 from commands.adding import fields as task_fields
-from commands.adding import lists
-from commands.errors import CommandError
-from commands.short import ignore, table
+from commands.following import reasons
+from commands.machines import nodes
+from commands.port.errors import CommandError
+from commands.seven_fields import task_files
+from commands.submit import csv_table as table
 from node import wire
 from node.config import node_settings
 from node.contents.filesystem import PART_PREFIX, remove_tree
@@ -364,7 +366,7 @@ LINES += b"512M 2 1G false \"\" a.csv 'x' id\n"
 
 def task_file(dice):
     """A list of tasks in shell quoting."""
-    for _, line in lists.read_list(mangled(LINES, dice, TASK), len):
+    for _, line in task_files.read_list(mangled(LINES, dice, TASK), len):
         task_fields.check_needs(task_fields.parse_task(line).needs._replace(files=()))
 
 
@@ -375,7 +377,7 @@ CELLS = (b",", b";", b"\t", b'"', b"\n", b"0,5", b"#N/A", b"Cores", b"2023")
 
 def task_sheet(dice):
     """A list of tasks from a spreadsheet."""
-    for _, line in lists.read_list(mangled(SHEET, dice, CELLS), len):
+    for _, line in task_files.read_list(mangled(SHEET, dice, CELLS), len):
         task_fields.parse_task(line)
 
 

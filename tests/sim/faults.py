@@ -26,7 +26,7 @@ from cluster.replication import replication
 from cluster.scheduling.scheduler import DOUBT_S
 from cluster.working import pausing
 from cluster.working.pausing import Reading
-from commands.reasons import reason
+from commands.following.reasons import reason
 from records.record import LIVING, UNFINISHED, File, Phase, State
 from records.submitter import Submitter
 

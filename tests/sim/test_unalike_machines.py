@@ -6,7 +6,7 @@ from world import World
 
 from cluster.scheduling import deadends
 from cluster.scheduling.verdicts import DOUBTS_MAX
-from commands import reasons
+from commands.following import reasons
 from records.record import Phase, State
 from records.submitter import Submitter
 

@@ -1,0 +1,1 @@
+"""Reading a bash command line: its words, placeholders and paths. Pure."""

@@ -1,0 +1,368 @@
+"""Putting values into a command line so that they stay text. Pure.
+
+    {}  the value           {.}  without its extension    {/}  its last part
+    {#} its number          {//} its directory            {/.} last part, no extension
+
+With several lists or a table, {2}, {2/.} and {column} pick one value of a row.
+
+The command is parsed once, which gives the quoting around each placeholder. A value is
+then written in the form that fits that quoting. Where no such form exists, as inside
+backquotes, the value goes into a variable at the start of the line. The text after
+bash -c or eval is parsed twice, so a value there is quoted twice, unless the
+placeholder stands where a command would: then the values are meant to be commands.
+
+Whatever a value contains, it is never expanded, split or run. Where that cannot be
+guaranteed, the value is refused.
+
+Absolute paths inside the caller's directory are redirected to the task's workspace by
+the same means: the directory's name is treated as one more placeholder.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from typing import Callable, Mapping, NamedTuple, Sequence
+
+from commands.bash import known_programs, syntax
+from commands.bash.scanner import FIRST_MARKER, MARKER, MARKERS_MAX, Quoting, Spot
+
+WORKSPACE = "LEORONIC_WORKSPACE"  # on the node, the absolute path of the workspace
+NUMBER, ROOT = "#", "root"  # the parts that are not taken from a value
+SIMPLE = re.compile(r"\{(#|\.|/|//|/\.|)\}")
+
+_PLAIN = re.compile(r"[A-Za-z0-9_@%+:./-][A-Za-z0-9_@%+:./=,-]*")
+_ARITHMETIC = re.compile(r"[-+*/%0-9. ]+|0[xX][0-9a-fA-F]+")
+_VARIABLE_AT_END = re.compile(r"\$\w*$")
+_WITHIN_A_PATH = re.compile(  # a marker that continues a path, as in out/{}
+    r"(?<=[\w./:}*%s-])(?<!^-[A-Za-z])(?<!\s-[A-Za-z])%s"
+    % (MARKER.pattern[1:-1], MARKER.pattern)
+)
+_COMPARISONS = ("-eq", "-ne", "-lt", "-le", "-gt", "-ge")
+_USE_A_VARIABLE = "Assign it first, as in x={}; and write $x there"
+
+
+class PlaceholderError(ValueError):
+    """A command or a value cannot be used; the message says why."""
+
+
+def directory_of(value: str) -> str:
+    """Return what dirname prints: a for a/b and for a/b/."""
+    head, slash, _ = value.rstrip("/").rpartition("/")
+    return head.rstrip("/") or ("/" if slash or value.startswith("/") else ".")
+
+
+def without_extension(value: str) -> str:
+    """Remove the extension; a name such as .bashrc has none."""
+    return os.path.splitext(value)[0]
+
+
+class Slot(NamedTuple):
+    """What a placeholder stands for: a part of one column, or of all (None)."""
+
+    part: str
+    column: int | None = None
+
+
+class Fields(NamedTuple):
+    """Which placeholders a command may use."""
+
+    columns: int = 0  # {1} to {columns}
+    names: Mapping[str, int] = {}  # the column of each {name}
+    stem: Callable[[str], str] = without_extension
+
+    def pattern(self) -> str:
+        """Return a regular expression for all of them."""
+        keys = [*map(str, range(1, self.columns + 1)), *self.names]
+        keys = sorted(keys, key=len, reverse=True)
+        key = "|".join([*map(re.escape, keys), ""])
+        return r"\{(?:#|(?P<key>%s)(?P<part>\.|/|//|/\.|))\}" % key
+
+    def slot(self, found: re.Match[str]) -> Slot:
+        """Return the meaning of a match of `pattern`."""
+        key, part = found["key"], found["part"]
+        if part is None:
+            return Slot(NUMBER)
+        if not key:
+            return Slot(part)
+        return Slot(part, self.names[key] if key in self.names else int(key) - 1)
+
+    def texts(self, slot: Slot, number: int, row: Sequence[str]) -> Sequence[str]:
+        """Return what a placeholder becomes: one text, or one for each column."""
+        if slot.part == NUMBER:
+            return [str(number)]
+        values = row if slot.column is None else [row[slot.column]]
+        return [self._part(slot.part, value) for value in values]
+
+    def _part(self, part: str, value: str) -> str:
+        if part == "//":
+            return directory_of(value)
+        if part.startswith("/"):
+            value = value.rpartition("/")[2]
+        return self.stem(value) if part.endswith(".") else value
+
+
+class _Context(NamedTuple):
+    """The surroundings of a placeholder, for one of the shells that parse it."""
+
+    quoting: Quoting
+    needs_variable: bool = False  # because no form of quoting is reliable here
+    is_tight: bool = False  # even a plain value would join with its neighbours
+    in_braces: bool = False  # where a comma would separate alternatives
+
+
+class _Hole(NamedTuple):
+    """A placeholder of the command."""
+
+    before: str  # the command's text since the previous placeholder
+    source: str
+    slot: Slot
+    contexts: list[_Context]  # innermost shell first
+    keeps_paths: bool  # an absolute path here must stay as it was typed
+
+
+def join_words(words: Sequence[str], fields: Fields | None) -> str:
+    """Return one word as it is, and several as a program with its arguments."""
+    if len(words) == 1:
+        return words[0]
+    if fields is None:
+        return " ".join(map(shlex.quote, words))
+    pattern = re.compile(fields.pattern())
+    return " ".join(_quote_around(word, pattern) for word in words)
+
+
+def _quote_around(word: str, pattern: re.Pattern[str]) -> str:
+    pieces, start = [], 0
+    for found in pattern.finditer(word):
+        if found.start() > start:
+            pieces.append(shlex.quote(word[start : found.start()]))
+        pieces.append(found[0])
+        start = found.end()
+    if word[start:] or not pieces:
+        pieces.append(shlex.quote(word[start:]))
+    return "".join(pieces)
+
+
+class Template:
+    """A command line with placeholders.
+
+    Without `fields` it has none. With them, a command that uses none gets {} appended.
+    Paths below one of `roots`, the names of the caller's directory, are redirected.
+    """
+
+    def __init__(
+        self, text: str, fields: Fields | None, roots: Sequence[str] = ()
+    ) -> None:
+        self.fields = fields or Fields()
+        self._roots = sorted({root for root in roots if root != "/"}, key=len)[::-1]
+        patterns = [fields.pattern()] if fields else []
+        patterns += map(_root_pattern, self._roots)
+        self._pattern = re.compile("|".join(patterns) or "(?!)")
+        self._read(text)
+        if fields and all(slot.part == ROOT for slot in self.slots.values()):
+            self._append_placeholder(text.rstrip(" \t\n"))
+
+    def _append_placeholder(self, text: str) -> None:
+        self._read(text + " {}")
+        last = self._holes[-1] if self._holes and not self._rest else None
+        quoting = last.contexts[-1].quoting if last else Quoting.COMMENT
+        if quoting is not Quoting.BARE:
+            raise PlaceholderError(
+                f"the command has no {{}} and ends {quoting.value}. "
+                "Write {} where the value belongs"
+            )
+
+    def _read(self, text: str) -> None:
+        matches = list(self._pattern.finditer(text))
+        if len(matches) > MARKERS_MAX:
+            raise PlaceholderError(
+                f"the command has more than {MARKERS_MAX} placeholders or absolute "
+                "paths. Put it into a script"
+            )
+        by_marker = {chr(FIRST_MARKER + i): found for i, found in enumerate(matches)}
+        spots = {m.start(): Spot(m.end(), marker) for marker, m in by_marker.items()}
+        self.lines = list(known_programs.lines_within(syntax.parse(text, spots)))
+        commands = [command for line in self.lines for command in line.commands]
+        self._is_root_relative = not any(
+            known_programs.changes_directory(invocation)
+            for command in commands
+            if command.words
+            for invocation in known_programs.invocations(command.words)
+        )
+        kept = {marker for c in commands for marker in _markers_that_keep_paths(c)}
+        contexts = _contexts(self.lines)
+        self.slots: dict[str, Slot] = {}  # by marker
+        self._holes: list[_Hole] = []
+        start = 0
+        for marker in sorted(self.lines[0].places):
+            found = by_marker[marker]
+            slot = self.fields.slot(found) if found[0][0] == "{" else Slot(ROOT)
+            self.slots[marker] = slot
+            before = text[start : found.start()]
+            self._holes.append(
+                _Hole(before, found[0], slot, contexts[marker], marker in kept)
+            )
+            start = found.end()
+        self._rest = text[start:]
+        self._delimiters = {word for line in self.lines for word in line.delimiters}
+        self._documents = self._count_delimiters(text)
+
+    def fill(
+        self, number: int = 1, row: Sequence[str] = (), whole: str | None = None
+    ) -> str:
+        """Return the command for one row. `whole` is used for {} if given."""
+        variables: list[str] = []
+        pieces = []
+        for hole in self._holes:
+            pieces.append(hole.before)
+            values = [whole] if whole is not None and hole.source == "{}" else row
+            pieces.append(self._render(hole, number, values, variables))
+        assignments = (
+            f"export leoronic_{index}={shlex.quote(text)}; "
+            for index, text in enumerate(variables, 1)
+        )
+        command = "".join([*pieces, self._rest])
+        if self._delimiters and self._count_delimiters(command) != self._documents:
+            raise PlaceholderError("it would end the here-document that it is in")
+        return "".join([*assignments, command])
+
+    def _count_delimiters(self, text: str) -> int:
+        return sum(line.lstrip("\t") in self._delimiters for line in text.split("\n"))
+
+    def _render(
+        self, hole: _Hole, number: int, row: Sequence[str], variables: list[str]
+    ) -> str:
+        inner = hole.contexts[0]
+        if inner.quoting is Quoting.COMMENT:
+            return hole.source
+        if hole.slot.part != ROOT:
+            values = self.fields.texts(hole.slot, number, row)
+            text = " ".join([self._value(hole, value, variables) for value in values])
+        elif hole.keeps_paths:
+            return hole.source
+        else:
+            text = self._workspace(inner)
+        for context in hole.contexts[1:]:
+            text = _quote(text, context, variables)
+        return text
+
+    def _value(self, hole: _Hole, value: str, variables: list[str]) -> str:
+        context = hole.contexts[0]
+        for root in self._roots if value[:1] == "/" and not hole.keeps_paths else ():
+            if value == root:
+                return self._workspace(context)
+            if value.startswith(root + "/"):
+                rest = value[len(root) :]
+                return self._workspace(context) + _quote(rest, context, variables)
+        return _quote(value, context, variables)
+
+    def _workspace(self, context: _Context) -> str:
+        if self._is_root_relative or context.quoting not in _REFERENCES:
+            return "."
+        return _REFERENCES[context.quoting] % WORKSPACE
+
+
+def _root_pattern(root: str) -> str:
+    """Match a directory's name at the start of a path, with or without backslashes."""
+    name = "".join(c if c.isalnum() else r"\\?" + re.escape(c) for c in root[1:])
+    start = r"(?:(?<![\w./~:}*-])|(?<=\s-[A-Za-z]))"
+    return start + "/" + name + r"(?![^/\s'\"`;&|()<>,:])"
+
+
+def _markers_that_keep_paths(command: syntax.Command) -> list[str]:
+    """Return the markers in a command for which a path is not a file of the task."""
+    words = command.all_words
+    kept = [marker for word in words for marker in _WITHIN_A_PATH.findall(word)]
+    program = known_programs.program_of(command.words[0]) if command.words else ""
+    is_printed = program in known_programs.PRINTERS and not command.is_output_used
+    # Such a loop waits for somebody else, who cannot reach the workspace.
+    is_polling = command.is_loop_condition and program in ("test", "[")
+    if is_printed or is_polling or program in known_programs.REMOTE_TOOLS:
+        kept += MARKER.findall("".join(command.words))
+    elif program and "/bin/" in words[0]:  # installed, as in a virtual environment
+        kept += MARKER.findall(words[0])
+    return kept
+
+
+def _contexts(lines: Sequence[syntax.Line]) -> dict[str, list[_Context]]:
+    """Return the contexts of each marker, innermost first."""
+    contexts: dict[str, list[_Context]] = {marker: [] for marker in lines[0].places}
+    for line in lines:
+        is_inner = line is not lines[0]
+        code = {c.words[0] for c in line.commands if c.words and is_inner}
+        compared = {m for command in line.commands for m in _compared_markers(command)}
+        for marker in MARKER.findall(line.text) if is_inner else line.places:
+            if marker in compared:
+                contexts[marker].insert(0, _Context(Quoting.EVALUATED))
+            elif marker not in code:
+                contexts[marker].insert(0, _context(line, marker))
+    return contexts
+
+
+def _compared_markers(command: syntax.Command) -> list[str]:
+    """Return the markers that let or [[ ]] would evaluate as arithmetic."""
+    words = command.words
+    if words[:1] == ["let"]:
+        return MARKER.findall("".join(words))
+    if not command.is_conditional:
+        return []
+    indexes = [index for index, word in enumerate(words) if word in _COMPARISONS]
+    return MARKER.findall("".join("".join(words[i - 1 : i + 2]) for i in indexes))
+
+
+def _context(line: syntax.Line, marker: str) -> _Context:
+    place = line.places.get(marker)
+    if place is None:  # It follows a backslash.
+        return _Context(Quoting.EVALUATED)
+    before = line.text[max(place.start - 100, 0) : place.start]
+    expands = place.quoting not in (Quoting.SINGLE, Quoting.LITERAL_DOCUMENT)
+    if expands and before.endswith("$") and not before.endswith("\\$"):
+        return _Context(Quoting.EVALUATED)
+    is_tight = expands and _VARIABLE_AT_END.search(before) is not None
+    if place.quoting is Quoting.BARE:
+        is_tight |= line.text[place.end : place.end + 1] in ("<", ">")
+    needs_variable = place.in_backquotes or not line.is_complete
+    in_braces = "{" in SIMPLE.sub("", before).rpartition(" ")[2]
+    return _Context(place.quoting, needs_variable, is_tight, in_braces)
+
+
+# How to refer to a variable so that it is expanded, but not split.
+_REFERENCES = {
+    Quoting.BARE: '"${%s}"',
+    Quoting.SINGLE: "'\"${%s}\"'",
+    Quoting.DOUBLE: "${%s}",
+    Quoting.ANSI: "'\"${%s}\"$'",
+    Quoting.PARAMETER: '"${%s}"',
+    Quoting.DOCUMENT: "${%s}",
+}
+# How to put text into single quotes, by leaving and re-entering the quotes around it.
+_LITERALS = {
+    Quoting.BARE: "'%s'",
+    Quoting.SINGLE: "%s",
+    Quoting.DOUBLE: "\"'%s'\"",
+    Quoting.ANSI: "''%s'$'",
+}
+
+
+def _quote(text: str, context: _Context, variables: list[str]) -> str:
+    """Return what means `text` in a context. May add it to `variables`."""
+    quoting = context.quoting
+    if quoting is Quoting.ARITHMETIC:
+        if not _ARITHMETIC.fullmatch(text):
+            raise PlaceholderError(f"it is not a number, but is used {quoting.value}")
+        return text
+    if quoting is Quoting.LITERAL_DOCUMENT and not context.needs_variable:
+        return text
+    is_plain = _PLAIN.fullmatch(text) and not (context.in_braces and "," in text)
+    if is_plain and not context.is_tight and quoting is not Quoting.DOCUMENT:
+        return text
+    if quoting not in _REFERENCES:
+        raise PlaceholderError(
+            f"it cannot be quoted {quoting.value}. {_USE_A_VARIABLE}"
+        )
+    if context.needs_variable or quoting in (Quoting.PARAMETER, Quoting.DOCUMENT):
+        if text not in variables:
+            variables.append(text)
+        return _REFERENCES[quoting] % f"leoronic_{variables.index(text) + 1}"
+    return _LITERALS[quoting] % text.replace("'", "'\\''")

@@ -1,0 +1,135 @@
+"""How a wait ends: one line for each cause of failure, and for each avoided machine."""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import TYPE_CHECKING, Iterator, Sequence
+
+from commands.following import reasons
+from commands.following.lookup import title
+from commands.port.call import Call
+from commands.port.wording import counted, lacking, listed
+from records.ended import NO_MACHINE
+from records.record import Record, State
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+    from cluster.scheduling.verdicts import Finding, Findings
+
+CAUSES_SHOWN = 10  # then the rest are only counted
+MACHINES_SHOWN = 4
+_VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' names
+
+
+async def report_failures(call: Call, records: Sequence[Record]) -> int:
+    """Say why some tasks were unsuccessful, and return the exit code."""
+    groups: dict[object, list[Record]] = {}
+    for record in records:
+        groups.setdefault(_cause_of(record), []).append(record)
+        await call.checkpoint()
+    ranked = sorted(groups.values(), key=len, reverse=True)
+    for group in ranked[:CAUSES_SHOWN]:
+        call.err(describe(call.core, group))
+    hidden = sum(map(len, ranked[CAUSES_SHOWN:]))
+    if hidden:
+        call.err(f"... and {hidden} more. See: leoronic_get_queue failed")
+    return 1 if records else 0
+
+
+def _cause_of(record: Record) -> object:
+    """Return what is equal for tasks that ended alike, whatever their values are."""
+    text = record.delivery_error or reasons.cause(record)
+    for value in (record.value, *record.value.split()):
+        name = os.path.basename(value)
+        for part in (
+            value,
+            os.path.splitext(value)[0],
+            name,
+            os.path.splitext(name)[0],
+        ):
+            if part and part in text:
+                text = re.sub(rf"(?<![^\W_]){re.escape(part)}(?![^\W_])", "0", text)
+    if record.state is State.DELETED:
+        return record.state
+    code = reasons.detail(record).get("exit")
+    return record.state, code, bool(record.delivery_error), _VARYING.sub("0", text)
+
+
+def describe(core: Core, group: list[Record]) -> str:
+    """Say in one line how some tasks ended alike, where, and what to do next."""
+    first = max(group, key=lambda record: reasons.detail(record).get("peak", 0))
+    if not reasons.cause(first).startswith(reasons.OUT_OF_MEMORY):
+        first = group[0]
+    text = reasons.ending(first)
+    if len(group) > 1 and first.state is State.FAILED and not first.delivery_error:
+        nodes = sorted({reasons.detail(record).get("node", "") for record in group})
+        where = listed([node for node in nodes if node], MACHINES_SHOWN)
+        tasks = f"{title(first)} and {len(group) - 1} more"
+        text = f"{tasks} {reasons.failure(first, where)}"
+    elif len(group) > 1:
+        text = f"{counted(len(group))} ended like this one: {text}"
+    advice = next_step(core, group)
+    return f"{text.rstrip('.')}. {advice}" if advice else text
+
+
+def next_step(core: Core, group: Sequence[Record]) -> str:
+    """Return what would help tasks that failed alike, unless their error says so."""
+    record = group[0]
+    detail, submitter = reasons.detail(record), record.needs.submitter
+    if record.state is not State.FAILED or submitter is None:
+        return ""
+    if "lack" in detail:
+        return (
+            "Install it there, or drop --retries 0 so that another machine takes over"
+        )
+    if record.given_up.startswith(NO_MACHINE):
+        return "Install what is missing, or allow more machines"
+    if reasons.cause(record).startswith("time-out"):
+        return "Allow more with --timeout"
+    findings = core.scheduler.verdicts.findings(record)
+    is_unchecked = findings is None or not findings.has_own_failure
+    if is_unchecked and all("sign" in reasons.detail(each) for each in group):
+        return (
+            f"The cause may be {detail['sign']}, and {record.adder} could not check "
+            "that. To use only its programs: --programs mine"
+        )
+    return ""
+
+
+class Avoidances:
+    """Tells the user which machines the jobs of a wait have come to avoid."""
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self._jobs: dict[Findings, str] = {}  # each with the name of its submitter
+
+    def note(self, record: Record) -> None:
+        """Take in a finished task."""
+        findings = self._call.core.scheduler.verdicts.findings(record)
+        if findings is not None:
+            self._jobs[findings] = record.adder
+
+    def report(self) -> None:
+        """Print one line about the missing programs, and one for each checked cause."""
+        lacks: dict[str, list[str]] = {}
+        checked: dict[str, None] = {}
+        for findings, home in self._jobs.items():
+            for blame, finding in findings.avoided.items():
+                names = sorted(self._machines(blame, finding))
+                if finding.lack:
+                    known = lacks.get(finding.lack, [])
+                    lacks[finding.lack] = sorted({*known, *names})
+                else:
+                    where = f"{listed(names, MACHINES_SHOWN)} ({finding.sign})"
+                    text = f"the job works on {home} but fails on {where}"
+                    checked[f"{text}, so it was moved: {finding.cause}"] = None
+        if lacks:
+            self._call.err(f"{lacking(lacks)}, so the job was moved to other machines")
+        for text in list(checked)[:CAUSES_SHOWN]:
+            self._call.err(text)
+
+    def _machines(self, blame: str, finding: Finding) -> Iterator[str]:
+        workers = self._call.core.scheduler.workers.values()
+        names = [w.name for w in workers if blame in (w.lasting_id, w.system)]
+        yield from names or [finding.node]

@@ -1,0 +1,131 @@
+"""Which tasks a user's word means, and what a task is called in messages.
+
+A word is tried in this order: `last` (the task added last), a whole id, the name of a
+job, the beginning of an id. A job's name means all tasks of the newest job of that
+name, each by its newest try. Each verb decides for itself what `all` means.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Iterable, NamedTuple
+
+from commands.port.call import Call
+from commands.port.errors import Refused, UsageError
+from commands.port.wording import listed, quoted
+from records.record import UNFINISHED, Record
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+
+VALUE_CHARS_MAX = 60  # of a map's value, in a task's title
+
+
+class Match(NamedTuple):
+    """What one word means."""
+
+    records: list[Record]
+    job: str  # the job's label, or "" if the word means a single task
+
+
+def find_task(core: Core, word: str) -> Record:
+    """Return the one task that `last`, an id or the beginning of an id means."""
+    queue = core.queue
+    if word == "last":
+        newest = max(queue.records.heads(), default=None)
+        if newest is None:
+            raise Refused("there is no last task, because the queue is empty")
+        return queue.records[newest[1]]
+    found = queue.find(word) if word else []
+    if not found and word in queue.jobs:
+        raise Refused(f"{quoted(word)} is a job, not one task. See: leoronic_get_queue")
+    if found and len({record.root for record in found}) == 1:
+        return min(found)  # `hel` means hello, even beside its retry hello.r1.
+    if found:
+        candidates = listed(sorted(record.shown for record in found))
+        raise Refused(f"{quoted(word)} may mean {candidates}. Type more of the id")
+    if queue.is_id_purged(word):
+        raise Refused(f"{quoted(word)} has finished and was removed from the queue")
+    raise Refused(f"there is no task {quoted(word)}. See: leoronic_get_queue")
+
+
+async def match(call: Call, word: str) -> Match:
+    """Return the task, or the tasks of the job, that a word means."""
+    if word in ("", "all"):
+        raise UsageError(f"{quoted(word)} is not an id. Name one task or one job")
+    queue = call.core.queue
+    try:
+        return Match([find_task(call.core, word)], "")
+    except Refused:
+        label = queue.last_under(word)
+        if not label:
+            raise
+    tries = await load(call, list(queue.labels[label]))
+    # The first tries decide the order, so that a map stays in the order of its values.
+    newest = {record.root: record for record in sorted(tries)}
+    for root in newest.keys() & queue.tries.keys():
+        newest[root] = queue.newest(root) or newest[root]
+    return Match(list(newest.values()), label)
+
+
+async def select(call: Call, words: Iterable[str]) -> list[Record]:
+    """Return the tasks that some words mean, each once."""
+    found: dict[str, Record] = {}
+    for word in words:
+        records = (await match(call, word)).records
+        found.update((record.key, record) for record in records)
+        await call.checkpoint()
+    return list(found.values())
+
+
+async def load(call: Call, keys: Iterable[str]) -> list[Record]:
+    """Return the records that still exist. A finished one takes time to unpack."""
+    records = []
+    for key in keys:
+        record = call.core.queue.records.get(key)
+        if record is not None:
+            records.append(record)
+        await call.checkpoint()
+    return records
+
+
+async def newest_tries(call: Call, keys: Iterable[str]) -> list[Record]:
+    """Return the newest try of each of these tasks, each once."""
+    queue = call.core.queue
+    newest: dict[str, Record] = {}
+    for record in await load(call, keys):
+        if record.root not in newest:
+            retried = queue.newest(record.root) if record.root in queue.tries else None
+            newest[record.root] = retried or record
+            await call.checkpoint()
+    return list(newest.values())
+
+
+def retry_of(core: Core, record: Record) -> Record | None:
+    """Return the newest try of a task, if that is another record."""
+    queue = core.queue
+    newest = queue.newest(record.root) if record.root in queue.tries else None
+    return newest if newest is not None and newest.key != record.key else None
+
+
+def is_open(core: Core, key: str) -> bool:
+    """Say whether a task is waiting or running."""
+    record = core.queue.records.live.get(key)
+    return record is not None and record.state in UNFINISHED
+
+
+def is_awaited(core: Core, record: Record) -> bool:
+    """Say whether a task is unfinished, or its results are on their way here."""
+    return is_open(core, record.key) or core.is_coming(record)
+
+
+def short_title(job: str, value: str, value_chars: int = VALUE_CHARS_MAX) -> str:
+    """Return "resize[a.jpg]". A long value keeps its end, where paths differ."""
+    if len(value) > value_chars:
+        value = ".." + value[2 - value_chars :]
+    return f"{job}[{value}]" if value else job
+
+
+def title(record: Record) -> str:
+    """Return what messages call a task: its job and value if any, then its id."""
+    name = short_title(record.label.name, record.value)
+    return f"{name} ({record.shown})" if name else record.shown

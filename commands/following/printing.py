@@ -1,0 +1,378 @@
+"""Printing what tasks print, from whichever node has it.
+
+While a run is in progress its output is read from its worker. After the run has ended,
+the output is a content that any holder can supply. One offset covers both.
+
+A run may be replaced after a part of its output was printed: its node is lost, or it is
+void. The next run usually begins with the same bytes, and those are not printed again.
+If it does not, what was printed cannot be taken back, and the caller must be told.
+
+An output that no node supplies is skipped, and noted for gaps.py to report.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+from typing import TYPE_CHECKING, Callable, Sequence, Tuple
+
+from cluster.scheduling.verdicts import QUICK_S
+from commands.following import gaps
+from commands.following.gaps import Unavailable
+from commands.following.lookup import title
+from commands.port.bookmark import Place
+from commands.port.call import Call
+from commands.port.errors import Refused
+from node.contents.content_store import FREE_BYTES
+from node.disk import free_bytes
+from node.running.output_capture import CUT_MARK, KEPT_BYTES
+from node.transfer.serving import piece_of
+from records.record import (
+    LIVING,
+    SMALL_BYTES,
+    UNFINISHED,
+    Content,
+    Phase,
+    Record,
+    Run,
+    State,
+)
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+
+# Which of a task's streams to print, each with the kind of answer line that carries it.
+Streams = Sequence[Tuple[str, str]]
+STDOUT: Streams = (("out", "O"),)
+STDERR_AS_DATA: Streams = (("err", "O"),)
+BOTH: Streams = (("out", "O"), ("err", "R"))
+OnStderr = Callable[[bytes], None]  # is shown each piece that is printed
+
+ANSWER_S = 5.0  # a working node sends a piece within this time, even at 26 kbit/s
+# A running task is asked for new output at intervals that double between these two.
+POLL_FIRST_S, POLL_MAX_S = 0.1, 0.5
+UNKNOWN_SIZE = -1
+RETURN_S = 10.0  # a node that has restarted or lost its link is back within this time
+
+
+class _Progress:
+    """How far one stream has been read and printed."""
+
+    def __init__(self, printed: int = 0, digest: str = "") -> None:
+        self.offset = 0  # in the current run's output
+        self._printed, self._printed_hash = printed, sha256()  # by all runs
+        self._digest = digest  # replaces that hash until it is known; see `mark`
+        self._repeated_hash = sha256()  # of the current run's output up to `_printed`
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether earlier runs have printed more than was read of the current one."""
+        return self.offset < self._printed
+
+    def mark(self) -> tuple[int, str]:
+        """Return the arguments with which another call can continue."""
+        return self._printed, self._digest or self._printed_hash.hexdigest()
+
+    def restart(self) -> None:
+        """Continue with another run of the task."""
+        self.offset, self._repeated_hash = 0, sha256()
+
+    def take(self, data: bytes) -> bytes | None:
+        """Return the part of a piece that is new; None if it contradicts the past."""
+        repeated = data[: max(self._printed - self.offset, 0)]
+        self._repeated_hash.update(repeated)
+        self.offset += len(repeated)
+        if repeated and not self.is_behind:
+            if self._repeated_hash.hexdigest() != self.mark()[1]:
+                return None
+            self._digest, self._printed_hash = "", self._repeated_hash.copy()
+        new = data[len(repeated) :]
+        self._printed_hash.update(new)
+        self._printed += len(new)
+        self.offset += len(new)
+        return new
+
+
+class OutputPrinter:
+    """Prints one task's output piece by piece, and continues with its next run."""
+
+    def __init__(
+        self,
+        call: Call,
+        record: Record,
+        streams: Streams,
+        on_stderr: OnStderr | None = None,
+    ) -> None:
+        self.is_caught_up = False  # everything printed so far has been passed on
+        self.is_complete = False  # and the run that counts has ended
+        self.may_hold_back = not call.caller.is_terminal(1)  # see `_is_on_probation`
+        self.is_spoiled = False  # stdout has a part that the run that counts lacks
+        self.missing: list[Unavailable] = []  # the streams that were skipped
+        self.is_patient = True  # it waits for a node that has just left
+        self._call, self._streams, self._on_stderr = call, streams, on_stderr
+        self._run_key = record.telling_run() or ""
+        self._progress = {which: _Progress() for which, _ in streams}
+        self._followed_at = call.core.now  # since when that run is the current one
+        # Most tasks of a map end before the first poll, which spares their workers.
+        self._poll_s = POLL_FIRST_S
+        self.poll_at = call.core.now + POLL_FIRST_S
+
+    def place(self) -> Place:
+        """Return how far it has come, for `continue_from`."""
+        marks = {w: each.mark() for w, each in self._progress.items() if each.mark()[0]}
+        return Place(run=self._run_key, marks=marks, is_spoiled=self.is_spoiled)
+
+    def continue_from(self, place: Place) -> None:
+        """Skip what an earlier call has printed of this task."""
+        self._run_key, self.is_spoiled = place.run, place.is_spoiled
+        self._progress.update((w, _Progress(*mark)) for w, mark in place.marks.items())
+
+    async def print_more(self, record: Record) -> bool:
+        """Print the next piece of each stream. Say whether to call again at once."""
+        now, current_key = self._call.core.now, record.telling_run() or ""
+        run = record.runs.get(self._run_key)
+        if self._is_forgotten(record):
+            return False
+        if run is not None and self._is_discounted(record, run):
+            self._switch_to(record, current_key)
+            return True
+        if run is not None and run.phase in LIVING:
+            if self._is_on_probation(record, run):
+                self.poll_at = max(self.poll_at, self._followed_at + QUICK_S)
+            if now < self.poll_at:
+                return False
+        has_ended = run is None or run.phase not in LIVING
+        has_printed = await self._print_pieces(record, has_ended)
+        if has_printed:
+            self._poll_s, self.poll_at = POLL_FIRST_S, now
+        elif now >= self.poll_at:
+            self._poll_s = min(2 * self._poll_s, POLL_MAX_S)
+            self.poll_at = now + self._poll_s
+        is_superseded = has_ended and self._run_key != current_key
+        if is_superseded and not has_printed:
+            self._switch_to(record, current_key)
+            return True
+        if is_superseded:
+            self.is_caught_up = False
+        self.is_complete = has_ended and self.is_caught_up
+        return has_printed
+
+    def _is_forgotten(self, record: Record) -> bool:
+        """Give up if the task was removed before its end was known here."""
+        if (
+            record.state in UNFINISHED
+            and record.key not in self._call.core.queue.records
+        ):
+            streams = (which for which, _ in self._streams)
+            self.missing = [Unavailable(record, each, gaps.REMOVED) for each in streams]
+            self.is_caught_up = self.is_complete = True
+            return True
+        return False
+
+    @staticmethod
+    def _is_discounted(record: Record, run: Run) -> bool:
+        """Return whether a run's failure is excused, or another run has outrun it."""
+        is_outrun = record.state is State.DONE and run.phase in LIVING
+        return is_outrun or record.is_excused(run)
+
+    def _is_on_probation(self, record: Record, run: Run) -> bool:
+        """Return whether output is held back, because a quick failure would not count.
+
+        A person can tell the output of two runs apart, and a program cannot.
+        """
+        submitter = record.needs.submitter
+        worker = self._call.core.scheduler.workers.get(run.worker)
+        if submitter is None or worker is None or not self.may_hold_back:
+            return False
+        may_be_checked = submitter.may_repeat and not submitter.is_for_one_machine
+        return may_be_checked and worker.system != submitter.system
+
+    def skip_errors(self) -> None:
+        """Print nothing on stderr, unless that has begun."""
+        if not ("err" in self._progress and self._progress["err"].offset):
+            self._streams = [stream for stream in self._streams if stream[1] != "R"]
+
+    async def _print_pieces(self, record: Record, has_ended: bool) -> bool:
+        has_printed, self.is_caught_up = False, True
+        for which, kind in self._streams:
+            progress = self._progress[which]
+            piece = await self._read(record, which, progress.offset)
+            if piece is None:
+                continue
+            data, size = piece
+            new = progress.take(data)
+            is_all_read = progress.offset == size
+            if new is None or (has_ended and is_all_read and progress.is_behind):
+                self._begin_again(record, which, kind)
+                has_printed, self.is_caught_up = True, False
+                continue
+            self._call.raw(new, kind)
+            if new and which == "err" and self._on_stderr is not None:
+                self._on_stderr(new)
+            has_printed |= bool(data)
+            self.is_caught_up &= is_all_read
+        return has_printed
+
+    async def _read(
+        self, record: Record, which: str, offset: int
+    ) -> tuple[bytes, int] | None:
+        """Like `read_piece`, but note an output that is missing, and return None."""
+        call = self._call
+        while not any(each.which == which for each in self.missing):
+            try:
+                return await read_piece(call, record, self._run_key, which, offset)
+            except Unavailable as problem:
+                worker = record.runs[self._run_key].worker
+                left_at = call.core.members.missed.get(worker, -RETURN_S)
+                is_recent = call.core.now < left_at + RETURN_S
+                if self.is_patient and problem.cause.can_return and is_recent:
+                    await call.sleep(POLL_MAX_S)
+                else:
+                    self.missing.append(problem)
+        return None
+
+    def _begin_again(self, record: Record, which: str, kind: str) -> None:
+        self._progress[which] = _Progress()
+        if kind == "O":
+            self._call.err(f"{title(record)} runs again; its new output follows")
+            self.is_spoiled = not self._call.caller.is_terminal(1)
+
+    def _switch_to(self, record: Record, run_key: str) -> None:
+        former = record.runs.get(self._run_key)
+        if former and former.phase is Phase.ENDED and not record.is_excused(former):
+            # As in a local loop that retries, each attempt's output is printed.
+            if any(progress.offset for progress in self._progress.values()):
+                self._call.err(f"{title(record)} runs again; its new output follows")
+            self._progress = {which: _Progress() for which in self._progress}
+        for progress in self._progress.values():
+            progress.restart()
+        self._run_key, self._followed_at = run_key, self._call.core.now
+        self.poll_at = min(self.poll_at, self._followed_at + POLL_FIRST_S)
+        self.is_caught_up = self.is_complete = False
+        self.missing = []
+
+
+def newest(core: Core, record: Record) -> Record:
+    """Return what the queue knows of a task now, unless nothing more can be known."""
+    if record.state is State.DONE and not record.is_away:
+        return record
+    return core.queue.records.get(record.key, record)
+
+
+def continued(
+    call: Call, remaining: list[Record], streams: Streams, place: Place
+) -> OutputPrinter | None:
+    """Return a printer for the last of these tasks, if an earlier call has begun it."""
+    if not place.run:
+        return None
+    printer = OutputPrinter(call, remaining[-1], streams)
+    printer.continue_from(place)
+    return printer
+
+
+async def read_piece(
+    call: Call, record: Record, run_key: str, which: str, offset: int
+) -> tuple[bytes, int]:
+    """Return a piece of a run's output from an offset, and the whole output's size."""
+    role, run = call.role, record.runs.get(run_key)
+    if run is None:
+        return b"", 0
+    if run.phase is Phase.STARTED:
+        answer = await role.streams.ask(
+            run.worker, "live", ANSWER_S, run=run_key, which=which, offset=offset
+        )
+        return answer.get("body", b""), answer.get("size", UNKNOWN_SIZE)
+    content = run.detail.get("err") if which == "err" else run.detail.get("out")
+    if content is None:
+        return b"", 0 if run.phase in (Phase.GRANTED, Phase.ENDED) else UNKNOWN_SIZE
+    size, digest = content
+    if offset >= size:
+        return b"", size
+    worker = _successor(call.core, run)
+    piece = await _read_stored(
+        call, Content(size, digest), worker or run.worker, offset
+    )
+    if piece is not None:
+        return piece, size
+    if record.key not in call.core.queue.records:
+        raise Unavailable(record, which, gaps.REMOVED)
+    ask = {"digest": digest, "offset": offset}
+    answer = await role.streams.ask(worker, "piece", ANSWER_S, **ask) if worker else {}
+    if "body" in answer:
+        return answer["body"], size
+    away = gaps.out_of_reach(run.detail.get("node", "its node"))
+    raise Unavailable(record, which, gaps.DROPPED if answer else away)
+
+
+def _successor(core: Core, run: Run) -> str:
+    """Return the writer that a run's node has now, or '' if it is not present."""
+    if run.worker in core.members.present:
+        return run.worker
+    for writer in core.members.present:
+        facts = core.members.facts_of(core.members.present[writer])
+        names = facts["name"], f"{facts['name']}@{facts['address']}"
+        if run.detail.get("node") in names:
+            return writer
+    return ""
+
+
+async def _read_stored(
+    call: Call, content: Content, worker: str, offset: int
+) -> bytes | None:
+    """Return a piece of a finished output. It is copied here first, if it fits."""
+    role, (size, digest) = call.role, content
+    contents, disk = role.store.contents, role.store.disk
+    if size > SMALL_BYTES and digest not in contents.held:
+        if await disk.submit(free_bytes, contents.folder) < size + FREE_BYTES:
+            for node in [worker, *call.core.holders(digest)]:
+                answer = await role.streams.ask(
+                    node, "piece", ANSWER_S, digest=digest, offset=offset
+                )
+                if "body" in answer:
+                    return bytes(answer["body"])
+    found = await role.files.find(digest, size, worker)
+    if found is None:
+        return None
+    try:
+        return bytes((await piece_of(found, offset, disk))["body"])
+    except FileNotFoundError:  # It has just been evicted.
+        return None
+
+
+async def dropped_bytes(call: Call, record: Record, which: str) -> int:
+    """Return how much a finished run's output lacks because it filled the disk."""
+    run_key = record.telling_run() or ""
+    if run_key not in record.runs or record.runs[run_key].phase in LIVING:
+        return 0
+    try:
+        piece, _ = await read_piece(call, record, run_key, which, KEPT_BYTES)
+    except Unavailable:
+        return 0
+    mark = CUT_MARK.match(piece)
+    return int(mark[1]) if mark else 0
+
+
+async def print_so_far(
+    call: Call, record: Record, streams: Streams
+) -> list[Unavailable]:
+    """Print what a task has printed until now; return what no node has supplied."""
+    core = call.core
+    if not record.telling_run():
+        advice = f"See: leoronic_why {record.shown}"
+        raise Refused(f"{title(record)} has not started yet. {advice}")
+    printer = OutputPrinter(call, record, streams)
+    printer.may_hold_back = printer.is_patient = False
+    deadline = core.now + ANSWER_S
+    while True:
+        printer.poll_at = core.now
+        has_printed = await printer.print_more(record)
+        if printer.is_caught_up:
+            return printer.missing
+        if has_printed:
+            deadline = core.now + ANSWER_S
+            await call.wait_for_room()
+        elif core.now >= deadline:
+            what = f"no node has the current output of {title(record)}"
+            raise Refused(f"{what}. Try again later")
+        else:
+            await call.wait_for_change(min(deadline, core.now + POLL_MAX_S))
+        record = core.queue.records.get(record.key, record)

@@ -1,0 +1,387 @@
+"""Why a task is waiting, and how it ended: leoronic_why and the column REASON.
+
+A waiting task is examined in the scheduler's order: its conditions, needs that no node
+can meet, its input files, and then each node. The short reason is the first check that
+fails. A condition on another task is about that task's newest try, so a successful
+retry unblocks everything behind it.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING, Iterator, NamedTuple
+
+import conditions
+from cluster.scheduling.eligibility import (
+    CONDITIONS,
+    FAVOUR,
+    FIT,
+    HARDWARE,
+    HISTORY,
+    OPEN,
+    ROOM,
+    SIZE,
+    SOFTWARE,
+    TIMING,
+    Pairing,
+)
+from commands.following import lookup
+from commands.following.lookup import title
+from commands.machines.nodes import node_state
+from commands.port.call import Call
+from commands.port.wording import counted, listed
+from node.units import format_size
+from records.keys import run_order
+from records.record import UNFINISHED, Detail, Phase, Record, State
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+    from cluster.scheduling.capacity import Worker
+
+UNSUCCESSFUL = (State.FAILED, State.DELETED)
+OUT_OF_MEMORY = "out of memory"  # the cause that the sandbox records
+PROBLEMS_SHOWN = 3  # then the rest are only counted
+DEPENDENCIES_MAX = 1000  # tasks examined to find out whether one can ever start
+
+
+class Check(NamedTuple):
+    """One thing that a waiting task needs: a condition, a resource or a node."""
+
+    subject: str
+    is_met: bool
+    text: str
+    remedy: str = ""
+
+
+async def why(call: Call) -> None:
+    """leoronic_why ID|NAME: explain why a task is waiting, or how it ended.
+
+    For a waiting task, each condition and each node is listed with "ok" or
+    "not yet". For a job, each of its tasks is explained.
+    """
+    _, words = call.parse(1, 1)
+    for record in await lookup.select(call, words):
+        # Scripts read the id at the start of the first line.
+        name = title(record) if call.width else record.shown
+        call.line(_headline(name, record))
+        if name != title(record):
+            call.line("  job " + lookup.short_title(record.label.name, record.value))
+        for line in _explanation(call.core, record):
+            call.line("  " + line)
+        await call.checkpoint()
+
+
+def explain(core: Core, record: Record) -> list[str]:
+    """Return the lines that leoronic_why shows on a terminal."""
+    lines = ["  " + line for line in _explanation(core, record)]
+    return [_headline(title(record), record), *lines]
+
+
+def _headline(name: str, record: Record) -> str:
+    run = detail(record)
+    line = f"{name} is {record.state.value}"
+    if "node" in run:
+        line += f" on {run['node']}"
+    if "exit" in run and record.state not in UNFINISHED:
+        line += f", exit {run['exit']}"
+    return line
+
+
+def _explanation(core: Core, record: Record) -> Iterator[str]:
+    if record.state is State.FAILED and cause(record):
+        yield cause(record) + _memory_advice(record)
+    if record.delivery_error:
+        yield "its results were not delivered: " + record.delivery_error
+        yield f"fetch them with: leoronic_get {record.shown} [DEST]"
+    elif record.is_away:
+        yield f"its results are on their way to {record.adder}"
+    failures, tries = len(record.attempts(Phase.ENDED)), record.needs.retries + 1
+    if failures and tries > 1:
+        yield f"{failures} of {tries} tries failed"
+    losses = len(record.attempts(Phase.LOST))
+    if losses:
+        yield "lost its node " + counted(losses, "time")
+    yield from _repeats(record)
+    retry = lookup.retry_of(core, record)
+    if retry is not None:
+        yield f"retried as {retry.shown}, which is {retry.state.value}"
+    if record.state is not State.WAITING:
+        return
+    blocker = hopeless(core, record)
+    if blocker:
+        yield "can't start as things are: " + blocker
+    checks = [*_cluster_checks(core, record), *_node_checks(core, record)]
+    for check in [*checks, *_absent_nodes(core)]:
+        line = f"{'ok' if check.is_met else 'not yet':7}  {check.subject}: {check.text}"
+        yield f"{line}; {check.remedy}" if check.remedy else line
+
+
+def _repeats(record: Record) -> Iterator[str]:
+    """Describe the void runs and the failures that were blamed on their machines."""
+    for key in sorted(record.runs, key=run_order):
+        run = record.runs[key]
+        node = run.detail.get("node", "")
+        if run.phase is Phase.RETURNED and "lack" in run.detail:
+            yield f"a run on {node} was void: that machine lacks {run.detail['lack']}"
+        elif run.is_suspect:
+            outcome = "does not count" if record.is_excused(run) else "counts"
+            if record.is_excused(run) and record.state in UNFINISHED:
+                outcome = f"is checked by running it on {record.adder}"
+            elif record.state is State.FAILED and not record.upheld:
+                outcome = f"was checked on {record.adder}, where it failed too"
+            what = run.detail.get("cause") or f"exit {run.detail.get('exit')}"
+            yield f"a failure on {node} ({run.detail['sign']}) {outcome}: {what}"
+
+
+# --- how a task ended -----------------------------------------------------------------
+
+
+def detail(record: Record) -> Detail:
+    """Return the details of the run that decides a task's state, unless it waits."""
+    run = record.runs.get(record.telling_run() or "")
+    return run.detail if run is not None and record.state is not State.WAITING else {}
+
+
+def cause(record: Record) -> str:
+    """Return why a task failed: our own words, or the last line of its stderr."""
+    return record.given_up or detail(record).get("cause", "")
+
+
+def _memory_advice(record: Record) -> str:
+    """Suggest a size if a task was killed for lack of memory, or return ""."""
+    if not cause(record).startswith(OUT_OF_MEMORY):
+        return ""
+    option = "-m" if record.home else "MEMORY"
+    peak = detail(record).get("peak", 0)
+    if not peak:
+        return f". Ask for more with {option}"
+    enough = format_size(2 * max(peak, record.needs.memory))
+    return f" after using {format_size(peak)}. Ask for more, such as {option} {enough}"
+
+
+def is_unsuccessful(record: Record) -> bool:
+    """Say whether a task failed, was deleted, or could not deliver its results."""
+    return record.state in UNSUCCESSFUL or bool(record.delivery_error)
+
+
+def failure(record: Record, machines: str) -> str:
+    """Say how a task failed, as in "failed on old1 (exit 3): no such sensor"."""
+    text, run = f"failed on {machines}" if machines else "failed", detail(record)
+    if "exit" in run:
+        text += f" (exit {run['exit']})"
+    return f"{text}: {cause(record)}{_memory_advice(record)}" if cause(record) else text
+
+
+def ending(record: Record) -> str:
+    """Say in one line what state a task is in, or how it ended."""
+    name, run = title(record), detail(record)
+    where = f" on {run['node']}" if "node" in run else ""
+    if record.state is State.FAILED:
+        text = f"{name} {failure(record, run.get('node', ''))}"
+    elif record.state is State.DELETED:
+        text = f"{name} was deleted"
+    else:
+        text = f"{name} is {record.state.value}{where}"
+    if record.delivery_error:
+        text += f"; its results were not delivered: {record.delivery_error}. "
+        text += f"Fetch them with: leoronic_get {record.shown} [DEST]"
+    return text
+
+
+def report(call: Call, problems: list[str], state: str = "failed") -> int:
+    """Print the first few problems, point to the rest, and return the exit code."""
+    for problem in problems[:PROBLEMS_SHOWN]:
+        call.err(problem)
+    hidden = len(problems) - PROBLEMS_SHOWN
+    if hidden > 0:
+        call.err(f"... and {hidden} more. See: leoronic_get_queue {state}")
+    return 1 if problems else 0
+
+
+def reason(core: Core, record: Record) -> str:
+    """Say in a few words why a task is waiting, failed, or was not delivered."""
+    if record.state is State.FAILED:
+        return cause(record) or f"exit {detail(record).get('exit')}"
+    if record.delivery_error:
+        return "not delivered: " + record.delivery_error
+    if record.state is not State.WAITING:
+        return ""
+    for check in _cluster_checks(core, record):
+        if not check.is_met:
+            is_about_task = check.subject.startswith(("queue:", "--after"))
+            return check.text if is_about_task else f"{check.subject}: {check.text}"
+    for check in _node_checks(core, record):
+        return f"fits on {check.subject}" if check.is_met else check.text
+    return ""
+
+
+# --- what holds everywhere or nowhere -------------------------------------------------
+
+
+def shown_condition(core: Core, text: str) -> str:
+    """Return a stored condition as the user wrote it, and other texts unchanged."""
+    verb, _, argument = text.partition(" ")
+    if verb == conditions.MAY_PLACE:
+        name = argument.partition(" ")[2]
+        return f"{name} is free or has the same content (--keep-names)"
+    if verb == conditions.ON:
+        return f"--on {argument}"
+    if verb == "queue:after" and "/" in argument:
+        return "--after " + argument.partition("/")[0]
+    record = core.queue.records.get(argument) or core.queue.newest(argument)
+    return f"{verb} {record.shown}" if record is not None else text
+
+
+def _cluster_checks(core: Core, record: Record) -> Iterator[Check]:
+    for text in record.needs.conditions:
+        yield _condition_check(core, record, text)
+    yield from _oversized(core, record)
+    missing = [file.shown for file in core.missing_files(record)]
+    if missing:
+        text = f"no reachable node has {listed(missing)} yet; added at {record.adder}"
+        yield Check("FILES", False, text)
+    missing_software = unequipped(core, record)
+    if missing_software:
+        yield Check("programs", False, missing_software)
+
+
+def unequipped(core: Core, record: Record) -> str:
+    """Say why none of the nodes that take tasks has a task's software, or return ""."""
+    submitter = record.needs.submitter
+    if submitter is None or core.scheduler.verdicts.standing(record).check:
+        return ""
+    machines: dict[str, list[str]] = {}  # by what the rules say about them
+    home = f"{record.adder}, where it was added, is not connected"
+    for worker in sorted(core.scheduler.workers.values(), key=lambda w: w.name):
+        pairing = _pairing(core, worker, record)
+        closed = next(pairing.objections((*OPEN, *HARDWARE)), "")
+        objection = next(pairing.objections(SOFTWARE), "")
+        if not (closed or objection):
+            return ""
+        if not closed:
+            machines.setdefault(objection, []).append(worker.name)
+        if pairing.is_at_home:
+            home = closed and f"{worker.name}: {shown_condition(core, closed)}"
+    clauses = [f"{listed(names, 3)}: {text}" for text, names in machines.items()]
+    return "; ".join(filter(None, [*clauses[:PROBLEMS_SHOWN], home])) if clauses else ""
+
+
+def _oversized(core: Core, record: Record) -> Iterator[Check]:
+    """Yield the needs of a task that exceed what any present node has."""
+    workers = core.scheduler.workers.values()
+    pairings = [_pairing(core, worker, record) for worker in workers]
+    for resource, rule in SIZE.items():
+        is_measured = resource != "disk" or any(w.free_disk for w in workers)
+        if is_measured and all(map(rule.forbids, pairings)):
+            needed = getattr(record.needs, resource)
+            shown = str(needed) if resource == "cores" else format_size(needed)
+            yield Check(resource, False, f"no node has {shown}")
+
+
+def _pairing(core: Core, worker: Worker, record: Record) -> Pairing:
+    return Pairing(core.scheduler, worker, record, core.now)
+
+
+def _condition_check(core: Core, record: Record, text: str) -> Check:
+    subject, scheduler = shown_condition(core, text), core.scheduler
+    if conditions.is_worker(text):
+        names = sorted(w.name for w in scheduler.workers.values() if text in w.holds)
+        return Check(subject, bool(names), "on " + (listed(names) or "no node"))
+    if scheduler.is_met(text, record):
+        return Check(subject, True, "met")
+    others = _awaited_by(core, text, record)
+    if not others:
+        return Check(subject, False, "that task is not known here yet")
+    first = min(others, key=lambda other: (other.state not in UNSUCCESSFUL, other))
+    if first.state in UNSUCCESSFUL:
+        remedy = f"run it again with: leoronic_retry {first.shown}"
+        return Check(subject, False, f"{title(first)} {first.state.value}", remedy)
+    more = f", and {len(others) - 1} more" if len(others) > 1 else ""
+    return Check(subject, False, ending(first) + more)
+
+
+def _awaited_by(core: Core, condition: str, record: Record) -> list[Record]:
+    """Return the newest tries of the tasks that one condition still waits for."""
+    if condition == conditions.IS_FIRST:
+        oldest = islice(core.scheduler.unfinished, 1)
+        return [other for other in oldest if other is not record]
+    search = core.scheduler.search_of(condition)
+    roots = search.roots if search is not None else {condition.split()[1]}
+    tries = (core.queue.newest(root) for root in sorted(roots - {record.root}))
+    return [other for other in tries if other is not None]
+
+
+def waits_for(core: Core, record: Record) -> list[Record]:
+    """Return all tasks that a task still waits for."""
+    if record.state is not State.WAITING:
+        return []
+    return [
+        other
+        for text in record.needs.conditions
+        if not conditions.is_worker(text) and not core.scheduler.is_met(text, record)
+        for other in _awaited_by(core, text, record)
+    ]
+
+
+def hopeless(core: Core, record: Record) -> str:
+    """Say why other tasks block this one for good, or return "".
+
+    A depth-first search of what it waits for looks for a failure or a cycle.
+    """
+    path = [(record, iter(waits_for(core, record)))]
+    is_on_path = {record.key: True}  # False: visited and left again
+    while path:
+        current, dependencies = path[-1]
+        other = next(dependencies, None)
+        if other is None:
+            is_on_path[current.key] = False
+            path.pop()
+        elif other.state in UNSUCCESSFUL:
+            return ending(other)
+        elif is_on_path.get(other.key):
+            return f"{title(other)} waits for a task that waits for it"
+        elif other.key not in is_on_path and len(is_on_path) < DEPENDENCIES_MAX:
+            is_on_path[other.key] = True
+            path.append((other, iter(waits_for(core, other))))
+    return ""
+
+
+def impossible(core: Core, record: Record) -> str:
+    """Say why a task cannot start without the user's help, or return ""."""
+    if record.state is not State.WAITING:
+        return ""
+    oversized = (f"{c.subject}: {c.text}" for c in _oversized(core, record))
+    return hopeless(core, record) or "; ".join(oversized) or unequipped(core, record)
+
+
+# --- what each node lacks -------------------------------------------------------------
+
+
+def _node_checks(core: Core, record: Record) -> list[Check]:
+    """Return a check for each present node, the most promising first."""
+    checks, unfit = [], set()
+    for worker in core.scheduler.workers.values():
+        text = "; ".join(_obstacles(core, worker, record))
+        checks.append(Check(worker.name, not text, text or "fits"))
+        if not _pairing(core, worker, record).passes((CONDITIONS, *SOFTWARE)):
+            unfit.add(worker.name)
+    # A node that is merely busy says more than one that could never run the task.
+    checks.sort(key=lambda c: (not c.is_met, c.subject in unfit, c.subject))
+    return checks
+
+
+def _obstacles(core: Core, worker: Worker, record: Record) -> Iterator[str]:
+    """Yield what the rules say, but nothing that follows from an earlier objection."""
+    pairing = _pairing(core, worker, record)
+    yield from pairing.objections(OPEN)
+    unfit = [shown_condition(core, text) for text in pairing.objections(FIT)]
+    texts = unfit or list(pairing.objections((*ROOM, *HISTORY)))
+    yield from texts or islice(pairing.objections(TIMING), 1)
+    yield from pairing.objections(FAVOUR)
+
+
+def _absent_nodes(core: Core) -> Iterator[Check]:
+    for node_id, name in core.members.names().items():
+        state = node_state(core, node_id)
+        if state in ("lost", "suspect"):
+            yield Check(name, False, f"it is {state}")

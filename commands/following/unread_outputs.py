@@ -1,0 +1,130 @@
+"""Keeping the outputs of a command's tasks within reach until it has printed them.
+
+While a `Reading` lasts, this comrade keeps what its tasks have printed. Small outputs
+come to every comrade by themselves. A large one is only on the node that ran its task,
+which may leave or run out of space, so it is copied here as soon as that task has
+finished, if there is room.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from contextlib import suppress
+from typing import Iterable, NamedTuple, Sequence
+
+from cluster.awaited_outputs import Reader
+from commands.following.printing import Streams, newest
+from commands.port.call import Call
+from node.contents.content_store import FREE_BYTES
+from node.disk import free_bytes
+from node.futures import spawn
+from records.record import SMALL_BYTES, Content, Record
+
+DELAY_S = 0.05  # an output that is printed within this time needs no copy
+ANSWER_S = 1.0  # for another comrade to answer from its memory
+LAG_S = 5.0  # for a change to arrive that another comrade has (D3)
+ASKED_MAX = 5000  # keys in one request, which must fit a frame
+
+
+class _Due(NamedTuple):
+    """A large output to copy."""
+
+    key: str
+    content: Content
+    worker: str
+
+
+class Reading:
+    """A context in which a command prints these streams of these tasks, in order."""
+
+    def __init__(self, call: Call, records: Iterable[Record], streams: Streams) -> None:
+        self._call = call
+        self._reader = Reader([which for which, _ in streams], self._on_finished)
+        self._due: deque[_Due] = deque()
+        self._is_copying = False
+        self._copied: dict[str, int] = {}  # bytes by task, until they are printed
+        self._copied_bytes = 0
+        if streams:
+            for record in records:
+                self._reader.note(newest(call.core, record))
+
+    def __enter__(self) -> Reading:
+        self._call.core.readers.active.add(self._reader)
+        return self
+
+    def __exit__(self, *problem: object) -> None:
+        self._call.core.readers.active.remove(self._reader)
+        self._reader.unread.clear()
+
+    def on_printed(self, record: Record) -> None:
+        """Let a task's outputs go."""
+        outputs = self._reader.unread.pop(record.key, ())
+        self._copied_bytes -= self._copied.pop(record.key, 0)
+        digests = {content.digest for content in outputs}
+        store = self._call.role.store
+        store.contents.on_printed(digests)
+        if digests and record.key not in self._call.core.queue.records:
+            store.release(digests)  # The sweep after its removal has spared them.
+
+    def _on_finished(self, record: Record, outputs: Sequence[Content]) -> None:
+        for content in outputs:
+            if content.size > SMALL_BYTES:
+                worker = record.runs[record.telling_run() or ""].worker
+                self._due.append(_Due(record.key, content, worker))
+        if self._due and not self._is_copying:
+            spawn(self._copy_all())
+
+    async def _copy_all(self) -> None:
+        self._is_copying = True
+        try:
+            await self._call.sleep(DELAY_S)
+            while self._due:
+                with suppress(OSError):  # It is asked for again when its turn comes.
+                    await self._copy(self._due.popleft())
+        finally:
+            self._is_copying = False
+
+    async def _copy(self, due: _Due) -> None:
+        """Copy one output, unless the copies would take half of the free space."""
+        role, (size, digest) = self._call.role, due.content
+        contents = role.store.contents
+        if due.key not in self._reader.unread or digest in contents.held:
+            return
+        needed = 2 * size + self._copied_bytes + FREE_BYTES
+        if await role.store.disk.submit(free_bytes, contents.folder) < needed:
+            return
+        await role.files.find(digest, size, due.worker)
+        if due.key in self._reader.unread:
+            self._copied[due.key] = self._copied.get(due.key, 0) + size
+            self._copied_bytes += size
+
+
+async def _ask_comrades(call: Call, verb: str, **args: object) -> set[str]:
+    """Return the tasks that any other comrade names in its answer."""
+    members = call.core.members
+    keys: set[str] = set()
+    for node in sorted(members.component - {members.node_id}):
+        answer = await call.role.streams.ask(node, verb, ANSWER_S, **args)
+        keys.update(answer.get("keys", ()))
+    return keys
+
+
+async def unread_tasks(call: Call) -> set[str]:
+    """Return the tasks whose output a command at any comrade has yet to print."""
+    return await _ask_comrades(call, "unread") | call.core.readers.tasks()
+
+
+async def catch_up(call: Call, records: Iterable[Record]) -> set[str]:
+    """Wait until this comrade knows of the ends that the others know of.
+
+    Return the tasks for which that did not happen in time.
+    """
+    core, live = call.core, call.core.queue.records.live
+    keys = [record.key for record in records if record.key in live]
+    behind: set[str] = set()
+    for start in range(0, len(keys), ASKED_MAX):
+        behind |= await _ask_comrades(call, "ended", keys=keys[start:][:ASKED_MAX])
+    deadline = core.now + LAG_S
+    while not behind.isdisjoint(live) and core.now < deadline:
+        await call.wait_for_change(deadline)
+    return behind & live.keys()

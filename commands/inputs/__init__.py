@@ -1,0 +1,1 @@
+"""Choosing and storing the files that go with a task."""

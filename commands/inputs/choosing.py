@@ -1,0 +1,378 @@
+"""The job that chooses and stores the input files of a call's tasks.
+
+It runs in a thread on the caller's machine, once for each call. A map's command is
+analysed once: what it names without placeholders is shared by all tasks, and only the
+rest is looked up for each row.
+"""
+
+from __future__ import annotations
+
+import glob
+import math
+import os
+import time
+from contextlib import suppress
+from itertools import chain, islice
+from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
+
+from commands.bash import syntax
+from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
+from commands.bash.placeholders import Fields, Template
+from commands.bash.scanner import MARKER
+from commands.inputs.selection import Choice, Omission, Reason, Selector
+from commands.port.errors import UsageError, invalid_argument
+from commands.port.remote_work import Json, Site, Unavailable
+from commands.port.wording import quoted
+from commands.software import code_variables
+from commands.software.survey import Shell, Surveyor
+from commands.tree import Outside, Tree
+from node.contents.manifest import Reach
+from node.software.job_setting import OF_ONE_MACHINE
+from node.software.probing import ENVIRONMENT_MARKS
+from node.workspace.snapshot import Inputs, Snapshot
+from records.record import File, Layer
+
+NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier results
+INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row
+
+
+class Request(NamedTuple):
+    """What to choose files for: one command with placeholders, or one for each row."""
+
+    directory: str
+    commands: Sequence[str]
+    rows: Sequence[Sequence[str]]
+    is_map: bool = False  # whether the command has placeholders
+    columns: int = 0  # as in Fields
+    names: Mapping[str, int] = {}
+    sends: Sequence[str] = ()  # --send
+    no_send: bool = False
+    variables: Mapping[str, str] = {}
+    stdin: str = ""  # if it is short; it may list files
+    other_values: Sequence[str] = ()  # of the same map, besides `rows`
+    has_after: bool = False
+    is_dry_run: bool = False
+    wants_versions: bool = False
+    may_split: bool = False  # whether the inputs may be stored in several batches
+    shell: Shell | None = None  # None: the tasks have their nodes' software, as it is
+
+    def known_variables(self) -> dict[str, str]:
+        """Return the variables with which the command's words are expanded."""
+        shell = Shell(*self.shell or ())
+        exported = shell.variables if shell.sends_variables else {}
+        names = (name for name in shell.referred if not OF_ONE_MACHINE.fullmatch(name))
+        return {**{n: exported[n] for n in names if n in exported}, **self.variables}
+
+
+class Part(NamedTuple):
+    """What all tasks get, or what one task gets besides."""
+
+    paths: Sequence[str]  # every entry
+    named: Sequence[str]  # the files and whole directories that were asked for
+    omitted: Sequence[Omission]
+    # Names to look for among the results of earlier tasks; None: it takes all of them.
+    wanted: Sequence[str] | None
+
+
+_NOTHING = Part((), (), (), ())
+
+
+class Reply(NamedTuple):
+    """The chosen files. Tasks with equal inputs share an index."""
+
+    roots: Sequence[str]  # the names of the directory
+    shared: Part
+    parts: Sequence[Part]
+    inputs: list[Inputs]  # for each part that is stored so far, with the shared one
+    indexes: Sequence[int]  # for each row, into `parts` and `inputs`
+    size: int  # of all files, in bytes
+    small_files: Sequence[str]  # sent only because the command runs code
+    versions: Mapping[str, str]  # by path, if the request asked for them
+    variables_read: Mapping[str, str]  # by the code that is sent -> a file that does
+    chosen_at: float  # by the wall clock of the caller's machine
+    outside: Sequence[str]  # directories outside that the command may write to
+
+
+def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
+    """A long job: take a Request, and yield a Reply and then its remaining inputs.
+
+    If the request has a shell, a Survey comes first.
+    """
+    request, chosen_at = Request(*fields), time.time()
+    try:
+        tree = Tree(request.directory, site.is_protected)
+    except OSError as error:
+        message = f"cannot read {quoted(request.directory)}: {error.strerror}"
+        raise Unavailable(message) from None
+    plan = _Plan(request, tree)
+    shared, parts = plan.shared_part(), list(plan.parts)
+    code = plan.code()
+    surveys = []
+    if request.shell is not None:
+        given, whole = request.variables, _whole_paths([shared, *parts[:1]])
+        surveyor = Surveyor(site, tree, Shell(*request.shell), given, whole)
+        surveys.append(surveyor.survey(request.commands, code, not request.is_dry_run))
+        if surveys[0].absent:  # The call may end here. Otherwise one wake-up is enough.
+            yield surveys.pop()
+    batches: Iterator[list[Inputs]] = iter(())
+    if request.is_dry_run:
+        paths = set(shared.paths).union(*(part.paths for part in parts))
+        size = sum(tree.locate("./" + path).size for path in paths)
+        inputs, versions = [Inputs((), (), "")] * len(parts), {}
+    else:
+        snapshot = Snapshot(
+            site.contents, tree.top, tree.followed, plan.small_files, plan.reach
+        )
+        own = [part.paths for part in parts]
+        batches = snapshot.take_in_batches(shared.paths, own, request.may_split)
+        inputs = next(batches)
+        skipped = [Omission(path, Reason.CHANGING, False) for path in snapshot.skipped]
+        shared = shared._replace(omitted=[*shared.omitted, *skipped])
+        size, versions = snapshot.size, snapshot.versions
+    small_files = [path for path in plan.small_files if os.path.isfile(tree.full(path))]
+    versions = versions if request.wants_versions else {}
+    yield from surveys
+    yield Reply(
+        tree.roots,
+        shared,
+        parts,
+        inputs,
+        plan.indexes,
+        size,
+        small_files,
+        versions,
+        code.variables,
+        chosen_at,
+        plan.outside,
+    )
+    yield from batches
+
+
+def _whole_paths(parts: Sequence[Part]) -> set[str]:
+    """Return the environments that are sent, and what was left out although named."""
+    marks = (p for part in parts for p in part.paths if p.endswith(ENVIRONMENT_MARKS))
+    omitted = (omission.path for part in parts for omission in part.omitted)
+    return {*map(os.path.dirname, marks), *omitted}
+
+
+def parse_reply(fields: Json) -> Reply:
+    """Read a Reply from its JSON form."""
+    reply = Reply(*fields)
+    shared, parts = _parse_part(reply.shared), list(map(_parse_part, reply.parts))
+    return reply._replace(shared=shared, parts=parts, inputs=parse_inputs(reply.inputs))
+
+
+def parse_inputs(fields: Json) -> list[Inputs]:
+    """Read a batch of inputs from its JSON form."""
+    return [
+        Inputs(
+            tuple(File(*file) for file in files),
+            tuple(Layer(manifest, tuple(only)) for manifest, only in layers),
+            fingerprint,
+        )
+        for files, layers, fingerprint in fields
+    ]
+
+
+def _parse_part(fields: Json) -> Part:
+    paths, named, omitted, wanted = fields
+    omissions = [
+        Omission(path, Reason(why), is_named) for path, why, is_named in omitted
+    ]
+    return Part(paths, named, omissions, wanted)
+
+
+def existing_paths(site: Site, request: Json) -> Json:
+    """A job: of some paths, map those that exist in a directory to their plain form.
+
+    If a time is given, only what has not changed since then counts.
+    """
+    directory, paths, since = request
+    existing, before = {}, since or math.inf
+    with suppress(OSError):
+        tree = Tree(directory, site.is_protected)
+        for path in paths:
+            with suppress(Outside):
+                location = tree.locate(path)
+                status = location.status
+                if status is not None and status.st_ctime <= before and location.path:
+                    existing[path] = location.path
+    return existing
+
+
+class _Plan:
+    """The choice of files for all rows of a request."""
+
+    def __init__(self, request: Request, tree: Tree) -> None:
+        self._request, self._tree = request, tree
+        self._selector = Selector(tree, request.commands)
+        self._shared = Choice()
+        self._shared_wanted: list[str] | None = []
+        self.parts: dict[Part, int] = {}
+        self.indexes: list[int] = []
+        for path in request.sends:
+            self._send(path)
+        if request.no_send:
+            self._shared_wanted = None
+            self.parts[Part((), (), (), None)] = 0
+            self.indexes = [0] * len(request.rows)
+        else:
+            self._choose()
+        before = set(self._shared.paths)
+        if self._shared.runs_code:
+            self._selector.add_small_files(self._shared, self._value_paths())
+        named = before.union(*(part.paths for part in self.parts))
+        self.small_files = {path for path in self._shared.paths if path not in named}
+
+    def shared_part(self) -> Part:
+        """Return what every task gets."""
+        return _part_of(self._shared, self._shared_wanted)
+
+    @property
+    def outside(self) -> list[str]:
+        """The directories outside the tree that the command may write to."""
+        return list(self._selector.outside)
+
+    def reach(self, path: str) -> Reach:
+        """Return whether the command would follow the links that lead to a path."""
+        return self._selector.reach(path, self._shared.runs_code)
+
+    def code(self) -> code_variables.Code:
+        """Search the chosen code."""
+        if not self._shared.runs_code:
+            return code_variables.Code()
+        own = (path for part in self.parts for path in part.named)
+        named = islice(chain(self._shared.named, own), code_variables.FILES_MAX)
+        command, nearby = self._request.commands[0], sorted(self.small_files)
+        return code_variables.search(self._tree, command, named, nearby)
+
+    def _send(self, path: str) -> None:
+        try:
+            if not self._selector.force(self._shared, path or "/"):
+                raise UsageError(
+                    f"cannot --send {quoted(path)}: No such file or directory"
+                )
+        except Outside:
+            remedy = "Name something in this directory, or link to it from here"
+            raise invalid_argument("--send", path, remedy) from None
+        for omission in self._shared.omitted:
+            if omission.path == os.path.normpath(path):
+                raise UsageError(
+                    f"cannot --send {quoted(path)}: {omission.reason.value}"
+                )
+        if self._shared_wanted is not None:
+            self._shared_wanted += self._wanted([Mention(path)]) or ()
+
+    def _choose(self) -> None:
+        if len(self._request.rows) >= INDEX_FROM_ROWS:
+            self._tree.index()
+        for mentions in self._mentions_by_row():
+            part = self._part_for(mentions)
+            self.indexes.append(self.parts.setdefault(part, len(self.parts)))
+
+    def _part_for(self, mentions: Mentions) -> Part:
+        paths = [
+            mention
+            for mention in mentions.paths
+            if mention.is_pattern or not self._tree.cannot_exist(mention.path)
+        ]
+        wanted = None if mentions.reads_lists else self._wanted(mentions.paths)
+        if not (paths or mentions.runs_code or mentions.reads_lists or wanted != []):
+            return _NOTHING
+        choice = Choice()
+        self._apply(choice, mentions._replace(paths=paths))
+        self._shared.runs_code |= choice.runs_code
+        return _part_of(choice, None if choice.runs_code else wanted)
+
+    def _mentions_by_row(self) -> Iterator[Mentions]:
+        """Yield what each row names for itself, after choosing what all rows name."""
+        request, variables = self._request, self._request.known_variables()
+        if len(request.commands) > 1 or not request.is_map:
+            for command, row in zip(request.commands, request.rows):
+                mentions = find_mentions(syntax.parse(command), variables)
+                yield mentions._replace(paths=[*mentions.paths, *_of_values(row)])
+            return
+        fields = Fields(request.columns, request.names)
+        template = Template(request.commands[0], fields)
+        mentions = find_mentions(template.lines[0], variables)
+        varying = [each for each in mentions.paths if MARKER.search(each.path)]
+        fixed = [each for each in mentions.paths if not MARKER.search(each.path)]
+        self._apply(self._shared, mentions._replace(paths=fixed))
+        wanted = None if self._shared.runs_code else self._wanted(fixed)
+        if wanted is None or self._shared_wanted is None:
+            self._shared_wanted = None
+        else:
+            self._shared_wanted += wanted
+        for number, row in enumerate(request.rows, 1):
+            paths = _bind(varying, template, number, row)
+            yield Mentions(
+                [*paths, *_of_values(row, paths)], False, mentions.reads_lists
+            )
+
+    def _apply(self, choice: Choice, mentions: Mentions) -> None:
+        choice.runs_code |= mentions.runs_code
+        for mention in mentions.paths:
+            self._selector.add(choice, mention)
+        if mentions.reads_lists:
+            self._selector.add_listed(choice, list(choice.named))
+            self._selector.add_names(choice, self._request.stdin)
+
+    def _value_paths(self) -> set[str]:
+        """Return the paths that the values of the map name."""
+        paths = set()
+        for row in (*self._request.rows, self._request.other_values):
+            for value in row:
+                with suppress(Outside):
+                    paths.add(os.path.normpath(self._tree.relative(value)))
+        return paths
+
+    def _wanted(self, mentions: Iterable[Mention]) -> list[str] | None:
+        """Return the names to look for among earlier results; None for all results."""
+        if not self._request.has_after:
+            return []
+        names = []
+        for mention in mentions:
+            try:
+                name = os.path.normpath(self._tree.relative(mention.path))
+            except Outside:
+                continue
+            is_everything = name == "." and mention.extent is Extent.WHOLE
+            if is_everything or (mention.is_code and "/" in mention.path):
+                return None
+            if name != "." and not name.startswith(("-", "../")):
+                names.append(name)
+        return names if len(names) <= NAMED_MAX else None
+
+
+def _part_of(choice: Choice, wanted: Sequence[str] | None) -> Part:
+    names = None if wanted is None else tuple(dict.fromkeys(wanted))
+    paths = tuple(sorted(choice.paths))
+    return Part(paths, tuple(choice.named), tuple(choice.omitted), names)
+
+
+def _of_values(row: Sequence[str], known: Sequence[Mention] = ()) -> list[Mention]:
+    """Return the values as paths, unless the command already uses them as such."""
+    covered = {mention.path for mention in known if mention.extent is Extent.WHOLE}
+    return [
+        Mention(value) for value in row if value.strip("./") and value not in covered
+    ]
+
+
+def _bind(
+    mentions: Sequence[Mention], template: Template, number: int, row: Sequence[str]
+) -> list[Mention]:
+    """Replace the markers in some mentions by the parts of one row."""
+    slots = template.slots.items()
+    texts = {ord(m): template.fields.texts(slot, number, row) for m, slot in slots}
+    bound: dict[Mention, None] = {}
+    # With several columns, {} is a word for each of them.
+    for column in range(max(map(len, texts.values()))):
+        plain = {code: parts[column % len(parts)] for code, parts in texts.items()}
+        for mention in mentions:
+            table = plain
+            if mention.is_pattern:
+                table = {code: glob.escape(part) for code, part in plain.items()}
+            path = mention.path.translate(table)
+            if path:
+                bound[Mention(path, *mention[1:])] = None
+    return list(bound)

@@ -1,0 +1,63 @@
+"""The caller's end of the job in choosing.py: receiving the chosen files."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Sequence
+
+from commands.inputs import choosing
+from commands.inputs.choosing import Reply, Request
+from commands.port import remote_work
+from commands.port.call import Call
+from commands.software.survey import Survey, parse_survey
+from node.workspace.snapshot import Inputs
+
+
+class Reading:
+    """Choosing and storing input files on a node ('' is this one), in batches."""
+
+    reply: Reply  # once `begin` has returned
+
+    def __init__(self, call: Call, node: str, request: Request) -> None:
+        self._call, self._node = call, node
+        self._replies = remote_work.Replies(
+            call, node, choosing.choose_in_batches, request
+        )
+
+    async def survey(self) -> Survey:
+        """Wait for the look at the caller's software, if the request has a shell."""
+        survey = parse_survey(await self._replies.next())
+        await remote_work.fetch(self._call, self._node, survey.files)
+        return survey
+
+    async def begin(self) -> None:
+        """Wait for the choice of files, and until the first batch is on this node."""
+        answer = await self._replies.next()
+        self.reply = await self._call.in_thread(choosing.parse_reply, answer)
+        await self._fetch(self.reply.inputs)
+
+    async def advance(self) -> None:
+        """Wait until more inputs are on this node, and append them to the reply's."""
+        batch = choosing.parse_inputs(await self._replies.next())
+        while self._replies.has_next and not self._node:  # A ghost's take time to come.
+            batch += choosing.parse_inputs(await self._replies.next())
+        await self._fetch(batch)
+        self.reply.inputs.extend(batch)
+
+    async def _fetch(self, batch: Sequence[Inputs]) -> None:
+        files = (file for each in batch for file in each.files)
+        await remote_work.fetch(self._call, self._node, files)
+
+    def close(self) -> None:
+        """Stop reading."""
+        self._replies.close()
+
+
+async def choose_inputs(
+    call: Call, node: str, request: Request
+) -> tuple[Reply, Survey | None]:
+    """Choose and store all input files on a node ('' is this one), and fetch them."""
+    with closing(Reading(call, node, request)) as reading:
+        survey = None if request.shell is None else await reading.survey()
+        await reading.begin()
+        return reading.reply, survey

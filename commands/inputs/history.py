@@ -1,0 +1,93 @@
+"""Comparing the files that earlier tasks were sent with those that are here now."""
+
+from __future__ import annotations
+
+from typing import Iterable, Mapping
+
+from commands.inputs.choosing import Reply
+from commands.port.call import Call
+from node.contents.manifest import BadManifest, Kind
+from node.legacy.format2 import load_manifest
+from node.workspace.snapshot import layers_of
+from records.record import Layer, Record
+
+ABSENT = ""  # the version of a path that does not exist
+
+Versions = Mapping[str, str]  # by path; only files and links
+
+
+class History:
+    """Reads the stored manifests of tasks, each once. `reply` has today's versions."""
+
+    def __init__(self, call: Call, reply: Reply) -> None:
+        self._call, self._reply = call, reply
+        self._manifests: dict[str, Versions | None] = {}  # by digest
+        self._changed: dict[Layer, list[str]] = {}
+        self._shared_beyond: dict[Layer | None, list[str]] = {}
+        small_files = set(reply.small_files)
+        self._shared = [path for path in reply.shared.paths if path not in small_files]
+
+    async def results(self, record: Record) -> Versions | None:
+        """Return what a task produced, or None if that is no longer stored."""
+        size, digest = record.left()
+        if not digest:
+            return {}
+        worker = record.runs[record.telling_run() or ""].worker
+        return await self._read(digest, size, worker, is_file=False)
+
+    async def changes(self, record: Record, index: int) -> list[str] | None:
+        """Return the inputs that differ between a task and one part of the reply.
+
+        A small file that is merely new in the directory does not count. Returns None
+        if the task's inputs are no longer stored.
+        """
+        sizes = {file.digest: file.size for file in record.needs.files}
+        layers, sent = layers_of(record.needs), []
+        changed = []
+        for layer in layers:
+            versions = await self._read(layer.manifest, sizes[layer.manifest], "", True)
+            if versions is None:
+                return None
+            if layer.only:
+                versions = {
+                    path: versions[path] for path in layer.only if path in versions
+                }
+            if layer not in self._changed:
+                self._changed[layer] = self._differing(versions)
+            changed += self._changed[layer]
+            sent.append(versions)
+        first = layers[0] if layers else None  # Most tasks of a map share it.
+        if first not in self._shared_beyond:
+            self._shared_beyond[first] = self._beyond(self._shared, sent[:1])
+        named = [*self._shared_beyond[first], *self._reply.parts[index].paths]
+        return list(dict.fromkeys([*changed, *self._beyond(named, sent)]))
+
+    def _differing(self, versions: Versions) -> list[str]:
+        now = self._reply.versions
+        return [path for path in versions if now.get(path, ABSENT) != versions[path]]
+
+    def _beyond(self, paths: Iterable[str], sent: list[Versions]) -> list[str]:
+        files = (path for path in paths if path in self._reply.versions)
+        return [path for path in files if not any(path in each for each in sent)]
+
+    async def _read(
+        self, digest: str, size: int, node: str, is_file: bool
+    ) -> Versions | None:
+        if digest not in self._manifests:
+            source = await self._call.role.files.find(digest, size, node, is_file)
+            self._manifests[digest] = (
+                None if source is None else await self._call.in_thread(_load, source)
+            )
+        return self._manifests[digest]
+
+
+def _load(source: bytes | str) -> Versions | None:
+    try:
+        entries = load_manifest(source).entries.values()
+    except (BadManifest, OSError):
+        return None
+    return {
+        entry.path: ABSENT if entry.kind is Kind.REMOVED else entry.version
+        for entry in entries
+        if entry.kind is not Kind.DIRECTORY
+    }

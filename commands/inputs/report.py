@@ -1,0 +1,85 @@
+"""Telling the user which files a call sends, and which it leaves out."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Iterable, Iterator, Sequence
+
+from commands.inputs.choosing import Part, Reply
+from commands.inputs.selection import Omission, Reason
+from commands.port.wording import amount, counted, listed
+from node.terminal import printable
+
+NAMES_SHOWN = 3
+
+
+def _parts(reply: Reply) -> list[Part]:
+    return [reply.shared, *reply.parts]
+
+
+def omissions(reply: Reply) -> list[Omission]:
+    """Return all that was left out, what the command names first."""
+    sent = {path for part in _parts(reply) for path in part.named}
+    distinct = dict.fromkeys(o for part in _parts(reply) for o in part.omitted)
+    missing = [omission for omission in distinct if omission.path not in sent]
+    return sorted(missing, key=lambda omission: not omission.is_named)
+
+
+def summary(reply: Reply, stdin_bytes: int = 0, verb: str = "sends") -> str:
+    """Return one line about what is sent and left out; '' if there is neither."""
+    names = list(dict.fromkeys(name for part in _parts(reply) for name in part.named))
+    names = ["./" if name == "." else name for name in names]
+    items = [listed(names, NAMES_SHOWN)] if names else []
+    if reply.small_files:
+        items.append(counted(len(reply.small_files), "small file") + " nearby")
+    if stdin_bytes:
+        items.append("standard input")
+    clauses = []
+    if items:
+        clauses.append(
+            f"{verb} {', '.join(items)} ({amount(reply.size + stdin_bytes)})"
+        )
+    left_out = omissions(reply)
+    if left_out:
+        clauses.append("left out " + ", ".join(_by_reason(left_out)))
+    return "; ".join(clauses)
+
+
+def outside_warning(reply: Reply, here: str) -> str:
+    """Return a line about paths outside that the tasks may write."""
+    directories = ", ".join(reply.outside[:NAMES_SHOWN])
+    directories += " and elsewhere" if reply.outside[NAMES_SHOWN:] else ""
+    return (
+        f"anything written to {directories} stays on the machine that runs the task, "
+        f"and will not come back. Write into this directory, or add: --on {here}"
+    )
+
+
+def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
+    groups: dict[Reason, list[Omission]] = {}
+    for omission in left_out:
+        groups.setdefault(omission.reason, []).append(omission)
+    for reason, group in groups.items():
+        paths = [omission.path for omission in group]
+        first = group[0]
+        advice = ""
+        if first.is_named and reason.can_be_sent:
+            advice = f"; add --send {shlex.quote(first.path)}"
+        yield f"{listed(paths, NAMES_SHOWN)} ({reason.value}{advice})"
+
+
+def dry_run(reply: Reply, commands: Iterable[tuple[int, str]]) -> Iterator[str]:
+    """Yield the commands of some rows, with their files as comments."""
+    shared = set(reply.shared.paths)
+    yield from _comments(reply.shared.paths, reply.shared.omitted)
+    for row, command in commands:
+        yield command + "\n"
+        part = reply.parts[reply.indexes[row]]
+        yield from _comments([p for p in part.paths if p not in shared], part.omitted)
+
+
+def _comments(paths: Iterable[str], left_out: Iterable[Omission]) -> Iterator[str]:
+    for path in paths:
+        yield f"# sends {printable(path)}\n"
+    for path, reason, _ in left_out:
+        yield f"# leaves out {printable(path)} ({reason.value})\n"

@@ -1,0 +1,452 @@
+"""Choosing the files that a task gets. Blocks on the disk, so it runs in a thread.
+
+1. Every file that the command names.
+2. Named directories, up to a limit. A larger one arrives empty.
+3. The parent directories of named paths, so that >out/a.png works.
+4. If the command runs code from here, the small files of the whole tree, because code
+   opens files that the command line never mentions.
+5. Whatever --send names, without limits.
+
+Anything that exists here, could matter, and is not sent becomes an `Omission`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections import deque
+from contextlib import suppress
+from enum import Enum
+from typing import Collection, Iterable, NamedTuple
+
+from commands import ignore
+from commands.bash import known_programs
+from commands.bash.mentions import Extent, Mention, fragments
+from commands.tree import SHELL_OPTIONS, Location, Outside, Tree, join
+from node import text
+from node.contents.manifest import Reach, parents
+
+MIB = 1 << 20
+DIRECTORY_BYTES_MAX, DIRECTORY_ENTRIES_MAX = 100 * MIB, 10_000
+SMALL_FILE_BYTES_MAX, SMALL_BYTES_MAX, SMALL_FILES_MAX = MIB, 20 * MIB, 1000
+SMALL_LOOKS_MAX = 20_000  # entries examined in search of small files
+OUTSIDE_MAX = 4  # directories outside the tree that are reported
+LIST_BYTES_MAX = MIB  # a larger file is not searched for the names of other files
+
+_CACHES = frozenset(["__pycache__", "node_modules", "site-packages", "lost+found"])
+_CACHE_MARKS = ("pyvenv.cfg", "conda-meta", "CACHEDIR.TAG")
+# Every machine has its own of these, so a command that names one means the node's.
+_SYSTEM = re.compile(
+    r"/+(?:(?:s?bin|usr|lib\w*|etc|dev|proc|sys|opt|var|run|boot|snap|nix)(?:/.*)?"
+    r"|tmp/*|[./]*)|~/?",
+    re.DOTALL,
+)
+_INSTALLED = re.compile(
+    r"/*|/+(?:s?bin|usr|lib\w*|etc|boot|snap|nix)(?:/.*)?", re.DOTALL
+)
+# A line with one of these may pass by a link that it names.
+_LINK_TEST = re.compile(r"\bfind\s|(?:\[|\btest|!)\s+-[Lh]\s")
+_DEVICE = re.compile(r"/+(?:dev(?!/shm)|proc|sys)(?:/|$)")
+
+
+class Reason(str, Enum):
+    """Why something was not sent. The value is shown to the user."""
+
+    OUTSIDE = "outside this directory"
+    WRITTEN_OUTSIDE = "outside this directory, so it will not come back"
+    LARGE_DIRECTORY = "over 100 MB or 10,000 entries"
+    HOME = "the home directory is not sent as a whole"
+    UNREADABLE = "not readable"
+    UNEXAMINED = "its size and date cannot be read"
+    SPECIAL = "not a regular file"
+    LARGE_FILE = "over 1 MB"
+    PRIVATE = "private"
+    MANY_FILES = "beyond the first 20 MB or 1,000 files"
+    CHANGING = "it keeps changing"
+
+    @property
+    def can_be_sent(self) -> bool:
+        """Whether --send overrides it."""
+        outside = Reason.OUTSIDE, Reason.WRITTEN_OUTSIDE
+        unusable = Reason.UNREADABLE, Reason.UNEXAMINED, Reason.SPECIAL
+        return self not in (*outside, *unusable)
+
+
+class Omission(NamedTuple):
+    """Something that was left out."""
+
+    path: str
+    reason: Reason
+    is_named: bool = True  # False: only the rule for code could have sent it
+
+
+class Choice:
+    """The files chosen for some mentions. The dictionaries are ordered sets."""
+
+    def __init__(self) -> None:
+        self.paths: dict[str, None] = {}  # every entry to send
+        self.named: dict[str, None] = {}  # the files and whole directories asked for
+        self.omitted: dict[Omission, None] = {}
+        self.runs_code = False
+
+    def add(self, paths: Iterable[str]) -> None:
+        """Add entries to send. The top is always there."""
+        for path in paths:
+            if path:
+                self.paths[path] = None
+
+    def omit(self, path: str, reason: Reason, is_named: bool = True) -> None:
+        """Note something that is left out."""
+        self.omitted[Omission(path or ".", reason, is_named)] = None
+
+
+class _TooLarge(Exception):
+    pass
+
+
+class Selector:
+    """Applies the rules to one tree, for some commands."""
+
+    def __init__(self, tree: Tree, commands: Collection[str] = ()) -> None:
+        self.tree = tree
+        lines = "\n".join(commands)
+        self._shell_options = [option for option in SHELL_OPTIONS if option in lines]
+        self._tests_for_links = bool(_LINK_TEST.search(lines))
+        self.outside: dict[str, None] = {}  # directories that the command may write to
+        self._forced: list[str] = []  # the directories of --send
+        self._walked: dict[str, Choice] = {}  # by directory
+        self._named: set[str] = set()  # by the line, which is sure to go there
+        self._asked: set[str] = set()  # links that it may stop at, and --send
+
+    def reach(self, path: str, runs_code: bool) -> Reach:
+        """Return whether the command would follow the last link before a path."""
+        way = [*parents(path), path] if self.tree.followed else []
+        links = [index for index, each in enumerate(way) if each in self.tree.followed]
+        if links and not self._named.isdisjoint(way[links[-1] :]):
+            # Another part of the line may have come upon it from above.
+            is_walked = any(each in self._walked for each in ["", *way[: links[-1]]])
+            return Reach.POSSIBLE if is_walked else Reach.NAMED
+        if links and not runs_code and self._asked.isdisjoint(["", *way]):
+            return Reach.UNLIKELY
+        return Reach.POSSIBLE
+
+    def force(self, choice: Choice, path: str) -> bool:
+        """Add what --send names, a path or a pattern; return whether it exists.
+
+        Raises Outside.
+        """
+        locations = [self.tree.locate(path)]
+        if not self._may_exist(locations[0]):
+            matches = map(self.tree.locate, self.tree.glob(path))
+            locations = list(filter(self._may_exist, matches))
+        for location in locations:
+            self._asked.add(location.path)
+            if location.is_directory:
+                self._forced.append(join(location.path, ""))
+                choice.named[location.path or "."] = None
+                self._walk(choice, location, is_limited=False)
+            else:
+                self._add_file(choice, location)
+        return bool(locations)
+
+    def _may_exist(self, location: Location) -> bool:
+        return location.status is not None or location.path in self.tree.unexamined
+
+    def add(self, choice: Choice, mention: Mention) -> None:
+        """Add what a mention stands for."""
+        try:
+            if mention.is_pattern:
+                self._add_matches(choice, mention)
+            else:
+                self._add_location(choice, self.tree.locate(mention.path), mention)
+        except Outside:
+            if self._is_missed(mention):
+                reason = Reason.WRITTEN_OUTSIDE if mention.is_output else Reason.OUTSIDE
+                choice.omit(mention.path, reason)
+                if mention.is_output:
+                    return
+            if len(self.outside) < OUTSIDE_MAX:
+                self.outside.update(dict.fromkeys(_written_directory(mention)))
+
+    def _is_missed(self, mention: Mention) -> bool:
+        """Return whether a path outside the tree probably means something here."""
+        path = mention.path
+        if mention.extent is not Extent.WHOLE or _SYSTEM.fullmatch(path):
+            return False
+        if not path.startswith(("/", "~")):
+            return not mention.is_pattern
+        if mention.is_output or mention.is_code:
+            return False
+        if mention.is_pattern:
+            path = os.path.dirname(re.split(r"[*?\[]", path)[0])
+        return not _SYSTEM.fullmatch(path) and os.path.exists(os.path.expanduser(path))
+
+    def _add_matches(self, choice: Choice, mention: Mention) -> None:
+        paths = self.tree.glob(mention.path, self._shell_options)
+        matches = [self.tree.locate(path) for path in paths]
+        if mention.extent is Extent.GUESS:
+            size = sum(match.size for match in matches)
+            if size > DIRECTORY_BYTES_MAX or len(matches) > DIRECTORY_ENTRIES_MAX:
+                choice.omit(mention.path, Reason.LARGE_DIRECTORY)
+                return
+        for match in filter(self._may_exist, matches):
+            self._add_location(choice, match, mention)
+        parent = re.split(r"[*?\[]", mention.path)[0].rpartition("/")[0]
+        with suppress(Outside):
+            location = self.tree.locate(parent)
+            choice.add([*location.via, location.path] if location.is_directory else ())
+
+    def _add_location(
+        self, choice: Choice, location: Location, mention: Mention
+    ) -> None:
+        if not self._may_exist(location):
+            choice.add(location.via)
+            return
+        may_stop = location.is_directory or self._tests_for_links
+        is_link = location.path in self.tree.followed
+        if is_link and may_stop and not mention.path.endswith(("/", "/.")):
+            self._asked.add(location.path)
+        else:
+            self._named.add(location.path)
+        if not location.is_directory:
+            self._add_file(choice, location)
+        elif mention.extent is Extent.WHOLE and not mention.is_output:
+            self._add_directory(choice, location)
+        else:
+            choice.add([*location.via, location.path])
+        is_source = mention.is_code_if_source and known_programs.looks_like_code(
+            mention.path
+        )
+        choice.runs_code |= mention.is_code or (is_source and location.is_file)
+
+    def _add_file(self, choice: Choice, location: Location) -> None:
+        if self._add_entry(choice, location):
+            choice.named[location.path] = None
+
+    def _add_entry(self, choice: Choice, location: Location) -> bool:
+        """Add anything but a directory, if it can be sent; return whether it can."""
+        choice.add([*location.via, location.path.rpartition("/")[0]])
+        if location.status is None:
+            if self._may_exist(location):
+                choice.omit(location.path, Reason.UNEXAMINED)
+            return False
+        if not location.is_file and not stat.S_ISLNK(location.status.st_mode):
+            choice.omit(location.path, Reason.SPECIAL)
+        elif location.is_file and not os.access(self.tree.full(location.path), os.R_OK):
+            choice.omit(location.path, Reason.UNREADABLE)
+        else:
+            choice.add([location.path])
+            return True
+        return False
+
+    def _add_directory(self, choice: Choice, location: Location) -> None:
+        path = location.path
+        choice.add([*location.via, path])
+        if join(path, "").startswith(tuple(self._forced)):
+            return
+        if path not in self._walked:
+            self._walked[path] = self._contents(location)
+        contents = self._walked[path]
+        choice.paths.update(contents.paths)
+        choice.named.update(contents.named)
+        choice.omitted.update(contents.omitted)
+
+    def _contents(self, directory: Location) -> Choice:
+        contents = Choice()
+        if not directory.path and self.tree.is_home:
+            contents.omit("", Reason.HOME)
+            return contents
+        try:
+            self._walk(contents, directory, is_limited=True)
+        except _TooLarge:
+            contents = Choice()
+            contents.omit(directory.path, Reason.LARGE_DIRECTORY)
+        else:
+            contents.named[directory.path or "."] = None
+        return contents
+
+    def _walk(self, choice: Choice, start: Location, is_limited: bool) -> None:
+        """Add a directory with all that is in it, and what its links point to."""
+        pending, seen = deque([start]), set()
+        size = 0
+        while pending:
+            location = pending.popleft()
+            choice.add(location.via)
+            if location.path in seen:
+                continue
+            seen.add(location.path)
+            size += location.size
+            if not location.is_directory:
+                self._add_entry(choice, location)
+                continue
+            choice.add([location.path])
+            names = self._list(choice, location.path)
+            is_many = len(seen) + len(pending) + len(names) > DIRECTORY_ENTRIES_MAX + 1
+            if is_limited and (is_many or size > DIRECTORY_BYTES_MAX):
+                raise _TooLarge
+            pending += self._children(choice, location.path, names)
+        if is_limited and size > DIRECTORY_BYTES_MAX:
+            raise _TooLarge
+
+    def _list(self, choice: Choice, directory: str, is_named: bool = True) -> list[str]:
+        try:
+            return self.tree.names_in(directory)
+        except OSError:
+            choice.omit(directory, Reason.UNREADABLE, is_named)
+            return []
+
+    def _children(
+        self, choice: Choice, directory: str, names: Iterable[str]
+    ) -> list[Location]:
+        children = []
+        for name in names:
+            path = join(directory, name)
+            try:
+                child = self.tree.locate("./" + path)
+            except Outside:
+                choice.omit(path, Reason.OUTSIDE)
+                continue
+            if child.is_directory and self._leads_back(child.path):
+                choice.omit(path, Reason.OUTSIDE)
+            else:
+                children.append(child)
+        return children
+
+    def _leads_back(self, path: str) -> bool:
+        """Return whether following a link to a directory would go round in circles."""
+        if path not in self.tree.followed:
+            return False
+        target = os.path.realpath(self.tree.full(path)).rstrip("/") + "/"
+        above = ["", *parents(path)]
+        real_parents = (os.path.realpath(self.tree.full(each)) for each in above)
+        return any((parent + "/").startswith(target) for parent in real_parents)
+
+    def add_listed(self, choice: Choice, lists: Iterable[str]) -> None:
+        """Add the files whose names are written in other files."""
+        for path in lists:
+            with suppress(OSError), open(self.tree.full(path), "rb") as file:
+                data = file.read(LIST_BYTES_MAX + 1)
+                if len(data) <= LIST_BYTES_MAX:
+                    self.add_names(choice, os.fsdecode(data), os.path.dirname(path))
+
+    def add_names(self, choice: Choice, listing: str, directory: str = "") -> None:
+        """Add the files that a text names, seen from the top or from `directory`."""
+        for line in dict.fromkeys(re.split(r"[\r\n\0]+", listing)):
+            # The second form is that of a checksum file.
+            for name in {line, line.partition(" ")[2][1:], *fragments(line)}:
+                is_whole = name == line and bool(name.strip("./"))
+                extent = Extent.WHOLE if is_whole else Extent.GUESS
+                for path in {name, join(directory, name)} if name else ():
+                    with suppress(Outside):
+                        location = self.tree.locate(path)
+                        if self._may_exist(location):
+                            self._add_location(choice, location, Mention(path, extent))
+
+    def add_small_files(self, choice: Choice, skipped: Collection[str]) -> None:
+        """Add the small files of the tree, nearest the top first."""
+        if self.tree.is_home:
+            if "" not in self._forced:
+                choice.omit("", Reason.HOME, is_named=False)
+            return
+        rules = self._ignore_rules()
+        budget = _Budget()
+        directories = deque([""])
+        while directories:
+            directory = directories.popleft()
+            for name in self._list(choice, directory, is_named=False):
+                path = join(directory, name)
+                if name.startswith(".") or path in skipped:
+                    continue
+                if rules.matches(path, False) and rules.matches(path, True):
+                    continue  # It costs no look, however many there are.
+                if not budget.may_look():
+                    choice.omit(directory, Reason.MANY_FILES, is_named=False)
+                    return
+                with suppress(Outside):
+                    location = self.tree.locate("./" + path)
+                    names = {path, location.path}  # A link would bring its target.
+                    if any(rules.matches(n, location.is_directory) for n in names):
+                        continue
+                    if self._add_if_small(choice, location, path, budget):
+                        directories.append(path)
+
+    def _add_if_small(
+        self, choice: Choice, location: Location, path: str, budget: _Budget
+    ) -> bool:
+        """Add one entry; return whether it is a directory to descend into."""
+        if location.path in self.tree.unexamined:
+            choice.omit(path, Reason.UNEXAMINED, is_named=False)
+        if location.status is None or "/." in "/" + location.path:
+            return False
+        is_private = not location.status.st_mode & 0o044
+        if location.is_directory:
+            if self._is_cache(location.path) or self._leads_back(location.path):
+                return False
+            choice.add([*location.via, location.path])
+            return location.path == path  # A link's target is visited by its own name.
+        if not location.is_file or location.path in choice.paths:
+            choice.add(location.via)
+        elif is_private:
+            choice.omit(path, Reason.PRIVATE, is_named=False)
+        elif location.size > SMALL_FILE_BYTES_MAX:
+            choice.omit(path, Reason.LARGE_FILE, is_named=False)
+        elif not os.access(self.tree.full(location.path), os.R_OK):
+            choice.omit(path, Reason.UNREADABLE, is_named=False)
+        elif budget.take(location.size):
+            choice.add([*location.via, location.path])
+        else:
+            choice.omit(path, Reason.MANY_FILES, is_named=False)
+        return False
+
+    def _is_cache(self, directory: str) -> bool:
+        marks = (self.tree.full(join(directory, mark)) for mark in _CACHE_MARKS)
+        return os.path.basename(directory) in _CACHES or any(map(os.path.exists, marks))
+
+    def _ignore_rules(self) -> ignore.IgnoreRules:
+        path = self.tree.full(ignore.FILE_NAME)
+        if not os.path.isfile(path):
+            return ignore.IgnoreRules()
+        try:
+            with open(path, "rb") as file:
+                return ignore.IgnoreRules(text.split_lines(text.decode(file.read(MIB))))
+        except text.TextError as error:
+            raise OSError(0, f"it {error}", ignore.FILE_NAME) from None
+
+
+def _written_directory(mention: Mention) -> list[str]:
+    """Return the directory in which a path outside the tree may be written, if any.
+
+    Which arguments a program writes is not known, so all count that could be written.
+    """
+    path = re.split(r"[*?\[]", mention.path)[0] if mention.is_pattern else mention.path
+    if mention.is_code or mention.extent is Extent.ENTRY or _DEVICE.match(path):
+        return []
+    real = os.path.expanduser(path)
+    directory = path.rstrip("/") if os.path.isdir(real) else os.path.dirname(path)
+    if mention.is_output:
+        return [directory or "/"]
+    if _INSTALLED.fullmatch(directory) or not path.startswith(("/", "~")):
+        return []
+    while real.strip("/") and not os.path.lexists(real):  # It may be made first.
+        real = os.path.dirname(real)
+    return [directory] if real.strip("/") and os.access(real, os.W_OK) else []
+
+
+class _Budget:
+    """What is left of the limits for small files."""
+
+    def __init__(self) -> None:
+        self._bytes, self._files = SMALL_BYTES_MAX, SMALL_FILES_MAX
+        self._looks = SMALL_LOOKS_MAX
+
+    def may_look(self) -> bool:
+        self._looks -= 1
+        return self._looks >= 0
+
+    def take(self, size: int) -> bool:
+        if not self._files or size > self._bytes:
+            return False
+        self._bytes -= size
+        self._files -= 1
+        return True

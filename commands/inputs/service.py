@@ -1,0 +1,45 @@
+"""Serving the jobs that read a user's files, when another node asks for them.
+
+Every node has this, since a call made on a ghost's machine is carried out by its
+clairvoyant. It is kept apart so that an idle node loads none of the jobs.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from node.links.streams import Stream
+
+if TYPE_CHECKING:
+    from commands.port.role import Role
+
+
+def install(role: Role) -> None:
+    """Let other nodes run jobs on this one."""
+
+    async def serve(stream: Stream, job: str) -> None:
+        from commands.inputs import choosing, seven_field_files
+        from commands.port import remote_work
+        from commands.software import survey
+
+        jobs = [
+            seven_field_files.store_files,
+            seven_field_files.existing_files,
+            choosing.existing_paths,
+        ]
+        jobs.append(survey.installed_programs)
+        function = {each.__name__: each for each in jobs}[job]
+        request = await stream.read_all()
+        stream.end(
+            await role.loop.in_thread(remote_work.perform, function, role, request)
+        )
+
+    async def serve_long(stream: Stream, job: str) -> None:
+        from commands.inputs import choosing
+        from commands.port import remote_work
+
+        function = {each.__name__: each for each in [choosing.choose_in_batches]}[job]
+        lines = remote_work.perform_long(function, role, await stream.read_all())
+        await role.loop.in_thread(stream.send, lines)
+
+    role.streams.verbs.update(inputs=serve, long_inputs=serve_long)

@@ -1,0 +1,1 @@
+"""The verbs that the Python pool (python/leoronic/) calls."""

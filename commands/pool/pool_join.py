@@ -1,0 +1,131 @@
+"""Joins a Python pool's script to one of its warm workers, on any two nodes.
+
+    script --pool_accept--> its node <==stream== the worker's node <--pool_join-- worker
+
+Each node answers with the line J, takes over its client's socket, and from then on
+passes bytes between the socket and the stream without looking at them. When either
+end closes or is lost, so is the other.
+"""
+
+from __future__ import annotations
+
+import socket
+from typing import TYPE_CHECKING
+
+from commands.port.call import Call
+from node.futures import NEVER, Future
+
+if TYPE_CHECKING:
+    from node.links.streams import Stream
+    from node.loop import Loop
+
+JOINED = b"J\n"
+READ_BYTES = 1 << 20
+RETRY_WRITE_S = 0.01  # the loop cannot watch a socket for writing alone
+
+
+def _verb(task: str) -> str:
+    return "pool " + task
+
+
+async def pool_accept(call: Call) -> None:
+    """leoronic_pool_accept ID: wait for the warm worker that runs as this task.
+
+    Prints this node's id, which the worker gives to leoronic_pool_join.
+    """
+    _, (task,) = call.parse(1, 1)
+    verbs = call.role.streams.verbs
+    arrival: Future[Stream] = Future()
+
+    async def on_worker(stream: Stream) -> None:
+        arrival.resolve(stream)
+
+    verbs[_verb(task)] = on_worker
+    try:
+        call.line(call.core.me.node_id)
+        stream = await arrival
+    finally:
+        verbs.pop(_verb(task), None)
+    stream.patience = NEVER
+    Splice(call.role.loop, call.take_socket(), stream)
+
+
+async def pool_join(call: Call) -> None:
+    """leoronic_pool_join NODE ID: connect a warm worker to its script at NODE."""
+    _, (node, task) = call.parse(2, 2)
+    sock = call.take_socket()
+    Splice(call.role.loop, sock, call.role.streams.open(node, _verb(task), NEVER))
+
+
+class Splice:
+    """Copies both ways, each no faster than the receiver reads."""
+
+    is_expendable = True  # A bug here costs this connection, not the node.
+
+    def __init__(self, loop: Loop, sock: socket.socket, stream: Stream) -> None:
+        self._loop, self._socket, self._stream = loop, sock, stream
+        self._unsent = memoryview(JOINED)  # to the socket
+        self._may_read = True  # the stream has taken all that was read from the socket
+        self._is_open = True
+        sock.setblocking(False)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._write()
+
+    def _watch(self) -> None:
+        if not self._is_open:
+            return
+        if self._may_read:
+            on_write = self._write if self._unsent else None
+            self._loop.watch(self._socket.fileno(), self._read, on_write)
+            return
+        self._loop.unwatch(self._socket.fileno())
+        if self._unsent:
+            self._loop.timers[self._write] = self._loop.clock() + RETRY_WRITE_S
+
+    def _read(self) -> None:
+        try:
+            data = self._socket.recv(READ_BYTES) if self._is_open else b""
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        if not data:
+            self.close()
+            return
+        self._may_read = False
+        self._stream.write(data, self._on_taken)
+        self._watch()
+
+    def _on_taken(self) -> None:
+        self._may_read = True
+        self._watch()
+
+    def _on_data(self, data: bytes) -> None:
+        self._unsent = memoryview(data)
+        if data:
+            self._write()
+        else:
+            self.close()
+
+    def _write(self) -> None:
+        if not (self._is_open and self._unsent):
+            return
+        try:
+            self._unsent = self._unsent[self._socket.send(self._unsent) :]
+        except BlockingIOError:
+            pass
+        except OSError:
+            self.close()
+            return
+        self._watch()
+        if not self._unsent:
+            self._stream.read_to(self._on_data)
+
+    def close(self) -> None:
+        """Close the socket and the stream."""
+        if self._is_open:
+            self._is_open = False
+            self._loop.unwatch(self._socket.fileno())
+            self._loop.timers.pop(self._write, None)
+            self._socket.close()
+            self._stream.close()

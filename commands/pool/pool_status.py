@@ -1,0 +1,120 @@
+"""Tells a Python pool which nodes there are, and what is happening to its tasks."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Iterator, NamedTuple
+
+from commands.following import reasons
+from commands.machines.nodes import node_rows
+from commands.pool.pool_add import calls_of
+from commands.port.call import ANY_NUMBER, Call
+from records.record import LIVING, UNFINISHED, Phase, Record, State
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+
+INTERVAL_S = 0.05  # between two looks; changes come in bursts
+LOOKS_PER_S = 20000  # at a pool's tasks; a large pool looks at them less often
+RECHECK_S = 1.0  # a waiting task's prospects can change without any event
+EXPLAINED_MAX = 20  # of the waiting tasks, how many are checked for being impossible
+
+
+class TaskStatus(NamedTuple):
+    """One task, as python/leoronic/status.py reads it."""
+
+    id: str
+    state: str
+    calls: str
+    is_lost: bool
+    obstacle: str
+    rival: int | None
+    must_leave: bool
+    is_paused: bool
+
+
+async def pool_status(call: Call) -> None:
+    """leoronic_pool_status [NAME...]: describe nodes, and the tasks of these jobs.
+
+    Prints one line of JSON. With a NAME, it prints another whenever something has
+    changed, with only the tasks that have.
+    """
+    core, names = call.core, call.parse(0, ANY_NUMBER)[1]
+    told: dict[str, TaskStatus] = {}  # by key
+    told_nodes = None
+    while True:
+        versions = core.queue.version, core.members.version
+        nodes, tasks = _nodes(core), list(_changes(core, names, told))
+        if tasks or nodes != told_nodes:
+            call.put("L", json.dumps({"nodes": nodes, "tasks": tasks}))
+        if not names:
+            return
+        told_nodes = nodes
+        await call.sleep(INTERVAL_S + len(told) / LOOKS_PER_S)
+        await call.wait_for_room()
+        if versions == (core.queue.version, core.members.version):
+            await call.wait_for_change(core.now + RECHECK_S)
+
+
+def _nodes(core: Core) -> list[dict[str, object]]:
+    workers = {worker.node_id: worker for worker in core.scheduler.workers.values()}
+    return [
+        {
+            "name": row["name"],
+            "address": row["address"],
+            "cores": row["cores"],
+            "tags": list(row["tags"]),
+            "is_borrowed": bool(workers[node].lease),
+        }
+        for node, row in node_rows(core).items()
+        if node in workers and workers[node].is_open
+    ]
+
+
+def _changes(
+    core: Core, names: list[str], told: dict[str, TaskStatus]
+) -> Iterator[dict[str, object]]:
+    """Yield the tasks whose status differs from `told`, and update that."""
+    queue, waiting = core.queue, 0
+    rivals = [r for r in core.scheduler.next_in_line() if r.label.name not in names]
+    labels = [label for name in names for label in queue.jobs.get(name, ())]
+    for key in (key for label in labels for key in queue.labels[label]):
+        if key in told and State(told[key].state) not in UNFINISHED:
+            if key not in queue.records.live:
+                continue
+        record = queue.records[key]
+        waiting += record.state is State.WAITING
+        status = _status(core, record, rivals, explains=waiting <= EXPLAINED_MAX)
+        if status != told.get(key):
+            calls = "" if key in told else calls_of(record)
+            told[key] = status
+            yield status._replace(calls=calls)._asdict()
+
+
+def _status(
+    core: Core, record: Record, rivals: list[Record], explains: bool
+) -> TaskStatus:
+    runs = record.runs.values()
+    is_lost = any(run.phase not in (*LIVING, Phase.ENDED) for run in runs)
+    workers = (core.scheduler.workers.get(r.worker) for r in runs if r.phase in LIVING)
+    worker = next(filter(None, workers), None)
+    rival, must_leave, is_paused = None, False, False
+    if worker is not None:
+        fitting = (other for other in rivals if core.scheduler.fits(worker, other))
+        rival = max((other.needs.priority for other in fitting), default=None)
+        must_leave, is_paused = not worker.is_open, bool(worker.paused)
+    obstacle = _obstacle(core, record) if explains else ""
+    name, state = record.name, record.state.value
+    return TaskStatus(name, state, "", is_lost, obstacle, rival, must_leave, is_paused)
+
+
+def _obstacle(core: Core, record: Record) -> str:
+    """Say why a waiting task would not start even on an idle cluster."""
+    if record.state is not State.WAITING:
+        return ""
+    if core.missing_files(record):
+        return "no node that can be reached has their input files"
+    workers = core.scheduler.workers.values()
+    if not any(core.scheduler.fits(worker, record) for worker in workers):
+        return reasons.impossible(core, record) or reasons.reason(core, record)
+    return reasons.impossible(core, record)

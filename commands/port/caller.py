@@ -1,0 +1,234 @@
+"""The client at the other end of a call, and the questions that a verb can ask it.
+
+Some things exist only in the caller's shell: its standard input, its variables, files
+such as <(...), and its keyboard. A verb asks for them with one of these answer lines:
+
+    I MARK           send your standard input
+    F MARK PATH      send this file
+    V MARK NAME      send this variable's value
+    D MARK           send the command as typed, and a line of the exported names
+    D MARK values    the same with the values, as `env -0` prints them
+    D MARK listing   send a NUL, and the exported variables and functions in any form
+                     (the functions of version 1.2 take both for a plain D)
+    A MARK           send the names of your functions
+    Q MARK TEXT      show this question, and send the line that the user types
+    K MARK SECONDS   send the next key, if one is pressed in time
+
+The reply is the raw bytes, then MARK, then one digit of status. MARK is random, so bash
+can stream data of any size and content without measuring or escaping it. Ask one
+question at a time, and either read its reply to the end or end the verb.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from enum import IntEnum
+from hashlib import sha256
+
+from commands.port.channel import Inbox, Outbox
+from commands.port.errors import UsageError, invalid_argument
+from commands.port.wording import amount, quoted
+from node.terminal import printable
+from records.encoding import COMMAND_BYTES_MAX
+
+MARK_BYTES = 16
+COMPLETE, NOT_AVAILABLE = b"0", b"1"  # any other status: reading failed midway
+COMPLETE_BY_ENV = b"3"  # `env -0` has sent the status, and a NUL follows
+VARIABLES_BYTES_MAX = 8 << 20  # Linux passes a program at most 6 MiB
+TYPED_BYTES_MAX = 4096  # a terminal's own limit for a line
+DEFAULT_COLUMNS, DEFAULT_LINES = 80, 24
+_OCTAL = re.compile("[0-7]{1,4}")
+
+
+class Unavailable(UsageError):
+    """The caller could not supply what it was asked for."""
+
+
+class TooLarge(UsageError):
+    """The caller's reply exceeds the verb's limit."""
+
+
+class Level(IntEnum):
+    """Which generation of leoronic_utilities a client is."""
+
+    FIRST_RELEASE = 1  # some verbs had other names: see old_shells.py
+    NO_QUESTIONS = 2  # the second release, and clients written in Python
+    CURRENT = 3
+
+
+class Caller:
+    """What a request says about its client.
+
+    `description` is "TERMINALS SHELL LINES LEVEL STDIN [UMASK [=]]". Older clients send
+    only the first word, or the first three.
+    """
+
+    def __init__(
+        self, description: str, columns: str, outbox: Outbox, inbox: Inbox
+    ) -> None:
+        words = description.split(" ")
+        self._terminals, shell, lines, level, stdin_kind = (words + [""] * 4)[:5]
+        self.shell = shell  # tells one shell from another; "" if unknown
+        self.columns = _screen_size(columns, DEFAULT_COLUMNS)
+        self.lines = _screen_size(lines, DEFAULT_LINES)
+        # "own": redirected for this very command; "shared": inherited; or "none".
+        self.stdin_kind = stdin_kind or "none"
+        umask = "".join(words[5:6])
+        # The owner's bits stay clear, or the node could not read the results.
+        self.umask = int(umask, 8) & 0o077 if _OCTAL.fullmatch(umask) else None
+        self.has_assignments = words[6:] == ["="]  # as in SEED=1 leoronic_run ...
+        if level:
+            self.level = Level.CURRENT
+        else:
+            self.level = Level.NO_QUESTIONS if words[1:] else Level.FIRST_RELEASE
+        self._outbox, self._inbox = outbox, inbox
+
+    def is_terminal(self, descriptor: int) -> bool:
+        """Say whether stdin (0), stdout (1) or stderr (2) is a terminal."""
+        return str(descriptor) in self._terminals
+
+    @property
+    def can_ask(self) -> bool:
+        """Whether the client understands questions."""
+        return self.level is Level.CURRENT
+
+    @property
+    def is_interactive(self) -> bool:
+        """Whether a person can see a question and type the answer."""
+        return self.can_ask and self.is_terminal(0) and self.is_terminal(2)
+
+    def stdin(self) -> Reply:
+        """Ask for the caller's standard input."""
+        return self._ask("I", "", "standard input")
+
+    def file(self, path: str) -> Reply:
+        """Ask for a file, opened by the caller's shell."""
+        escaped = path.replace("\\", "\\\\").replace("\n", "\\n")
+        return self._ask("F", escaped, f"the file {quoted(path)}")
+
+    async def variable(self, name: str) -> str | None:
+        """Return the value of a shell variable, or None if it is not set."""
+        if not re.fullmatch("[A-Za-z_][A-Za-z0-9_]*", name):
+            remedy = "Write letters, digits and underscores"
+            raise invalid_argument("a variable's name", name, remedy)
+        return await _text_of(self._ask("V", name, "$" + name), COMMAND_BYTES_MAX)
+
+    async def has_variable(self, name: str) -> bool:
+        """Say whether a shell variable is set and not empty, however long it is."""
+        reply, size = self._ask("V", name, "$" + name), 0
+        with suppress(Unavailable):
+            chunk = await reply.read()
+            while chunk:
+                size += len(chunk)
+                chunk = await reply.read()
+        return size > 0
+
+    async def environment(self) -> tuple[str, set[str]]:
+        """Return the start of the call as it was typed, and the exported names."""
+        reply = self._ask("D", "", "its variables")
+        text = await _text_of(reply, COMMAND_BYTES_MAX) or ""
+        typed, _, names = text.rpartition("\n")
+        return typed, set(names.split())
+
+    @property
+    def has_variables(self) -> bool:
+        """Whether the call is a user's run, map or add, whose shell can be asked."""
+        return self.can_ask and self.umask is not None
+
+    async def exported_digest(self) -> bytes:
+        """Return a hash that changes with the exported variables, or b""."""
+        reply = self._ask("D", "listing", "its variables")
+        listing = await reply.read_all(VARIABLES_BYTES_MAX)
+        return sha256(listing).digest() if listing.startswith(b"\0") else b""
+
+    async def exported(self) -> tuple[str, dict[str, str]] | None:
+        """Return the start of the call as it was typed, and the exported variables.
+
+        Returns None if the client cannot tell.
+        """
+        reply = self._ask("D", "values", "its variables")
+        *entries, _ = (await _text_of(reply, VARIABLES_BYTES_MAX) or "").split("\0")
+        variables = dict(entry.partition("=")[::2] for entry in entries)
+        return (variables.pop("leoronic__line", ""), variables) if entries else None
+
+    async def functions(self) -> set[str]:
+        """Return the names of the shell's functions."""
+        reply = self._ask("A", "", "its functions")
+        return set((await _text_of(reply, COMMAND_BYTES_MAX) or "").split())
+
+    async def confirm(self, question: str) -> bool:
+        """Ask a yes-or-no question. Anything but "y" or "yes" means no."""
+        reply = self._ask("Q", printable(question) + " [y/N]", "the answer")
+        typed = await _text_of(reply, TYPED_BYTES_MAX) or ""
+        return typed.strip().lower() in ("y", "yes")
+
+    async def key(self, seconds: float) -> str | None:
+        """Wait for a key. Return "" after the timeout, or None without a terminal."""
+        reply = self._ask("K", f"{max(seconds, 0.01):.2f}", "a key")
+        return await _text_of(reply, TYPED_BYTES_MAX)
+
+    def _ask(self, kind: str, argument: str, subject: str) -> Reply:
+        if not self.can_ask:
+            raise UsageError(
+                f"this shell's functions are too old to send {subject}. "
+                "Source leoronic_utilities again"
+            )
+        mark = os.urandom(MARK_BYTES).hex()
+        self._outbox.put_line(
+            kind, f"{mark} {argument}" if argument or kind == "F" else mark
+        )
+        return Reply(self._inbox, mark.encode(), subject)
+
+
+class Reply:
+    """The bytes that a client sends in reply to one question."""
+
+    def __init__(self, inbox: Inbox, mark: bytes, subject: str) -> None:
+        self._inbox, self._mark, self._subject = inbox, mark, subject
+        self._held = b""  # the last bytes received, which may be the start of the mark
+        self._status: bytes | None = None
+
+    async def read(self) -> bytes:
+        """Return the next chunk, or b"" at the end. Raise Unavailable on failure."""
+        while self._status is None:
+            received = self._held + await self._inbox.read()
+            chunk, mark, status = received.partition(self._mark)
+            if status not in (b"", COMPLETE_BY_ENV):
+                self._status = COMPLETE if status[:1] == COMPLETE_BY_ENV else status
+            elif mark:
+                self._held = mark + status
+            else:
+                keep = len(self._mark) - 1
+                chunk, self._held = received[:-keep], received[-keep:]
+            if chunk:
+                return chunk
+        if self._status == NOT_AVAILABLE:
+            raise Unavailable(f"can't read {self._subject}")
+        if self._status != COMPLETE:
+            raise Unavailable(f"can't read {self._subject} to its end")
+        return b""
+
+    async def read_all(self, limit: int) -> bytes:
+        """Return the whole reply. Raise TooLarge as soon as it exceeds the limit."""
+        data = bytearray()
+        while True:
+            chunk = await self.read()
+            if not chunk:
+                return bytes(data)
+            data += chunk
+            if len(data) > limit:
+                most = f"{limit:,} bytes" if limit % 1024 else amount(limit)
+                raise TooLarge(f"{self._subject} exceeds the limit of {most}")
+
+
+async def _text_of(reply: Reply, limit: int) -> str | None:
+    try:
+        return os.fsdecode(await reply.read_all(limit))
+    except Unavailable:
+        return None
+
+
+def _screen_size(text: str, default: int) -> int:
+    return int(text) if re.fullmatch("[1-9][0-9]{0,5}", text) else default

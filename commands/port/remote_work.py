@@ -1,0 +1,200 @@
+"""Running a blocking job on the machine where the caller's files are.
+
+That is this machine, or a ghost's, or for a retry the one that added the task. A job is
+a function from a request to a reply, both made of what JSON can hold. It runs in a
+thread, since a user's directory may be on a file server that hangs, and one job handles
+all the files of a call, so their number costs no round trips. A *long job* is a
+generator of several replies, which the caller can use while the job goes on.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Any, Callable, Iterable, Iterator, Mapping, NamedTuple
+
+from commands.port.errors import Refused, UsageError
+from commands.port.wording import amount, quoted
+from node.config.cookie import cookie_places
+from node.contents.protected import Protected
+from node.futures import NEVER, Future, spawn
+from node.running.environment import task_environ
+from node.workspace.snapshot import InputError
+from records.record import File
+
+if TYPE_CHECKING:
+    from commands.port.call import Call
+    from commands.port.role import Role
+    from node.contents.content_store import ContentStore
+
+STREAM_VERB, LONG_STREAM_VERB = "inputs", "long_inputs"
+NOTHING_ADDED = "nothing was added: "
+
+Json = Any
+_task_environ = lru_cache(maxsize=1)(task_environ)
+
+
+class Site(NamedTuple):
+    """What a job may use of the node that it runs on."""
+
+    contents: ContentStore
+    is_protected: Callable[[str], bool]  # recognises Leoronic's own files
+    environ: Mapping[str, str]  # the variables that its tasks start with
+    lasting_id: str
+    system: str
+
+
+Job = Callable[[Site, Json], Json]
+LongJob = Callable[[Site, Json], Iterator[Json]]
+
+
+class Unavailable(Refused):
+    """The machine, or the directory on it, cannot be reached."""
+
+
+def _site_of(role: Role) -> Site:
+    config = role.config
+    protected = Protected(config.program, config.home, cookie_places(config))
+    environ, offer = (
+        _task_environ(config.home, config.program),
+        role.core.executor.offer,
+    )
+    who = offer["lasting_id"], offer["system"]
+    return Site(role.store.contents, protected.covers, environ, *who)
+
+
+def perform(job: Job, role: Role, request: bytes) -> bytes:
+    """Run a job, and return its reply or its error as JSON. Blocks."""
+    try:
+        return _encode("reply", job(_site_of(role), json.loads(request)))
+    except (UsageError, Unavailable, OSError) as error:
+        return _encode_error(error)
+
+
+def perform_long(job: LongJob, role: Role, request: bytes) -> Iterator[bytes]:
+    """Run a long job, and yield a line for each reply or for its error. Blocks."""
+    try:
+        for reply in job(_site_of(role), json.loads(request)):
+            yield _encode("reply", reply)
+            yield b""  # So the stream sends it now.
+    except (UsageError, Unavailable, OSError) as error:
+        yield _encode_error(error)
+
+
+def _encode(kind: str, value: Json) -> bytes:
+    return json.dumps({kind: value}).encode("ascii") + b"\n"
+
+
+def _encode_error(error: UsageError | Unavailable | OSError) -> bytes:
+    if isinstance(error, InputError):
+        problem = f"cannot send {quoted(error.filename)}: {error.strerror}"
+        return _encode("usage", problem)
+    if isinstance(error, OSError):
+        return _encode("refused", f"{NOTHING_ADDED}{error.strerror or error}")
+    kind = "usage" if isinstance(error, UsageError) else "unavailable"
+    return _encode(kind, str(error))
+
+
+def _decode(line: bytes) -> Json:
+    """Return a job's reply, or raise its error."""
+    outcome = json.loads(line)
+    errors = {"usage": UsageError, "unavailable": Unavailable, "refused": Refused}
+    for kind, error_class in errors.items():
+        if kind in outcome:
+            raise error_class(outcome[kind])
+    return outcome["reply"]
+
+
+def _unreachable(why: object) -> Unavailable:
+    return Unavailable(f"{NOTHING_ADDED}the machine with the files: {why}")
+
+
+async def run_job(call: Call, node: str, job: Job, request: Json) -> Json:
+    """Run a job on a node ('' is this one) and return its reply."""
+    data = json.dumps(request).encode("ascii")
+    if not node:
+        return _decode(await call.in_thread(perform, job, call.role, data))
+    stream = call.role.streams.open(node, STREAM_VERB, NEVER, job=job.__name__)
+    with closing(stream):
+        stream.end(data)
+        try:
+            return _decode(await stream.read_all())
+        except OSError as error:
+            raise _unreachable(error) from None
+
+
+class Replies:
+    """A long job on a node ('' is this one). It works ahead until it is closed."""
+
+    def __init__(self, call: Call, node: str, job: LongJob, request: Json) -> None:
+        self._call, self._received = call, bytearray()
+        self._arrival: Future[None] = Future()
+        self._end: Exception | None = None  # why nothing more will arrive
+        self._is_closed = False
+        data = json.dumps(request).encode("ascii")
+        self._work = spawn(self._run(node, job, data))
+
+    @property
+    def has_next(self) -> bool:
+        """Whether a further reply has been received."""
+        return b"\n" in self._received
+
+    async def next(self) -> Json:
+        """Wait for the next reply, or raise the job's error."""
+        while not self.has_next:
+            if self._end is not None:
+                raise self._end
+            self._arrival = Future()
+            await self._arrival
+        line, _, self._received = self._received.partition(b"\n")
+        return _decode(bytes(line))
+
+    def close(self) -> None:
+        """Stop the job, unless it has ended."""
+        self._is_closed = True
+        self._work.cancel()
+
+    async def _run(self, node: str, job: LongJob, request: bytes) -> None:
+        try:
+            await (self._ask(node, job, request) if node else self._do(job, request))
+            self._end = _unreachable("its answer is incomplete")
+        except Exception as error:  # The caller is waiting, so it must learn of it.
+            self._end = _unreachable(error) if isinstance(error, OSError) else error
+        self._arrival.settle()
+
+    async def _do(self, job: LongJob, request: bytes) -> None:
+        loop = self._call.role.loop
+
+        def work() -> None:
+            for line in filter(None, perform_long(job, self._call.role, request)):
+                if self._is_closed:
+                    break
+                loop.call_soon(partial(self._take, line))
+
+        await self._call.in_thread(work)
+
+    async def _ask(self, node: str, job: LongJob, request: bytes) -> None:
+        streams = self._call.role.streams
+        stream = streams.open(node, LONG_STREAM_VERB, NEVER, job=job.__name__)
+        with closing(stream):
+            stream.end(request)
+            await stream.receive(self._take)
+
+    def _take(self, data: bytes) -> None:
+        self._received += data
+        self._arrival.settle()
+
+
+async def fetch(call: Call, node: str, files: Iterable[File]) -> None:
+    """Copy contents that a job has stored on another node to this one."""
+    distinct = {file.digest: file for file in files} if node else {}
+    total, done = sum(file.size for file in distinct.values()), 0
+    for file in distinct.values():
+        call.progress(f"sending the input files: {amount(done)} of {amount(total)}")
+        if await call.role.files.find(file.digest, file.size, node, True) is None:
+            raise Refused(
+                f"{NOTHING_ADDED}{quoted(file.shown)} could not be copied to the "
+                "comrade. See: leoronic_doctor"
+            )
+        done += file.size

@@ -1,0 +1,44 @@
+"""Small phrases that messages are built from."""
+
+from __future__ import annotations
+
+from typing import Mapping, Sequence
+
+from commands.port.columns import cut
+from node.terminal import printable
+from node.units import format_size
+
+QUOTED_CHARS_MAX = 200  # of a user's text, within a message
+
+
+def quoted(text: str) -> str:
+    """Show a user's text safely, in quotes if it is empty or has blanks at an end."""
+    shown = cut(printable(text[: QUOTED_CHARS_MAX + 1]), QUOTED_CHARS_MAX)
+    return shown if shown and shown == shown.strip() else f'"{shown}"'
+
+
+def counted(count: int, noun: str = "task") -> str:
+    """Return "1 task", "2 tasks" and so on."""
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+
+
+def listed(names: Sequence[str], most: int = 5) -> str:
+    """Join the first few names, and count the rest."""
+    text = ", ".join(names[:most])
+    if len(names) > most:
+        text += f" and {len(names) - most} more"
+    return text
+
+
+def lacking(machines: Mapping[str, Sequence[str]]) -> str:
+    """Return "old1, old2 lack convert; old3 lacks R", given the machines by lack."""
+    clauses = [
+        f"{listed(names, 4)} {'lacks' if len(names) == 1 else 'lack'} {what}"
+        for what, names in machines.items()
+    ]
+    return "; ".join(clauses[:4]) + (", and others lack more" if clauses[4:] else "")
+
+
+def amount(size: int) -> str:
+    """Return "12 bytes" or "1.5M"."""
+    return format_size(size) if size >= 1024 else counted(size, "byte")

@@ -1,0 +1,1 @@
+"""Commands that run as programs of their own, and their bash parts."""

@@ -1,0 +1,55 @@
+"""For commands that run as programs of their own: call this machine's node."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from typing import Callable, Mapping, Sequence, cast
+
+from commands.port import usage
+from commands.port.errors import CommandError, Refused, Unreachable
+from node import program
+from node.terminal import say, show
+
+# The functions are read anew for each call, so they match the node after an update.
+ASK = 'source "$0" && leoronic__ask "$@"'
+BASH = ("bash", "--norc", "-pc")  # What ~/.bashrc or BASH_ENV prints is not an answer.
+
+
+def ask(*words: str, folder: str = program.FOLDER) -> str:
+    """Call a verb and return its output. Raise its message as a CommandError."""
+    utilities = os.path.join(folder, "leoronic_utilities")
+    command = [*BASH, ASK, utilities, *words]
+    done = subprocess.run(command, input=b"", capture_output=True)
+    if done.returncode == 0:
+        return os.fsdecode(done.stdout)
+    message = os.fsdecode(done.stderr).strip().replace("leoronic: ", "")
+    raise (Unreachable if done.returncode == Unreachable.code else Refused)(message)
+
+
+def ask_rows(*words: str, folder: str = program.FOLDER) -> list[Mapping[str, str]]:
+    """Call a verb that prints a JSON list of objects."""
+    return cast("list[Mapping[str, str]]", json.loads(ask(*words, folder=folder)))
+
+
+def present_nodes(folder: str = program.FOLDER) -> list[Mapping[str, str]]:
+    """Return the rows of `leoronic nodes` for the nodes that are connected."""
+    rows = ask_rows("nodes", "--json", folder=folder)
+    return [row for row in rows if row["state"] in ("ready", "draining")]
+
+
+def run(command: Callable[[Sequence[str]], int], arguments: Sequence[str]) -> int:
+    """Run a command as a program: handle --help, errors and signals."""
+    if list(arguments) in (["--help"], ["-h"]):
+        return show(usage.text_of(command))
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, lambda number, frame: sys.exit(128 + number))
+    try:
+        return command(arguments)
+    except CommandError as error:
+        say(str(error))
+        return error.code

@@ -1,0 +1,114 @@
+"""`leoronic update`: bring every node to the version in a folder.
+
+This runs as a process of its own, because it must outlive the restart of this machine's
+node. update_start.py distributes the version, and node/update/ restarts each node.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from typing import Mapping, Sequence
+
+from commands.port.errors import CommandError, Refused, UsageError
+from commands.port.wording import quoted
+from commands.programs import client
+from node import program
+from node.errors import words
+from node.terminal import say, show
+from node.update import UpdateError, last_line, trial
+
+RETURN_S = 120.0  # for all nodes to be back; each tries the version first
+POLL_S = 0.5
+# Only a version itself knows which files it has.
+ARCHIVE = (
+    "import sys; sys.path.append(sys.argv[1]); from node import program; "
+    "sys.stdout.buffer.write(program.archive())"
+)
+MISSING = (
+    "it has not rejoined. It may still be starting, or it stayed on a version that "
+    "cannot talk to this one; see its log"
+)
+
+
+def update(arguments: Sequence[str]) -> int:
+    """leoronic_update [FOLDER]: bring every node to the version in FOLDER.
+
+    Without FOLDER, this machine's copy is used. The version travels through the
+    running cluster, and each node restarts with the same settings. Running
+    tasks are requeued; that does not count as an attempt. A waiting run, map
+    or wait continues, and new commands wait until the node is back.
+
+    Each node keeps its cookie and its marked lines. It stays on its old version
+    if the new one does not start there; the exit code is then 1.
+    """
+    folder = _parse(arguments)
+    client.present_nodes()  # Fail at once if there is no cluster.
+    archive = _archive_of(folder)
+    with tempfile.TemporaryDirectory(prefix="leoronic-update-") as temporary:
+        try:
+            trial.unpack(archive, f"{temporary}/program")
+            trial.try_alone(f"{temporary}/program")
+            with open(f"{temporary}/archive", "wb") as file:
+                file.write(archive)
+        except UpdateError as error:
+            raise Refused(f"nothing was changed, because {error}") from None
+        except OSError as error:
+            problem = f"{os.path.dirname(temporary)} cannot hold it: {words(error)}"
+            raise Refused(f"nothing was changed, because {problem}") from None
+        nodes = client.ask_rows("update_start", f"{temporary}/archive")
+
+    failures = [_report(row["name"], row["problem"]) for row in nodes if row["problem"]]
+    restarting = {row["ticket"]: row["name"] for row in nodes if not row["problem"]}
+    deadline = time.monotonic() + RETURN_S
+    while restarting and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+        for row in _outcomes():
+            if row["ticket"] in restarting:
+                failures.append(_report(restarting.pop(row["ticket"]), row["problem"]))
+    for name in restarting.values():
+        say(f"{name}: {MISSING}")
+    return int(any(failures) or bool(restarting))
+
+
+def _parse(arguments: Sequence[str]) -> str:
+    if len(arguments) > 1 or any(word.startswith("-") for word in arguments):
+        raise UsageError("unexpected argument. Usage: leoronic_update [FOLDER]")
+    folder = arguments[0] if arguments else program.FOLDER
+    # Older versions lack this file, and could not open today's state either.
+    if not os.path.isfile(os.path.join(folder, "node/update/receiving.py")):
+        raise UsageError(f"{quoted(folder)} is not a Leoronic folder of 1.2 or later")
+    return folder
+
+
+def _archive_of(folder: str) -> bytes:
+    command = [sys.executable, "-ISB", "-c", ARCHIVE, os.path.abspath(folder)]
+    done = subprocess.run(command, input=b"", capture_output=True)
+    if done.returncode:
+        problem = last_line(done.stderr)
+        raise Refused(f"nothing was changed, because {folder} is unreadable: {problem}")
+    return done.stdout
+
+
+def _outcomes() -> list[Mapping[str, str]]:
+    try:
+        return client.ask_rows("update_status")
+    except CommandError:  # This machine's node is restarting.
+        return []
+
+
+def _report(name: str, problem: str) -> bool:
+    """Print one node's outcome; return whether it failed."""
+    if problem:
+        say(f"{name} was not updated: {problem}")
+    else:
+        show(f"{name}: updated\n")
+    return bool(problem)
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the command, and return its exit code."""
+    return client.run(update, arguments)

@@ -1,0 +1,1 @@
+"""The verbs that add tasks with all seven fields, alone, from lists or as sweeps."""

@@ -1,0 +1,115 @@
+"""leoronic_add_sweep: one seven-field task for each value."""
+
+from __future__ import annotations
+
+import re
+from typing import Iterator
+
+from commands.adding import fields
+from commands.bash.placeholders import SIMPLE, Fields, PlaceholderError, Slot, Template
+from commands.inputs import seven_field_files
+from commands.port.call import Call
+from commands.port.errors import UsageError
+from commands.seven_fields.batch import Batch, Draft
+from commands.submit import values
+from node.workspace.copy_names import renames
+from records.record import File, Needs, NewTask
+
+# With --send, the value's file is called this plus its last part, both in FILES and in
+# the command, where the node replaces it by a unique name. No other text of the command
+# can contain it, because every {} there is a placeholder.
+_SENT = "{}"
+_STAND_IN = "leoronic-0123456789ab"  # like a unique name, it needs no quotes
+# Unlike leoronic_map, this command has always treated .bashrc as all extension.
+_FIELDS = Fields(stem=lambda value: re.sub(r"\.[^/.]*\Z", "", value))
+
+
+async def add_sweep(call: Call) -> None:
+    """leoronic_add_sweep [--send] [OPTION...] MEMORY CORES STORAGE CONCURRENCY
+    CONDITIONS FILES COMMAND [ID] [-- VALUE...]: add one task for each value.
+
+    The fields and options are those of leoronic_add_task. COMMAND and ID may use
+    the placeholders of leoronic_map: {} {.} {/} {//} {/.} {#}. A COMMAND without
+    any gets {} appended. Without --, the values are the lines of standard input.
+    Prints the ids and does not wait.
+
+    --send   each value names a file, which is sent along; {} is its copy
+    """
+    words = call.args
+    has_values = "--" in words
+    end = words.index("--") if has_values else len(words)
+    options, task = fields.split_task(words[:end], (*fields.OPTIONS, "send"))
+    needs, command = fields.parse_needs(tuple(task[:6]), options), task[6]
+    fields.check_command(command)
+    template = await values.parse_aside(call, command, lambda: _template(command))
+    sweep = _Sweep(template, needs, "".join(task[7:]), "--send" in dict(options))
+    found = words[end + 1 :] if has_values else (await values.from_stdin(call))[0]
+    if len(found) > 1 and sweep.name and not SIMPLE.search(sweep.name):
+        raise UsageError(
+            f"every task would have the ID {sweep.name}. Put {{#}} or {{}} into it"
+        )
+    batch = Batch(call, "value")
+
+    def drafts() -> Iterator[Draft]:
+        for number, value in enumerate(found, 1):
+            try:
+                yield sweep.draft(number, value)
+            except (PlaceholderError, UsageError) as error:
+                raise batch.located(number, error) from None
+
+    await batch.add(drafts())
+
+
+def _template(command: str) -> Template:
+    try:
+        return Template(command, _FIELDS)
+    except PlaceholderError as error:
+        raise UsageError(str(error)) from None
+
+
+class _Sweep:
+    """A task with placeholders."""
+
+    def __init__(
+        self, template: Template, needs: Needs, name: str, sends: bool
+    ) -> None:
+        self._template, self._needs, self._sends = template, needs, sends
+        self.name = name
+
+    def draft(self, number: int, value: str) -> Draft:
+        """Return the task for one value."""
+        name = fields.checked_name("ID", self._fill_name(number, value))
+        if not self._sends:
+            command = self._template.fill(number, [value])
+            return Draft(number, NewTask(command, self._needs, name))
+        paths = [file.name for file in self._needs.files]
+        if self._needs.keep_names:
+            names = paths = list(dict.fromkeys([*paths, value]))
+            command = self._template.fill(
+                number, [value], seven_field_files.place_of(value)
+            )
+        else:
+            copy = _SENT + value.rpartition("/")[2]
+            names, paths = [*paths, copy], [*paths, value]
+            command = self._fill_with_copy(number, value, copy)
+        needs = self._needs._replace(files=tuple(File(n, "", 0, 0) for n in names))
+        return Draft(number, NewTask(command, needs, name), paths)
+
+    def _fill_with_copy(self, number: int, value: str, copy: str) -> str:
+        """Leave the copy's name unquoted, for the node to find and replace."""
+        pieces = self._template.fill(number, [value], _STAND_IN).split(_STAND_IN)
+        others = [file.name for file in self._needs.files]
+        command = copy.join(pieces)
+        replaced = renames(command, [*others, copy], lambda _: _STAND_IN)[0]
+        if replaced != renames(_STAND_IN.join(pieces), others, lambda _: _STAND_IN)[0]:
+            raise UsageError(
+                "the file's name cannot be told apart from the rest of COMMAND. "
+                "Rename the file, or add --keep-names"
+            )
+        return command
+
+    def _fill_name(self, number: int, value: str) -> str:
+        def part(found: re.Match[str]) -> str:
+            return _FIELDS.texts(Slot(found[1]), number, [value])[0]
+
+        return SIMPLE.sub(part, self.name)

@@ -1,0 +1,93 @@
+"""The commands that add tasks with all seven fields."""
+
+from __future__ import annotations
+
+import os
+from typing import Iterator
+
+import conditions
+from commands.adding import fields
+from commands.port import usage as verb_help
+from commands.port.call import Call
+from commands.port.errors import UsageError
+from commands.seven_fields import task_files
+from commands.seven_fields.batch import Batch, Draft
+
+LIST_BYTES_MAX = 128 << 20  # a million tasks of ordinary length
+
+
+async def add_task(call: Call) -> None:
+    """leoronic_add_task [OPTION...] MEMORY CORES STORAGE CONCURRENCY CONDITIONS
+    FILES COMMANDS [ID]: add a task, print its id and store it in LEORONIC_ID.
+
+    MEMORY       memory that must be available: bytes, or 64K, 512M, 2G
+    CORES        cores that must be free: 1, 2, ...
+    STORAGE      disk space that must be free, not counting FILES
+    CONCURRENCY  true: may run beside other tasks; false: needs a node to itself
+    CONDITIONS   what must hold before it starts, separated by ; ("" for none)
+    FILES        files to send to its node, separated by ; ("" for none)
+    COMMANDS     what bash runs there, in the node's working directory
+    ID           your own id, to refer to the task and to add it only once
+
+    --keep-names   keep the names of FILES; otherwise each gets a unique name,
+                   which replaces the original in COMMANDS
+    --timeout T    stop it after T: seconds, or 90s, 10m, 1h30m
+    --retries N    run it again, up to N times, if it fails
+    --priority N   tasks with a higher N start first (default 0)
+
+    leoronic_add_task 1024 1 1024 true "" "" "echo hello world"
+    leoronic_add_task 1G 2 1G true "queue:is_first; worker:tag x" a.csv "wc a.csv"
+    """
+    await Batch(call).add([Draft(1, fields.parse_task(call.args))])
+
+
+async def task_format(call: Call) -> None:
+    """leoronic_task_format: print the fields of a task, examples and all conditions."""
+    call.parse(0, 0)
+    description = verb_help.parse(add_task).details + "\n"
+    await call.print_all([description + "\nConditions:\n"])
+    for usage, meaning in conditions.HELP.items():
+        call.line("  " + usage)
+        call.line("      " + meaning)
+
+
+async def add_tasks_from_file(call: Call) -> None:
+    """leoronic_add_tasks_from_file FILE: add the tasks of a file, all or none.
+
+    Each line holds the arguments of leoronic_add_task, in shell quoting but
+    without expansion. # begins a comment, and a backslash continues a line.
+    Rows saved from a spreadsheet work too. FILE may be - for standard input.
+    """
+    if len(call.args) != 1:
+        raise call.usage_error("this takes one file")
+    (path,) = call.args
+    source = call.caller.stdin() if path == "-" else call.caller.file(path)
+    await _add_list(call, await source.read_all(LIST_BYTES_MAX))
+
+
+async def add_tasks_from_str(call: Call) -> None:
+    """leoronic_add_tasks_from_str STRING: add the tasks of a string, all or none.
+
+    Each line holds the arguments of leoronic_add_task, as in a file for
+    leoronic_add_tasks_from_file.
+    """
+    if len(call.args) != 1:  # What looks like an option belongs to the first task.
+        raise call.usage_error("this takes one text in quotes")
+    await _add_list(call, os.fsencode(call.args[0]))
+
+
+add_tasks = add_tasks_from_str  # the name that the released shell functions send
+
+
+async def _add_list(call: Call, data: bytes) -> None:
+    fields.check_line_count(data, "the list")
+    batch = Batch(call, "line")
+
+    def drafts() -> Iterator[Draft]:
+        for number, words in task_files.read_list(data, batch.warn):
+            try:
+                yield Draft(number, fields.parse_task(words))
+            except UsageError as error:
+                raise batch.located(number, error) from None
+
+    await batch.add(drafts())

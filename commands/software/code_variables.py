@@ -1,0 +1,129 @@
+"""The variables that a command's own code appears to read, and the paths that it names.
+
+This is a search for the usual spellings, not a parser. A variable that it misses is
+sent all the same. The paths matter because no stub can stand in for /usr/bin/convert.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import deque
+from typing import Iterable, Mapping, NamedTuple, Sequence
+
+from commands.bash import known_programs
+from commands.tree import Tree
+
+FILES_MAX, BYTES_MAX = 200, 2 << 20  # that are searched for one call
+NAMES_MAX = 1000
+MAKEFILES = ("GNUmakefile", "makefile", "Makefile")
+# Make's built-in rules read these, although no makefile mentions them.
+_OF_MAKE = "CC CXX FC CFLAGS CXXFLAGS CPPFLAGS FFLAGS LDFLAGS LDLIBS MAKEFLAGS".split()
+
+_NAME = r"([A-Za-z_][A-Za-z0-9_]{0,200})"
+# environ["X"], environ.get("X"), getenv("X"), ENV["X"], $ENV{X}, process.env.X
+_LOOKUP = re.compile(
+    r"(?:(?:environ|ENV|\benv)(?:\[|\.(?:get|fetch|setdefault)\()|[Gg]etenv\(|env::var\()"
+    rf" ?[\"']{_NAME}|(?:\$ENV\{{[\"']?|process\.env\.){_NAME}"
+)
+_SHELL_READ = re.compile(rf"\$\{{?#?{_NAME}")
+_MAKE_READ = re.compile(rf"\$\$?[({{]{_NAME}|\$\${_NAME}")
+# X=${X:-1} and make's X ?= 1 still depend on the environment.
+_SET = re.compile(
+    rf"(?<![\w$-]){_NAME} {{0,40}}:?=(?![\"']?\$\{{?\1\b)"
+    rf"|\b(?:for|read(?: -\w{{1,9}}){{0,9}}) {_NAME}"
+)
+_SHELL_START = re.compile(r"#!.{0,100}\b(?:ba|da|z|k)?sh\b")
+_COMMENT = re.compile(r"^[ \t]*#.*", re.MULTILINE)
+_PATH = re.compile(r"(?<![\w./$})-])(~|\$HOME|\$\{HOME\})?((?:/[\w.+-]{1,100}){2,20})")
+
+
+class Code(NamedTuple):
+    """What was found in the code that a command runs."""
+
+    is_run: bool = False  # the command runs code from the caller's directory
+    variables: Mapping[str, str] = {}  # each with a file that reads it
+    paths: Sequence[str] = ()  # absolute, or beginning with ~/
+
+
+def paths_in(code: str) -> list[str]:
+    """Return the absolute paths in some code, outside its comments."""
+    found = _PATH.findall(_COMMENT.sub("", code))
+    return [(home and "~") + rest for home, rest in found]
+
+
+def _names(pattern: re.Pattern[str], text: str) -> list[str]:
+    return [found[1] or found[2] for found in pattern.finditer(text)]
+
+
+def looked_up_in(code: str) -> list[str]:
+    """Return the variables that code in a language such as Python looks up."""
+    return _names(_LOOKUP, code)
+
+
+def _read_by(path: str, code: str) -> list[str]:
+    is_shell = path.endswith((".sh", ".bash")) or _SHELL_START.match(code)
+    code = _COMMENT.sub("", code)
+    if _is_makefile(path):
+        expanded = _names(_MAKE_READ, code) + _OF_MAKE
+    elif is_shell:
+        expanded = [found[1] for found in _SHELL_READ.finditer(code)]
+    else:
+        return looked_up_in(code)
+    assigned = set(_names(_SET, code))
+    return [name for name in expanded + looked_up_in(code) if name not in assigned]
+
+
+def _is_makefile(path: str) -> bool:
+    return os.path.basename(path) in MAKEFILES or path.endswith(".mk")
+
+
+def _code_in(tree: Tree, path: str, most_bytes: int) -> str:
+    """Return the start of a file if it is code, otherwise ''."""
+    is_source = known_programs.looks_like_code(path) or _is_makefile(path)
+    full = tree.full(path)
+    if not (is_source or os.access(full, os.X_OK)) or not os.path.isfile(full):
+        return ""
+    try:
+        with open(full, "rb") as file:
+            start = file.read(2)
+            if is_source or start == b"#!":
+                return (start + file.read(most_bytes)).decode("ascii", "replace")
+    except OSError:
+        pass  # Sending the file reports that.
+    return ""
+
+
+def search(
+    tree: Tree, command: str, named: Iterable[str], nearby: Iterable[str]
+) -> Code:
+    """Search the code that a command runs. Blocks on the disk.
+
+    It searches the `named` files, and those `nearby` that the command or a searched
+    file mentions, as an import does.
+    """
+    by_word: dict[str, list[str]] = {}
+    for path in nearby:
+        stem = os.path.basename(path).partition(".")[0]
+        word = "make" if stem in MAKEFILES else re.split(r"\W", stem)[0]
+        by_word.setdefault(word, []).append(path)
+
+    def mentioned_in(text: str) -> list[str]:
+        words = sorted(by_word.keys() & re.findall(r"\w+", text))
+        return [path for word in words for path in by_word.pop(word)]
+
+    readers: dict[str, str] = {}
+    paths: dict[str, None] = {}
+    waiting, left_bytes = deque([*mentioned_in(command), *named]), BYTES_MAX
+    for _ in range(FILES_MAX):
+        if not waiting or left_bytes <= 0:
+            break
+        path = waiting.popleft()
+        code = _code_in(tree, path, left_bytes)
+        left_bytes -= len(code)
+        for name in _read_by(path, code) if code else ():
+            if len(readers) < NAMES_MAX:
+                readers.setdefault(name, path)
+        paths.update(dict.fromkeys(paths_in(code)))
+        waiting.extendleft(mentioned_in(code))
+    return Code(True, readers, list(paths)[:NAMES_MAX])

@@ -1,0 +1,280 @@
+"""Finding out what a call's tasks need of the caller's software.
+
+This is a part of the job in choosing.py, so it runs in a thread on the caller's
+machine. It looks up what the line calls, and stores the caller's catalog and variables.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from functools import lru_cache
+from hashlib import sha256
+from typing import Collection, Iterable, Mapping, NamedTuple, Sequence, Tuple
+
+from commands.port.remote_work import Json, Site
+from commands.software import catalog
+from commands.software.called import Called
+from commands.software.code_variables import Code
+from commands.tree import Outside, Tree
+from node.contents.content_store import ContentStore, digest_of
+from node.running.environment import is_executable
+from node.software import probing, profile
+from node.software.job_setting import OF_ONE_MACHINE
+from records.checks import canonical
+from records.record import SMALL_BYTES, File
+from records.submitter import (
+    ARCHITECTURE,
+    CATALOG_NAME,
+    ENVIRONMENT,
+    LOCALE,
+    PROGRAM,
+    REQUIREMENTS_MAX,
+    VARIABLES_NAME,
+    Submitter,
+    requirement,
+    split_requirement,
+)
+
+COMMANDS_MAX = 50  # of a retry, which has one for each task; the rest are like them
+HASH_CHARS = 16
+INSTALLED = "/bin/"  # placeholders.py leaves such a path of a program as it was typed
+
+Pairs = Tuple[Tuple[str, str], ...]
+
+
+class Shell(NamedTuple):
+    """What is known about the caller's shell."""
+
+    variables: Mapping[str, str] = {}  # the exported ones that may travel
+    referred: Sequence[str] = ()  # the names of those that the line refers to
+    sends_variables: bool = True
+
+
+class Survey(NamedTuple):
+    """What the caller's machine has of all that a call needs."""
+
+    submitter: Submitter  # without what the options and the other nodes decide
+    files: Sequence[File]  # the catalog and the variables
+    absent: Mapping[str, bool]  # requirements that it does not meet -> whether certain
+    too_large: Sequence[str]  # variables that were left out
+
+
+def parse_survey(fields: Json) -> Survey:
+    """Read a Survey from its JSON form."""
+    survey = Survey(*fields)
+    submitter = Submitter(*survey.submitter)
+    submitter = submitter._replace(
+        required=tuple(submitter.required),
+        foreign=(),
+        builds=tuple((name, size) for name, size in submitter.builds),
+        links=tuple((path, target) for path, target in submitter.links),
+    )
+    return survey._replace(submitter=submitter, files=[File(*f) for f in survey.files])
+
+
+class Surveyor:
+    """One look at the caller's software.
+
+    `whole` are the environments, among other paths, that the line handles as files.
+    """
+
+    def __init__(
+        self,
+        site: Site,
+        tree: Tree,
+        shell: Shell,
+        given: Mapping[str, str],
+        whole: Collection[str],
+    ) -> None:
+        self._site, self._tree, self._shell, self._whole = site, tree, shell, whole
+        self._given = given  # by --env
+        self._environ = {**site.environ, **shell.variables, **given}
+        self._listed = catalog.list_programs(self._environ, tree)
+        self._required: dict[str, None] = {}
+        self._absent: dict[str, bool] = {}
+        self._builds: dict[str, int] = {}
+        self._links: dict[str, str] = {}
+        self._runs_files = False
+
+    def survey(self, commands: Sequence[str], code: Code, stores: bool) -> Survey:
+        """Look up what some lines and their code call. A dry run `stores` nothing."""
+        for command in commands[:COMMANDS_MAX]:
+            self._read(Called(command, self._environ), "LC_" in command)
+        self._add_mentioned(code.paths)
+        self._absent = dict(list(self._absent.items())[:REQUIREMENTS_MAX])
+        referred = self._referred([*self._shell.referred, *code.variables])
+        submitter = Submitter(
+            node=self._site.lasting_id,
+            system=self._site.system,
+            required=tuple(self._required)[:REQUIREMENTS_MAX],
+            builds=tuple(self._builds.items())[:REQUIREMENTS_MAX],
+            runs_files=self._runs_files or code.is_run,
+            links=tuple(self._links.items())[:REQUIREMENTS_MAX],
+            variables_read=_hash_of(referred) if referred else "",
+        )
+        data, too_large = self._variables_data(referred)
+        contents = {CATALOG_NAME: self._listed.data, VARIABLES_NAME: data}
+        store = self._site.contents
+        files = [_keep(store, *each) for each in contents.items() if stores and each[1]]
+        return Survey(submitter, files, self._absent, too_large)
+
+    # --- programs ---------------------------------------------------------------------
+
+    def _read(self, called: Called, sets_locale: bool) -> None:
+        self._runs_files |= called.may_run_files
+        for name, is_certain in called.names.items():
+            certainty = None if name in called.probed else is_certain
+            if "/" not in name:
+                self._add_named(name, certainty, sets_locale)
+            elif self._add_environment(name, is_sourced=False):
+                continue
+            elif not name.startswith(("/", "~")):
+                self._add_sent(name)
+            elif INSTALLED in name or not catalog.is_inside(self._tree, name):
+                self._add_installed(name, certainty)
+            else:
+                self._add_sent(name)
+        for path in called.sourced:
+            self._add_environment(path, is_sourced=True)
+        self._add_mentioned(called.in_code)
+
+    def _add_mentioned(self, paths: Iterable[str]) -> None:
+        """Require those of some paths in code that are installed programs."""
+        for path in paths:
+            if not catalog.is_inside(self._tree, path) and _is_program(path):
+                self._add_installed(path, None)
+
+    def _add_named(self, name: str, certainty: bool | None, sets_locale: bool) -> None:
+        if probing.is_function(name, self._environ):
+            return
+        folders = self._environ.get("PATH", "").split(os.pathsep)
+        if any(not folder.startswith("/") for folder in folders):
+            here = [os.path.join(self._tree.top, f) for f in folders if f[:1] != "/"]
+            if probing.find_program(name, {"PATH": os.pathsep.join(here)}):
+                return  # It is a file of the directory, wherever the task runs.
+        needs = self._listed.needs_of(name)
+        needs = [
+            text for text in needs if not (sets_locale and text.startswith(LOCALE))
+        ]
+        self._required.update(dict.fromkeys(needs))
+        if not any(text.startswith(ENVIRONMENT) for text in needs):
+            self._add_installed(name, certainty)
+
+    def _add_installed(self, name: str, certainty: bool | None) -> None:
+        """Require a program. A `certainty` of None: only if the caller has it."""
+        path, text = (
+            probing.find_program(name, self._environ),
+            requirement(PROGRAM, name),
+        )
+        if path:
+            self._required[text] = None
+            with suppress(OSError):
+                self._builds[name] = os.path.getsize(path)
+        elif certainty is not None:
+            self._absent[text] = certainty or self._absent.get(text, False)
+
+    def _add_sent(self, name: str) -> None:
+        """Require what an executable of the directory needs."""
+        try:
+            location = self._tree.locate(name)
+        except Outside:
+            return
+        if not location.is_file:
+            return
+        for text in probing.requirements_of_file(self._tree.full(location.path)):
+            kind, subject = split_requirement(text)
+            if kind == PROGRAM and "/" not in subject:
+                self._add_named(subject, False, False)
+            elif kind == PROGRAM:
+                self._add_installed(subject, False)
+            elif probing.meets(text, self._environ):
+                self._required[text] = None
+            elif kind == ARCHITECTURE:  # It was built for the other machines.
+                self._absent[text] = False
+
+    def _add_environment(self, name: str, is_sourced: bool) -> bool:
+        """Require the environment of a path such as .venv/bin/python, if it is in one.
+
+        An environment works only at its own path, so a workspace gets a link to it.
+        """
+        parent = os.path.dirname(os.path.normpath(name))
+        relative, last = os.path.split(parent)
+        top = os.path.join(self._tree.roots[0], os.path.expanduser(relative))
+        if last != "bin" or not probing.is_environment(top):
+            return False
+        is_whole = relative in self._whole
+        if is_whole and not is_sourced:
+            return False
+        self._required[requirement(ENVIRONMENT, os.path.normpath(top))] = None
+        if relative and catalog.is_inside(self._tree, relative) and not is_whole:
+            path = os.path.normpath(self._tree.relative(relative))
+            if path not in (".", ".."):
+                self._links[path] = os.path.normpath(top)
+        return True
+
+    # --- variables --------------------------------------------------------------------
+
+    def _referred(self, names: Iterable[str]) -> dict[str, str]:
+        """Return those of the variables that the tasks have from the caller."""
+        variables = self._shell.variables if self._shell.sends_variables else {}
+        return {
+            name: variables[name]
+            for name in names
+            if name in variables and name not in self._given
+            if not OF_ONE_MACHINE.fullmatch(name)
+        }
+
+    def _variables_data(self, referred: Collection[str]) -> tuple[bytes, list[str]]:
+        """Return the variables as a small content, and the names that did not fit."""
+        values = dict(self._shell.variables) if self._shell.sends_variables else {}
+        too_large: list[str] = []
+        while values:
+            paths = values.keys() & {*referred, *catalog.MODULE_PATHS}
+            moved = {name: self._redirected(values[name]) for name in paths}
+            moved = {name: text for name, text in moved.items() if text != values[name]}
+            data = _encoded(tuple(values.items()), tuple(moved.items()))
+            if len(data) <= SMALL_BYTES:
+                return data, too_large
+            too_large.append(max(values, key=lambda name: len(values[name])))
+            del values[too_large[-1]]
+        return b"", too_large
+
+    def _redirected(self, value: str) -> str:
+        """Redirect the absolute paths inside the directory, like those of the line."""
+        paths = value.split(os.pathsep)
+        for index, path in enumerate(paths):
+            if path.startswith("/") and catalog.is_inside(self._tree, path):
+                rest = self._tree.relative(path)
+                paths[index] = profile.WORKSPACE_MARK + (rest and "/" + rest)
+        return os.pathsep.join(paths)
+
+
+@lru_cache(maxsize=1)  # Calls come in series.
+def _encoded(values: Pairs, redirected: Pairs) -> bytes:
+    return profile.encode(profile.Variables(dict(values), dict(redirected)))
+
+
+def _is_program(path: str) -> bool:
+    """On FAT and on many shares, every file is executable by its mode."""
+    path = os.path.expanduser(path)
+    return is_executable(path) and bool(probing.requirements_of_file(path))
+
+
+def _hash_of(variables: Mapping[str, str]) -> str:
+    return sha256(canonical(variables).encode("ascii")).hexdigest()[:HASH_CHARS]
+
+
+def _keep(store: ContentStore, name: str, data: bytes) -> File:
+    digest = digest_of(data)
+    store.mark_used(digest, is_fresh=True)
+    if digest not in store.held or not os.path.exists(store.path(digest)):
+        store.keep([data], len(data))
+    return File(name, digest, len(data), 0o600)
+
+
+def installed_programs(site: Site, request: Json) -> Json:
+    """A job: return those of some names that are programs on a PATH."""
+    path, names = request
+    environ = {"PATH": path or site.environ["PATH"]}
+    return [name for name in names if probing.find_program(name, environ)]

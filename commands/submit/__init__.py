@@ -1,0 +1,1 @@
+"""The verbs that run a command as if it ran here: run, map, add and retry."""

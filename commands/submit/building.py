@@ -1,0 +1,298 @@
+"""Making tasks of a command, its options and its values."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import deque
+from functools import partial
+from hashlib import sha256
+from typing import NamedTuple, Sequence
+
+from commands.adding import fields
+from commands.adding.options import Options
+from commands.bash import known_programs, syntax
+from commands.bash.placeholders import Fields, PlaceholderError, Template
+from commands.following import lookup
+from commands.inputs import report
+from commands.inputs.choosing import Reply, Request
+from commands.inputs.chosen_files import Reading
+from commands.inputs.recipe import FILES_MAX, Recipe
+from commands.port.call import Call
+from commands.port.errors import UsageError
+from commands.port.wording import quoted
+from commands.software.survey import Shell, Survey
+from commands.submit import machine_check, stdin
+from commands.submit.values import Values, parse_aside
+from commands.submit.variables import describe_shell, warn_of_unsent
+from records.record import PROFILE_NAMES, Needs, NewTask, Workspace
+from records.submitter import Submitter
+
+VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
+WITHHELD_MAX = 20  # paths that a record lists
+
+
+class Built(NamedTuple):
+    """Tasks, one for each row of values, and what they are sent."""
+
+    tasks: list[NewTask]
+    reply: Reply
+    summary: str  # for the user
+    shell: Shell | None
+    rest: Builder | None = None  # makes the remaining tasks, and must be closed
+
+
+def home_of(call: Call, options: Options) -> str:
+    """Return the node and the directory that results are delivered to."""
+    call.path(".")  # Raises if the directory is gone.
+    return f"{call.ghost or call.core.me.node_id}:{options.get('--home', call.cwd)}"
+
+
+def label_for(call: Call, name: str) -> str:
+    """Return the label for new tasks of a name.
+
+    They join the latest job of that name if it is unfinished, or if this shell has not
+    waited for it yet. Otherwise they start a new job.
+    """
+    queue = call.core.queue
+    label = queue.last_under(name) if name else ""
+    keys = queue.labels.get(label, ())
+    unwaited = call.unwaited
+    is_open = any(key in unwaited or lookup.is_open(call.core, key) for key in keys)
+    return label if is_open else name
+
+
+def name_prefix(command: str, home: str) -> str:
+    """Return how the generated names of all maps of a command and directory begin."""
+    commands = syntax.parse(command[:1000]).commands
+    names = (next(known_programs.invocations(c.words))[0] for c in commands if c.words)
+    words = (
+        re.findall(r"[A-Za-z]\w*", known_programs.program_of(n), re.ASCII)
+        for n in names
+    )
+    program = next((found[0][:16] for found in words if found), "map")
+    return f"{program}-{sha256(os.fsencode(home + command)).hexdigest()[:3]}"
+
+
+def new_name(call: Call, prefix: str) -> str:
+    """Return an unused name for a map, such as convert-3f2a91."""
+    queue, digits = call.core.queue, 3
+    while True:
+        name = prefix + os.urandom(digits).hex()[:digits]
+        if not queue.last_under(name) and name not in queue.names:
+            return name
+        digits += 1
+
+
+class Builder:
+    """Makes the tasks of a call, without a label, as their inputs are stored."""
+
+    def __init__(
+        self,
+        call: Call,
+        values: Values,
+        reading: Reading,
+        model: NewTask,
+        recipe: Recipe,
+    ) -> None:
+        self._call, self._values, self._reading = call, values, reading
+        self._model, self._recipe = model, recipe
+        self._commands: deque[str] = deque()  # of the rows that have no task yet
+        self._needs: list[Needs] = []  # by part
+
+    @property
+    def remaining(self) -> int:
+        """How many tasks have not been made yet."""
+        return len(self._commands)
+
+    async def survey(self, wishes: Submitter) -> Sequence[str]:
+        """Give the tasks their submitter; return the variables that are too large."""
+        survey, needs = await self._reading.survey(), self._model.needs
+        submitter = await machine_check.settle(self._call, needs, wishes, survey)
+        self._model = self._model._replace(needs=with_profile(needs, submitter, survey))
+        return survey.too_large
+
+    async def first_tasks(self) -> list[NewTask]:
+        """Check the commands of all rows, and return the tasks of the first batch."""
+        await self._reading.begin()
+        roots = () if self._recipe.no_send else self._reading.reply.roots
+        template = await _template(self._call, self._values, roots)
+        for number, row in enumerate(self._values.rows, 1):
+            self._commands.append(_fill(template, number, row))
+            await self._call.checkpoint()
+        if roots and not self._model.needs.results:
+            await self._warn_if_redirected()
+        return await self._ready_tasks()
+
+    async def _warn_if_redirected(self) -> None:
+        """Without results, even a shared disk gets nothing at an absolute path."""
+        as_typed = await _template(self._call, self._values, ())
+        if self._commands and self._commands[0] != _fill(
+            as_typed, 1, self._values.rows[0]
+        ):
+            self._call.err(
+                "with --no-results, anything written to a path inside this directory "
+                "is dropped. To write to a disk that the nodes share, add: --no-send"
+            )
+
+    async def more_tasks(self) -> list[NewTask]:
+        """Wait for further inputs, and return the next tasks."""
+        await self._reading.advance()
+        return await self._ready_tasks()
+
+    async def _ready_tasks(self) -> list[NewTask]:
+        reply, rows, model = self._reading.reply, self._values.rows, self._model
+        for index in range(len(self._needs), len(reply.inputs)):
+            self._needs.append(with_inputs(model.needs, self._recipe, reply, index))
+            await self._call.checkpoint()
+        tasks = []
+        for row in range(len(rows) - self.remaining, len(rows)):
+            if reply.indexes[row] >= len(self._needs):
+                break
+            command, needs = self._commands.popleft(), self._needs[reply.indexes[row]]
+            value = " ".join(rows[row])[:VALUE_CHARS_MAX]
+            tasks.append(NewTask(command, needs, home=model.home, value=value))
+            await self._call.checkpoint()
+        return tasks
+
+    def close(self) -> None:
+        """Stop reading inputs."""
+        self._reading.close()
+
+
+async def build(
+    call: Call,
+    options: Options,
+    values: Values,
+    wants_versions: bool = False,
+    may_split: bool = False,
+) -> Built:
+    """Read the inputs and make the tasks, without a label. Nothing is added yet.
+
+    With `may_split`, it may return the first tasks while the reading goes on.
+    """
+    home, needs = home_of(call, options), options.needs(call)
+    variables = await options.variables(call)
+    env = tuple(f"{name}={value}" for name, value in variables.items())
+    workspace = Workspace(
+        env=env, mirror="--mirror" in options, umask=call.caller.umask
+    )
+    fields.check_needs(needs._replace(workspace=workspace))
+    fields.check_command(values.command)
+    await _template(call, values, ())  # refuses a mistake before any file is read
+    given, shell = await _stdin(call, options), None
+    if not options.uses_nodes_as_they_are:
+        sends_variables = not machine_check.is_for_borrowed(needs)
+        shell = await describe_shell(call, values.command, sends_variables)
+    request = _request(call, options, values, needs)._replace(
+        variables=variables,
+        stdin=given.text,
+        wants_versions=wants_versions,
+        may_split=may_split,
+        shell=shell,
+    )
+    workspace = workspace._replace(stdin=given.file.digest if given.file else "")
+    needs = needs._replace(
+        files=(given.file,) if given.file else (), workspace=workspace
+    )
+    reading = Reading(call, call.ghost, request)
+    recipe = Recipe(request.no_send, request.sends, ())
+    builder = Builder(call, values, reading, NewTask("", needs, home=home), recipe)
+    try:
+        sent = set(variables)
+        if shell is not None:
+            too_large = await builder.survey(_wishes(call, options, needs))
+            sent.update(shell.variables if shell.sends_variables else ())
+            for name in too_large:
+                call.err(
+                    f"${name} is too large to be sent by itself. Add: --env {name}"
+                )
+        tasks = await builder.first_tasks()
+        await warn_of_unsent(call, values.command, sent, reading.reply.variables_read)
+    except BaseException:
+        builder.close()
+        raise
+    stdin_bytes = given.file.size if given.file else 0
+    verb = "would send" if request.is_dry_run else "sends"
+    summary = report.summary(reading.reply, stdin_bytes, verb)
+    rest = builder if builder.remaining else None
+    return Built(tasks, reading.reply, summary, shell, rest)
+
+
+def _request(call: Call, options: Options, values: Values, needs: Needs) -> Request:
+    placeholders = values.fields or Fields()
+    return Request(
+        directory=call.cwd,
+        commands=[values.command],
+        rows=values.rows,
+        is_map=values.fields is not None,
+        columns=placeholders.columns,
+        names=placeholders.names,
+        sends=options.all("--send"),
+        no_send="--no-send" in options,
+        has_after=any(text.startswith("queue:after") for text in needs.conditions),
+        is_dry_run="--dry-run" in options,
+    )
+
+
+def _wishes(call: Call, options: Options, needs: Needs) -> Submitter:
+    """Return the part of the tasks' submitter that the options decide."""
+    return Submitter(
+        programs=options.get("--programs"),
+        is_for_one_machine=machine_check.is_for_one_machine(call.core, needs),
+        may_repeat=needs.retries > 0 or "--retries" not in options,
+    )
+
+
+async def _stdin(call: Call, options: Options) -> stdin.Stdin:
+    if stdin.is_wanted(call, options):
+        if "--dry-run" not in options:
+            return await stdin.store(call)
+        call.err("standard input would be sent")
+    return stdin.Stdin()
+
+
+async def _template(call: Call, values: Values, roots: Sequence[str]) -> Template:
+    parse = partial(Template, values.command, values.fields, roots)
+    try:
+        return await parse_aside(call, values.command, parse)
+    except PlaceholderError as error:
+        raise UsageError(str(error)) from None
+
+
+def _fill(template: Template, number: int, row: Sequence[str]) -> str:
+    try:
+        command = template.fill(number, row)
+        fields.check_command(command)
+    except (PlaceholderError, UsageError) as error:
+        place = f"value {number}, {quoted(' '.join(row))}: " if row else ""
+        raise UsageError(f"{place}{error}") from None
+    return command
+
+
+def with_profile(needs: Needs, submitter: Submitter, survey: Survey) -> Needs:
+    """Return needs with a submitter, and with its catalog and variables as inputs."""
+    others = [file for file in needs.files if file.name not in PROFILE_NAMES]
+    return needs._replace(files=(*others, *survey.files), submitter=submitter)
+
+
+def with_inputs(needs: Needs, recipe: Recipe, reply: Reply, index: int) -> Needs:
+    """Return needs with the input files of one part of a reply, in place of others."""
+    workspace = needs.workspace or Workspace()
+    shared, part, stored = reply.shared, reply.parts[index], reply.inputs[index]
+    named: tuple[str, ...] = ()
+    if shared.wanted is not None and part.wanted is not None:
+        named = tuple(dict.fromkeys([*shared.wanted, *part.wanted]))
+    omitted = [*shared.omitted[:WITHHELD_MAX], *part.omitted]
+    names = list(dict.fromkeys([*shared.named[:FILES_MAX], *part.named]))
+    workspace = workspace._replace(
+        layers=stored.layers,
+        named=named,
+        withheld=tuple(each.path for each in omitted if each.is_named)[:WITHHELD_MAX],
+        recipe=recipe._replace(files=names).encode(),
+    )
+    files = [file for file in needs.files if file.digest == workspace.stdin][:1]
+    files += [file for file in needs.files if file.name in PROFILE_NAMES]
+    needs = needs._replace(files=(*stored.files, *files), workspace=workspace)
+    fields.check_needs(needs)
+    return needs

@@ -1,0 +1,178 @@
+"""Asking the machines about a call's programs, before its tasks are added.
+
+The answers decide whether a program that the caller lacks is anywhere, and what the
+user is told. Placing the tasks does not depend on them: that is eligibility.py.
+Where all nodes are known to have everything, nobody is asked.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Mapping, Sequence
+
+import conditions
+from commands.inputs import hints
+from commands.machines import live
+from commands.port.call import Call
+from commands.port.errors import NoSuchProgram
+from commands.port.wording import lacking, listed, quoted
+from commands.software.survey import Survey
+from records.lease import BORROWED, JOB_TAG
+from records.record import Needs
+from records.submitter import MINE, Submitter, shown_requirement
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+    from cluster.scheduling.capacity import Worker
+
+Answers = Mapping[str, Mapping[str, object]]  # by node id, then by requirement
+# A program may be installed while a task waits for one of these conditions.
+MAY_BRING_PROGRAMS = ("queue:", "worker:has_command", "worker:has_file")
+
+
+def is_for_one_machine(core: Core, needs: Needs) -> bool:
+    """Return whether a task's conditions name a node, as opposed to a tag."""
+    for text in needs.conditions:
+        verb, _, argument = text.partition(" ")
+        nodes = core.members.everyone().values() if verb == conditions.ON else ()
+        if verb == "worker:is" or any(conditions.is_called(argument, n) for n in nodes):
+            return True
+    return False
+
+
+def is_for_borrowed(needs: Needs) -> bool:
+    """Return whether a task's conditions ask for a borrowed node."""
+    pairs = (text.partition(" ")[::2] for text in needs.conditions)
+    tags = (tag for verb, tag in pairs if verb in ("worker:tag", conditions.ON))
+    return any(tag == BORROWED or tag.startswith(JOB_TAG) for tag in tags)
+
+
+def home_unless_alone(core: Core, needs: Needs) -> str:
+    """Return the name of a task's submitter, or '' if no other node could run it."""
+    submitter = needs.submitter
+    if submitter is None:
+        return ""
+    permitted = _permitted(core, needs, submitter)
+    if [worker.lasting_id for worker in permitted] == [submitter.node]:
+        return ""
+    workers = core.scheduler.workers.values()
+    return next((w.name for w in workers if w.lasting_id == submitter.node), "")
+
+
+async def settle(
+    call: Call, needs: Needs, wishes: Submitter, survey: Survey
+) -> Submitter:
+    """Return the tasks' submitter, given its options in `wishes`; say who lacks what.
+
+    Raises NoSuchProgram if the line is certain to call a program that is nowhere.
+    """
+    submitter = survey.submitter._replace(
+        programs=wishes.programs,
+        is_for_one_machine=wishes.is_for_one_machine,
+        may_repeat=wishes.may_repeat,
+    )
+    if submitter.is_for_one_machine:
+        return submitter._replace(required=(), builds=())
+    workers = _permitted(call.core, needs, submitter)
+    asked = [
+        worker
+        for worker in workers
+        if survey.absent or not _is_known_to_fit(worker, submitter)
+    ]
+    answers = await _ask(call, asked, [*submitter.required, *survey.absent])
+    if survey.absent:
+        foreign = await _foreign(call, needs, survey.absent, workers, answers)
+        submitter = submitter._replace(foreign=foreign)
+    _report(call, submitter, workers, answers)
+    return submitter
+
+
+def _permitted(core: Core, needs: Needs, submitter: Submitter) -> list[Worker]:
+    """Return the workers that the user has not ruled out by name or by tag."""
+
+    def is_permitted(worker: Worker) -> bool:
+        if submitter.programs == MINE and worker.lasting_id != submitter.node:
+            return False
+        facts = core.members.facts_of(worker.node_id)
+        return all(conditions.may_hold(text, facts) for text in needs.conditions)
+
+    return list(filter(is_permitted, core.scheduler.workers.values()))
+
+
+def _is_known_to_fit(worker: Worker, submitter: Submitter) -> bool:
+    is_home = worker.lasting_id == submitter.node
+    return is_home or all(map(worker.meets.get, submitter.required))
+
+
+async def _ask(call: Call, workers: list[Worker], requirements: list[str]) -> Answers:
+    answers: dict[str, Mapping[str, object]] = {}
+    for start in range(0, len(workers), live.NODES_ASKED_MAX):
+        ids = [w.node_id for w in workers[start : start + live.NODES_ASKED_MAX]]
+        answers.update(
+            await live.ask_nodes(call, ids, "look_up", requirements=requirements)
+        )
+    return answers
+
+
+async def _foreign(
+    call: Call,
+    needs: Needs,
+    absent: Mapping[str, bool],
+    workers: list[Worker],
+    answers: Answers,
+) -> tuple[str, ...]:
+    """Return what the caller lacks, as far as it decides where the tasks run."""
+
+    def is_anywhere(texts: Sequence[str]) -> bool:
+        return any(all(map(answer.get, texts)) for answer in answers.values())
+
+    found = [text for text in absent if is_anywhere([text])]
+    certain = [text for text, is_certain in absent.items() if is_certain]
+    if any(text.startswith(MAY_BRING_PROGRAMS) for text in needs.conditions):
+        certain = [text for text in certain if text in found]
+    is_final = len(answers) == len(workers) and any(
+        worker.is_open and worker.cores >= needs.cores and worker.memory >= needs.memory
+        for worker in workers
+    )
+    if certain and is_final and not is_anywhere(certain):
+        nowhere = [text for text in certain if text not in found]
+        await _refuse(
+            call, list(map(shown_requirement, nowhere[:1] or certain)), workers
+        )
+    wanted = list(dict.fromkeys([*certain, *found]))
+    # Programs that no machine has together are alternatives, as in `a || b`.
+    return tuple(wanted if is_anywhere(wanted) else certain)
+
+
+async def _refuse(call: Call, names: list[str], workers: Sequence[Worker]) -> None:
+    if names[1:]:
+        raise NoSuchProgram(
+            f"no machine has all of {listed(names)}. Install them on one"
+        )
+    hint = await hints.function_hint(call, names)
+    where = "any machine"
+    if len(workers) < len(call.core.members.everyone()):
+        where = listed(sorted(worker.name for worker in workers), 3)
+    advice = hint or "Check the spelling, or install it"
+    raise NoSuchProgram(f"{quoted(names[0])}: command not found on {where}. {advice}")
+
+
+def _report(
+    call: Call, submitter: Submitter, workers: list[Worker], answers: Answers
+) -> None:
+    lacks: dict[str, list[str]] = {}
+    able = []
+    for worker in sorted(workers, key=lambda worker: worker.name):
+        is_home = worker.lasting_id == submitter.node
+        wanted = submitter.foreign if is_home else submitter.requirements
+        answer = answers.get(worker.node_id, {})
+        unmet = [shown_requirement(t) for t in wanted if answer.get(t) is False]
+        if unmet:
+            lacks.setdefault(listed(unmet, 3), []).append(worker.name)
+        else:
+            able.append(worker)
+    if lacks and any(worker.is_open for worker in able):
+        names = [worker.name for worker in able if worker.is_open]
+        verb = "does" if len(names) == 1 else "do"
+        call.err(f"{lacking(lacks)}; {listed(names, 3)} {verb} the work")
+    elif lacks:
+        call.err(f"{lacking(lacks)}, and no other machine can take the work now")

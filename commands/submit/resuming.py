@@ -1,0 +1,195 @@
+"""Continuing an earlier map: on request (--resume), or after it was interrupted.
+
+An earlier task stands in for a new one if it has the same command, value and inputs,
+and has succeeded or is still in the queue. The job's own results do not count as
+changed inputs, although by now they are here and the command may name them.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict, deque
+from contextlib import contextmanager
+from typing import Iterator, NamedTuple, Sequence
+
+from commands.adding import enqueue
+from commands.following import lookup
+from commands.inputs.choosing import existing_paths
+from commands.inputs.history import ABSENT, History
+from commands.port import remote_work
+from commands.port.call import Call
+from commands.submit.building import Built
+from commands.submit.values import Values
+from records.record import UNFINISHED, Needs, NewTask, Record, State, Workspace
+from records.submitter import Submitter
+
+_attending: set[Call] = set()  # the maps whose callers are still there
+
+
+class Continuation(NamedTuple):
+    """How the tasks of a map relate to earlier ones. Keys are indexes of rows."""
+
+    reused: dict[int, Record]
+    replaced: dict[int, Record]  # finished tasks whose next try the new one is
+    missing: Sequence[str] = ()  # results of reused tasks that are not here any more
+    outdated: Sequence[Record] = ()  # unfinished, but with other inputs or options
+
+
+async def earlier_tasks(
+    call: Call, name: str, is_prefix: bool, home: str, only_interrupted: bool
+) -> list[Record]:
+    """Return the newest tries in the jobs of a name and directory, newest job first."""
+    queue = call.core.queue
+    if only_interrupted and _has_twin(call):
+        return []
+    start = name if is_prefix else name + "/"
+    jobs = []
+    for label in [label for label in queue.labels if label.startswith(start)]:
+        if only_interrupted and not _is_unattended(call, queue.labels.get(label, ())):
+            continue
+        tries = await lookup.newest_tries(call, list(queue.labels.get(label, ())))
+        tasks = [record for record in tries if record.home == home]
+        states = {record.state for record in tasks}
+        was_stopped = State.DELETED in states and states.isdisjoint(UNFINISHED)
+        if tasks and not (only_interrupted and was_stopped):
+            jobs.append(tasks)
+        await call.checkpoint()
+    jobs.sort(key=max, reverse=True)
+    return [record for tasks in jobs for record in tasks]
+
+
+@contextmanager
+def attending(call: Call) -> Iterator[None]:
+    """Note that a map is being waited for, so that the same line does not attach."""
+    _attending.add(call)
+    try:
+        yield
+    finally:
+        _attending.remove(call)
+
+
+def _has_twin(call: Call) -> bool:
+    line = call.args, call.cwd, call.ghost
+    return any((other.args, other.cwd, other.ghost) == line for other in _attending)
+
+
+def _is_unattended(call: Call, keys: Sequence[str]) -> bool:
+    unwaited = call.unwaited
+    return any(key in unwaited or lookup.is_open(call.core, key) for key in keys)
+
+
+async def continue_from(
+    call: Call,
+    earlier: list[Record],
+    built: Built,
+    values: Values,
+    reruns_missing: bool,
+) -> Continuation:
+    """Match tasks with earlier ones. `reruns_missing`: if their results are gone."""
+    by_line: dict[tuple[str, str], deque[Record]] = defaultdict(deque)
+    for record in earlier:
+        by_line[record.command, record.value].append(record)
+    comparison = _Comparison(call, built, values)
+    await comparison.note_results(earlier)
+    reused, replaced, outdated = {}, {}, []
+    for row, task in enumerate(built.tasks):
+        candidates = by_line.get((task.command, task.value))
+        if candidates:
+            record = candidates.popleft()
+            if await comparison.is_same(record, task, built.reply.indexes[row]):
+                reused[row] = record
+            elif record.state in UNFINISHED:
+                outdated.append(record)
+            else:
+                replaced[row] = record
+        await call.checkpoint()
+    missing = await comparison.missing_results(reused)
+    if reruns_missing:
+        replaced.update((row, reused.pop(row)) for row in missing)
+        missing = {}
+    paths = [path for each in missing.values() for path in each]
+    return Continuation(reused, replaced, paths, outdated)
+
+
+def new_tasks(
+    call: Call, tasks: list[NewTask], continuation: Continuation, label: str
+) -> list[NewTask]:
+    """Return the tasks that have to be added to the job with this label."""
+    new = []
+    for row, task in enumerate(tasks):
+        previous = continuation.replaced.get(row)
+        if previous is not None and previous.label == label:
+            new.append(enqueue.as_retry(call.core, task, previous))
+        elif row not in continuation.reused:
+            new.append(task._replace(label=label))
+    return new
+
+
+class _Comparison:
+    def __init__(self, call: Call, built: Built, values: Values) -> None:
+        self._call, self._versions = call, built.reply.versions
+        self._history = History(call, built.reply)
+        self._sources = set(values.sources)
+        self._values = {os.path.normpath(v) for row in values.rows for v in row}
+        self._produced: set[tuple[str, str]] = set()  # paths and versions
+
+    async def note_results(self, records: list[Record]) -> None:
+        for record in records:
+            self._produced.update((await self._history.results(record) or {}).items())
+            await self._call.checkpoint()
+
+    async def is_same(self, record: Record, task: NewTask, index: int) -> bool:
+        if record.state is State.DONE:
+            is_equal = _meaning(record.needs) == _meaning(task.needs)
+        else:
+            is_equal = _without_inputs(record.needs) == _without_inputs(task.needs)
+        if record.state in (State.FAILED, State.DELETED) or not is_equal:
+            return False
+        if record.needs.files == task.needs.files:
+            return True
+        changes = await self._history.changes(record, index)
+        return changes is not None and all(map(self._is_expected, changes))
+
+    def _is_expected(self, path: str) -> bool:
+        """Return whether an input differs only because of the map itself."""
+        version = self._versions.get(path, ABSENT)
+        if (path, version) in self._produced or version in self._sources:
+            return True
+        return version == ABSENT and path in self._values  # It has become a value.
+
+    async def missing_results(self, reused: dict[int, Record]) -> dict[int, list[str]]:
+        """Return, by row, the delivered results that have been removed since."""
+        results = {}
+        for row, record in reused.items():
+            if record.brought:
+                versions = await self._history.results(record) or {}
+                results[row] = [p for p in versions if versions[p] != ABSENT]
+        paths = list({path for paths in results.values() for path in paths})
+        if not paths:
+            return {}
+        call = self._call
+        request = [call.cwd, paths, None]
+        here = await remote_work.run_job(call, call.ghost, existing_paths, request)
+        gone = {
+            row: [p for p in each if p not in here] for row, each in results.items()
+        }
+        return {row: each for row, each in gone.items() if each}
+
+
+def _without_inputs(needs: Needs) -> Needs:
+    workspace = needs.workspace or Workspace()
+    kept = Workspace(stdin=workspace.stdin, env=workspace.env, mirror=workspace.mirror)
+    return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))
+
+
+def _lasting(submitter: Submitter | None) -> Submitter:
+    """Return what a new shell must not change: options, and the variables in use."""
+    given = submitter or Submitter()
+    return Submitter(programs=given.programs, variables_read=given.variables_read)
+
+
+def _meaning(needs: Needs) -> object:
+    """Return the part of a task's needs that can affect its results."""
+    after = [text for text in needs.conditions if text.startswith("queue:after")]
+    variables = _lasting(needs.submitter).variables_read
+    return after, needs.results, _without_inputs(needs).workspace, variables

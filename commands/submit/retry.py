@@ -1,0 +1,177 @@
+"""leoronic_retry: running finished tasks again, with their inputs as they are now."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import NamedTuple, Sequence
+
+from commands.adding import enqueue
+from commands.following import lookup
+from commands.inputs import chosen_files, report
+from commands.inputs.choosing import Request
+from commands.inputs.history import History
+from commands.inputs.recipe import Recipe, recipe_of
+from commands.port.call import ANY_NUMBER, Call
+from commands.port.errors import Refused, UsageError
+from commands.port.remote_work import Unavailable
+from commands.port.wording import listed
+from commands.software.survey import Shell
+from commands.submit import building, machine_check, variables
+from node.software import profile
+from records.record import UNFINISHED, File, Needs, NewTask, Record, State, Workspace
+from records.submitter import VARIABLES_NAME, Submitter
+
+
+class _Group(NamedTuple):
+    """What tasks have in common whose inputs can be read in one go."""
+
+    home: str
+    label: str
+    no_send: bool
+    sends: tuple[str, ...]
+    env: tuple[str, ...]
+    submitter: Submitter | None
+    variables: File | None
+
+
+async def retry(call: Call) -> None:
+    """leoronic_retry [--same-files] ID|NAME...|all: run tasks again; print the ids.
+
+    A NAME means the failed tasks of that job, and all means every failed task that
+    has not been retried. hello becomes hello.r1, then hello.r2. A task that waits
+    for another one waits for its newest try.
+
+    Tasks of leoronic_run, leoronic_map and leoronic_add get their input files as
+    they are now, so a script that you have fixed is used.
+
+    --same-files   use the stored input files instead
+    """
+    options, words = call.parse(1, ANY_NUMBER, "same-files")
+    records = await (_all_failed(call) if "all" in words else _chosen(call, words))
+    renewed = {} if "same-files" in options else await _read_inputs(call, records)
+    tasks = []
+    for record in records:
+        needs = renewed.get(record.key) or _stored_needs(call, record)
+        task = NewTask(record.command, needs, home=record.home, value=record.value)
+        tasks.append(enqueue.as_retry(call.core, task, record))
+        await call.checkpoint()
+    await enqueue.add_and_print_ids(call, tasks)
+
+
+async def _all_failed(call: Call) -> list[Record]:
+    heads = call.core.queue.records.heads()
+    keys = [key for _, key, state in heads if state is State.FAILED]
+    newest = await lookup.newest_tries(call, keys)
+    return sorted(record for record in newest if record.state is State.FAILED)
+
+
+async def _chosen(call: Call, words: Sequence[str]) -> list[Record]:
+    """Return the tasks that are named one by one, and the failed ones of jobs."""
+    chosen: dict[str, Record] = {}
+    for word in words:
+        keys = [record.key for record in (await lookup.match(call, word)).records]
+        newest = await lookup.newest_tries(call, keys)
+        for record in newest:
+            if len(newest) == 1 or record.state is State.FAILED:
+                chosen[record.key] = record
+    finished = [record for record in chosen.values() if record.state not in UNFINISHED]
+    for record in chosen.values():
+        if record.state in UNFINISHED:
+            problem = f"{record.shown} is {record.state.value} already"
+            if len(chosen) == 1:
+                raise Refused(f"nothing was added: {problem}")
+            call.err(problem)
+    return finished
+
+
+def _stored_needs(call: Call, record: Record) -> Needs:
+    missing = call.core.missing_files(record)
+    if missing:
+        raise Refused(
+            f"nothing was added: {missing[0].shown}, which "
+            f"{record.shown} needs, is no longer stored. Add the task again"
+        )
+    return record.needs
+
+
+async def _read_inputs(call: Call, records: list[Record]) -> dict[str, Needs]:
+    """Return new needs, by key, for the tasks whose directory can be read."""
+    groups: dict[_Group, list[Record]] = defaultdict(list)
+    for record in records:
+        recipe, submitter = recipe_of(record.needs), record.needs.submitter
+        if recipe is not None and (recipe.sends or not recipe.no_send or submitter):
+            env = (record.needs.workspace or Workspace()).env
+            sends = tuple(recipe.sends)
+            software = submitter, record.needs.file(VARIABLES_NAME)
+            job = record.home, record.label
+            group = _Group(*job, recipe.no_send, sends, env, *software)
+            groups[group].append(record)
+    renewed: dict[str, Needs] = {}
+    changed: dict[str, None] = {}
+    for group, members in groups.items():
+        try:
+            changed.update(dict.fromkeys(await _renew(call, group, members, renewed)))
+        except (Unavailable, UsageError) as error:
+            call.err(f"using the stored input files of {members[0].shown}: {error}")
+    if changed:
+        call.err(f"using the current version of {listed(list(changed))}")
+    return renewed
+
+
+async def _renew(
+    call: Call, group: _Group, records: list[Record], renewed: dict[str, Needs]
+) -> list[str]:
+    """Put the new needs of some tasks into `renewed`; return the changed files."""
+    queue = call.core.queue
+    node, _, directory = group.home.partition(":")
+    node = "" if node == call.core.me.node_id else node
+    is_map = any(record.value for record in records)
+    keys = queue.labels.get(group.label, ()) if is_map else ()
+    job = await lookup.load(call, list(keys))
+    conditions = {text for record in records for text in record.needs.conditions}
+    request = Request(
+        directory=directory,
+        commands=[record.command for record in records],
+        rows=[[record.value] for record in records],
+        sends=group.sends,
+        no_send=group.no_send,
+        variables=dict(text.split("=", 1) for text in group.env),
+        other_values=[record.value for record in job],
+        has_after=any(text.startswith("queue:after") for text in conditions),
+        wants_versions=True,
+        shell=await _stored_shell(call, group, records[0]),
+    )
+    reply, survey = await chosen_files.choose_inputs(call, node, request)
+    submitter = group.submitter
+    if (
+        submitter is not None and survey is not None
+    ):  # Programs may have been installed.
+        now = await machine_check.settle(call, records[0].needs, submitter, survey)
+        submitter = now._replace(variables_read=submitter.variables_read)
+    history, recipe = History(call, reply), Recipe(group.no_send, group.sends, ())
+    changed: list[str] = []
+    for record, index in zip(records, reply.indexes):
+        needs = record.needs
+        if submitter is not None and survey is not None:
+            needs = building.with_profile(needs, submitter, survey)
+        renewed[record.key] = building.with_inputs(needs, recipe, reply, index)
+        changed += await history.changes(record, index) or ()
+        await call.checkpoint()
+    if any(omission.is_named for omission in report.omissions(reply)):
+        call.err(report.summary(reply))
+    return changed
+
+
+async def _stored_shell(call: Call, group: _Group, record: Record) -> Shell | None:
+    """Return the shell that added some tasks, as far as it was stored."""
+    file = group.variables
+    if group.submitter is None or file is None:
+        return None if group.submitter is None else Shell()
+    path = await call.role.files.find(file.digest, file.size, "", True)
+    try:
+        if not isinstance(path, str):
+            raise OSError
+        values = (await call.in_thread(profile.read_variables, path)).values
+    except (OSError, ValueError):
+        raise Unavailable("its variables are no longer stored") from None
+    return Shell(values, variables.referred_by(record.command, values))

@@ -1,0 +1,92 @@
+"""Storing the caller's standard input, to be sent to a task."""
+
+from __future__ import annotations
+
+import os
+from contextlib import ExitStack
+from typing import NamedTuple
+
+from commands.adding.options import Options
+from commands.port.call import Call
+from commands.port.caller import Reply
+from commands.port.errors import Refused, UsageError
+from commands.port.wording import amount
+from node.contents.content_store import ContentStore, Part
+from records.record import File
+
+NAME = "(standard input)"  # stands in `Needs.files` where a file's name would
+BYTES_MAX = 1 << 30  # `yes | leoronic_run ...` must not fill the disk
+CHUNK_BYTES = 1 << 20
+
+
+class Stdin(NamedTuple):
+    """Standard input as it was stored."""
+
+    file: File | None = None  # None: it is empty, or not sent
+    text: str = ""  # all of it, if it is short
+
+
+def is_wanted(call: Call, options: Options) -> bool:
+    """Return whether to send standard input; say so if that cannot be told."""
+    if "-i" in options or "-n" in options:
+        return "-i" in options
+    if call.name != "run":
+        return False
+    if call.caller.stdin_kind == "shared":
+        call.err(
+            "standard input is not sent; add -i to send it, or -n to hide this note"
+        )
+    return call.caller.stdin_kind == "own"
+
+
+async def store(call: Call) -> Stdin:
+    """Read standard input to its end, and store it on this node."""
+    source, contents = call.caller.stdin(), call.role.store.contents
+    chunk = await _read_chunk(source)
+    if not chunk:
+        return Stdin()
+    try:
+        if len(chunk) >= CHUNK_BYTES:
+            return Stdin(await _store_long(call, source, chunk))
+        digest = await call.in_thread(contents.keep, [chunk], len(chunk))
+    except OSError as error:
+        raise Refused(f"nothing was added: {error.strerror or error}") from None
+    return Stdin(File(NAME, digest, len(chunk), 0o600), os.fsdecode(chunk))
+
+
+async def _read_chunk(source: Reply) -> bytes:
+    """Return at least CHUNK_BYTES, unless the input ends first."""
+    chunk = bytearray()
+    while len(chunk) < CHUNK_BYTES:
+        piece = await source.read()
+        if not piece:
+            break
+        chunk += piece
+    return bytes(chunk)
+
+
+async def _store_long(call: Call, source: Reply, chunk: bytes) -> File:
+    contents, cleanup = call.role.store.contents, ExitStack()
+    thread = call.role.loop.thread()  # One thread keeps cleaning up behind writing.
+    try:
+        part = await thread.submit(cleanup.enter_context, contents.part(len(chunk)))
+        while chunk:
+            if part.written + len(chunk) > BYTES_MAX:
+                raise UsageError(
+                    f"standard input is longer than {amount(BYTES_MAX)}, the limit. "
+                    "Name a file in the command instead, or add -n to send none"
+                )
+            await thread.submit(_append, contents, part, chunk)
+            call.progress(f"reading standard input: {amount(part.written)}")
+            chunk = await _read_chunk(source)
+        digest = await thread.submit(lambda: contents.adopt(part.path, part.close()))
+        return File(NAME, digest, part.written, 0o600)
+    finally:
+        thread.do(cleanup.close)
+        thread.close(0)
+
+
+def _append(contents: ContentStore, part: Part, chunk: bytes) -> None:
+    # The total is not known in advance, so room is made for each chunk as it comes.
+    with contents.part(len(chunk)):
+        part.write(chunk)

@@ -1,0 +1,140 @@
+"""The variables that a command reads, and warnings about those that are not sent.
+
+A task would find them unset, and might still succeed.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from typing import Container, Mapping
+
+from commands.bash import known_programs, syntax
+from commands.port.call import Call
+from commands.port.wording import quoted
+from commands.software import code_variables, exported
+from commands.software.survey import Shell
+from commands.submit.values import parse_aside
+
+ASKED_MAX = 10  # each is a round trip to the caller's shell
+WARNINGS_MAX = 10
+SHELLS_MAX, KNOWN_CHARS_MAX = 8, 64 << 10  # for `_known_shells`
+# These are meant for Leoronic's own command.
+_OURS = re.compile(r"LEORONIC_.*|COLUMNS|LINES")
+# Bash, a login or the node sets these for every task.
+_PROVIDED = re.compile(
+    r"[0-9_].*|BASH.*|LC_.*|LANG|HOME|PATH|PWD|OLDPWD|USER|LOGNAME|SHELL"
+    r"|HOSTNAME|HOSTTYPE|OSTYPE|MACHTYPE|E?UID|GROUPS|PPID|S?RANDOM|SECONDS|EPOCH.*"
+    r"|LINENO|PIPESTATUS|FUNCNAME|SHLVL|SHELLOPTS|IFS|REPLY|MAPFILE|OPTARG|OPTIND"
+    r"|TERM|TMPDIR|OMP_NUM_THREADS|DISPLAY|XDG_.*|SSH_.*|" + _OURS.pattern
+)
+_MAY_READ = re.compile(r"\$|\(\(|env|ENV")
+_WORD = re.compile(r"[\w.:-]+")
+_FUNCTION = "BASH_FUNC_"  # An exported function is the variable BASH_FUNC_name%%.
+_SETTERS = frozenset(
+    "declare env export getopts let local mapfile printf read readarray "
+    "readonly".split()
+)
+
+_known_shells: dict[bytes, Mapping[str, str]] = {}  # by `Caller.exported_digest`
+
+
+class _Use:
+    """The variables of a command line, including the lines that it hands to shells."""
+
+    def __init__(self, text: str) -> None:
+        lines = list(known_programs.lines_within(syntax.parse(text)))
+        self.expanded = lines[0].variables_read  # by the task's own bash
+        # Other programs see only the variables that are exported.
+        self.inherited = [name for line in lines[1:] for name in line.variables_read]
+        self.assigned = {name for line in lines for name in line.counters}
+        for command in (command for line in lines for command in line.commands):
+            self.assigned.update(name for name, _ in command.assignments)
+            if _SETTERS.intersection(command.words[:1]):
+                self.assigned.update(w.partition("=")[0] for w in command.words[1:])
+            for words in (
+                known_programs.invocations(command.words) if command.words else ()
+            ):
+                code = known_programs.inline_code(words) or known_programs.input_text(
+                    command
+                )
+                self.inherited += code_variables.looked_up_in(code or "")
+
+
+def _assigned_before(typed: str) -> list[str]:
+    """Return the variables of a call such as SEED=1 leoronic_run ./simulate."""
+    commands = [each for each in syntax.parse(typed).commands if not each.subshells]
+    # In a trap, bash gives the text of the command that was interrupted.
+    calls = [each for each in commands[:1] if "leoronic_" in "".join(each.words[:1])]
+    names = (name for command in calls for name, _ in command.assignments)
+    return [name for name in names if not _OURS.fullmatch(name)]
+
+
+async def describe_shell(call: Call, command: str, sends_variables: bool) -> Shell:
+    """Ask the caller's shell for its exported variables."""
+    prefix, variables = await _exported(call) if call.caller.has_variables else ([], {})
+    referred = await parse_aside(
+        call, command, partial(referred_by, command, variables)
+    )
+    return Shell(variables, [*prefix, *referred], sends_variables)
+
+
+async def _exported(call: Call) -> tuple[list[str], Mapping[str, str]]:
+    """Return the names that are assigned before the call, and all that may travel."""
+    caller = call.caller
+    digest = b"" if caller.has_assignments else await caller.exported_digest()
+    if digest in _known_shells:
+        return [], _known_shells[digest]
+    typed, everything = await caller.exported() or ("", {})
+    variables = exported.travelling(everything)
+    if digest and variables and sum(map(len, variables.values())) <= KNOWN_CHARS_MAX:
+        if len(_known_shells) >= SHELLS_MAX:
+            _known_shells.clear()
+        _known_shells[digest] = variables
+    return _assigned_before(typed) if caller.has_assignments else [], variables
+
+
+def referred_by(command: str, variables: Mapping[str, str]) -> list[str]:
+    """Return the variables that a line refers to, and the functions that it calls."""
+    functions = {
+        n[len(_FUNCTION) : -2]: n for n in variables if n.startswith(_FUNCTION)
+    }
+    referred: list[str] = []
+    texts = [command]
+    for text in texts:
+        if _MAY_READ.search(text):
+            use = _Use(text)
+            referred += [*use.expanded, *use.inherited]
+        for word in sorted(functions.keys() & _WORD.findall(text)) if functions else ():
+            referred.append(functions.pop(word))
+            texts.append(variables[referred[-1]][len("()") :])
+    return [name for name in dict.fromkeys(referred) if name in variables]
+
+
+async def warn_of_unsent(
+    call: Call, command: str, sent: Container[str], read_by_files: Mapping[str, str]
+) -> None:
+    """Say which of the caller's variables the command reads without being given."""
+    caller = call.caller
+    if not caller.can_ask:
+        return
+    may_read = read_by_files or _MAY_READ.search(command)
+    use = await parse_aside(call, command, partial(_Use, command if may_read else ""))
+
+    def is_lacking(name: str) -> bool:
+        return not (name in sent or name in use.assigned or _PROVIDED.fullmatch(name))
+
+    unsent: dict[str, str] = {}  # with the file that reads it, if there is one
+    for name in list(filter(is_lacking, use.expanded))[:ASKED_MAX]:
+        if await caller.has_variable(name):
+            unsent[name] = ""
+    readers = {**read_by_files, **dict.fromkeys(use.inherited, "")}
+    if caller.has_assignments or any(map(is_lacking, readers)):
+        typed, names = await caller.environment()
+        unsent.update((n, "") for n in _assigned_before(typed) if n not in sent)
+        for name in filter(is_lacking, readers):
+            if name in names:
+                unsent.setdefault(name, readers[name])
+    for name, path in list(unsent.items())[:WARNINGS_MAX]:
+        where = f" and read by {quoted(path)}" if path else ""
+        call.err(f"${name} is set here{where}, but is not sent. Add: --env {name}")

@@ -1,0 +1,226 @@
+"""leoronic_doctor: find problems anywhere in the cluster, and suggest fixes.
+
+Every reachable node sends a report, and the reports are compared: links, clocks and
+versions. To add a check, put what it needs into a node's `health()` and into `Report`,
+and add a function to CHECKS.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Iterator, NamedTuple, cast
+
+from commands.following import reasons
+from commands.following.lookup import title
+from commands.machines.nodes import WAIT_S, Node, known_nodes
+from commands.port.call import Call
+from commands.port.wording import counted
+from node.units import format_duration
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+
+CLOCK_TOLERANCE_S = 2.0
+TASKS_EXAMINED = 200  # of the waiting ones, and of those whose results are not home
+
+
+class Report(Node, total=False):
+    """A node's row, and what it answered. Only comrades send the second half."""
+
+    wall: float  # its wall clock; missing if it did not answer
+    ahead: float  # by how many seconds that is ahead of ours
+    stuck: str  # why it takes no tasks
+    problems: list[tuple[str, str]]  # of its state directory, each with its remedy
+    refused: str  # why it has last set aside a record from another node
+
+    port: int
+    hears: list[str]  # the ids of the comrades that it has links to
+    strange: dict[str, str]  # address -> why what answers there is not one of us
+    failing: list[tuple[str, str]]  # an address, and how dialling it ended
+    failing_runs: list[str]  # the names of nodes on which all runs fail
+    never: dict[str, str]  # task id -> why it cannot start
+    undelivered: dict[str, str]  # task id -> its title, and why delivery failed
+
+
+class Finding(NamedTuple):
+    """A problem, and what to type."""
+
+    problem: str
+    remedy: str
+
+
+def health_of_core(core: Core) -> dict[str, object]:
+    """Return the part of a comrade's report that is about the queue."""
+    scheduler = core.scheduler
+    oldest = islice(scheduler.unfinished, TASKS_EXAMINED)
+    blockers = {record.shown: reasons.impossible(core, record) for record in oldest}
+    away = islice(core.deliveries.away, TASKS_EXAMINED)
+    return {
+        "failing_runs": [
+            worker.name
+            for worker in scheduler.workers.values()
+            if scheduler.is_failing(worker)
+        ],
+        "never": {task: why for task, why in blockers.items() if why},
+        "undelivered": {
+            record.shown: f"{title(record)}: {record.delivery_error}"
+            for record in filter(None, map(core.queue.records.get, away))
+            if record.delivery_error
+        },
+    }
+
+
+async def doctor(call: Call) -> int:
+    """leoronic_doctor: diagnose the whole cluster and suggest fixes.
+
+    It checks links, clocks, versions, disks and stored state on every node, and
+    looks for tasks that cannot start and results that were not delivered.
+    Returns 1 if it finds a problem.
+    """
+    call.parse(0, 0)
+    reports = [await _ask_for_report(call, node) for node in await known_nodes(call)]
+    count = 0
+    for report in reports:
+        for finding in findings(report, reports):
+            count += 1
+            call.line(f"{report['name']}: {finding.problem}")
+            if finding.remedy:
+                call.line(f"    {finding.remedy}")
+    verdict = counted(count, "problem") if count else "all is well"
+    call.line(f"{counted(len(reports), 'node')}, {verdict}")
+    if len(reports) == 1 and "port" in reports[0]:
+        port = reports[0]["port"]
+        call.line(
+            f"If you expect more, check that port {port} is open and the cookies match."
+        )
+    return 1 if count else 0
+
+
+async def _ask_for_report(call: Call, node: Node) -> Report:
+    answer, asked_at = {}, time.time()
+    if node["state"] != "lost":
+        answer = await call.role.streams.ask(node["id"], "health", WAIT_S)
+    report = cast(Report, {**node, **answer})
+    if "wall" in report:
+        report["ahead"] = report["wall"] - (asked_at + time.time()) / 2
+    return report
+
+
+def findings(node: Report, nodes: list[Report]) -> list[Finding]:
+    """Return the problems of one node, given the reports of all."""
+    if "wall" not in node:
+        dials = dict(chain.from_iterable(other.get("failing", ()) for other in nodes))
+        return [_unreachable(node["address"], dials.get(node["address"], ""))]
+    return [finding for check in CHECKS for finding in check(node, nodes)]
+
+
+def _unreachable(address: str, outcome: str) -> Finding:
+    if outcome == "wrong_cookie":
+        copy = f"scp .leoronic_cookie {address}:leoronic/"
+        return Finding("it has a different cookie", copy)
+    if outcome == "refused":
+        return Finding("Leoronic is not running there", f"on {address}: bash leoronic")
+    return Finding("it does not answer", f"is it switched on? ping -c 3 {address}")
+
+
+def _check_links(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+    if "hears" not in node:
+        return
+    port = node["port"]
+    for other in nodes:
+        if "hears" in other and other["id"] not in (node["id"], *node["hears"]):
+            test = f"nc -vz {other['address']} {port}"
+            yield Finding(
+                f"it has no link with {other['name']}; TCP port {port} may be closed",
+                f"on {node['name']}: {test}; on {other['name']}: sudo ufw allow {port}",
+            )
+    for address, why in node["strange"].items():
+        problem, _, remedy = why.partition("; ")
+        yield Finding(f"{address} is not a node of this cluster: {problem}", remedy)
+    known = {*node["strange"], *(other["address"] for other in nodes)}
+    for address, outcome in node["failing"]:
+        if address not in known:
+            problem, remedy = _unreachable(address, outcome)
+            yield Finding(f"{address}: {problem}", remedy)
+
+
+def _check_clock(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+    answered = sorted((x for x in nodes if "wall" in x), key=lambda x: x["ahead"])
+    median = answered[(len(answered) - 1) // 2]  # Most clocks agree with this one.
+    offset = node["ahead"] - median["ahead"]
+    if abs(offset) > CLOCK_TOLERANCE_S:
+        direction = "ahead of" if offset > 0 else "behind"
+        where = node["name"] if len(answered) > 2 else "the one that is wrong"
+        difference = format_duration(abs(offset))
+        yield Finding(
+            f"its clock is {difference} {direction} {median['name']}'s",
+            f'on {where}: sudo date -s "@$(ssh {median["address"]} date +%s)"',
+        )
+
+
+def _check_version(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+    newest = max(nodes, key=_version_numbers)
+    if _version_numbers(node) < _version_numbers(newest):
+        yield Finding(
+            f"its Leoronic {node['version']} is behind "
+            f"{newest['name']}'s {newest['version']}",
+            f"copy the newer folder to {node['name']}, then there: "
+            "leoronic_stop; bash leoronic",
+        )
+
+
+def _check_records(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+    if node.get("refused"):
+        yield Finding(
+            "it cannot read some tasks of other nodes, so those may stall: "
+            + node["refused"],
+            "give all nodes the same program: leoronic_update NEWEST_FOLDER",
+        )
+
+
+def _version_numbers(node: Report) -> list[int]:
+    return [int(number) for number in re.findall("[0-9]{1,9}", node["version"])]
+
+
+def _check_worker(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+    name = node["name"]
+    if any(name in other.get("failing_runs", ()) for other in nodes):
+        yield Finding(
+            "its recent runs failed while other nodes' succeed, so it gets few tasks",
+            f"leoronic_get_queue failed; leoronic_drain {name}",
+        )
+    if node.get("stuck"):
+        look = f"on {name}: df -h; df -i; sudo dmesg | tail"
+        yield Finding(f"it takes no task: {node['stuck']}", look)
+    for problem, remedy in node.get("problems", ()):
+        yield Finding(problem, remedy)
+
+
+def _examined(count: int) -> str:
+    """Format a number of tasks whose counting stopped at TASKS_EXAMINED."""
+    return "at least " * (count >= TASKS_EXAMINED) + counted(count)
+
+
+def _check_tasks(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+    """Report the queue's problems. All comrades see them, so only the first says so."""
+    if node is next((other for other in nodes if other.get("never")), None):
+        task, why = next(iter(node["never"].items()))
+        what = f"{_examined(len(node['never']))} can't start, such as {task}: {why}"
+        yield Finding(what, f"leoronic_why {task}")
+    if node is next((other for other in nodes if other.get("undelivered")), None):
+        task, why = next(iter(node["undelivered"].items()))
+        count = _examined(len(node["undelivered"]))
+        what = f"the results of {count} were not delivered, such as {why}"
+        yield Finding(what, f"fix the cause, then: leoronic_get {task} [DEST]")
+
+
+CHECKS = (
+    _check_links,
+    _check_clock,
+    _check_version,
+    _check_records,
+    _check_worker,
+    _check_tasks,
+)

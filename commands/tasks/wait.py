@@ -1,0 +1,359 @@
+"""Waiting for tasks: leoronic_wait, leoronic_get_output, and `attend` for any verb."""
+
+from __future__ import annotations
+
+from typing import Sequence
+
+from commands.following import causes, lookup, printing, reasons
+from commands.following.gaps import Gaps
+from commands.following.lookup import is_awaited, title
+from commands.following.printing import OnStderr, OutputPrinter, Streams
+from commands.following.progress import Progress
+from commands.following.unread_outputs import Reading, catch_up
+from commands.port.bookmark import Place
+from commands.port.call import ANY_NUMBER, Call
+from commands.port.errors import TIMED_OUT, Refused, WrongOutput, parse_seconds
+from commands.port.wording import counted
+from node.contents.delivery_notes import split_report
+from node.futures import NEVER
+from node.units import format_size
+from records.record import HOME, NO_CONTENT, Record, State
+
+# While many tasks remain, their output is collected for this long and sent as one
+# block, because each block can cost the caller's shell a fork.
+BATCH_S = 0.02
+BATCH_FROM_TASKS = 16
+
+
+async def wait(call: Call) -> int:
+    """leoronic_wait [--timeout T] [ID|NAME...]: wait until tasks have finished.
+
+    Without arguments, or with "all", it waits for everything that is unfinished
+    now. It then also reports on the tasks that this shell has added since its
+    last leoronic_wait, even if they have already failed.
+
+    --timeout T   give up after T: seconds, or 90s, 10m, 1h30m
+
+    Returns 0 if every task succeeded and its results were delivered, 124 after
+    the timeout, and 1 otherwise.
+    """
+    core = call.core
+    options, words = call.parse(0, ANY_NUMBER, "timeout=")
+    deadline = NEVER
+    if "timeout" in options:
+        deadline = core.now + parse_seconds("--timeout", options["timeout"])
+    by_id: set[str] = set()
+    is_everything = "all" in words or not words
+    while any(is_everything or job in words for job in core.deliveries.growing_jobs()):
+        if core.now >= deadline:
+            call.err("timed out: a map is still adding its tasks")
+            return TIMED_OUT
+        await call.wait_for_change(deadline)
+    if is_everything:
+        covered = set(call.unwaited)
+        remaining = await _everything(call, covered)
+    else:
+        remaining, by_id = await _named(call, words)
+        covered = {record.key for record in remaining}
+    return await _await_all(call, remaining, by_id, covered, deadline, [])
+
+
+async def resume_wait(
+    call: Call,
+    remaining: list[Record],
+    by_id: list[str],
+    failed: list[str],
+    seconds: float,
+    deadlines: dict[str, float],
+) -> int:
+    """Continue a wait after an update. A deadline holds only on its node's clock."""
+    covered = {*failed, *call.bookmark.start.failures, *(r.key for r in remaining)}
+    deadline = min(call.core.now + seconds, deadlines.get(call.core.me.node_id, NEVER))
+    failures = await lookup.load(call, failed)
+    return await _await_all(call, remaining, set(by_id), covered, deadline, failures)
+
+
+async def _await_all(
+    call: Call,
+    remaining: list[Record],
+    by_id: set[str],
+    covered: set[str],
+    deadline: float,
+    failures: list[Record],
+) -> int:
+    core, total = call.core, len(remaining)
+    call.bookmark.ends_as(
+        "wait",
+        lambda: {
+            "by_id": list(by_id),
+            "failed": [record.key for record in failures],
+            "seconds": deadline - core.now,
+            "deadlines": {core.me.node_id: deadline},
+        },
+    )
+    while remaining:
+        failures += await attend(call, remaining, (), deadline)
+        if remaining:
+            unfinished = sum(is_awaited(core, record) for record in remaining)
+            call.err(f"timed out: {unfinished} of {counted(total)} not finished")
+            return TIMED_OUT
+        failures, remaining = await _split_off_retried(call, failures, by_id)
+    acked = await call.sync()
+    if acked.error:
+        call.err(f"the tasks finished, but a restart may forget that: {acked.error}")
+    call.forget(covered)
+    return await causes.report_failures(call, failures)
+
+
+async def _everything(call: Call, unwaited: set[str]) -> list[Record]:
+    """Return the unfinished tasks, and those of this shell with something to report."""
+    records = {record.key: record for record in call.core.scheduler.unfinished}
+    for record in sorted(await lookup.newest_tries(call, unwaited - records.keys())):
+        has_report = record.is_away or record.brought not in ("", HOME)
+        if record.state is State.FAILED or (record.state is State.DONE and has_report):
+            records[record.key] = record
+    return list(records.values())
+
+
+async def _named(call: Call, words: list[str]) -> tuple[list[Record], set[str]]:
+    """Return the tasks that some words mean, and the keys of those named by id."""
+    records: dict[str, Record] = {}
+    by_id = set()
+    for word in words:
+        found = await lookup.match(call, word)
+        records.update((record.key, record) for record in found.records)
+        if not found.job:
+            by_id.add(found.records[0].key)
+        await call.checkpoint()
+    return list(records.values()), by_id
+
+
+async def _split_off_retried(
+    call: Call, failures: list[Record], by_id: set[str]
+) -> tuple[list[Record], list[Record]]:
+    """Return the failures that are final, and the retries that replace the others.
+
+    An id means one try. A job means the newest, which may have been added meanwhile.
+    """
+    final: dict[str, Record] = {}
+    retries: dict[str, Record] = {}
+    for record in failures:
+        retry = None if record.key in by_id else lookup.retry_of(call.core, record)
+        if retry is None:
+            final[record.key] = record
+        else:
+            retries[retry.key] = retry
+        await call.checkpoint()
+    return list(final.values()), list(retries.values())
+
+
+async def attend(
+    call: Call,
+    remaining: list[Record],
+    streams: Streams,
+    until: float = NEVER,
+    on_stderr: OnStderr | None = None,
+) -> list[Record]:
+    """Wait until tasks have finished and any results due here have been delivered.
+
+    Meanwhile print their `streams`, one task after the other. Return the tasks that
+    failed, were deleted or could not deliver. Raise Refused if the rest cannot start,
+    and WrongOutput if all succeeded but an output is missing, or a replaced run has
+    left a part on stdout.
+
+    Tasks are removed from `remaining` as they finish, because each holds 1.5 KB. Those
+    still in it on return were unfinished at the deadline.
+    """
+    with Reading(call, remaining, streams) as reading:
+        notes = Notes(call, reading)
+        try:
+            failures = await _follow(call, remaining, streams, until, on_stderr, notes)
+        except Refused:
+            notes.gaps.report(call)
+            raise
+    notes.conclude(has_failures=bool(failures or remaining))
+    return failures
+
+
+async def _follow(
+    call: Call,
+    remaining: list[Record],
+    streams: Streams,
+    until: float,
+    on_stderr: OnStderr | None,
+    notes: Notes,
+) -> list[Record]:
+    core, start = call.core, call.bookmark.take_start()
+    failures = await lookup.load(call, start.failures)
+    notes.earlier_flaws = start.flaws
+    progress = Progress(call, remaining, is_logged=not streams)
+    remaining.reverse()
+    printer = printing.continued(call, remaining, streams, start)
+    call.bookmark.place = lambda: _place(remaining, failures, notes, printer)
+    is_batching = False
+    while remaining:
+        version = core.queue.version
+        record = printing.newest(core, remaining[-1])
+        is_finished = not is_awaited(core, record)
+        printer = printer or OutputPrinter(call, record, streams, on_stderr)
+        if notes.has_same_errors(record):
+            printer.skip_errors()
+        has_printed = await printer.print_more(record)
+        is_unchanged = version == core.queue.version
+        is_all_printed = printer.is_complete or (is_unchanged and not has_printed)
+        if is_finished and is_all_printed and not is_awaited(core, record):
+            remaining.pop()
+            notes.report(record, printer)
+            printer = None
+            is_batching = bool(streams) and len(remaining) >= BATCH_FROM_TASKS
+            if reasons.is_unsuccessful(record):
+                failures.append(record)
+            await call.checkpoint()
+        elif has_printed or not is_unchanged:
+            await call.wait_for_room()
+        elif core.now >= until:
+            break
+        elif core.now >= progress.due_at:
+            await progress.update(failures + remaining)
+        elif is_batching:
+            is_batching = False
+            await call.sleep(BATCH_S)
+        else:
+            poll_at = printer.poll_at if streams and record.living() else NEVER
+            await call.wait_for_change(min(until, progress.due_at, poll_at))
+    call.bookmark.place = None
+    return failures
+
+
+def _place(
+    remaining: list[Record],
+    failures: list[Record],
+    notes: Notes,
+    printer: OutputPrinter | None,
+) -> Place:
+    return (printer.place() if printer else Place())._replace(
+        remaining=[record.key for record in reversed(remaining)],
+        failures=[record.key for record in failures],
+        flaws=notes.flaws(),
+    )
+
+
+class Notes:
+    """Tells the user what else became of the tasks of a wait, and repeats nothing."""
+
+    def __init__(self, call: Call, reading: Reading) -> None:
+        self.gaps = Gaps()
+        self.earlier_flaws: Sequence[str] = ()  # from before an update
+        self._call, self._reading = call, reading
+        self._jobs: set[str] = set()  # the labels of the tasks with gaps
+        self._has_reported_removal = False  # once for a call is enough
+        self._avoidances = causes.Avoidances(call)
+        self._errors: set[str] = set()  # digests of failed tasks' stderr
+        self._spoiled: Record | None = None
+
+    def has_same_errors(self, record: Record) -> bool:
+        """Return whether a task has failed with the very stderr of an earlier one."""
+        return bool(self._errors) and _errors_of(record) in self._errors
+
+    def flaws(self) -> list[str]:
+        """Return what is wrong with the output that has been printed."""
+        record, problems = self._spoiled, [*self.earlier_flaws, *self.gaps.messages()]
+        if record is not None:
+            problems.append(
+                f"the output is wrong: it includes a part from a run of {title(record)}"
+                " that did not count. For the right one, see: leoronic_get_output "
+                + (record.label.name or record.shown)
+            )
+        return problems
+
+    def conclude(self, has_failures: bool) -> None:
+        """Print what concerns all tasks. A wrong output must not pass for success."""
+        self._avoidances.report()
+        call, problems = self._call, self.flaws()
+        last = problems.pop() if problems and not has_failures else ""
+        for problem in problems:
+            call.err(problem)
+        if last:
+            for label in self._jobs:  # Otherwise the same map would attach to it again.
+                call.forget(call.core.queue.labels.get(label, ()))
+            raise WrongOutput(last)
+
+    def report(self, record: Record, printer: OutputPrinter) -> None:
+        """Print what delivery has renamed, kept or left out of a finished task."""
+        self._avoidances.note(record)
+        self._reading.on_printed(record)
+        self.gaps.note(record, printer.missing)
+        if printer.missing:
+            self._jobs.add(record.label)
+        if printer.is_spoiled:
+            self._spoiled = record
+        if _errors_of(record):
+            self._errors.add(_errors_of(record))
+        notes, removal = split_report(record.brought)
+        if notes:
+            self._call.err(f"{title(record)}: {notes}")
+        if removal and not self._has_reported_removal:
+            self._has_reported_removal = True
+            self._call.err(f"{title(record)}: {removal}")
+
+
+def _errors_of(record: Record) -> str:
+    """Return the digest of a failed task's stderr, or ''."""
+    if record.state is not State.FAILED:
+        return ""
+    return reasons.detail(record).get("err", NO_CONTENT).digest
+
+
+async def get_output(call: Call) -> int:
+    """leoronic_get_output [--stderr] [--follow] ID|NAME: print a task's output.
+
+    The output is exact, byte for byte, and is available while the task runs. For a
+    job, the outputs follow each other in the order of its tasks. If an output
+    or a part of one is gone, it prints the rest, names those tasks and returns 1.
+
+    --stderr   print its standard error instead of its standard output
+    --follow   keep printing until the task has finished
+    """
+    options, words = call.parse(1, 1, "stderr", "follow")
+    streams = printing.STDERR_AS_DATA if "stderr" in options else printing.STDOUT
+    records = await lookup.select(call, words)
+    if "follow" in options:
+        code = await _print_to_the_end(call, records, streams)
+    else:
+        code = await _print_all_so_far(call, records, streams)
+    for record in records:
+        record = printing.newest(call.core, record)
+        dropped = await printing.dropped_bytes(call, record, streams[0][0])
+        if dropped:
+            lack = f"{format_size(dropped)} are missing from its middle"
+            call.err(f"the output of {title(record)} filled its node's disk: {lack}")
+            code = 1
+        await call.checkpoint()
+    return code
+
+
+async def _print_to_the_end(call: Call, records: list[Record], streams: Streams) -> int:
+    try:
+        await attend(call, list(records), streams)
+    except WrongOutput as error:
+        call.err(str(error))
+        return error.code
+    return 0
+
+
+async def _print_all_so_far(call: Call, records: list[Record], streams: Streams) -> int:
+    gaps = Gaps()
+    with Reading(call, records, streams) as reading:
+        behind = await catch_up(call, records)
+        try:
+            for record in records:
+                record = printing.newest(call.core, record)
+                if record.key in behind and record.living():
+                    what = f"{title(record)} has ended, but this node has not heard how"
+                    raise Refused(f"{what}. Try again later")
+                gaps.note(record, await printing.print_so_far(call, record, streams))
+                reading.on_printed(record)
+                await call.checkpoint()
+        finally:
+            code = gaps.report(call)
+    return code
