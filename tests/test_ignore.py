@@ -11,7 +11,7 @@ from helpers import CHECKOUT, cpu_s
 from commands.ignore import FILE_NAME, IgnoreRules
 from commands.inputs import selection
 from commands.tree import Tree
-from python.leoronic.tree import small_files
+from python.leoronic.inputs.named_paths import small_files
 
 SEEDS = int(os.environ.get("IGNORE_SEEDS", 300))
 DIRECTORIES = ["", "data/", "data/sub/", "data/sub/a/", "b/", "b/data/", "d e/"]

@@ -7,7 +7,12 @@ import pytest
 
 from commands.inputs.selection import Choice, Selector
 from commands.tree import Tree
-from python.leoronic.tree import matches_of, named_paths, small_files, walk
+from python.leoronic.inputs.named_paths import (
+    matches_of,
+    named_paths,
+    small_files,
+    walk,
+)
 
 
 def make(top, names):

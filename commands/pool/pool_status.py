@@ -21,7 +21,7 @@ EXPLAINED_MAX = 20  # of the waiting tasks, how many are checked for being impos
 
 
 class TaskStatus(NamedTuple):
-    """One task, as python/leoronic/status.py reads it."""
+    """One task, as status.py reads it."""
 
     id: str
     state: str

@@ -9,9 +9,9 @@ from concurrent import futures
 from concurrent.futures.process import BrokenProcessPool
 from typing import TYPE_CHECKING, Callable, Iterable, NamedTuple, TextIO
 
-from .files import Interest
+from .inputs.call_files import Interest
 from .messages import Request
-from .uses import Blob
+from .pickling.uses import Blob
 
 if TYPE_CHECKING:
     BaseFuture = futures.Future[object]

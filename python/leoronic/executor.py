@@ -13,18 +13,19 @@ from concurrent import futures
 from html import escape
 from typing import Callable, Dict, Iterable, Iterator, List, Sequence, cast
 
-from . import ambience, logs, options
-from .backlog import Backlog
 from .calls import Captured, Future
-from .capture import Arguments, Capturer
 from .control import ask
-from .files import check_sendable
+from .inputs.call_files import check_sendable
 from .messages import Setup, digest_of
-from .options import PathLike
-from .progress import ProgressBar
-from .session import Session
+from .pickling import logs, process_state
+from .pool import pool_options
+from .pool.capture import Arguments, Capturer
+from .pool.open_calls import Backlog
+from .pool.pool_options import PathLike
+from .pool.progress_bar import ProgressBar
+from .pool.session import Session
+from .pool.status import Status
 from .source import PYTHON
-from .status import Status
 
 # Iterating over these runs none of the user's code.
 PLAIN_ITERABLES = (list, tuple, range, itertools.repeat)
@@ -77,7 +78,7 @@ class Cluster(futures.Executor):
             name = None
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
-        self._options = options.parse(
+        self._options = pool_options.parse(
             name or "", send, max_workers, python, requirements, run_options
         )
         self._initializer, self._initargs = initializer, tuple(initargs)
@@ -155,7 +156,7 @@ class Cluster(futures.Executor):
         """
         kwargs = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "check": True}
         call: Arguments = ((["bash", "-c", command],), dict(kwargs))
-        paths = [check_sendable(path) for path in options.as_paths(send)]
+        paths = [check_sendable(path) for path in pool_options.as_paths(send)]
         return self._submit(subprocess.run, [call], True, paths, command)[0]
 
     def _submit(
@@ -179,7 +180,7 @@ class Cluster(futures.Executor):
     def _capture_setup(self) -> tuple[Setup, Captured | None]:
         """Note the state that a process pool would fork with at its first call."""
         given = self._options
-        variables = ambience.assigned_variables()
+        variables = process_state.assigned_variables()
         context = [given.interpreter, *given.requirements, *given.given.get("env", [])]
         self._capturer.context = digest_of(
             *context, *map(repr, sorted(variables.items()))
@@ -194,7 +195,7 @@ class Cluster(futures.Executor):
             requirements=given.requirements,
             path=[path for path in map(str, sys.path) if path.startswith("/")],
             recursion_limit=sys.getrecursionlimit(),
-            warning_filters=ambience.warning_filters(),
+            warning_filters=process_state.warning_filters(),
             variables=variables,
             settings=plain,
             loggers=logs.loggers(),

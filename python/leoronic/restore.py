@@ -1,4 +1,4 @@
-"""Loads what packing.py has pickled: the functions here are named by those pickles.
+"""Loads what pickler.py has pickled: the functions here are named by those pickles.
 
 On a node they rebuild the script's functions, classes and globals. In the script they
 find the originals again when a result refers to them.

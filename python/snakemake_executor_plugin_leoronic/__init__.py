@@ -15,10 +15,10 @@ from snakemake_interface_executor_plugins.executors.real import RealExecutor
 from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
 from snakemake_interface_executor_plugins.settings import CommonSettings, SharedFSUsage
 
-from . import files, rules
-from .client import Client, Task, find_leoronic
+from . import job_files, rules
 from .internals import VERSION, Job, Workflow
-from .sources import Sources
+from .job_client import Client, Task, find_leoronic
+from .workflow_sources import Sources
 
 common_settings = CommonSettings(
     non_local_exec=True,
@@ -60,8 +60,8 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         """Start the job's `leoronic run`."""
         info = SubmittedJobInfo(job)
         # Errors here end the run. As the job's errors, they would remove its outputs.
-        files.check(job)
-        files.prepare(job, self.workflow)
+        job_files.check(job)
+        job_files.prepare(job, self.workflow)
         try:
             client = Client(self._leoronic, self._task(job))
         except OSError as error:
@@ -73,9 +73,9 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
 
     def _task(self, job: Job) -> Task:
         options = rules.resource_options(job)
-        inputs = files.inputs(job, self.workflow)
-        extras = files.side_files(set(inputs))
-        setup = files.setup_commands(job, self.workflow)
+        inputs = job_files.inputs(job, self.workflow)
+        extras = job_files.side_files(set(inputs))
+        setup = job_files.setup_commands(job, self.workflow)
         line = rules.plain_command(job, self.workflow)
         if line is None:
             line = self.format_job_exec(job)
@@ -90,7 +90,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             setup.append(f"trap {shlex.quote(cleanup)} EXIT")
         else:
             setup += rules.thread_exports(job)
-        line = files.uncached(line, self.workflow)
+        line = job_files.uncached(line, self.workflow)
         return Task(options, setup, line, self._variables(), inputs, extras)
 
     def _variables(self) -> dict[str, str]:

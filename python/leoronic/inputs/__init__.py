@@ -1,0 +1,1 @@
+"""Choosing the files that go with a call."""

@@ -1,0 +1,308 @@
+"""Chooses the files that go with a call, and keeps them as they were at submit.
+
+A call gets the paths in `send`, the paths that its strings name, and, if its code looks
+as if it used files, the small files of the directory tree. Together they are a `View`.
+The node stores and transfers a view once it has been written out for a task.
+
+A running worker has the view that it was started with. `Interest.accepts` decides
+whether that is still good enough for a later call. As a second line of defence, tasks
+report which files they read, and a result that rests on another version is discarded.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import stat
+import time
+import warnings
+from typing import Iterable, Iterator, NamedTuple, Sequence
+
+from ..messages import Root, digest_of
+from ..modules import place_of
+from ..pickling.pickler import is_under
+from . import named_paths
+from .named_paths import CHEAP_ENTRIES, named_entries, walk
+
+HELD_BYTES = 128 << 20  # of a view are copied at submit; the rest must not change
+TICK_S = 0.05  # a file changed this recently may change again without a new time stamp
+RESCAN_FACTOR = 10  # in a burst of submits, scanning takes a tenth of the time
+GLOBS = frozenset(["glob", "iglob", "rglob"])
+LISTS_FILES = GLOBS | {"listdir", "scandir", "walk", "iterdir"}
+LOOKS_FOR_FILES = LISTS_FILES | {"exists", "isfile", "is_file"}
+USES_FILES = re.compile(
+    r".*(open|[Ff]ile|[Pp]ath|load|read|save|write|dir|glob).*|to_.*|walk|stat|connect"
+    r"|exists|getsize|genfromtxt|parse|subprocess|system|shutil"
+    r"|multiprocessing|ProcessPoolExecutor|Pool"  # Their children import the script.
+)
+
+
+class Content(NamedTuple):
+    """One file as it was at submit."""
+
+    digest: str
+    data: bytes | None  # None if it is too large to hold
+    path: str  # of the original
+    mode: int
+    modified_ns: int
+    signature: tuple[int, ...]  # empty if it cannot be relied on
+
+
+def _signature(status: os.stat_result) -> tuple[int, ...]:
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+class View:
+    """The files and directories of a workspace, by their paths in it."""
+
+    def __init__(
+        self, files: dict[str, Content], directories: set[str], sent: set[str]
+    ) -> None:
+        self.home = os.getcwd()  # where the files that calls write belong
+        self.files, self.directories = files, directories
+        self.sent = sent  # the entries that the user asked for with `send`
+        self.digests = dict.fromkeys(directories, "directory")
+        self.digests.update((place, file.digest) for place, file in files.items())
+        self.sent_digest = digest_of(*(p + self.digests[p] for p in sorted(sent)))
+        self._compared: tuple[dict[str, str], set[str]] = (self.digests, set())
+
+    def equals(self, other: View) -> bool:
+        """Return whether another view would make the same workspace."""
+        ours = self.home, self.sent, self.digests
+        return ours == (other.home, other.sent, other.digests)
+
+    def differences(self, other: View) -> set[str]:
+        """Return the paths that are not the same in both views."""
+        if self._compared[0] is not other.digests:
+            changed = self.digests.items() ^ other.digests.items()
+            self._compared = other.digests, {place for place, _ in changed}
+        return self._compared[1]
+
+    def write(self, folder: str) -> list[str]:
+        """Write the view into a folder, and return the paths to send from it."""
+        for place in self.directories:
+            os.makedirs(os.path.join(folder, place), exist_ok=True)
+        linked = [place for place, file in self.files.items() if file.data is None]
+        for place, file in self.files.items():
+            target = os.path.join(folder, place)
+            os.makedirs(os.path.dirname(target), exist_ok=True)
+            if file.data is None:
+                os.symlink(file.path, target)
+                continue
+            with open(target, "wb") as copy:
+                copy.write(file.data)
+            os.chmod(target, file.mode)
+            os.utime(target, ns=(file.modified_ns, file.modified_ns))
+        return list(_cover(folder, "", linked))
+
+    def check_unchanged(self) -> None:
+        """Raise OSError if a file that was too large to copy has changed."""
+        for file in self.files.values():
+            if file.data is None and _signature(os.stat(file.path)) != file.signature:
+                problem = "changed after submit, and was too large to copy"
+                raise OSError(errno.ESTALE, problem, file.path)
+
+
+def _cover(folder: str, inside: str, linked: list[str]) -> Iterator[str]:
+    """Yield few paths that cover a folder. The node follows only links named to it."""
+    for name in sorted(os.listdir(os.path.join(folder, inside))):
+        place = os.path.join(inside, name)
+        if any(link.startswith(place + "/") for link in linked):
+            yield from _cover(folder, place, linked)
+        else:
+            yield place
+
+
+def _words(text: str) -> set[str]:
+    return set(re.findall(r"[^\W\d_]{2,}", text))
+
+
+class Interest:
+    """The files that some calls were given, and which they are likely to use."""
+
+    def __init__(
+        self,
+        view: View,
+        uses_files: bool,
+        lists_files: bool,
+        strings: set[str],
+        named: dict[str, str],
+    ) -> None:
+        self.view, self.uses_files, self.lists_files = view, uses_files, lists_files
+        self._strings = strings
+        self._named = named  # path in the workspace -> the string that names it
+        self._words: set[str] | None = None
+
+    def key(self) -> str:
+        """Return what a named pool knows of the files before the call has run."""
+        listing = sorted(self.view.digests) if self.lists_files else []
+        return digest_of(self.view.sent_digest, *listing)
+
+    def accepts(self, other: View, known_inputs: set[str]) -> bool:
+        """Return whether these calls may run in the workspace of another view."""
+        if other is self.view:
+            return True
+        if (other.home, other.sent_digest) != (self.view.home, self.view.sent_digest):
+            return False
+        return not self.uses_files or not any(
+            place in known_inputs or self._may_use(place, place not in other.digests)
+            for place in self.view.differences(other)
+        )
+
+    def _may_use(self, place: str, is_missing: bool) -> bool:
+        # Absolute paths often name logs, whose growth must not restart the workers.
+        named = (p for p, text in self._named.items() if is_missing or text[:1] != "/")
+        return self.resembles(place) or is_under(place, named)
+
+    def resembles(self, place: str) -> bool:
+        """Return whether the calls' strings could make up a file's name."""
+        if self._words is None:
+            self._words = _words(" ".join(s for s in self._strings if s[:1] != "/"))
+        return self.lists_files or not self._words.isdisjoint(_words(place))
+
+    def originals(self) -> dict[str, str]:
+        """Return the files that calls may read by their absolute paths."""
+        named = {place for place, text in self._named.items() if text[:1] == "/"}
+        return {
+            place: file.path
+            for place, file in (self.view.files.items() if named else ())
+            if place in named
+            or (("." in named or is_under(place, named)) and self.resembles(place))
+        }
+
+    def agrees_with(self, files_read: dict[str, str]) -> bool:
+        """Return whether files that a task has read were as these calls expect them."""
+        expected = self.view.digests
+        return not self.uses_files or all(
+            expected.get(place) == digest for place, digest in files_read.items()
+        )
+
+
+def check_sendable(path: str) -> str:
+    """Return a path of `send` relative to this directory, which must contain it."""
+    relative = os.path.relpath(path) if path else ".."
+    if relative == ".." or relative.startswith("../"):
+        raise ValueError(f"send can't be {path!r}. Name a path inside this directory")
+    return relative
+
+
+class FileReader:
+    """Reads views for one pool, and copies only the files that have changed."""
+
+    def __init__(self) -> None:
+        self._contents: dict[str, Content] = {}
+        self._trees: dict[str, tuple[list[str], float]] = {}  # with when it expires
+        self._too_large: dict[str, list[str]] = {}  # what each of those lacks
+        self._has_warned = False
+        self._latest: dict[bool, tuple[object, View]] = {}  # by whether it has a tree
+
+    def read(
+        self,
+        send: Sequence[str],
+        names: set[str],
+        strings: set[str],
+        roots: Sequence[Root],
+        is_burst: bool,
+    ) -> Interest:
+        """Choose and read the files for code that mentions these names and strings."""
+        is_likely = any(map(USES_FILES.fullmatch, names))
+        matches = (
+            named_paths.matches_of(strings) if not names.isdisjoint(GLOBS) else set()
+        )
+        named = named_paths.named_paths(
+            strings | matches, roots, with_directories=is_likely
+        )
+        uses_files = is_likely or bool(named)
+        sent = [entry for path in send for entry in walk(os.path.abspath(path))]
+        others = [entry for text in named.values() for entry in named_entries(text)]
+        is_fresh = False
+        for index, root in enumerate(roots if uses_files else ()):
+            if index == 0 or "__file__" in names or is_under_any(strings, root):
+                is_fresh |= self._scan_tree(root.path, is_burst)
+                others += self._trees[root.path][0]
+        # A large tree that was not scanned again is not looked at again either.
+        asked = os.getcwd(), sent, others
+        latest = self._latest.get(uses_files)
+        if latest and latest[0] == asked and not (is_fresh or sent or named):
+            view = latest[1]
+        else:
+            view = self._read_view(sent, others)
+            if latest and view.equals(latest[1]):
+                view = latest[1]
+            self._latest[uses_files] = asked, view
+        lists_files = uses_files and not names.isdisjoint(LISTS_FILES)
+        interest = Interest(view, uses_files, lists_files, strings, named)
+        if uses_files and not (self._has_warned or names.isdisjoint(LOOKS_FOR_FILES)):
+            self._warn_of_gaps(interest)
+        return interest
+
+    def _warn_of_gaps(self, interest: Interest) -> None:
+        """Name files whose absence would give a wrong answer instead of an error."""
+        view = interest.view
+        places = map(place_of, self._too_large.get(view.home, ()))
+        missing = [p for p in places if p not in view.files and interest.resembles(p)]
+        if missing:
+            self._has_warned = True
+            what = missing[0] + (f" and {len(missing) - 1} more" if missing[1:] else "")
+            text = f"calls look for files, but will not see {what} (over 1 MB)"
+            remedy = "Name what they need in send=, or the rest in .leoronicignore"
+            warnings.warn(f"{text}. {remedy}", stacklevel=1)
+
+    def _scan_tree(self, top: str, is_burst: bool) -> bool:
+        """List the small files of a tree, unless that was just done; say if it was."""
+        began = time.monotonic()
+        if is_burst and top in self._trees and began < self._trees[top][1]:
+            return False
+        self._too_large[top] = []
+        paths = list(named_paths.small_files(top, self._too_large[top]))
+        pause = RESCAN_FACTOR * (time.monotonic() - began)
+        self._trees[top] = paths, began + pause if len(paths) > CHEAP_ENTRIES else 0.0
+        return True
+
+    def _read_view(self, sent: list[str], others: list[str]) -> View:
+        files: dict[str, Content] = {}
+        directories: set[str] = set()
+        required, room = set(sent), HELD_BYTES
+        here = os.getcwd() + "/"
+        places = {
+            path: path[len(here) :] if path.startswith(here) else place_of(path)
+            for path in [*others, *sent]
+        }
+        for path, place in places.items():
+            try:
+                status = os.stat(path)
+                if stat.S_ISDIR(status.st_mode):
+                    directories.add(place)
+                elif stat.S_ISREG(status.st_mode):
+                    files[place] = file = self._content(path, status, room)
+                    room -= len(file.data or b"")
+                elif path in required:
+                    raise ValueError(f"send can't include {place}, which is not a file")
+            except OSError:
+                if path in required:
+                    raise
+        if files:
+            self._contents = {file.path: file for file in files.values()}
+        return View(files, directories, {places[path] for path in sent})
+
+    def _content(self, path: str, status: os.stat_result, room: int) -> Content:
+        signature, known = _signature(status), self._contents.get(path)
+        if known is not None and known.signature == signature:
+            return known
+        data: bytes | None = None
+        if status.st_size > room:
+            digest = digest_of(repr(signature))
+        else:
+            if time.time() < status.st_ctime + TICK_S:
+                signature = ()
+            with open(path, "rb") as file:
+                data = file.read()
+            digest = digest_of(data)
+        mode = stat.S_IMODE(status.st_mode) | stat.S_IRUSR
+        return Content(digest, data, path, mode, status.st_mtime_ns, signature)
+
+
+def is_under_any(strings: Iterable[str], root: Root) -> bool:
+    """Return whether any string is a path in this directory."""
+    return any(text[:1] == "/" and is_under(text, [root.path]) for text in strings)

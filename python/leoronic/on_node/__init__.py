@@ -1,0 +1,1 @@
+"""On a node: what a pool's task runs."""

@@ -1,0 +1,158 @@
+"""On a node: imports the user's modules from the source that was sent."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import linecache
+import os
+import sys
+import time
+import types
+from importlib.machinery import ModuleSpec
+from typing import Iterator, Sequence
+
+from ..messages import Source
+
+IMPORT_GAP_S = 0.25  # imports that begin this close together are taken to be nested
+
+
+class Importer:
+    """A finder and loader for sys.meta_path.
+
+    `workspace` is where modules appear to be, so that they find the data beside them.
+    If it is "", they appear where they are on the script's machine.
+    """
+
+    def __init__(self, workspace: str) -> None:
+        self.failures: list[str] = []  # of imports that the script had completed
+        self._seconds = 0.0  # spent on imports; for installed modules, an estimate
+        self._import_began, self._module_count = 0.0, 0
+        self._workspace = workspace
+        self._sources: dict[str, Source] = {}
+        self._has_run_script = False
+        # Functions that a script defines are put into this empty module.
+        self._entry_point = sys.modules["__main__"]  # must stay alive
+        sys.modules["__main__"] = sys.modules["__mp_main__"] = types.ModuleType(
+            "__main__"
+        )
+
+    def update(self, sources: dict[str, Source]) -> None:
+        """Learn the script's current modules."""
+        for name, source in sources.items():
+            old = self._sources.get(name)
+            if old is not None and not old.is_loaded and old.text != source.text:
+                sys.modules.pop(name, None)  # The script would import the new text.
+        self._sources.update(sources)
+        if sources["__main__"].path:
+            sys.modules["__main__"].__file__ = self._file_of(sources["__main__"])
+
+    def take_seconds(self) -> float:
+        """Return the time that imports have taken since this was last called."""
+        seconds, self._seconds, self._import_began = self._seconds, 0.0, 0.0
+        count, self._module_count = self._module_count, len(sys.modules)
+        return seconds if self._module_count > count else 0.0  # Failed ones recur.
+
+    def _file_of(self, source: Source) -> str:
+        if not self._workspace:
+            return source.path
+        return os.path.join(self._workspace, source.place)
+
+    def find_spec(
+        self,
+        name: str,
+        path: Sequence[str] | None = None,
+        target: types.ModuleType | None = None,
+    ) -> ModuleSpec | None:
+        """Claim the modules that were sent, even if this node has one of that name."""
+        now = time.perf_counter()
+        if now < self._import_began + IMPORT_GAP_S:
+            self._seconds += now - self._import_began
+        self._import_began = now
+        source = self._sources.get(name)
+        if source is None:
+            return None
+        file = self._file_of(source)
+        spec = ModuleSpec(name, self, origin=file)  # type: ignore[arg-type]
+        spec.has_location = bool(source.path)
+        if source.is_package:
+            spec.submodule_search_locations = [os.path.dirname(file)]
+        return spec
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        """Use the default kind of module."""
+
+    def get_source(self, name: str) -> str:
+        """Return a module's text, for tracebacks and for pools inside calls."""
+        return self._sources[name].text
+
+    def get_data(self, path: str) -> bytes:
+        """Read a file beside a module, for pkgutil.get_data."""
+        with open(path, "rb") as file:
+            return file.read()
+
+    def exec_module(self, module: types.ModuleType) -> None:
+        """Run a module's source."""
+        before, began = self._seconds, time.perf_counter()
+        try:
+            self._run_module(module)
+        finally:
+            self._seconds, self._import_began = before + time.perf_counter() - began, 0
+
+    def _run_module(self, module: types.ModuleType) -> None:
+        source = self._sources[module.__name__]
+        if not source.is_loaded:
+            _execute(source, module)
+            return
+        try:
+            with _without_side_effects():
+                _execute(source, module)
+        except (Exception, SystemExit) as problem:
+            # The script's values are about to be copied in, and they may be enough.
+            text = f"importing {module.__name__} raised {type(problem).__name__}"
+            self.failures.append(f"{text}: {problem}")
+
+    def run_script(self) -> None:
+        """Run the script's top level once, as multiprocessing's spawn method does."""
+        if self._has_run_script:
+            return
+        main = sys.modules["__main__"]
+        current = dict(vars(main))
+        vars(main).update(__name__="__mp_main__", _is_starting=True)
+        try:
+            with _without_side_effects():
+                _execute(self._sources["__main__"], main)
+            self._has_run_script = True
+        finally:
+            del vars(main)["_is_starting"]
+            vars(main).update(current)
+
+
+def _execute(source: Source, module: types.ModuleType) -> None:
+    filename = source.path or f"<{module.__name__}>"
+    linecache.cache[filename] = (0, None, source.text.splitlines(True), filename)
+    exec(compile(source.text, filename, "exec", dont_inherit=True), vars(module))
+
+
+@contextlib.contextmanager
+def _without_side_effects() -> Iterator[None]:
+    """Keep a repeated import from printing again or seeding all workers alike."""
+    import random
+
+    state, numpy = random.getstate(), sys.modules.get("numpy.random")
+    numpy_state = numpy.get_state() if numpy else None
+    sys.stdout.flush()
+    saved = os.dup(1)
+    with io.FileIO(os.devnull, "w") as nowhere:
+        os.dup2(nowhere.fileno(), 1)
+    try:
+        yield
+    finally:
+        sys.stdout.flush()
+        os.dup2(saved, 1)
+        os.close(saved)
+        random.setstate(state)
+        if numpy:
+            numpy.set_state(numpy_state)
+        elif "numpy.random" in sys.modules:
+            sys.modules["numpy.random"].seed()

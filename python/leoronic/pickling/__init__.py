@@ -1,0 +1,1 @@
+"""What a call carries to a node: its code, its globals and the state of its process."""

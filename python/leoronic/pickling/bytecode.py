@@ -1,0 +1,95 @@
+"""Reads from a function's bytecode which globals, modules and strings it uses."""
+
+from __future__ import annotations
+
+import dis
+from functools import lru_cache
+from importlib.util import resolve_name
+from types import CodeType
+from typing import Iterator, NamedTuple
+
+from ..source import nested_code
+
+LOADS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS")
+STORES = ("STORE_GLOBAL", "DELETE_GLOBAL")
+ATTRIBUTES = ("LOAD_ATTR", "LOAD_METHOD")
+
+
+class Import(NamedTuple):
+    """An import statement: from <level dots><module> import <names>."""
+
+    level: int
+    module: str
+    names: tuple[str, ...]
+
+    def modules(self, package: str | None) -> list[str]:
+        """Return the modules that it may load when it runs in this package."""
+        try:
+            full = resolve_name("." * self.level + self.module, package)
+        except (ImportError, ValueError):
+            return []
+        parts = full.split(".")
+        above = [".".join(parts[: count + 1]) for count in range(len(parts))]
+        return above + [f"{full}.{member}" for member in self.names]
+
+
+class Usage(NamedTuple):
+    """What a code object refers to, including the functions nested in it."""
+
+    chains: tuple[tuple[str, ...], ...]  # a global and its attributes: os, path, join
+    stored: frozenset[str]  # globals that it assigns
+    imports: tuple[Import, ...]
+    names: frozenset[str]  # of all globals and attributes
+    strings: frozenset[str]
+
+
+@lru_cache(maxsize=4096)
+def usage_of(code: CodeType) -> Usage:
+    """Analyse a code object. The result is the same for every version of Python."""
+    chains: set[tuple[str, ...]] = set()
+    stored: set[str] = set()
+    imports: list[Import] = []
+    names: set[str] = set()
+    strings: set[str] = set()
+    for unit in nested_code(code):
+        steps = [s for s in dis.get_instructions(unit) if s.opname != "EXTENDED_ARG"]
+        names.update(unit.co_names)
+        for index, step in enumerate(steps):
+            if step.opname in LOADS:
+                chains.add((step.argval, *_attributes(steps, index + 1)))
+            elif step.opname in STORES:
+                stored.add(step.argval)
+            elif step.opname == "IMPORT_NAME":
+                level, members = steps[index - 2].argval, steps[index - 1].argval
+                imports.append(Import(level, step.argval, members or ()))
+            elif step.opname == "LOAD_CONST":  # unlike co_consts, without docstrings
+                strings.update(_strings_in(step.argval))
+    return Usage(
+        tuple(sorted(chains)),
+        frozenset(stored),
+        tuple(imports),
+        frozenset(names),
+        frozenset(strings),
+    )
+
+
+def usage_of_source(text: str, path: str) -> Usage | None:
+    """Analyse a module that has not been imported; None if it does not compile."""
+    try:
+        return usage_of(compile(text, path, "exec", dont_inherit=True))
+    except (SyntaxError, ValueError):
+        return None  # The call will raise the same error.
+
+
+def _attributes(steps: list[dis.Instruction], index: int) -> Iterator[str]:
+    while index < len(steps) and steps[index].opname in ATTRIBUTES:
+        yield steps[index].argval
+        index += 1
+
+
+def _strings_in(constant: object) -> Iterator[str]:
+    if isinstance(constant, str):
+        yield constant
+    elif isinstance(constant, (tuple, frozenset)):
+        for item in constant:
+            yield from _strings_in(item)

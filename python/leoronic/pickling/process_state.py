@@ -1,0 +1,124 @@
+"""Gives a worker the state of the process that a forked child of the script would have.
+
+`describe` runs in the script, at a pool's first call, and `Ambience` on a node. The
+settings of libraries are in settings.py, and logging is in logs.py.
+"""
+
+from __future__ import annotations
+
+import builtins
+import os
+import re
+import sys
+import time
+import warnings
+from typing import TYPE_CHECKING, Callable, Iterable, cast
+
+from .. import restore
+from ..messages import IN_CALL, Filter, Setup
+from ..source import PYTHON
+
+if TYPE_CHECKING:
+    from ..settings import Setting
+
+# Without a limit, each worker would start one thread for every core of its node.
+THREAD_LIMITS = "OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"
+# These describe a machine, so a node keeps its own.
+MACHINE_VARIABLE = re.compile(
+    r"(LEORONIC|LD|XDG|CONDA|SLURM)_.*|PYTHON.*|PATH|HOME|USER|LOGNAME|SHELL|PWD|TMPDIR"
+    r"|HOSTNAME|DISPLAY|VIRTUAL_ENV"
+)
+# Python, notebooks and libraries set these for their own process.
+INCIDENTAL_VARIABLE = re.compile(
+    r"(JPY|KMP|PYDEVD|PYTEST|QT)_.*|LC_CTYPE|TERM|(GIT_)?PAGER|.*COLOR.*|MPLBACKEND|_.*"
+)
+
+
+# --- in the script --------------------------------------------------------------------
+
+
+def variables_in(names: Iterable[str]) -> dict[str, str]:
+    """Return the environment variables with these names, except a machine's own."""
+    return {
+        name: os.environ[name]
+        for name in names
+        if name.isidentifier()
+        and name in os.environ
+        and not MACHINE_VARIABLE.fullmatch(name)
+    }
+
+
+def assigned_variables() -> dict[str, str]:
+    """Return the environment variables that the script has set, and the time zone."""
+    try:
+        with open("/proc/self/environ", "rb") as file:  # as it was at the start
+            inherited = set(map(os.fsdecode, file.read().split(b"\0")))
+    except OSError:
+        return variables_in(["TZ"])
+    new = (
+        name for name, text in os.environ.items() if f"{name}={text}" not in inherited
+    )
+    return variables_in(
+        ["TZ", *(n for n in new if not INCIDENTAL_VARIABLE.fullmatch(n))]
+    )
+
+
+def warning_filters() -> list[Filter]:
+    """Return the filters of the warnings module."""
+    return [
+        Filter(action, _pattern(text), _name_of(category), _pattern(module), line)
+        for action, text, category, module, line in warnings.filters
+        if isinstance(category, type)
+    ]
+
+
+def _pattern(filter_part: re.Pattern[str] | str | None) -> str:
+    if isinstance(filter_part, str):
+        return re.escape(filter_part) + r"\Z"
+    return "" if filter_part is None else filter_part.pattern
+
+
+def _name_of(cls: type) -> str:
+    return (
+        cls.__name__
+        if cls.__module__ == "builtins"
+        else f"{cls.__module__}.{cls.__qualname__}"
+    )
+
+
+# --- on a node ------------------------------------------------------------------------
+
+
+class ByName(type):
+    """The type of a stand-in for a category of warnings, which needs no import."""
+
+    def __subclasscheck__(cls, other: type) -> bool:
+        return cls.__name__ in map(_name_of, other.__mro__)
+
+
+class Ambience:
+    """Imitates the script in this process."""
+
+    def __init__(self, setup: Setup) -> None:
+        self._waiting = list(setup.settings)
+        os.environ.update(setup.variables)
+        time.tzset()
+        os.environ[IN_CALL] = "1"
+        for name in THREAD_LIMITS:
+            os.environ.setdefault(name, os.environ.get("LEORONIC_CORES", "1"))
+        sys.argv = setup.argv
+        sys.setrecursionlimit(setup.recursion_limit)
+        if setup.python == PYTHON and not setup.requirements:
+            sys.path += [path for path in setup.path if path not in sys.path]
+        add_filter = cast("Callable[..., None]", warnings.filterwarnings)
+        for action, text, name, module, line in reversed(setup.warning_filters):
+            category = getattr(builtins, name, None) or ByName(name, (Warning,), {})
+            add_filter(action, text, category, module, line)
+
+    def apply_settings(self) -> None:
+        """Apply the settings of the libraries that have been imported by now."""
+        for package, data in list(self._waiting):
+            if not package or package in sys.modules:
+                setting = cast("Setting", restore.loads(data))
+                setting.function(*setting.arguments)
+                self._waiting.remove((package, data))

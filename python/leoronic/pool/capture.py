@@ -1,0 +1,323 @@
+"""Turns calls into pickles at submit, with the globals and files that they need.
+
+The function and each argument are pickled separately, so that a large one is stored
+once however many calls use it. A node loads them anew for every call, so calls share
+no state. Arguments that share an object are pickled together, which preserves that.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import pickle
+import re
+import shlex
+import sys
+import threading
+import time
+import warnings
+from collections import Counter
+from typing import Dict, Iterable, NamedTuple, Sequence, Tuple
+
+from .. import modules, restore, settings
+from ..calls import Captured
+from ..inputs.call_files import FileReader
+from ..messages import PROTOCOL, Request, Root, digest_of, identity_of
+from ..pickling import fingerprints, pickler
+from ..pickling.exporting import export
+from ..pickling.pickler import ATOMS
+from ..pickling.reachable import Snapshot
+from ..pickling.uses import Blob, Reduction, Uses
+from ..settings import Function
+
+Arguments = Tuple[Tuple[object, ...], Dict[str, object]]
+
+INLINE_BYTES = 512  # a larger pickle becomes a blob
+CHEAP_SNAPSHOT_BYTES = 64 << 10  # a smaller snapshot is taken again at every submit
+RETAKE_FACTOR = 10  # in a burst of submits, snapshots take a tenth of the time
+SNAPSHOTS_MAX = 64
+NAME_CHARS = 99
+
+
+class Part(NamedTuple):
+    """A function or an argument, pickled."""
+
+    stand_in: object  # what represents it in the call's pickle
+    digest: str  # the same in every run of the script; "" in a pool without a name
+    uses: Uses
+
+
+class Taken(NamedTuple):
+    """A snapshot and its exported form."""
+
+    snapshot: Snapshot
+    blobs: dict[str, Blob]
+    needs: str
+    expires: float  # after this, its mutable values are read again even in a burst
+
+
+def name_of(function: object) -> str:
+    """Return a function's name, looking through partials."""
+    function = getattr(function, "func", function)
+    return str(getattr(function, "__name__", type(function).__name__))[:NAME_CHARS]
+
+
+class Capturer:
+    """Captures the calls of one pool, for any thread."""
+
+    def __init__(self, is_named: bool, sends_files: bool) -> None:
+        self.context = ""  # what else a named pool's results depend on
+        self._is_named, self._sends_files = is_named, sends_files
+        # Never held while iterating over the user's calls, which may wait for others.
+        self._lock = threading.RLock()
+        self._files = FileReader()
+        self._provided: set[tuple[str, str]] = set()
+        self._snapshots: dict[object, Taken] = {}
+        self._roots: tuple[Root, ...] = ()
+        self._roots_for: object = None
+        self._variables: frozenset[str] = frozenset()  # Arguments may name these.
+        self._seen: Counter[str] = Counter()
+        self._serial = itertools.count()
+        self._setup_uses: tuple[set[str], set[str]] = (set(), set())
+
+    def capture_setup(
+        self, initializer: Function | None, args: Sequence[object]
+    ) -> tuple[list[tuple[str, bytes]], Captured | None]:
+        """Capture the settings of libraries, with their packages, and the initializer.
+
+        Settings that hold the user's code or large values go with the initializer.
+        """
+        plain, complete = [], []
+        for setting in settings.current():
+            uses = Uses()
+            try:
+                data = pickler.pack(pickler.GlobalsPacker, setting, uses, ())
+                Snapshot(uses, self._roots, set())
+            except Exception as problem:
+                remedy = "If calls need it, set it in the pool's initializer"
+                what = ".".join(map(str, setting.arguments[:2]))
+                warnings.warn(
+                    f"{what} can't be sent: {problem}. {remedy}", stacklevel=1
+                )
+                continue
+            if uses.code or uses.classes or uses.modules or uses.imported or uses.blobs:
+                complete.append(setting)
+            else:
+                plain.append((setting.package, data))
+                self.context = digest_of(self.context, data)
+        if complete:
+            initializer, args = settings.apply_then_call, (complete, initializer, args)
+        if initializer is None:
+            return plain, None
+        return plain, self._capture_initializer(initializer, args)
+
+    def _capture_initializer(
+        self, function: object, args: Sequence[object]
+    ) -> Captured:
+        """Later calls include the files that the initializer may use."""
+        (captured,), snapshots, strings = self._capture(function, [(tuple(args), {})])
+        self._provided = snapshots[0].stored
+        self._setup_uses = snapshots[0].names, strings
+        self.context = digest_of(self.context, captured.request.id)
+        return captured
+
+    def capture(
+        self,
+        function: object,
+        calls: Iterable[Arguments],
+        send: Sequence[str],
+        is_burst: bool,
+        is_stable: bool = False,
+        command: str = "",
+    ) -> list[Captured]:
+        """Capture calls of one function.
+
+        `is_burst`: earlier calls are still open. `is_stable`: iterating over `calls`
+        runs none of the user's code. `command` is a line for bash that they run.
+        """
+        return self._capture(function, calls, send, is_burst, is_stable, command)[0]
+
+    def _capture(
+        self,
+        function: object,
+        calls: Iterable[Arguments],
+        send: Sequence[str] = (),
+        is_burst: bool = False,
+        is_stable: bool = False,
+        command: str = "",
+    ) -> tuple[list[Captured], list[Snapshot], set[str]]:
+        with self._lock:
+            self._update_roots()
+            self._variables = frozenset(os.environ)
+        head = self._pack(function)
+        strings = {*_words_of(command), *self._setup_uses[1], *head.uses.strings}
+        parts: dict[int, tuple[object, Part]] = {}
+        taken: dict[object, Taken] = {}
+        packed = []
+        for args, kwargs in calls:
+            if not is_stable:
+                parts.clear()
+            data, digest, uses = self._pack_call(function, head, args, kwargs, parts)
+            key = None
+            if uses is not head.uses:
+                strings |= uses.strings
+                key = _starting_points(uses, self._variables)
+            if key not in taken:
+                with self._lock:
+                    taken[key] = self._snapshot(uses, is_burst)
+            packed.append((data, digest, uses.blobs, taken[key]))
+        name = command[:NAME_CHARS] or name_of(function)
+        names = {"subprocess" if command else name, *self._setup_uses[0]}
+        names.update(["glob"] if re.search(r"[*?]", command) else [])
+        snapshots = [one.snapshot for one in taken.values()]
+        for snapshot in snapshots:
+            names |= snapshot.names
+            strings |= snapshot.uses.strings
+        if not self._sends_files:
+            names, strings = set(), set()
+        with self._lock:
+            files = self._files.read(send, names, strings, self._roots, is_burst)
+        context = digest_of(self.context, files.key()) if self._is_named else ""
+        captured = []
+        for data, digest, blobs, one in packed:
+            call_id = self._next_id(context, one.snapshot.key, digest)
+            request = Request(call_id, next(iter(one.blobs)), data)
+            blobs = {**one.blobs, **blobs} if blobs else one.blobs
+            captured.append(Captured(request, name, blobs, one.needs, files))
+        return captured, snapshots, strings
+
+    def _next_id(self, *digests: str) -> str:
+        if not self._is_named:
+            return str(next(self._serial))
+        same = digest_of(*digests)
+        with self._lock:
+            self._seen[same] += 1  # Equal calls may draw different random numbers.
+            return digest_of(same, str(self._seen[same]))
+
+    def _update_roots(self) -> None:
+        """Find the directories that workspaces mirror: this one, then the code's."""
+        state = os.getcwd(), len(sys.modules)
+        if state == self._roots_for:
+            return
+        self._roots_for, paths = state, [state[0]]
+        for name in ["__main__", *sorted(modules.loaded_own_modules())]:
+            file = getattr(sys.modules.get(name), "__file__", None)
+            if isinstance(file, str) and os.path.isfile(file):
+                folder = os.path.dirname(os.path.abspath(file))
+                if not pickler.is_under(folder, paths):
+                    paths.append(folder)
+        roots = tuple(Root(p, identity_of(p), modules.place_of(p)) for p in paths)
+        if roots != self._roots:
+            self._roots = roots
+            self._snapshots.clear()
+
+    # --- arguments --------------------------------------------------------------------
+
+    def _pack(self, item: object) -> Part:
+        uses, roots = Uses(), [root.path for root in self._roots]
+        try:
+            data, digest = pickler.pack(pickler.Packer, item, uses, roots), ""
+            if self._is_named:
+                again = Uses()
+                digest = digest_of(
+                    pickler.pack(fingerprints.Fingerprinter, item, again, roots)
+                )
+        except Exception as problem:
+            remedy = "Create it inside the function, or in the pool's initializer"
+            text = f"this can't be sent: {problem}. {remedy}"
+            raise pickle.PicklingError(text) from problem
+        if len(data) <= INLINE_BYTES:
+            return Part(Reduction(restore.loads, data), digest, uses)
+        blob = Blob.of(data)
+        uses.blobs[blob.digest] = blob
+        return Part(Reduction(restore.load_part, blob.digest), digest, uses)
+
+    def _pack_call(
+        self,
+        function: object,
+        head: Part,
+        args: tuple[object, ...],
+        kwargs: dict[str, object],
+        known: dict[int, tuple[object, Part]],
+    ) -> tuple[bytes, str, Uses]:
+        """Return a call's pickle, its digest and what it depends on."""
+        values = [*args, *kwargs.values()]
+        digests, uses = [head.digest, *kwargs], head.uses
+        mutable = set(head.uses.mutable)
+        for index, value in enumerate(values):
+            if type(value) in ATOMS:
+                digests.append(_spell(value) if self._is_named else "")
+                continue
+            if id(value) not in known:
+                known[id(value)] = value, self._pack(value)
+            part = known[id(value)][1]
+            if not mutable.isdisjoint(part.uses.mutable):
+                whole = self._pack((function, args, kwargs))
+                return pickle.dumps(whole.stand_in, PROTOCOL), whole.digest, whole.uses
+            mutable.update(part.uses.mutable)
+            if uses is head.uses:
+                uses = Uses()
+                uses.add(head.uses)
+            uses.add(part.uses)
+            values[index] = part.stand_in
+            digests.append(part.digest)
+        named = dict(zip(kwargs, values[len(args) :]))
+        data = pickle.dumps((head.stand_in, values[: len(args)], named), PROTOCOL)
+        return data, digest_of(*digests) if self._is_named else "", uses
+
+    # --- globals ----------------------------------------------------------------------
+
+    def _snapshot(self, uses: Uses, is_burst: bool) -> Taken:
+        """Return the current snapshot, which is often the previous one."""
+        key, began = _starting_points(uses, self._variables), time.monotonic()
+        old = self._snapshots.pop(key, None)
+        if (
+            old is not None
+            and (old.snapshot.is_constant or (is_burst and began < old.expires))
+            and old.snapshot.is_current()
+        ):
+            taken = old
+        else:
+            start = _without_data(uses, self._variables)
+            snapshot = Snapshot(start, self._roots, self._provided)
+            pause = RETAKE_FACTOR * (time.monotonic() - began)
+            expires = began + pause if snapshot.size > CHEAP_SNAPSHOT_BYTES else 0.0
+            if old is not None and old.snapshot.version == snapshot.version:
+                taken = Taken(snapshot, old.blobs, old.needs, expires)
+            else:
+                taken = Taken(snapshot, export(snapshot), snapshot.needs(), expires)
+        self._snapshots[key] = taken
+        if len(self._snapshots) > SNAPSHOTS_MAX:
+            del self._snapshots[next(iter(self._snapshots))]
+        return taken
+
+
+def _words_of(command: str) -> list[str]:
+    """Return the words of a line for bash that may name files."""
+    try:
+        words = shlex.split(command)
+    except ValueError:
+        words = command.split()
+    return [part for word in words for part in (word, *re.split("[;|&<>()=]", word))]
+
+
+def _spell(number: object) -> str:
+    """Return an exact spelling; repr() refuses very long integers."""
+    return hex(number) if type(number) is int else repr(number)
+
+
+def _without_data(uses: Uses, variables: frozenset[str]) -> Uses:
+    """Return the part of `uses` that a snapshot may keep for later calls."""
+    start = Uses()
+    start.add(uses)
+    start.strings &= variables
+    start.blobs.clear()
+    return start
+
+
+def _starting_points(uses: Uses, variables: frozenset[str]) -> object:
+    return (
+        *(tuple(uses.names), tuple(uses.code), tuple(uses.classes)),
+        *(tuple(uses.modules), frozenset(uses.imported), frozenset(uses.packages)),
+        *(uses.needs_same_python, variables & uses.strings),
+    )

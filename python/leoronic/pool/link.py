@@ -1,0 +1,309 @@
+"""A pool's connections to its node: adding tasks, and hearing how they end.
+
+A link lasts until the pool goes idle or the node is lost. Its *transient* tasks, which
+are all but those of a named pool, are deleted by the node when the link closes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import sys
+import tempfile
+from typing import AsyncIterator, Callable, Coroutine, Mapping, NamedTuple, Sequence
+
+from .. import control
+from ..calls import Captured, show_notes
+from ..control import Part
+from ..inputs.call_files import Interest, View
+from ..messages import LARGE_BYTES, PROGRAM, Plan, Request, Setup, dumps
+from ..pickling.uses import Blob
+from .pool_options import PER_CALL, Options
+from .status import Status, TaskStatus
+
+LINE_BYTES_MAX = 1 << 28  # the first status lists every task of a named pool
+# The modules that only a script needs are sent too, for pools inside calls.
+PACKAGE = os.path.dirname(os.path.abspath(__file__))
+FIXED_TIME = 1_500_000_000  # of the program's files, so that equal ones are stored once
+HASH_SEED = 1  # Like forked processes, all workers agree on the hash of a string.
+ENTRY_POINT = b"import sys\nfrom leoronic.on_node.task import main\nsys.exit(main())\n"
+START = """python={python}
+command -v "$python" >/dev/null || python=python3
+export PYTHONHASHSEED={hash_seed} PYTHONOPTIMIZE={optimize}
+exec "$python" -B {program} "$@"
+"""
+
+
+def small_blobs(blobs: Mapping[str, Blob]) -> dict[str, bytes]:
+    """Return the blobs that travel inside messages."""
+    return {d: blob.data for d, blob in blobs.items() if len(blob.data) < LARGE_BYTES}
+
+
+class Ending(NamedTuple):
+    """How a task ended."""
+
+    state: str  # done, failed or deleted; "gone" if it has been cleaned away
+    description: str
+    output: bytes = b""
+    notes: Sequence[str] = ()  # about the files that it wrote
+    undelivered: str = ""  # why those files did not arrive
+
+
+class Channel:
+    """One connection to the control port."""
+
+    def __init__(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        self.reader, self.writer = reader, writer
+
+    async def parts(self) -> AsyncIterator[Part]:
+        """Yield the parts of the answer, up to its exit code."""
+        part = await self.read_part()
+        while part.kind != b"X":
+            yield part
+            part = await self.read_part()
+        yield part
+
+    async def read_part(self) -> Part:
+        """Read one part of the answer."""
+        try:
+            line = await self.reader.readuntil(b"\n")
+            kind, data = line[:1], line[2:-1]
+            if kind in (b"O", b"R"):
+                data = await self.reader.readexactly(int(data))
+        except asyncio.IncompleteReadError:
+            raise ConnectionError(control.BROKE_OFF) from None
+        return Part(kind, data)
+
+    async def read_line(self) -> bytes:
+        """Read a line of output from an answer that should not end."""
+        parts = [await self.read_part()]
+        while parts[-1].kind not in (b"L", b"X"):
+            parts.append(await self.read_part())
+        if parts[-1].kind == b"X":
+            control.output_of(parts)
+            raise ConnectionError(control.BROKE_OFF)
+        return parts[-1].data
+
+
+class Link:
+    """Belongs to the pool's thread, and to one event loop."""
+
+    def __init__(
+        self, options: Options, setup: Setup, initializer: Captured | None
+    ) -> None:
+        self.options, self.setup = options, setup
+        self.setup_blobs = initializer.blobs if initializer else {}
+        self.transient_name = "pool-" + os.urandom(4).hex()
+        self.status = Status(options)
+        self.changed = asyncio.Event()  # something may need a decision
+        self.on_new_task: Callable[[TaskStatus], None] = lambda task: None
+        self.error: BaseException | None = None  # what has ended the link
+        self._activities: set[asyncio.Future[None]] = set()
+        self._endings: dict[str, asyncio.Future[Ending]] = {}
+        self._adding = asyncio.Lock()  # keeps tasks in the order of their calls
+        self.deletions = 0  # in progress
+        self._has_warned = False
+
+    async def open(self) -> None:
+        """Connect, and wait for the first status."""
+        names = filter(None, [self.transient_name, self.options.name])
+        results = await self.connect("results", self.transient_name)
+        self.spawn(self._read_results(results))
+        status = await self.connect("pool_status", *names)
+        is_known = asyncio.Event()
+        self.spawn(self._read_status(status, is_known))
+        await is_known.wait()
+
+    async def close(self) -> None:
+        """Stop everything that runs on this link."""
+        activities = list(self._activities)
+        for activity in activities:
+            activity.cancel()
+        await asyncio.gather(*activities, return_exceptions=True)
+        await asyncio.sleep(0)  # The sockets are closed in the loop's next turn.
+
+    def spawn(self, coroutine: Coroutine[object, object, None]) -> None:
+        """Run a coroutine in the background. If it fails, the link ends."""
+        activity = asyncio.ensure_future(coroutine)
+        self._activities.add(activity)
+        activity.add_done_callback(self._on_done)
+
+    def _on_done(self, activity: asyncio.Future[None]) -> None:
+        self._activities.discard(activity)
+        if not activity.cancelled():
+            self.error = activity.exception() if self.error is None else self.error
+            activity.exception()  # or asyncio would log it
+        self.changed.set()
+
+    def warn_stuck(self, obstacle: str) -> None:
+        """Tell the user, once, that calls are waiting for something that is missing."""
+        if not self._has_warned:
+            self._has_warned = True
+            show_notes([f"calls can't start as things are: {obstacle}"])
+
+    # --- requests ---------------------------------------------------------------------
+
+    async def connect(self, *words: str, cwd: str = "/") -> Channel:
+        """Send a request."""
+        sock = control.connect(*words, shell=self.transient_name, cwd=cwd)
+        streams = await asyncio.open_connection(sock=sock, limit=LINE_BYTES_MAX)
+        return Channel(*streams)
+
+    async def ask(self, *words: str, cwd: str = "/") -> str:
+        """Like control.ask."""
+        channel = await self.connect(*words, cwd=cwd)
+        try:
+            return control.output_of([part async for part in channel.parts()])
+        finally:
+            channel.writer.close()
+
+    def delete(self, task: str, forgets: bool = False) -> None:
+        """Delete a task in the background, once it has been added.
+
+        `forgets`: clean it away too, so that its job does not appear to have failed.
+        """
+        self.deletions += 1
+        self.spawn(self._delete(task, forgets))
+
+    async def _delete(self, task: str, forgets: bool) -> None:
+        try:
+            async with self._adding:
+                await self.ask("del_task", task)
+            if forgets:
+                await self.ask("clean", task)
+        except ValueError:
+            pass  # It has finished, or was never added.
+        finally:
+            self.deletions -= 1
+
+    async def flush(self) -> None:
+        """Wait for the additions and deletions that have been asked for."""
+        async with self._adding:
+            pass
+
+    def ending_of(self, task: str) -> asyncio.Future[Ending]:
+        """Return the future end of a task. Call this before adding or following it."""
+        if task not in self._endings:
+            self._endings[task] = asyncio.get_running_loop().create_future()
+        return self._endings[task]
+
+    def end(self, task: str, ending: Ending) -> None:
+        """Tell whoever waits for a task how it ended."""
+        waiting = self._endings.pop(task, None)
+        if waiting is not None and not waiting.done():
+            waiting.set_result(ending)
+        self.changed.set()
+
+    async def follow(self, tasks: Sequence[str]) -> None:
+        """Have the node report the ends of tasks that were added elsewhere."""
+        for task in (await self.ask("pool_follow", *tasks)).split():
+            self.end(task, Ending("gone", f"{task} is no longer in the queue"))
+
+    async def _read_status(self, channel: Channel, is_known: asyncio.Event) -> None:
+        try:
+            while True:
+                for task in self.status.update(await channel.read_line()):
+                    self.on_new_task(task)
+                is_known.set()
+                self.changed.set()
+        finally:
+            is_known.set()
+            channel.writer.close()
+
+    async def _read_results(self, channel: Channel) -> None:
+        parts: list[Part] = []
+        try:
+            async for part in channel.parts():
+                if part.kind != b"K":
+                    parts.append(part)
+                    continue
+                task, state, description = os.fsdecode(part.data).split(" ", 2)
+                output = b"".join(one.output for one in parts)
+                notes = [one.message for one in parts if one.kind == b"E"]
+                undelivered = "".join(one.message for one in parts if one.kind == b"U")
+                parts = []
+                if state != "lost":  # Otherwise its output is gone, and it runs again.
+                    self.end(
+                        task, Ending(state, description, output, notes, undelivered)
+                    )
+            raise ConnectionError(control.BROKE_OFF)  # A ghost has lost its comrade.
+        finally:
+            channel.writer.close()
+
+    # --- adding tasks -----------------------------------------------------------------
+
+    def plan(
+        self,
+        files: Interest,
+        blobs: Mapping[str, Blob],
+        calls: dict[str, list[Request]],
+        script_node: str = "",
+    ) -> Plan:
+        """Return the plan of some tasks."""
+        view = files.view
+        watched = {p: f.digest for p, f in view.files.items() if p not in view.sent}
+        small = small_blobs(blobs)
+        return Plan(self.setup, watched, files.originals(), small, calls, script_node)
+
+    def program(self, plan: Plan, large_blobs: Sequence[Blob] = ()) -> dict[str, bytes]:
+        """Return the files of a task's program folder."""
+        python = self.options.interpreter or sys.executable or "python3"
+        seed = os.environ.get("PYTHONHASHSEED", "")
+        start = START.format(
+            python=shlex.quote(python),
+            hash_seed=seed if seed.isdigit() else HASH_SEED,
+            optimize=sys.flags.optimize or "",
+            program=PROGRAM,
+        )
+        files = {"start": os.fsencode(start), "__main__.py": ENTRY_POINT}
+        files.update(plan=dumps(plan), **self.options.wheels)
+        files.update(("blobs/" + blob.digest, blob.data) for blob in large_blobs)
+        for name in os.listdir(PACKAGE):
+            if name.endswith(".py"):
+                with open(os.path.join(PACKAGE, name), "rb") as file:
+                    files["leoronic/" + name] = file.read()
+        return files
+
+    def run_options(
+        self, excluded: Sequence[str], is_for_worker: bool = False
+    ) -> list[str]:
+        """Return the options of a task that runs calls anywhere but on some nodes."""
+        words = self.options.words(without=PER_CALL if is_for_worker else ())
+        if "/" not in self.options.interpreter:
+            command = self.options.interpreter or "python3"
+            words += ["--if", f"worker:has_command {command}"]
+        for node in excluded:
+            words += ["--if", f"worker:is_not {node}"]
+        return words
+
+    async def add(
+        self,
+        job: str,
+        function: str,
+        values: Sequence[str],
+        options: Sequence[str],
+        program: Mapping[str, bytes],
+        view: View | None,
+    ) -> None:
+        """Add one task for each value, which is ID or ID:CALLS.
+
+        Raises ValueError if the node refuses, OSError if a file cannot be read.
+        """
+        async with self._adding:
+            with tempfile.TemporaryDirectory(prefix="leoronic-") as folder:
+                for name, data in program.items():
+                    path = os.path.join(folder, PROGRAM, name)
+                    os.makedirs(os.path.dirname(path), exist_ok=True)
+                    with open(path, "wb") as file:
+                        file.write(data)
+                    os.utime(path, (FIXED_TIME, FIXED_TIME))
+                sent = view.write(folder) if view else [PROGRAM]
+                words = ["--name", job, "--home", view.home if view else "/", *options]
+                words += ["--no-send", *(w for path in sent for w in ("--send", path))]
+                words += ["sh", PROGRAM + "/start", function, "{}", "--", *values]
+                if view:
+                    view.check_unchanged()
+                await self.ask("pool_add", *words, cwd=folder)

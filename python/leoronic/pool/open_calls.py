@@ -1,0 +1,191 @@
+"""A pool's open calls, and what it has learned about running them.
+
+Any thread may add or withdraw a call. Everything else belongs to the pool's thread.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import threading
+from collections import deque
+from typing import Callable, Iterable, Sequence
+
+from .. import restore
+from ..calls import Future, NoFitNode, TaskDied, explain, show_notes
+from ..messages import Report, Result, Unfit
+from .progress_bar import ProgressBar
+from .status import Status
+
+BYTES_PER_S = 100e6  # of a LAN: large results count as long calls
+OVERHEAD_S = 20e-6  # of handling one call
+SAMPLE_CALLS = 100
+LOSSES_MAX = 5  # as for a task: the call may be what brings its nodes down
+
+
+class Backlog:
+    """Whoever removes a call from `open` decides its outcome."""
+
+    def __init__(self, progress: ProgressBar | None) -> None:
+        self.lock = threading.Lock()  # for `open` and `incoming`
+        self.open: dict[str, Future] = {}
+        self.incoming: list[Future] = []  # not yet seen by the pool's thread
+        self.pending: deque[Future] = deque()  # waiting for a task or a worker
+        self.on_withdrawn: Callable[[], None] = lambda: None
+        self.broken = ""  # the traceback of a failed initializer
+        self.setup_seconds = 0.0  # what a new process needs before its first call
+        self.known_inputs: set[str] = set()  # files that calls have read
+        self.unfit: dict[str, dict[str, str]] = {}  # needs -> node -> reason
+        self._seconds: dict[str, float] = {}  # per call, by function name
+        self._progress = progress
+        self._has_told_of_recomputing = False
+
+    def add(self, calls: list[Future]) -> None:
+        """Take new calls. The caller holds the lock."""
+        self.open.update((call.id, call) for call in calls)
+        self.incoming += calls
+        if self._progress is not None:
+            self._progress.add(len(calls))
+
+    def admit(self) -> list[Future]:
+        """Return the calls that have been added since the last time."""
+        with self.lock:
+            calls, self.incoming = self.incoming, []
+        return calls
+
+    def open_calls(self) -> list[Future]:
+        """Return the calls that have no outcome yet."""
+        with self.lock:
+            return list(self.open.values())
+
+    def head(self) -> Future | None:
+        """Return the first pending call, dropping those that were cancelled."""
+        while self.pending and not self.pending[0].is_open:
+            self.pending.popleft()
+        return self.pending[0] if self.pending else None
+
+    def requeue(self, calls: Iterable[Future]) -> None:
+        """Put calls back at the front."""
+        for call in reversed([call for call in calls if call.is_open]):
+            call.task = ""
+            self.pending.appendleft(call)
+
+    def requeue_lost(self, calls: Sequence[Future]) -> None:
+        """Put back calls whose node or connection was lost while it ran them."""
+        for call in calls:
+            call.losses += 1
+            if call.losses >= LOSSES_MAX:
+                self.fail(
+                    [call], TaskDied(f"the call lost its node {LOSSES_MAX} times")
+                )
+        self.requeue(calls)
+
+    # --- outcomes ---------------------------------------------------------------------
+
+    def _close(self, call: Future, has_failed: bool) -> bool:
+        with self.lock:
+            if self.open.pop(call.id, None) is None:
+                return False
+            call.is_open = False
+            if self._progress is not None:
+                self._progress.advance(has_failed)
+        return True
+
+    def withdraw(self, call: Future) -> bool:
+        """Give up a call that is being cancelled. Return False if it has finished."""
+        is_withdrawn = self._close(call, has_failed=False)
+        if is_withdrawn:
+            self.on_withdrawn()
+        return is_withdrawn
+
+    def finish(self, call: Future, result: Result, is_stored: bool = False) -> bool:
+        """Give a call its result. A stored one that no longer loads is refused."""
+        if not call.is_open:
+            return True
+        error: BaseException | None = None
+        try:
+            value = restore.loads(result.data)
+        except Exception as problem:  # such as a class that only the node has
+            if is_stored:
+                cause = f"{type(problem).__name__}: {problem}"
+                self.tell_of_recomputing(f"they no longer load ({cause})")
+                return False
+            value, error = None, problem
+        if result.traceback and isinstance(value, BaseException):
+            error = explain(value, result.traceback)
+        if self._close(call, error is not None):
+            call.request, call.blobs = call.request._replace(data=b""), {}
+            if error is None:
+                call.set_result(value)
+            else:
+                call.set_exception(error)
+        return True
+
+    def tell_of_recomputing(self, reason: str) -> None:
+        """Say, once for the pool, that results which it has stored are of no use."""
+        if not self._has_told_of_recomputing:
+            self._has_told_of_recomputing = True
+            show_notes([f"stored results are computed again: {reason}"])
+
+    def fail(self, calls: Iterable[Future], error: BaseException) -> None:
+        """Give calls an error in place of a result."""
+        for call in calls:
+            if self._close(call, has_failed=True):
+                call.set_exception(error)
+
+    def break_down(self, traceback: str) -> None:
+        """Fail all calls, now and in future, because the initializer has failed."""
+        self.broken = traceback
+        self.fail(self.open_calls(), self.broken_error())
+
+    def broken_error(self) -> BaseException:
+        """Return the error of a pool whose initializer has failed."""
+        last_line = self.broken.strip().rpartition("\n")[2]
+        return explain(TaskDied(f"the initializer failed: {last_line}"), self.broken)
+
+    def note_unfit(self, needs: str, unfit: Unfit, status: Status) -> None:
+        """Note that a node cannot run some calls, and fail them if it was the last."""
+        nodes = self.unfit.setdefault(needs, {})
+        nodes[unfit.node] = unfit.reason
+        if status.is_everywhere(list(nodes)):
+            self.give_up_on(needs)
+
+    def give_up_on(self, needs: str) -> None:
+        """Fail the calls that no node can run. Later ones try all nodes again."""
+        nodes_by_reason: dict[str, list[str]] = {}
+        for node, reason in sorted(self.unfit.pop(needs, {}).items()):
+            nodes_by_reason.setdefault(reason, []).append(node)
+        calls = [call for call in self.open_calls() if call.needs == needs]
+        if calls:
+            why = "; ".join(f"{', '.join(n)}: {r}" for r, n in nodes_by_reason.items())
+            remedy = "Install what is missing there, or use Cluster(requirements=[...])"
+            text = f"no node can run {calls[0].name} ({why}). {remedy}"
+            self.fail(calls, NoFitNode(text))
+
+    # --- estimates --------------------------------------------------------------------
+
+    def learn(self, name: str, results: Sequence[Result]) -> None:
+        """Note how long some calls of a function took."""
+        size = sum(len(result.data) for result in results)
+        total = sum(result.seconds for result in results) + size / BYTES_PER_S
+        seconds = total / len(results) + OVERHEAD_S
+        # Overrating a call costs less than underrating it.
+        self._seconds[name] = max(seconds, (seconds + self._seconds.get(name, 0)) / 2)
+
+    def learn_setup(self, report: Report) -> None:
+        """Note a process's setup time. It is too low while imports are under way."""
+        self.setup_seconds = max(self.setup_seconds, report.setup_seconds)
+
+    def learn_at_least(self, name: str, seconds: float) -> None:
+        """Note that a call of a function has already been running for this long."""
+        self._seconds[name] = max(seconds, self._seconds.get(name, 0))
+
+    def estimate(self, call: Future) -> float | None:
+        """Return how many seconds a call is likely to take, if that is known."""
+        return self._seconds.get(call.name)
+
+    def pending_seconds(self) -> float:
+        """Estimate the pending work from its first calls; infinite if it is unknown."""
+        first = list(itertools.islice(self.pending, SAMPLE_CALLS))
+        seconds = sum(self.estimate(call) or math.inf for call in first)
+        return seconds * len(self.pending) / len(first) if first else 0.0

@@ -1,0 +1,174 @@
+"""Checks the options of a Cluster, and turns them into the node's own."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from typing import Iterable, Mapping, NamedTuple, Sequence, Union
+
+from ..control import ask
+from ..inputs.call_files import check_sendable
+from ..messages import PROGRAM, digest_of
+
+PathLike = Union[str, "os.PathLike[str]"]
+
+SHORT = {"cores": "-c", "memory": "-m", "disk": "-d"}
+FLAGS = ("alone", "no-send", "no-results", "mirror")
+VALUES = ("on", "if", "after", "timeout", "retries", "priority", "results", "env")
+PLACEMENT = ("on", "if", "after", "alone", "cores", "memory", "disk")
+PER_CALL = ("timeout", "retries")  # They do not apply to a warm worker as a whole.
+# Version 1.0 accepted a beginning of these, down to so many letters.
+SHORTEST = {
+    "on": 1,
+    "if": 1,
+    "after": 2,
+    "timeout": 1,
+    "retries": 3,
+    "priority": 1,
+    "results": 3,
+}
+
+
+class Options(NamedTuple):
+    """How a pool runs its calls."""
+
+    name: str  # "" for a pool that ends with the script
+    max_workers: int | None
+    send: tuple[str, ...]
+    interpreter: str
+    requirements: tuple[str, ...]  # arguments for pip, as a node sees them
+    wheels: dict[str, bytes]  # the files that they name, by path in the program folder
+    given: dict[str, list[str]]  # options of leoronic_run, by name
+    timeout_s: float  # 0 for none
+
+    def words(self, without: Sequence[str] = ()) -> list[str]:
+        """Return the options as leoronic_run takes them."""
+        return _words({k: v for k, v in self.given.items() if k not in without})
+
+    @property
+    def cores(self) -> int:
+        """How many cores each call needs."""
+        return int(self.given.get("cores", ["1"])[-1])
+
+    @property
+    def priority(self) -> int:
+        """The priority of the pool's tasks."""
+        return int(self.given.get("priority", ["0"])[-1])
+
+    @property
+    def retries(self) -> int:
+        """How often a call that has failed is run again."""
+        return int(self.given.get("retries", ["0"])[-1])
+
+    @property
+    def runs_anywhere(self) -> bool:
+        """Whether the calls may run in a child of the script."""
+        is_placed = any(name in self.given for name in (*PLACEMENT, "env"))
+        return not (is_placed or self.interpreter or self.requirements)
+
+
+def _words(given: Mapping[str, list[str]]) -> list[str]:
+    words = []
+    for name, values in given.items():
+        option = SHORT.get(name, "--" + name)
+        words += [option] if name in FLAGS else [w for v in values for w in (option, v)]
+    return words
+
+
+def as_paths(paths: PathLike | Iterable[PathLike]) -> list[str]:
+    """Return one path, or several, as a list of strings."""
+    several = [paths] if isinstance(paths, (str, os.PathLike)) else paths
+    return [os.fspath(path) for path in several]
+
+
+def parse(
+    name: str,
+    send: PathLike | Iterable[PathLike],
+    max_workers: int | None,
+    python: PathLike,
+    requirements: PathLike | Iterable[PathLike],
+    others: Mapping[str, object],
+) -> Options:
+    """Check everything that can be checked before the first call."""
+    if not re.fullmatch(r"([A-Za-z0-9][\w.-]{0,29})?", name, re.ASCII):
+        remedy = "Use up to 30 letters, digits, dots, dashes and underscores"
+        raise ValueError(f"name can't be {name!r}. {remedy}")
+    if max_workers is not None and not isinstance(max_workers, int):
+        raise TypeError("max_workers must be an integer")
+    if max_workers is not None and max_workers <= 0:
+        raise ValueError("max_workers must be greater than 0")
+    given = _run_options(others)
+    # Tasks named by `after` may not exist yet. With no values, nothing is added.
+    checked = _words({key: values for key, values in given.items() if key != "after"})
+    ask("submit", "--name", name or "pool", *checked, "--no-send", "true", "--")
+    paths = tuple(map(check_sendable, as_paths(send)))
+    arguments, wheels = _pip_arguments(as_paths(requirements))
+    timeout = given.get("timeout")
+    seconds = float(ask("pool_seconds", timeout[-1])) if timeout else 0.0
+    return Options(
+        name, max_workers, paths, os.fspath(python), arguments, wheels, given, seconds
+    )
+
+
+def _run_options(others: Mapping[str, object]) -> dict[str, list[str]]:
+    given: dict[str, list[str]] = {}
+    for keyword, value in others.items():
+        name = _option_of(keyword)
+        if name not in (*SHORT, *FLAGS, *VALUES):
+            known = ", ".join([*SHORT, *VALUES, *FLAGS]).replace("-", "_")
+            raise TypeError(f"Cluster has no option {keyword!r}. It takes {known}")
+        if name in FLAGS and not isinstance(value, (bool, type(None))):
+            raise TypeError(f"{keyword} must be True or False")
+        if isinstance(value, Mapping):
+            given[name] = [f"{key}={item}" for key, item in value.items()]
+        elif isinstance(value, (list, tuple)):
+            given[name] = [str(item) for item in value]
+        elif value is not None and value is not False:
+            given[name] = [str(value)]
+    if "env" in given:
+        given["env"] = [_with_value(variable) for variable in given["env"]]
+    return {name: values for name, values in given.items() if values}
+
+
+def _option_of(keyword: str) -> str:
+    name = keyword.rstrip("_").replace("_", "-")  # `if` is written if_
+    meant = (o for o, n in SHORTEST.items() if o.startswith(name) and len(name) >= n)
+    return next(meant, name)
+
+
+def _with_value(variable: str) -> str:
+    if "=" in variable:
+        return variable
+    if variable not in os.environ:
+        raise ValueError(f"env names {variable}, which is not set")
+    return f"{variable}={os.environ[variable]}"
+
+
+def _pip_arguments(lines: Sequence[str]) -> tuple[tuple[str, ...], dict[str, bytes]]:
+    """Return pip's arguments on a node, and the local files that must go along."""
+    arguments: list[str] = []
+    files: dict[str, bytes] = {}
+    for line in lines:
+        for word in shlex.split(line) if line.startswith("-") else [line]:
+            is_path = "/" in word or word.endswith((".whl", ".txt", ".tar.gz", ".zip"))
+            is_folder = arguments[-1:] in (["-f"], ["--find-links"])
+            if (is_path or is_folder) and "://" not in word and word[0] != "-":
+                word, found = _read_local(word)
+                files.update(found)
+            arguments.append(word)
+    return tuple(arguments), files
+
+
+def _read_local(path: str) -> tuple[str, dict[str, bytes]]:
+    """Read a file or a folder, and return the name that it has in a workspace."""
+    path = os.path.abspath(path)
+    inside = [os.path.join(top, n) for top, _, names in os.walk(path) for n in names]
+    contents = {}
+    for file_path in sorted(inside) if os.path.isdir(path) else [path]:
+        with open(file_path, "rb") as file:
+            contents[os.path.relpath(file_path, os.path.dirname(path))] = file.read()
+    # With the digest in the name, a rebuilt wheel gets a new environment.
+    folder = "wheels/" + digest_of(*contents, *contents.values())
+    files = {f"{folder}/{name}": data for name, data in contents.items()}
+    return f"./{PROGRAM}/{folder}/{os.path.basename(path)}", files

@@ -1,0 +1,116 @@
+"""Decides whether pending calls go to warm workers or become tasks of the queue.
+
+1. A pool without a name uses workers. Borrowed nodes cannot have any, so they get
+   tasks with the calls that the workers would not reach soon.
+2. A named pool prefers tasks, which a killed script does not interrupt. It uses
+   workers when starting processes for the pending calls would be a large part of
+   the work. standby.py then makes the calls outlive the script.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import NamedTuple
+
+from .link import Link
+from .open_calls import Backlog
+from .queued import SETUP_FACTOR, TRIAL_S, Queued
+from .standby import Insurance
+from .warm import Warm
+from .worker_links import Crew
+
+TASK_START_S = 0.2  # the least that starting a task is assumed to take
+OVERDUE_S = 2.0  # a call that has waited this long for a worker may go anywhere
+HEAVY_SETUP_S = 0.5  # from here on, imports and the initializer are worth saving
+
+
+class Script(NamedTuple):
+    """What the user's threads have done."""
+
+    may_close: bool  # no more calls are expected soon
+    is_leaving: bool  # the main thread has ended
+    is_urgent: bool  # ... after a Ctrl-C
+    has_cancelled: bool  # a call, since the previous step
+
+
+class Router:
+    """Connects the parts that run the calls of one link."""
+
+    def __init__(self, link: Link, backlog: Backlog, lends_core: bool) -> None:
+        self._link, self._backlog, self._lends_core = link, backlog, lends_core
+        self._is_named = bool(link.options.name)
+        self._queued = Queued(link, backlog)
+        self._insurance = Insurance(link, backlog, self._queued)
+        self._crew = Crew(link, backlog, self._insurance.note, self._insurance.release)
+        self._warm = Warm(link, backlog, self._crew)
+
+    def step(self, script: Script) -> bool:
+        """Make all decisions that are due. Return whether the link may be closed."""
+        backlog, queued, workers = self._backlog, self._queued, self._crew.workers
+        backlog.pending.extend(c for c in backlog.admit() if not queued.adopt(c))
+        is_closing = script.may_close and not backlog.open
+        needs_cores = queued.is_waiting()
+        uses_workers = not needs_cores and self._prefers_workers(script.is_leaving)
+        is_insured = self._is_named and not self._lends_core
+        if is_insured:
+            self._insurance.cover(workers, uses_workers, script.is_urgent)
+        if uses_workers:
+            self._dispatch_to_workers()
+        else:
+            queued.take_back_overflow()
+            is_limited = bool(self._link.options.max_workers)
+            busy = [w.task for w in workers if w.calls and w.view and is_limited]
+            queued.dispatch(script.is_urgent, after=busy)
+        self._warm.tend(script.has_cancelled, is_closing or needs_cores)
+        queued.tend(script.has_cancelled)
+        self._insurance.save(is_closing or script.is_leaving)
+        if queued.adding or self._insurance.has_unsaved() or self._link.deletions:
+            return False
+        if self._is_named and script.is_leaving:
+            if self._insurance.covers(workers) if is_insured else not backlog.open:
+                return not backlog.incoming and backlog.head() is None
+        return is_closing and all(w.is_stopped and not w.held for w in workers)
+
+    def _prefers_workers(self, is_leaving: bool) -> bool:
+        backlog, status = self._backlog, self._link.status
+        if self._lends_core:
+            return True
+        if not status.own_slots or (backlog.unfit and status.own_slots < status.slots):
+            return False
+        if self._link.options.max_workers and self._queued.has_tasks():
+            return False
+        if not self._is_named:
+            return True
+        head = backlog.head()
+        if head is None or is_leaving:
+            return False
+        has_workers = any(worker.is_serving for worker in self._crew.workers)
+        if time.monotonic() > head.submitted_at + TRIAL_S and not has_workers:
+            return False  # A standby needs a worker.
+        seconds = max(TASK_START_S, backlog.setup_seconds)
+        seconds *= SETUP_FACTOR if seconds > HEAVY_SETUP_S else 1
+        return backlog.pending_seconds() <= seconds * status.own_slots
+
+    def _dispatch_to_workers(self) -> None:
+        backlog, queued = self._backlog, self._queued
+        while backlog.head() is not None and queued.adopt(backlog.pending[0]):
+            backlog.pending.popleft()
+        self._warm.dispatch(self._lends_core)
+        status = self._link.status
+        if status.own_slots == status.slots or any(
+            worker.is_idle for worker in self._crew.workers
+        ):
+            queued.take_back_overflow()
+        elif not self._is_named and self._is_too_much_for_workers():
+            queued.overflow()
+
+    def _is_too_much_for_workers(self) -> bool:
+        """Return whether a new task would get to a pending call before the workers."""
+        backlog, head = self._backlog, self._backlog.head()
+        if head is None:
+            return False
+        if time.monotonic() > head.submitted_at + OVERDUE_S:
+            return True
+        starting = sum(worker.writer is None for worker in self._crew.workers)
+        seconds = max(TASK_START_S, backlog.setup_seconds) * self._link.status.own_slots
+        return len(backlog.pending) > starting and backlog.pending_seconds() > seconds

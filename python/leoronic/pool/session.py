@@ -1,0 +1,162 @@
+"""A pool's background thread. router.py makes its decisions.
+
+The thread ends when the pool has been idle for a while, and the next call starts a new
+one. It is not a daemon, so a script that ends without waiting still gets its calls run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import threading
+import time
+from typing import Callable
+
+from ..calls import Captured, Future
+from ..messages import IN_CALL, Setup
+from .link import Link
+from .open_calls import Backlog
+from .pool_options import Options
+from .router import Router, Script
+from .warm import IDLE_S
+
+TICK_S = 0.05  # how soon timers, and the end of the main thread, are noticed
+RECONNECT_S, RECONNECTS = 0.5, 120  # a node that was stopped may come back
+
+
+class Session:
+    """The part of a pool that lives on after the Cluster has been dropped."""
+
+    def __init__(self, options: Options, backlog: Backlog) -> None:
+        self.is_shut = False
+        self.is_interrupted = False  # hand everything over, or stop it, at once
+        self.slots = 0  # while the thread is connected
+        self._options, self._backlog = options, backlog
+        self._thread: threading.Thread | None = None
+        self._wake: Callable[[], object] | None = None
+        self._has_cancelled = False
+        backlog.on_withdrawn = self._on_withdrawn
+        # A task that waits for its own pool leaves its core free, and must use it:
+        # every other core may be held by a task that is waiting in the same way.
+        is_in_task = "LEORONIC_TASK_ID" in os.environ and not options.name
+        self._lends_core = options.runs_anywhere and (
+            is_in_task or IN_CALL in os.environ
+        )
+
+    # --- for other threads ------------------------------------------------------------
+
+    def add(
+        self, captured: list[Captured], setup: Setup, initializer: Captured | None
+    ) -> list[Future]:
+        """Take calls, and return their futures."""
+        calls = [Future(one, self._backlog.withdraw) for one in captured]
+        with self._backlog.lock:
+            self.check_open()
+            is_awake = bool(self._backlog.incoming)
+            self._backlog.add(calls)
+            if self._thread is None and calls:
+                arguments = setup, initializer
+                self._thread = threading.Thread(target=self._run, args=arguments)
+                self._thread.start()
+        if not is_awake:
+            self.wake()
+        return calls
+
+    def check_open(self) -> None:
+        """Raise an error if the pool takes no more calls."""
+        if self._backlog.broken:
+            raise self._backlog.broken_error()
+        if self.is_shut:
+            raise RuntimeError("cannot schedule new futures after shutdown")
+
+    def shut(self) -> None:
+        """Take no more calls."""
+        with self._backlog.lock:
+            self.is_shut = True
+        self.wake()
+
+    def join(self) -> None:
+        """Wait until all calls have finished and the workers have ended."""
+        thread = self._thread
+        if thread is not None and thread is not threading.current_thread():
+            thread.join()
+
+    def wake(self) -> None:
+        """Make the thread look at the calls."""
+        wake = self._wake
+        try:
+            if wake is not None:
+                wake()
+        except RuntimeError:
+            pass  # Its event loop has just been closed.
+
+    def _on_withdrawn(self) -> None:
+        if not self._has_cancelled:
+            self._has_cancelled = True
+            self.wake()
+
+    # --- the thread -------------------------------------------------------------------
+
+    def _run(self, setup: Setup, initializer: Captured | None) -> None:
+        backlog, failures = self._backlog, 0
+        while True:
+            self.slots = 0
+            try:
+                asyncio.run(self._serve(setup, initializer))
+            except Exception as problem:
+                failures = 1 if self.slots else failures + 1
+                if failures >= RECONNECTS or not isinstance(problem, ConnectionError):
+                    backlog.fail(backlog.open_calls(), problem)
+                elif not self._notice_interrupt():
+                    time.sleep(RECONNECT_S)
+                elif self._options.name:
+                    backlog.fail(backlog.open_calls(), problem)
+                with backlog.lock:  # The next link starts from the beginning.
+                    backlog.pending.clear()
+                    backlog.incoming = list(backlog.open.values())
+            self.slots = 0
+            with backlog.lock:
+                if not backlog.incoming:
+                    self._thread = None
+                    return
+
+    async def _serve(self, setup: Setup, initializer: Captured | None) -> None:
+        loop, link = asyncio.get_running_loop(), Link(self._options, setup, initializer)
+        router = Router(link, self._backlog, self._lends_core)
+        self._wake = lambda: loop.call_soon_threadsafe(link.changed.set)
+        busy_at = time.monotonic()
+        try:
+            await link.open()
+            while link.error is None:
+                link.changed.clear()
+                self.slots = link.status.slots
+                if self._backlog.open:
+                    busy_at = time.monotonic()
+                if self._step(router, time.monotonic() > busy_at + IDLE_S):
+                    return
+                timer = loop.call_later(TICK_S, link.changed.set)
+                await link.changed.wait()
+                timer.cancel()
+            raise link.error
+        finally:
+            self._wake = None
+            await link.close()
+
+    def _notice_interrupt(self) -> bool:
+        """Return whether there was a Ctrl-C, which cancels unnamed calls."""
+        if not threading.main_thread().is_alive():
+            last = getattr(sys, "last_value", None)
+            self.is_interrupted |= isinstance(last, KeyboardInterrupt)
+        if self.is_interrupted and not self._options.name:
+            for call in self._backlog.open_calls():
+                call.cancel()
+        return self.is_interrupted
+
+    def _step(self, router: Router, is_expired: bool) -> bool:
+        """Make all decisions that are due. Return whether the link may be closed."""
+        is_leaving = not threading.main_thread().is_alive()
+        is_urgent = self._notice_interrupt() and is_leaving
+        has_cancelled, self._has_cancelled = self._has_cancelled, False
+        may_close = self.is_shut or is_leaving or is_expired
+        return router.step(Script(may_close, is_leaving, is_urgent, has_cancelled))

@@ -1,0 +1,108 @@
+"""What the node tells a pool about the cluster and the pool's tasks (pool_status)."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import NamedTuple
+
+from .pool_options import Options
+
+STUCK_S = 3.0  # nodes need a moment to evaluate a new task's conditions
+BORROWED = "borrowed"  # the tag of borrowed nodes
+
+
+class Node(NamedTuple):
+    """A node that takes tasks."""
+
+    name: str
+    address: str
+    cores: int
+    tags: list[str]
+    is_borrowed: bool  # it has no control port, so it cannot have warm workers
+
+    def is_called(self, word: str) -> bool:
+        """Return whether a word is this node's name or address."""
+        host = self.name.partition("@")[0]
+        return (
+            word.lower()
+            in f"{host} {self.address} {host}@{self.address}".lower().split()
+        )
+
+
+class TaskStatus(NamedTuple):
+    """One of the pool's tasks."""
+
+    id: str
+    state: str
+    calls: str  # the end of its command; given only the first time
+    is_lost: bool  # a run of it was lost or handed back
+    obstacle: str  # why it cannot start as things are
+    rival: int | None  # the highest priority of other work that waits for its node
+    must_leave: bool  # its node is draining or paused
+    is_paused: bool
+
+
+class Status:
+    """The latest news."""
+
+    def __init__(self, options: Options) -> None:
+        self.nodes: list[Node] = []  # that the options allow
+        self.slots = 1  # how many calls can run at once
+        self.own_slots = 1  # of those, on nodes that are not borrowed
+        self.tasks: dict[str, TaskStatus] = {}
+        self._options = options
+        self._stuck_since: dict[str, float] = {}
+
+    def update(self, line: bytes | str) -> list[TaskStatus]:
+        """Read a line of pool_status, and return the tasks that are new."""
+        news, options = json.loads(line), self._options
+        self.nodes = [
+            node
+            for node in (Node(**fields) for fields in news["nodes"])
+            if node.cores >= options.cores
+            and all(
+                node.is_called(w) or w in node.tags for w in options.given.get("on", ())
+            )
+        ]
+        self.slots = self._count_slots(self.nodes) or 1
+        borrowed = [node for node in self.nodes if node.is_borrowed]
+        own = [node for node in self.nodes if not node.is_borrowed]
+        has_own_only = not borrowed and BORROWED not in options.given.get("on", ())
+        self.own_slots = self.slots if has_own_only else self._count_slots(own)
+        changed = [TaskStatus(**fields) for fields in news["tasks"]]
+        new = [task for task in changed if task.id not in self.tasks]
+        for task in changed:
+            self.tasks[task.id] = task._replace(calls="")
+            if task.obstacle:
+                self._stuck_since.setdefault(task.id, time.monotonic())
+            else:
+                self._stuck_since.pop(task.id, None)
+        return new
+
+    def _count_slots(self, nodes: list[Node]) -> int:
+        options = self._options
+        is_alone = "alone" in options.given
+        slots = sum(1 if is_alone else node.cores // options.cores for node in nodes)
+        return min(slots, options.max_workers or slots)
+
+    def is_paused(self, task: str) -> bool:
+        """Return whether a task is frozen, because its node's owner needs it."""
+        return task in self.tasks and self.tasks[task].is_paused
+
+    def state(self, task: str) -> str:
+        """Return a task's state; "" if the node has not told of it yet."""
+        return self.tasks[task].state if task in self.tasks else ""
+
+    def stuck(self) -> list[TaskStatus]:
+        """Return the tasks that have been unable to start for a while."""
+        limit = time.monotonic() - STUCK_S
+        return [
+            self.tasks[task] for task, at in self._stuck_since.items() if at < limit
+        ]
+
+    def is_everywhere(self, nodes: list[str]) -> bool:
+        """Return whether these are all the nodes that the pool may use."""
+        return bool(self.nodes) and all(
+            any(map(n.is_called, nodes)) for n in self.nodes
+        )
