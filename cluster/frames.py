@@ -7,9 +7,9 @@ encodes and authenticates frames.
 
 from __future__ import annotations
 
+from enum import IntEnum
 from typing import Iterable, Mapping, NamedTuple, Sequence
 
-from cluster.contents.inventory import Holding, Presence
 from records.checks import (
     DIGEST,
     NUMBER,
@@ -291,6 +291,22 @@ def parse_marked(fields: Fields) -> tuple[int, bool]:
 
 
 # --- large contents -------------------------------------------------------------------
+
+
+class Presence(IntEnum):
+    """Where a content is, with respect to one node."""
+
+    GONE = 0  # it was deleted, or its transfer failed
+    COMING = 1
+    HERE = 2
+
+
+class Holding(NamedTuple):
+    """A process's newest report about one content."""
+
+    number: int
+    presence: Presence
+    source: str  # the id of the node that sent or sends it; '' if it originated here
 
 
 def _holding(value: object) -> Holding:

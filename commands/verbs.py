@@ -31,29 +31,25 @@ from commands.port.call import Verb
 from commands.port.usage import PREFIX
 
 # Modules in commands/. A ghost loads only the first group, to save memory.
-GHOST_MODULES = ("doctor", "files", "nodes", "pool_link", "sharing", "web.launch")
+GHOST_MODULES = (
+    *("machines.nodes", "machines.pause", "pool.pool_join"),
+    *("tasks.doctor", "tasks.get", "web.web"),
+)
 COMRADE_MODULES = (
-    "adding.verbs",
-    "attaching",
-    "borrowable",
-    "completion",
-    "cookie",
-    "jobs",
-    "pool",
-    "pool_status",
-    "queue",
-    "reasons",
-    "removing",
-    "short.retry",
-    "short.sweep",
-    "short.verbs",
-    "top",
-    "update_verbs",
-    "waiting",
+    *("attaching", "completion", "following.reasons"),
+    *("machines.borrowable", "machines.new_cookie", "machines.update_start"),
+    *("pool.pool_add", "pool.pool_status"),
+    *("seven_fields.add_sweep", "seven_fields.add_task", "submit.retry", "submit.run"),
+    *("tasks.del_task", "tasks.get_queue", "tasks.jobs", "tasks.top", "tasks.wait"),
     "web.views",
 )
 # Verbs that run as programs of their own, with the module that has their help.
-PROGRAMS = {"borrow": "borrow.main", "help": "help", "join": "join", "update": "update"}
+PROGRAMS = {
+    "borrow": "borrow.borrow",
+    "help": "programs.help",
+    "join": "programs.join",
+    "update": "programs.update",
+}
 
 # A ghost answers these itself, because they concern its machine or start from there.
 LOCAL = {

@@ -95,7 +95,7 @@ def _is_on_trial() -> bool:
             parent = file.read().split(b"\0")[1 + len(OPTIONS) :][1:2]
     except OSError:
         parent = []
-    installers = [b"commands.programs.update"], [b"node.update.restart"]
+    installers = [b"commands.update"], [b"node.update.restart"]  # its modules
     return "leoronic_installer" in os.environ or parent in installers
 
 

@@ -1,4 +1,4 @@
-"""Connects a node's core with node/files/: what to deliver, where, and how it ended."""
+"""Connects a node's core with its files: what to deliver, where, and how it ended."""
 
 from __future__ import annotations
 

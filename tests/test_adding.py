@@ -159,7 +159,7 @@ def test_files_are_read_once_from_the_callers_directory(desk):
 
 
 def test_a_full_disk_refuses_the_add(desk, monkeypatch):
-    monkeypatch.setattr("node.files.contents.free_bytes", lambda folder: 0)
+    monkeypatch.setattr("node.contents.content_store.free_bytes", lambda folder: 0)
     here = write(desk, "a")
     assert "No space" in refused(desk, "add_task", *task(FILES="a"), code=1, **here)
 

@@ -139,6 +139,6 @@ def test_no_pattern_takes_exponential_time(start, piece):
 def test_the_shell_and_the_pool_have_the_same_module():
     ours, theirs = (
         (CHECKOUT / folder / "ignore.py").read_text()
-        for folder in ("commands/short", "python/leoronic")
+        for folder in ("commands", "python/leoronic/inputs")
     )
     assert ours == theirs

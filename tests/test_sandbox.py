@@ -423,7 +423,7 @@ def test_files_of_a_run_that_cant_be_kept_here_leave_no_trace(box, monkeypatch):
         raise OSError(28, "No space left on device")
 
     assert box.run("touch made", results="*").left[0] > 0
-    monkeypatch.setattr("node.files.capture.pieces_of", full)
+    monkeypatch.setattr("node.workspace.result_capture.pieces_of", full)
     before = len(os.listdir("/proc/self/fd"))
     end = box.run("echo >made", results="*")
     assert (end.exit, end.cause[-23:]) == (1, "No space left on device")

@@ -239,7 +239,7 @@ def test_replacing_keeps_the_users_files_and_removes_obsolete_modules(new, tmp_p
     old, backup = copy_program(tmp_path / "old"), tmp_path / "backup"
     mark(old, OWN_LINES)
     kept = [".leoronic_cookie", "results.py", "docs/notes.md", "node/notes.txt"]
-    kept += ["node/mine.py", "commands/short/run.py", "cluster/helper.py"]
+    kept += ["node/mine.py", "commands/submit/mine.py", "cluster/helper.py"]
     for name in [*kept, "node/obsolete.py"]:
         (old / name).write_text("import cluster.helper" if "mine" in name else "1")
     append(old / "node/version.py", "def late():\n    from node import obsolete\n")
@@ -264,7 +264,8 @@ def test_the_references_of_this_version_lead_to_each_of_its_modules():
 def test_every_kind_of_missing_or_damaged_file_is_named(tmp_path):
     folder = copy_program(tmp_path / "program")
     missing = "node/update/restart.py node/state/salvage.py commands/web/server.py"
-    missing += " commands/programs/temporary.bash commands/tasks/top.py python/leoronic/control.py"
+    missing += " commands/programs/temporary.bash"
+    missing += " commands/tasks/top.py python/leoronic/control.py"
     for path in missing.split():
         (folder / path).unlink()
     (folder / "commands/programs/join.py").write_text("def (")

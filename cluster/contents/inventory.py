@@ -11,30 +11,12 @@ what it lacks, and the report that follows corrects it.
 from __future__ import annotations
 
 from collections import deque
-from enum import IntEnum
-from typing import Callable, Container, Iterable, Mapping, NamedTuple
+from typing import Callable, Container, Iterable, Mapping
 
+from cluster.frames import Holding, Presence
 from records.record import File
 
 FORGET_S = 600.0  # the holdings of a process that is absent this long are dropped
-
-
-class Presence(IntEnum):
-    """Where a content is, with respect to one node."""
-
-    GONE = 0  # it was deleted, or its transfer failed
-    COMING = 1
-    HERE = 2
-
-
-class Holding(NamedTuple):
-    """A process's newest report about one content."""
-
-    number: int
-    presence: Presence
-    source: str  # the id of the node that sent or sends it; '' if it originated here
-
-
 _NOBODY: Mapping[str, Holding] = {}
 
 

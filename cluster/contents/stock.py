@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Callable
 
-from cluster.contents.inventory import Holding, Inventory, Presence
+from cluster.contents.inventory import Inventory
 from cluster.effects import Abandon, Fetch
-from cluster.frames import Order
+from cluster.frames import Holding, Order, Presence
 from cluster.owner import Owner
 from records.record import SMALL_BYTES
 

@@ -12,8 +12,9 @@ from functools import partial
 from typing import Iterable, Sequence
 
 from cluster.contents.demand import Inputs, is_large
-from cluster.contents.inventory import Holding, Inventory, Presence
+from cluster.contents.inventory import Inventory
 from cluster.effects import Acked, OnAcked
+from cluster.frames import Holding, Presence
 from cluster.owner import NEVER, Owner
 from cluster.replication.membership import Membership
 from cluster.replication.replication import PATIENCE_S, Replication

@@ -10,8 +10,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import Iterable, Mapping
 
-from cluster.contents.inventory import Holding, Inventory
-from cluster.frames import Fields, parse_holds, parse_number
+from cluster.contents.inventory import Inventory
+from cluster.frames import Fields, Holding, parse_holds, parse_number
 from cluster.owner import Owner
 from cluster.replication.replication import Replication
 

@@ -23,7 +23,8 @@ from typing import Callable, Iterable, Iterator, Tuple
 import conditions
 from cluster.contents.demand import Inputs
 from cluster.contents.inheritance import Chains, parents_of
-from cluster.contents.inventory import Holding, Inventory, Presence
+from cluster.contents.inventory import Inventory
+from cluster.frames import Holding, Presence
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.verdicts import Verdicts
 from records.keys import hash64

@@ -20,8 +20,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Callable, NamedTuple, Tuple
 
-from cluster.contents.inventory import Holding, Presence
-from cluster.frames import Order
+from cluster.frames import Holding, Order, Presence
 from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.scheduler import Scheduler

@@ -24,8 +24,7 @@ from typing import Callable
 
 from cluster.contents.demand import is_large
 from cluster.contents.inheritance import parents_of
-from cluster.contents.inventory import Holding, Presence
-from cluster.frames import Order
+from cluster.frames import Holding, Order, Presence
 from cluster.owner import NEVER, Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import PAUSE_S, Transfers, Urgency

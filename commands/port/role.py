@@ -9,13 +9,24 @@ from records.compat import Protocol
 if TYPE_CHECKING:
     from cluster.base import Node
     from node.config.node_settings import Settings
+    from node.delivery.delivery import Outcome
+    from node.delivery.working_directory import Folder
     from node.links.keyring import Keyring
     from node.links.streams import Streams
     from node.log import LogFile
     from node.loop import Loop
     from node.store import Store
     from node.transfer.fetching import Transfers
-    from roles.deliveries import TaskFiles
+    from records.record import Record
+
+
+class FileErrands(Protocol):
+    """What verbs may ask of a node's files; see roles/deliveries.py."""
+
+    folder: Folder
+
+    async def fetch(self, record: Record, node: str, directory: str) -> Outcome:
+        """Put a task's result into a directory of a node, and overwrite nothing."""
 
 
 class Role(Protocol):
@@ -28,11 +39,14 @@ class Role(Protocol):
     loop: Loop
     store: Store
     streams: Streams
-    task_files: TaskFiles
 
     @property
     def core(self) -> Node:
         """The decisions of this node."""
+
+    @property
+    def task_files(self) -> FileErrands:
+        """Its working directory and its deliveries."""
 
     def health(self) -> Mapping[str, object]:
         """Return this node's report for leoronic_doctor."""

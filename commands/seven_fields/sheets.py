@@ -9,8 +9,7 @@ from __future__ import annotations
 import re
 from typing import Sequence
 
-from commands.adding import cells as tables
-from commands.adding import fields
+from commands.adding import delimited, fields
 from commands.port.errors import UsageError
 from commands.port.wording import quoted
 from node import text
@@ -25,7 +24,7 @@ _LOOSE_HEADER = re.compile(
 
 
 def _key(name: str) -> str:
-    return re.sub("[ -]", "", tables.column_key(name)).strip("[]").rstrip("s")
+    return re.sub("[ -]", "", delimited.column_key(name)).strip("[]").rstrip("s")
 
 
 _COLUMNS = {_key(name): name for name in FIELDS + OPTIONS}
@@ -75,7 +74,7 @@ class Header:
         """Return the missing column that a name is probably meant for, or ''."""
         missing = [each for each in FIELDS + OPTIONS if each not in self.columns]
         first_word = _COLUMNS.get(_key(re.split(r"\s*[(\[]", name)[0]))  # Timeout (s)
-        return first_word if first_word in missing else tables.nearest(name, missing)
+        return first_word if first_word in missing else delimited.nearest(name, missing)
 
     def words_of(self, cells: Sequence[str], warn: text.Warn) -> list[str]:
         """Return a row as the arguments of leoronic_add_task."""
@@ -100,7 +99,7 @@ def _option(name: str, cell: str) -> str:
 def checked(cells: list[str]) -> list[str]:
     """Return the fields of a row, unless the spreadsheet could not compute one."""
     for name, cell in zip(FIELDS, cells):
-        if cell[:1] == "#" and tables.ERROR_VALUE.fullmatch(cell):
+        if cell[:1] == "#" and delimited.ERROR_VALUE.fullmatch(cell):
             raise UsageError(f"{name} is the error value {cell}. Correct that cell")
     return cells
 
@@ -115,7 +114,7 @@ def read_header(line: str) -> Header | None:
 
     A header may abbreviate its names freely, if it keeps the order of the fields.
     """
-    for separator in [*tables.SEPARATORS, ""]:
+    for separator in [*delimited.SEPARATORS, ""]:
         header = Header(line[:HEADER_CHARS_MAX], separator)
         if not header.is_complete:
             continue

@@ -13,7 +13,7 @@ import re
 from itertools import islice
 from typing import Callable, Iterator, TypeVar
 
-from commands.adding import cells, fields
+from commands.adding import delimited, fields
 from commands.port.errors import UsageError
 from commands.seven_fields import sheets
 from commands.seven_fields.sheets import Header
@@ -33,7 +33,7 @@ _SIMPLE_LINE = re.compile(rf"[ \t\r]*(?:(?:{_SIMPLE_WORD.pattern})(?:[ \t\r]+|$)
 _WHOLE_LINE = re.compile(r'[0-9][^"\\]*')  # the usual: not empty, and not continued
 _CONDITIONS = re.compile(r"|\s*(?:queue:is_first|\w+:\w+\s).*", re.DOTALL)
 _EMPTY_ROW = re.compile(r"[\s,;]*(?:#.*)?|sep=.|```\w*", re.DOTALL)
-_NUMBERED_HEADER = re.compile(f"#[{cells.SEPARATORS}]")  # with a column called #
+_NUMBERED_HEADER = re.compile(f"#[{delimited.SEPARATORS}]")  # with a column called #
 _TIGHT_COMMENT = re.compile(r"[\s,;]*(#+[^# ].*)")  # without a blank after the #
 _DOUBLED_QUOTE = re.compile(r'"[^"]*(?:""[^"]*)+"')
 _ROW = re.compile(r"""(?:"[^"]*"|[^\t;]*?)([\t;,]) *"?\d+(?:\.0+)?"? *\1""")
@@ -42,7 +42,7 @@ _ROW = re.compile(r"""(?:"[^"]*"|[^\t;]*?)([\t;,]) *"?\d+(?:\.0+)?"? *\1""")
 def read_list(data: bytes, warn: text.Warn) -> Iterator[tuple[int, list[str]]]:
     """Yield the line number and the words of each task."""
     try:
-        lines, _ = cells.read_lines(data, warn)
+        lines, _ = delimited.read_lines(data, warn)
     except text.TextError as error:
         raise UsageError(f"the list of tasks {error}") from None
     start = _first_task_line(lines, warn)
@@ -57,7 +57,7 @@ def read_list(data: bytes, warn: text.Warn) -> Iterator[tuple[int, list[str]]]:
             yield number, words
         elif not header:
             yield number, _in_line(number, sheets.checked, words)
-        elif cells.repeats_header(words, header.names):
+        elif delimited.repeats_header(words, header.names):
             warn(f"line {number} repeats the header; it was skipped")
         else:
             if not is_checked:  # Above lines in shell quoting, it is only a label.
@@ -137,9 +137,9 @@ def _is_hidden_row(
         return False
     filled = list(filter(None, _cells_of(line, header) or ()))
     is_full = len(filled) >= FILLED_CELLS_MIN
-    if is_full and cells.ERROR_VALUE.fullmatch(filled[0]):
+    if is_full and delimited.ERROR_VALUE.fullmatch(filled[0]):
         return True
-    if is_full or (cells.ERROR_VALUE.match(found[1]) and found[1][1] != "#"):
+    if is_full or (delimited.ERROR_VALUE.match(found[1]) and found[1][1] != "#"):
         warn(f"line {number} begins with #, so it was skipped")
     return False
 

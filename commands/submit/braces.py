@@ -16,7 +16,7 @@ from __future__ import annotations
 import re
 from typing import Iterator, Sequence
 
-from commands.adding.cells import nearest
+from commands.adding.delimited import nearest
 from commands.bash import known_programs, syntax
 from commands.bash.placeholders import Fields
 from commands.bash.words import literal

@@ -14,7 +14,7 @@ import re
 from collections import Counter
 from typing import Collection, NamedTuple, Sequence
 
-from commands.adding.cells import (
+from commands.adding.delimited import (
     ERROR_VALUE,
     SEPARATORS,
     column_key,

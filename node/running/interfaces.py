@@ -1,4 +1,4 @@
-"""What sandbox.py needs from whoever handles a task's files (node/files/)."""
+"""What sandbox.py needs from whoever handles a task's files (node/workspace/)."""
 
 from __future__ import annotations
 

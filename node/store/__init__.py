@@ -1,13 +1,13 @@
 """What a node keeps on disk: its queue, what tasks printed, and their files.
 
-    home/lock        flocked while in use; holds the process id        state_directory.py
-    home/format      the format number                                 migrations.py
-    home/queue/db    SQLite: tasks, facts of this node, small outputs  database.py
-    home/outputs.db  older small outputs, kept as output_store.py says      archive.py
-    home/ballast     space held back for a full disk                   writer.py
-    home/files       inputs, results and large outputs, by SHA-256     contents/content_store.py
-    home/damaged-*   what could not be read, set aside                 salvage.py
-    home/format-1-*  a backup of the database before its upgrade       format1_import.py
+    home/lock        flocked while in use; has the process id      state_directory.py
+    home/format      the format number                             migrations.py
+    home/queue/db    SQLite: tasks, the node's facts, new outputs  database.py
+    home/outputs.db  older small outputs (see output_store.py)     archive.py
+    home/ballast     space held back for a full disk               writer.py
+    home/files       inputs, results, large outputs, by SHA-256    content_store.py
+    home/damaged-*   what could not be read, set aside             salvage.py
+    home/format-1-*  the database as it was before its upgrade     format1_import.py
 
 `Store` joins these parts. After the start, the event loop never waits for the disk.
 """

@@ -9,8 +9,8 @@
 
 Format 2 gets the tables of format 3 in one transaction. A record of format 3 is also
 one of format 4, so only the number changes, before any new record is written. A format
-1 database is *imported* into the current one (format1_import.py), because by then there may
-be tasks in both.
+1 database is *imported* into the current one (format1_import.py), because by then there
+may be tasks in both.
 
 Every step is one rename or one transaction, and what it replaces stays until it is
 complete. After a crash the next start therefore sees which steps remain, and does them.

@@ -22,11 +22,11 @@ from node.errors import words
 from node.program import LAUNCHER
 from node.update import UpdateError as UpdateError
 from node.update import switching
-from node.update.sources import Sources
+from node.update.sources import CLIENT, Sources
 
 MARKED_START = re.compile(rb"^(?:leoronic_)?when_up\(\) \{\r?\n", re.MULTILINE)
 MARKED_END = re.compile(rb"^\}", re.MULTILINE)
-CODE_FOLDERS = ("cluster/", "commands/", "node/", "records/", "roles/")
+CODE_FOLDERS = ("cluster/", "commands/", "node/", "records/", "roles/", CLIENT)
 FINISH_SOURCE = program.read(switching.__file__)  # before another node replaces it
 
 

@@ -20,10 +20,12 @@ from typing import Iterable, Iterator
 
 from node import program
 
-STARTED = ("comrade", "ghost", "commands.programs.join", "commands.programs.update")
 CLIENT = "python/leoronic/"  # Only its relative imports mean files of ours.
+STARTED = ("comrade", "ghost", "python.leoronic.joblib", "python.leoronic.on_node.task")
+# The launcher of version 1.2 starts two programs without naming them in full.
+_LAUNCHED_BY_1_2 = 'become "commands.$1"', ("join", "update")
 _PACKAGE = "(?:cluster|commands|node|python|records|roles)"
-_MODULE = re.compile(rf'"({_PACKAGE}(?:\.[a-z]\w*)+)"')
+_MODULE = re.compile(rf'(?<!b)"({_PACKAGE}(?:\.[a-z]\w*)+)"')
 _SCRIPT = re.compile(rf'["/]({_PACKAGE}(?:/\w+)+)\.py"')
 _SIBLING = re.compile(r'__file__\), "(\w+)\.py"')
 _SIBLINGS = re.compile(r"^\w+_MODULES = \((.*?)\)", re.MULTILINE | re.DOTALL)
@@ -48,9 +50,11 @@ class Sources:
         for path in _LOADED.findall(launcher):
             if not self._find(path):
                 self.faults.add(f"{path} is missing")
-        client = [path for path in program.list_files(folder) if _is_client(path)]
-        clients = [path[: -len(".py")].replace("/", ".") for path in client]
-        for module in (*STARTED, *_LAUNCHED.findall(launcher), *clients):
+        launched = _LAUNCHED.findall(launcher)
+        line, verbs = _LAUNCHED_BY_1_2
+        if line in launcher:
+            launched += [f"commands.{verb}" for verb in verbs]
+        for module in (*STARTED, *launched):
             self._need(module)
         while self._unread:
             self._follow(self._unread.pop())

@@ -39,7 +39,7 @@ from commands.following import reasons
 from commands.machines import nodes
 from commands.port.errors import CommandError
 from commands.seven_fields import task_files
-from commands.submit import csv_table as table
+from commands.submit.csv_table import Wanted, read_table
 from node import wire
 from node.config import node_settings
 from node.contents.filesystem import PART_PREFIX, remove_tree
@@ -384,8 +384,8 @@ def task_sheet(dice):
 def csv_table(dice):
     """The table of a map."""
     keys = dice.sample(["1", "3", "cores", "2023"], dice.randint(0, 2))
-    wanted = table.Wanted(keys, "", dice.choice([None, None, True, False]))
-    read = table.read_table(mangled(SHEET, dice, CELLS), wanted, len)
+    wanted = Wanted(keys, "", dice.choice([None, None, True, False]))
+    read = read_table(mangled(SHEET, dice, CELLS), wanted, len)
     assert all(len(row) == len(read.columns) for row in read.rows)
 
 

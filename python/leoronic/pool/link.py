@@ -19,12 +19,11 @@ from ..control import Part
 from ..inputs.call_files import Interest, View
 from ..messages import LARGE_BYTES, PROGRAM, Plan, Request, Setup, dumps
 from ..pickling.uses import Blob
+from .package import package_files
 from .pool_options import PER_CALL, Options
 from .status import Status, TaskStatus
 
 LINE_BYTES_MAX = 1 << 28  # the first status lists every task of a named pool
-# The modules that only a script needs are sent too, for pools inside calls.
-PACKAGE = os.path.dirname(os.path.abspath(__file__))
 FIXED_TIME = 1_500_000_000  # of the program's files, so that equal ones are stored once
 HASH_SEED = 1  # Like forked processes, all workers agree on the hash of a string.
 ENTRY_POINT = b"import sys\nfrom leoronic.on_node.task import main\nsys.exit(main())\n"
@@ -261,11 +260,7 @@ class Link:
         files = {"start": os.fsencode(start), "__main__.py": ENTRY_POINT}
         files.update(plan=dumps(plan), **self.options.wheels)
         files.update(("blobs/" + blob.digest, blob.data) for blob in large_blobs)
-        for name in os.listdir(PACKAGE):
-            if name.endswith(".py"):
-                with open(os.path.join(PACKAGE, name), "rb") as file:
-                    files["leoronic/" + name] = file.read()
-        return files
+        return {**files, **package_files()}
 
     def run_options(
         self, excluded: Sequence[str], is_for_worker: bool = False

@@ -34,8 +34,9 @@ from ..messages import (
     encode,
 )
 from ..pickling import logs
-from .link import PACKAGE, Channel, Ending, Link, small_blobs
+from .link import Channel, Ending, Link, small_blobs
 from .open_calls import Backlog
+from .package import PACKAGE
 from .worker_record import Copy, Worker
 
 LOOK_S = 0.2  # how often a worker without a connection is checked for being lost
