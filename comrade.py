@@ -11,7 +11,7 @@ This file creates the parts and connects them. It makes no decision about tasks.
 A task's path: a command arrives at the control port, and its verb checks it and calls
 `core.add`. The core has the task written (Persist) and copied to other comrades (Send),
 and then acknowledges it (Acked). The leader grants it to a worker, whose core tells the
-sandbox to Start it. The end of the run is written and copied like any other change.
+sandbox to Startup it. The end of the run is written and copied like any other change.
 
 When idle, the event loop wakes only for heartbeats (D5). SIGINT, SIGTERM and SIGHUP
 requeue the running tasks and end the process with exit code 0 within two seconds.
@@ -58,7 +58,7 @@ from node.units import format_size
 from node.version import VERSION
 from roles.machine import Machine
 from roles.output_readers import serve_readers
-from roles.starting import Start
+from roles.starting import Startup
 
 JOIN_S = 0.4  # how long a start listens for other comrades before it is ready
 JOINING_S = 3.0  # ... and how long while it is joining one, or measuring its disk
@@ -86,7 +86,7 @@ class Comrade(Machine[Core]):
 
     def __init__(self, config: node_settings.Settings) -> None:
         super().__init__(config)
-        self._start = Start(config, self.loop, self.tell)
+        self._start = Startup(config, self.loop, self.tell)
         self.keyring = Keyring(
             self.loop, self, config, config.home, self._find_cookie()
         )

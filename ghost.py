@@ -51,7 +51,7 @@ from node.units import format_size
 from records.ended import Ended
 from records.record import Record
 from roles.machine import Machine
-from roles.starting import Start
+from roles.starting import Startup
 
 LONELY_S = 5.0  # without a comrade after the start; then the user is told
 FORMER_MAX = 20  # earlier processes that it reports as dead, so nothing waits for them
@@ -72,14 +72,14 @@ class Ghost(Machine[ghostcore.GhostCore]):
 
     def __init__(self, config: node_settings.Settings, wanted: str) -> None:
         super().__init__(config)
-        self._start = Start(config, self.loop, self.tell)
+        self._start = Startup(config, self.loop, self.tell)
         cookie = find_cookie(config, self.tell)
         if not cookie:
             where = cookie_places(config)[0]
             text = "there is no cookie at %s. Copy it from a comrade's folder"
             raise Misuse(text % where)
         self.keyring = Keyring(self.loop, self, config, config.home, cookie)
-        self.choice = ghostcore.Choice(wanted, Random().random)
+        self.choice = ghostcore.Attachment(wanted, Random().random)
         self.links: dict[str, net.Link] = {}
         self.core = self._load()
         self.equip(self.links)
@@ -87,7 +87,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
         serve_sweeps(self.loop, self.streams, self.store)
         self.detours = Detours(
             self.streams,
-            net.Hello(self.core.me.writer, self.core.me.writer),
+            net.PeerHello(self.core.me.writer, self.core.me.writer),
             self.keyring.codec,
             config.address,
             lambda: self.core.executor.offer["address"],
@@ -181,7 +181,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
 
     def dial(self, address: str) -> None:
         """Connect to a comrade, to become its ghost."""
-        me = net.Hello(self.core.me.writer, self.core.me.writer)
+        me = net.PeerHello(self.core.me.writer, self.core.me.writer)
         where = (address, self.config.port, self.keyring.codec(me, is_client=True))
         try:
             link = net.dial(self.loop, self, *where, self.config.address)

@@ -22,12 +22,12 @@ from itertools import count
 from typing import Iterable, NamedTuple, Sequence
 
 from node.loop import Loop
-from node.wire import VERSION, Closed, Codec, End, Fields, Frame, Hello, encode
+from node.wire import VERSION, Closed, Codec, End, Fields, Frame, PeerHello, encode
 from records.compat import Protocol
 
 # A link's owner needs no other import: the types in these signatures are included.
-__all__ = ["Handover", "Link", "Owner", "adopt", "dial", "flush"]
-__all__ += ["Codec", "End", "Fields", "Frame", "Hello"]
+__all__ = ["Handover", "Link", "LinkOwner", "adopt", "dial", "flush"]
+__all__ += ["Codec", "End", "Fields", "Frame", "PeerHello"]
 
 DEAD_S = 4.8  # a peer that sends no frame for this long is dead
 DIAL_S = 2.0  # to connect and authenticate; a lost SYN is sent again after 1 s
@@ -56,7 +56,7 @@ ENDS = {errno.ECONNREFUSED: End.REFUSED, errno.ECONNRESET: End.EOF}  # others: S
 _link_numbers = count(1)
 
 
-class Owner(Protocol):
+class LinkOwner(Protocol):
     """Whoever has links. It also calls `flush` at the end of each turn of the loop."""
 
     def on_peer(self, link: Link) -> None:
@@ -74,7 +74,7 @@ class Handover(NamedTuple):
 
     name: str
     address: str
-    peer: Hello
+    peer: PeerHello
     keys: Sequence[bytes]
 
 
@@ -89,7 +89,12 @@ class Link:
     is_expendable = True  # a bug in handling its frames closes the link, nothing more
 
     def __init__(
-        self, loop: Loop, owner: Owner, sock: socket.socket, address: str, codec: Codec
+        self,
+        loop: Loop,
+        owner: LinkOwner,
+        sock: socket.socket,
+        address: str,
+        codec: Codec,
     ) -> None:
         self.address = address  # the other end's
         self.here = ""  # this end's address, once authenticated
@@ -244,11 +249,13 @@ class Link:
 
     def handover(self) -> Handover:
         """Return what `adopt` needs. No frame may have been sent or received yet."""
-        peer = Hello(self.node, self.writer)
+        peer = PeerHello(self.node, self.writer)
         return Handover(self.name, self.address, peer, self.codec.keys)
 
 
-def adopt(loop: Loop, owner: Owner, sock: socket.socket, handover: Handover) -> Link:
+def adopt(
+    loop: Loop, owner: LinkOwner, sock: socket.socket, handover: Handover
+) -> Link:
     """Continue a link that another process has authenticated."""
     codec = Codec(b"", handover.peer, is_client=False)
     codec.begin(handover.peer, handover.keys)
@@ -264,7 +271,7 @@ def flush(links: Iterable[Link]) -> None:
 
 
 def dial(
-    loop: Loop, owner: Owner, address: str, port: int, codec: Codec, own: str = ""
+    loop: Loop, owner: LinkOwner, address: str, port: int, codec: Codec, own: str = ""
 ) -> Link:
     """Start to connect, from `own` if given. OSError: no descriptor is free."""
     sock = socket.socket()

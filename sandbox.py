@@ -29,8 +29,8 @@ from node.loop import Loop, clock
 from node.running.disks import ANSWER_S, FRESH_S, NO_SPACE, DiskWatch, Evictor, describe
 from node.running.environment import task_environ, which
 from node.running.execution import GRACE_S, LINGER_S, Execution
-from node.running.interfaces import Prepared, Workspace, Workspaces
-from node.running.output_capture import PIPE_BYTES, Capture, OutputStore
+from node.running.interfaces import Prepared, RunWorkspace, Workspaces
+from node.running.output_capture import PIPE_BYTES, OutputCapture, OutputStore
 from node.running.resources import read_kernel_file
 from node.running.slots import Inherited, Slot
 from node.running.supervisor import Supervisor
@@ -52,7 +52,7 @@ PAGE_BYTES = 4096
 DELETED = "deleted"  # the executor's reason for stopping a run whose files are wanted
 
 
-class Executor(Protocol):
+class RunListener(Protocol):
     """The part of the core that the sandbox reports to (worker.py)."""
 
     killed: dict[str, str]  # runs that are requeued instead of failing, and why
@@ -67,14 +67,14 @@ class Executor(Protocol):
     def on_refused(self, run_key: str, why: str) -> None: ...
 
 
-class Store(OutputStore, Evictor, Protocol):
+class RunStore(OutputStore, Evictor, Protocol):
     """The node's content store."""
 
     def path(self, digest: str) -> str:
         """Return where a content is."""
 
 
-class Owner(Protocol):
+class SandboxHost(Protocol):
     """The node that has this sandbox."""
 
     user_umask: int
@@ -86,15 +86,15 @@ class Owner(Protocol):
         """Take the end of a run, and its small contents by digest."""
 
 
-class Run:
+class LocalRun:
     """The state of one run."""
 
     def __init__(
         self,
         key: str,
         record: Record,
-        workspace: Workspace,
-        capture: Capture,
+        workspace: RunWorkspace,
+        capture: OutputCapture,
         loop: Loop,
     ) -> None:
         self.key, self.record = key, record
@@ -122,16 +122,16 @@ class Sandbox:
         self,
         loop: Loop,
         config: Settings,
-        executor: Executor,
-        store: Store,
+        executor: RunListener,
+        store: RunStore,
         workspaces: Workspaces,
-        owner: Owner,
+        owner: SandboxHost,
     ) -> None:
         self._loop, self._config, self._executor = loop, config, executor
         self._store, self._workspaces, self._owner = store, workspaces, owner
         self.has_file, self.may_place = workspaces.has_file, workspaces.may_place
         self._folder = os.path.join(config.home, "runs")
-        self._runs: dict[str, Run] = {}
+        self._runs: dict[str, LocalRun] = {}
         self._pause_reason = ""
         self._environ = environ = task_environ(config.home, config.program)
         # Programs are looked up once, because a folder on the PATH may hang later.
@@ -212,9 +212,13 @@ class Sandbox:
     def start(self, run_key: str, record: Record, attempt: int) -> None:
         """Start a run."""
         on_write = self.disks.inspect_later  # to notice if the disk hangs
-        capture = Capture(self._folder, run_key, self._store, self._writer, on_write)
+        capture = OutputCapture(
+            self._folder, run_key, self._store, self._writer, on_write
+        )
         workspace = self._workspaces.open(run_key, record)
-        run = self._runs[run_key] = Run(run_key, record, workspace, capture, self._loop)
+        run = self._runs[run_key] = LocalRun(
+            run_key, record, workspace, capture, self._loop
+        )
         run.activity = spawn(self._carry_out(run, attempt))
 
     def kill(self, run_key: str, cause: str, grace_s: float) -> None:
@@ -253,7 +257,7 @@ class Sandbox:
 
     # --- the life of a run ------------------------------------------------------------
 
-    async def _carry_out(self, run: Run, attempt: int) -> None:
+    async def _carry_out(self, run: LocalRun, attempt: int) -> None:
         """Lead a run from its inputs to its end."""
         slot = None
         try:
@@ -304,7 +308,9 @@ class Sandbox:
         if self._config.memory is None and latest.free_memory < record.needs.memory:
             raise ValueError("not enough free memory")
 
-    def _launch(self, run: Run, attempt: int, task: Prepared, slot: Slot) -> Execution:
+    def _launch(
+        self, run: LocalRun, attempt: int, task: Prepared, slot: Slot
+    ) -> Execution:
         needs = run.record.needs
         variables = {
             "OMP_NUM_THREADS": str(needs.cores),
@@ -327,7 +333,7 @@ class Sandbox:
             run.execution.linger_s = LINGER_S
         return run.execution
 
-    async def _attend(self, run: Run, execution: Execution) -> None:
+    async def _attend(self, run: LocalRun, execution: Execution) -> None:
         """Report the start, and capture the output until every process is gone."""
         await run.changed.wait(clock() + GATHER_S)
         if not execution.is_gone:
@@ -343,7 +349,7 @@ class Sandbox:
                 await self._wait_for_output(run, received)
         await run.capture.read()
 
-    async def _wait_for_output(self, run: Run, received: int) -> None:
+    async def _wait_for_output(self, run: LocalRun, received: int) -> None:
         if 0 < received < PIPE_BYTES / 2:
             # Let lines accumulate. The fewer there are, the longer a pipe lasts.
             await run.changed.wait(clock() + GATHER_S / (1 + received / PAGE_BYTES))
@@ -354,7 +360,7 @@ class Sandbox:
         for fd in run.capture.pipes:
             self._loop.unwatch(fd)
 
-    async def _report(self, run: Run, execution: Execution) -> None:
+    async def _report(self, run: LocalRun, execution: Execution) -> None:
         """Report the end of a run, with what it has printed and left."""
         code, cause = execution.exit or 0, execution.cause
         if run.capture.error is not None:
@@ -387,7 +393,7 @@ class Sandbox:
                 self._executor.killed.setdefault(run.key, self.disks.trouble)
         self._owner.on_run_ended(ended, small)
 
-    async def _judge_software(self, run: Run, ended: Ended) -> Ended:
+    async def _judge_software(self, run: LocalRun, ended: Ended) -> Ended:
         """Add what a run lacked, or how this machine differs. A lack is a failure."""
         errors = run.capture.err.excerpt()
         difference = await self.sentry.read_errors(run.watch, errors)
@@ -405,7 +411,9 @@ class Sandbox:
             return False
         return await self.disks.yield_room(sum(f.size for f in record.needs.files))
 
-    async def _keep(self, run: Run, ended: Ended, small: dict[str, bytes]) -> Ended:
+    async def _keep(
+        self, run: LocalRun, ended: Ended, small: dict[str, bytes]
+    ) -> Ended:
         """Add a run's outputs and results to its end."""
         is_requeued = self._executor.killed.get(run.key, DELETED) != DELETED
         # The executor accepts a success that was quicker than the order to stop.
@@ -430,7 +438,7 @@ class Sandbox:
         return ended._replace(left=left, large=large)
 
 
-def _has_cut_work(run: Run, ended: Ended) -> bool:
+def _has_cut_work(run: LocalRun, ended: Ended) -> bool:
     """Return whether the user must hear that processes were stopped after bash."""
     execution = run.execution
     if execution is None or not execution.was_interrupted:
@@ -439,7 +447,7 @@ def _has_cut_work(run: Run, ended: Ended) -> bool:
     return execution.has_cut_consumers or (is_private and not ended.exit)
 
 
-def _cut_output(run: Run, ended: Ended) -> str:
+def _cut_output(run: LocalRun, ended: Ended) -> str:
     """Return why a run that succeeded fails nevertheless, if its stdout has a gap.
 
     In a workspace, stdout is a result. For a seven-field task it may be a mere log.

@@ -20,7 +20,7 @@ ROUND_S = 2.0  # from the last dial of a round to the first of the next
 RETURN_S = 30.0  # a ghost that was given an address tries it this often
 
 
-class Choice:
+class Attachment:
     """One ghost's search. `wanted` is what the user gave: '', an index or an address.
 
     `luck` returns numbers from 0 to 1, so that 200 ghosts do not all dial at once.

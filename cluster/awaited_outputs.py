@@ -13,7 +13,7 @@ from records.record import NO_CONTENT, UNFINISHED, Content, Record, State
 from taskqueue import Queue
 
 
-class Reader:
+class OutputReader:
     """One command's tasks. `streams` has "out", "err" or both.
 
     `on_finished` is called with each of them that has finished, and its outputs.
@@ -57,7 +57,7 @@ class Readers:
     """All commands that are printing outputs."""
 
     def __init__(self, queue: Queue) -> None:
-        self.active: set[Reader] = set()
+        self.active: set[OutputReader] = set()
         self._queue = queue
 
     def on_change(self, record: Record) -> None:

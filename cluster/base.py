@@ -24,7 +24,7 @@ from cluster.replication.persistence import Persistence
 from cluster.replication.replication import Replication
 from cluster.working.lookups import Lookups
 from cluster.working.pausing import Pausing
-from cluster.working.worker import SUSPENDED, Executor, Identity
+from cluster.working.worker import SUSPENDED, Identity, RunKeeper
 from records.record import Record, State
 from taskqueue import Queue
 
@@ -47,7 +47,7 @@ class Node:
         self.disk = Persistence(self.queue, self)
         files = self.stock.files
         self.replicas = Replication(self.queue, self.disk, files, self)
-        self.executor = Executor(self.queue, me, files, self.replicas.is_shared, self)
+        self.executor = RunKeeper(self.queue, me, files, self.replicas.is_shared, self)
         self.lookups = Lookups(self.executor.offer, self)
         self.reports = Reports(me.writer, self.inventory, self.replicas, self)
         self.pausing = Pausing(self.executor, self)

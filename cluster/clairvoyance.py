@@ -15,7 +15,7 @@ from cluster.scheduling.scheduler import Scheduler
 from cluster.working.worker import CLAIRVOYANT
 
 
-class Ghost(NamedTuple):
+class AttachedGhost(NamedTuple):
     """A ghost that is linked to this comrade."""
 
     writer: str
@@ -27,7 +27,7 @@ class Clairvoyance:
     """One comrade's ghosts. Each is known by `peer`, which names one link."""
 
     def __init__(self, node: Node, members: Membership, scheduler: Scheduler) -> None:
-        self.ghosts: dict[str, Ghost] = {}  # by link
+        self.ghosts: dict[str, AttachedGhost] = {}  # by link
         self._node, self._members, self._scheduler = node, members, scheduler
         self._news: dict[str, News] = {}  # what each ghost was sent last
 
@@ -46,7 +46,7 @@ class Clairvoyance:
         node, old = self._node, self.link_of(writer)
         if old is not None:
             node.close(old, "replaced")
-        self.ghosts[peer] = Ghost(writer, 0)
+        self.ghosts[peer] = AttachedGhost(writer, 0)
         node.replicas.on_link(peer, ghost=writer)
         if node.executor.is_stopping:
             node.send(peer, "BYE", {"why": "stopping"})
@@ -75,7 +75,7 @@ class Clairvoyance:
             members.note_dead(former, has_said=True)
         session, here = frame["session"], self._node.me.writer
         members.write_ghost(ghost.writer, here, frame["offer"], session)
-        self.ghosts[peer] = Ghost(ghost.writer, session, frame["former"])
+        self.ghosts[peer] = AttachedGhost(ghost.writer, session, frame["former"])
         self._node.executor.tag([CLAIRVOYANT])
         return not ghost.session
 

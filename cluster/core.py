@@ -31,8 +31,8 @@ from cluster.awaited_outputs import Readers
 from cluster.base import PAUSE_S, Node
 from cluster.clairvoyance import Clairvoyance
 from cluster.contents.demand import is_large
-from cluster.contents.due_results import Deliveries, Delivery
-from cluster.contents.inheritance import Result, parents_of
+from cluster.contents.due_results import Delivery, DueResults
+from cluster.contents.inheritance import InheritedResult, parents_of
 from cluster.effects import Acked, OnAcked, Want
 from cluster.frames import Fields, Order, first_facts, parse_order
 from cluster.replication.acknowledging import Adding, Safety
@@ -70,7 +70,7 @@ class Core(Node):
             queue, self.replicas, self.members, self.inputs, inventory, self
         )
         self.stock.sent_listeners.append(self.safety.on_sent)
-        self.deliveries = Deliveries(queue, self.chains, self._local_node, self)
+        self.deliveries = DueResults(queue, self.chains, self._local_node, self)
         self.readers = Readers(queue)
         self.placement = Placement(self.scheduler, self._dispatch, self)
         self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
@@ -345,7 +345,7 @@ class Core(Node):
                 needed.update(file.digest for file in record.needs.files)
         return needed
 
-    def handed_on(self, record: Record) -> list[Result]:
+    def handed_on(self, record: Record) -> list[InheritedResult]:
         """Return the results of all tasks that a task runs after, oldest first."""
         return list(self.chains.inheritance(parents_of(record)).results)
 

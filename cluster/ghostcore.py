@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from typing import Iterable, Mapping, Sequence
 
-from cluster.attachment import Choice
+from cluster.attachment import Attachment
 from cluster.base import Node
 from cluster.effects import Dial, Log, Push, Rows
 from cluster.frames import (
@@ -33,7 +33,7 @@ from cluster.replication.membership import HEARTBEAT_S
 from cluster.working.worker import HANDED_BACK, Identity
 from records.record import SMALL_BYTES, UNFINISHED, Phase, Record, Run, State
 
-__all__ = ["Choice", "GhostCore"]
+__all__ = ["Attachment", "GhostCore"]
 
 SILENT_S = 4.0  # shorter than the link's own timeout, so that the ghost can say BYE
 AGAIN_S = 2.0  # until an end that could not be stored is reported again
@@ -43,7 +43,7 @@ RECORDS_MAX = 2000  # of tasks that ran here, in case an older copy of one arriv
 class GhostCore(Node):
     """One ghost's decisions."""
 
-    def __init__(self, me: Identity, choice: Choice) -> None:
+    def __init__(self, me: Identity, choice: Attachment) -> None:
         super().__init__(me)
         self.choice = choice
         self.peer = ""  # the link to its clairvoyant

@@ -35,8 +35,8 @@ from typing import TYPE_CHECKING, cast
 from commands import old_shells, verbs
 from commands.inputs import service
 from commands.port import bookmark, usage
-from commands.port.call import Call, Context, Verb
-from commands.port.channel import Channel, Detach, Outbox, WholeParts
+from commands.port.call import Call, CallContext, Verb
+from commands.port.channel import Channel, Detach, UnsentAnswer, WholeParts
 from commands.port.connection import Connection
 from commands.port.errors import NO_COMRADE, Unreachable, UsageError
 from commands.port.role import Role
@@ -57,7 +57,7 @@ CHUNK_BYTES = 256 << 10  # read from or written to a socket at once
 ATTACH_POLL_S = 0.05  # while a ghost waits for a new clairvoyant's first answer
 
 
-class Control(Context):
+class Control(CallContext):
     """Accepts calls from this machine and from ghosts, and finds their verbs."""
 
     def __init__(
@@ -123,7 +123,7 @@ class Control(Context):
 
     def connect(self, ghost: str = "", detach: Detach | None = None) -> Connection:
         """Return a new connection, which waits for a request."""
-        channel = Channel(Outbox(self.role.loop.call_soon), ghost, detach)
+        channel = Channel(UnsentAnswer(self.role.loop.call_soon), ghost, detach)
         return Connection(self, self.token, self._dispatch, channel)
 
     async def _dispatch(self, connection: Connection, call: Call) -> int | None:

@@ -79,14 +79,14 @@ class Outgoing(NamedTuple):
     fields: net.Fields
 
 
-class Core(Protocol):
+class GhostListener(Protocol):
     """What the core is told about ghosts (cluster/core.py)."""
 
     def on_ghost(self, peer: str, writer: str) -> None: ...
     def on_lost(self, peer: str, why: str) -> None: ...
 
 
-class Owner(Protocol):
+class RelayHost(Protocol):
     """The comrade that has this relay."""
 
     def take(self, peer: str, kind: str, fields: net.Fields) -> None:
@@ -102,7 +102,7 @@ class Manager(Protocol):
     def ghosts(self) -> Ghosts: ...
 
 
-class Connection:
+class RelayConnection:
     """The comrade's connection to one relay process."""
 
     _ghosts: Ghosts  # a proxy, once `_connect` has run
@@ -202,16 +202,18 @@ class Connection:
 class Relay:
     """The comrade's end. It starts the process when the first ghost arrives."""
 
-    def __init__(self, loop: Loop, core: Core, owner: Owner, home: str) -> None:
+    def __init__(
+        self, loop: Loop, core: GhostListener, owner: RelayHost, home: str
+    ) -> None:
         self.links: set[str] = set()  # of ghosts, by the names that the core knows
         self._loop, self._core, self._owner, self._home = loop, core, owner, home
-        self._connection: Connection | None = None
+        self._connection: RelayConnection | None = None
 
     def adopt(self, link: net.Link) -> None:
         """Take over the link of a ghost that has just authenticated."""
         connection = self._connection
         if connection is None:
-            connection = self._connection = Connection(self._loop, self._home)
+            connection = self._connection = RelayConnection(self._loop, self._home)
             self._owner.on_relay(True)
             spawn(self._listen(connection))
         self.links.add(link.name)
@@ -228,7 +230,7 @@ class Relay:
         if self._connection is not None:
             self._connection.flush(CLOSE_S)
 
-    async def _listen(self, connection: Connection) -> None:
+    async def _listen(self, connection: RelayConnection) -> None:
         """Handle the relay's events until it ends."""
         try:
             await connection.connected

@@ -83,7 +83,7 @@ class Closed(Exception):
         self.end = end
 
 
-class Hello(NamedTuple):
+class PeerHello(NamedTuple):
     """A process's identity: 16 hexadecimal digits each, which are equal for a ghost."""
 
     node: str
@@ -138,11 +138,15 @@ class Codec:
     """
 
     def __init__(
-        self, cookie: bytes, me: Hello, is_client: bool, former: Sequence[bytes] = ()
+        self,
+        cookie: bytes,
+        me: PeerHello,
+        is_client: bool,
+        former: Sequence[bytes] = (),
     ) -> None:
         """`former` are earlier cookies that are still accepted, the newest first."""
         self.is_client = is_client
-        self.peer: Hello | None = None
+        self.peer: PeerHello | None = None
         self.version = VERSION  # the peer's
         self.keys: Sequence[bytes] = ()  # for sending and for receiving
         self._me = self._claimed = me
@@ -184,7 +188,7 @@ class Codec:
             self.out = self._hello  # in any case, so that the client sees our version
         if self.version != VERSION:
             raise Closed(End.WRONG_VERSION)
-        self._claimed = Hello(node.hex(), writer.hex())
+        self._claimed = PeerHello(node.hex(), writer.hex())
         if self.is_client:
             self._transcript = self._hello + hello
             self._expected, self._on_message = ACCEPTED_BYTES, self._on_accepted
@@ -232,7 +236,7 @@ class Codec:
         sides = [b"client", b"server"] if self.is_client else [b"server", b"client"]
         return [mac(self._cookie, purpose, side, self._transcript) for side in sides]
 
-    def begin(self, peer: Hello, keys: Sequence[bytes]) -> None:
+    def begin(self, peer: PeerHello, keys: Sequence[bytes]) -> None:
         """Switch to frames, with these keys for sending and for receiving."""
         self.peer, self.keys = peer, keys
         self._sent_mac = blake2b(key=keys[0], digest_size=SEAL_BYTES)

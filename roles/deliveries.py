@@ -10,15 +10,21 @@ from node.config.node_settings import Settings
 from node.contents.delivery_notes import split_report
 from node.contents.protected import Protected
 from node.delivery.conflicts import Origin
-from node.delivery.delivery import HOME_IS_GONE, Deliveries, Outcome, Request, Status
-from node.delivery.destination import Home
+from node.delivery.delivery import (
+    HOME_IS_GONE,
+    Deliveries,
+    DeliveryOutcome,
+    DeliveryRequest,
+    DeliveryStatus,
+)
+from node.delivery.destination import DeliverySite
 from node.delivery.journal import Journal
 from node.delivery.working_directory import Folder
 from node.links.streams import Streams
 from node.loop import Loop
 from node.store import Store
 from node.transfer.fetching import Transfers
-from node.workspace.earlier_results import ChainQueue, Chains, Link
+from node.workspace.earlier_results import ChainQueue, EarlierResults, ResultLocation
 from node.workspace.runs import RunFiles
 from records.compat import Protocol
 from records.record import Record, State
@@ -29,7 +35,7 @@ if TYPE_CHECKING:
 JOURNAL_NAME = "delivered.db"
 
 
-class Owner(Protocol):
+class FilesHost(Protocol):
     """The parts of a comrade or a ghost that its files need."""
 
     config: Settings
@@ -53,15 +59,15 @@ class TaskFiles:
 
     _core: Core  # only a comrade has one, and only a comrade starts deliveries
 
-    def __init__(self, owner: Owner, node_id: str) -> None:
+    def __init__(self, owner: FilesHost, node_id: str) -> None:
         config, loop, streams = owner.config, owner.loop, owner.streams
         self._owner, self._node_id = owner, node_id
         protected = Protected(config.program, config.home, cookie_places(config))
-        home = Home(Journal(os.path.join(config.home, JOURNAL_NAME)), protected)
+        home = DeliverySite(Journal(os.path.join(config.home, JOURNAL_NAME)), protected)
         self.folder = Folder(loop, streams, config.directory, protected)
-        self._chains = Chains(streams, owner.files)
+        self._chains = EarlierResults(streams, owner.files)
         self._last_question: object = None
-        self._last_links: list[Link] = []
+        self._last_links: list[ResultLocation] = []
         notes, contents = os.path.join(config.home, "runs"), owner.store.contents
         self.runs = RunFiles(loop, config.directory, notes, contents, self._chains)
         self._deliveries = Deliveries(
@@ -81,13 +87,13 @@ class TaskFiles:
         request = self._request(record, run_key, record.home.directory, overwrite=True)
         outcome = await self._deliveries.deliver(node, request)
         notes, _ = split_report(outcome.text)
-        if outcome.status is Status.FAILED:
+        if outcome.status is DeliveryStatus.FAILED:
             self._owner.tell(f"{record.shown} was not delivered: {outcome.text}")
         elif notes:
             self._owner.tell(f"{record.shown}: {notes}")
         self._report(record, run_key, outcome)
 
-    async def fetch(self, record: Record, node: str, directory: str) -> Outcome:
+    async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
         """Put a task's result into a directory of a node, and overwrite nothing.
 
         That completes a failed delivery if the directory is the task's home, or if
@@ -96,12 +102,14 @@ class TaskFiles:
         run_key = record.telling_run() or ""
         request = self._request(record, run_key, directory, overwrite=False)
         outcome = await self._deliveries.deliver(node, request)
-        if outcome.status is Status.DELIVERED and record.delivery_error:
+        if outcome.status is DeliveryStatus.DELIVERED and record.delivery_error:
             if self._is_home(record, node, directory):
                 self._report(record, run_key, outcome)
             elif record.delivery_error.endswith(HOME_IS_GONE):
                 text = f"its results were fetched to {directory}"
-                self._report(record, run_key, Outcome(Status.DELIVERED, text))
+                self._report(
+                    record, run_key, DeliveryOutcome(DeliveryStatus.DELIVERED, text)
+                )
         return outcome
 
     def _is_home(self, record: Record, node: str, directory: str) -> bool:
@@ -114,7 +122,7 @@ class TaskFiles:
 
     def _request(
         self, record: Record, run_key: str, directory: str, overwrite: bool
-    ) -> Request:
+    ) -> DeliveryRequest:
         run, workspace = record.runs[run_key], record.needs.workspace
         origin = Origin(
             run=run_key,
@@ -132,9 +140,9 @@ class TaskFiles:
             origin = origin._replace(umask=workspace.umask)
         manifest, *large = run.results
         holders = [*self._owner.holders(run.worker), self._node_id]
-        return Request(directory, overwrite, manifest, large, holders, origin)
+        return DeliveryRequest(directory, overwrite, manifest, large, holders, origin)
 
-    def _report(self, record: Record, run_key: str, outcome: Outcome) -> None:
+    def _report(self, record: Record, run_key: str, outcome: DeliveryOutcome) -> None:
         from cluster.contents.due_results import Delivery  # A ghost does not load it.
 
         status = Delivery[outcome.status.name]
@@ -142,7 +150,7 @@ class TaskFiles:
 
     # --- chains -----------------------------------------------------------------------
 
-    def _links(self, key: str) -> list[Link]:
+    def _links(self, key: str) -> list[ResultLocation]:
         """Return the results that a task receives. Raises OSError if it is unknown."""
         records = self._core.queue.records
         if key not in records:
@@ -152,7 +160,7 @@ class TaskFiles:
         question = results, heir.home, heir.added
         if question != self._last_question:  # All tasks of a map ask the same.
             self._last_links = [
-                Link(
+                ResultLocation(
                     *(result.key, result.run_key, result.worker),
                     *result.left,
                     *_newer_span(records[result.key], result.run_key, heir),

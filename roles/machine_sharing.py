@@ -10,7 +10,7 @@ import time
 from typing import TYPE_CHECKING, Callable
 
 from cluster.base import Node
-from cluster.working.pausing import Reading
+from cluster.working.pausing import SensorReading
 from net import Fields
 from node.config.node_settings import Settings
 from node.futures import spawn
@@ -47,7 +47,9 @@ class Sharing:
         }
         self._sensed = [name for name, is_set in wanted.items() if is_set]  # by psutil
         if self._is_watching():
-            core.pausing.on_reading(Reading(self._is_off_hours()))  # before any grant
+            core.pausing.on_reading(
+                SensorReading(self._is_off_hours())
+            )  # before any grant
             spawn(self._watch())
 
     def apply(self) -> None:
@@ -82,7 +84,7 @@ class Sharing:
     async def _watch(self) -> None:
         thread = self._loop.thread()
         while self._is_watching():
-            reading, problem = Reading(), self._problem
+            reading, problem = SensorReading(), self._problem
             if self._sensed:
                 reading, problem = await thread.submit(self._sense)
             if not self._config.battery:
@@ -96,7 +98,7 @@ class Sharing:
             )
             await self._loop.sleep(BUSY_S if self._core.executor.mine else IDLE_S)
 
-    def _sense(self) -> tuple[Reading, tuple[str, str] | None]:
+    def _sense(self) -> tuple[SensorReading, tuple[str, str] | None]:
         """In a thread: read the sensors that the settings ask for."""
         names = " and ".join(self._sensed)
         try:
@@ -105,15 +107,18 @@ class Sharing:
             self._sensed = []
             install = f"apt install python3-psutil, or {sys.executable} -m pip install"
             remedy = f"Install it ({install} psutil) and restart this node"
-            return Reading(), (f"without psutil, {names} can't work", remedy)
+            return SensorReading(), (f"without psutil, {names} can't work", remedy)
         except Exception as error:  # Drivers report all sorts of things to psutil.
             remedy = "Update psutil, or unset that"
-            return Reading(), (f"{names} can't work: psutil failed ({error})", remedy)
+            return SensorReading(), (
+                f"{names} can't work: psutil failed ({error})",
+                remedy,
+            )
 
-    def _read_sensors(self) -> tuple[Reading, tuple[str, str] | None]:
+    def _read_sensors(self) -> tuple[SensorReading, tuple[str, str] | None]:
         from node.running import sensors
 
-        config, reading, problem = self._config, Reading(), None
+        config, reading, problem = self._config, SensorReading(), None
         if config.yields:
             self._load = self._load or sensors.OtherLoad()
             reading = reading._replace(other_cores=self._load.cores())

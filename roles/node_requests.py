@@ -13,7 +13,7 @@ from roles import updating
 from sandbox import Sandbox
 
 
-class Owner(updating.Owner, Protocol):
+class RequestHost(updating.UpdateHost, Protocol):
     """The parts of a comrade or a ghost that requests concern."""
 
     sandbox: Sandbox
@@ -22,7 +22,7 @@ class Owner(updating.Owner, Protocol):
 class Requests:
     """One node's answers."""
 
-    def __init__(self, owner: Owner) -> None:
+    def __init__(self, owner: RequestHost) -> None:
         self._owner = owner
         self._updating = updating.Updating(owner)
 

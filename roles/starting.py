@@ -21,7 +21,7 @@ from node.state import state_directory
 POLL_S = 1.0  # only while the address is missing
 
 
-class Start:
+class Startup:
     """One start, from the opened state directory until the node can be reached."""
 
     def __init__(

@@ -27,7 +27,7 @@ PASSING_S = 1.0  # orders for other nodes may still have to pass through a comra
 COMRADE_S = 5.0  # and it waits this long for its calls and its ghosts
 
 
-class Owner(Role, Protocol):
+class UpdateHost(Role, Protocol):
     """A comrade or a ghost."""
 
     control: Control
@@ -36,7 +36,7 @@ class Owner(Role, Protocol):
 class Updating:
     """Answers the stream verbs "update" and "release_calls"."""
 
-    def __init__(self, owner: Owner) -> None:
+    def __init__(self, owner: UpdateHost) -> None:
         self._owner = owner
         if update.is_trial():
             owner.core.executor.offer["draining"] = True

@@ -89,11 +89,11 @@ def main(trace, place, times):
     import comrade
     import net
     import sandbox
-    from node.state.writer import Journal
+    from node.state.writer import DatabaseWriter
     from roles.machine import Machine
 
     killer = Killer(trace, place, int(times))
-    wrap(Journal, "_commit", partial(killer.around, "commit"))
+    wrap(DatabaseWriter, "_commit", partial(killer.around, "commit"))
     wrap(os, "rename", partial(killer.around, "rename"))
     wrap(sandbox.Sandbox, "start", partial(killer.around, "start"))
     wrap(Machine, "on_run_ended", partial(killer.around, "end"))

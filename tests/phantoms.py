@@ -18,7 +18,7 @@ from helpers import COOKIE
 import net
 from cluster import effects
 from cluster.effects import Dial
-from cluster.ghostcore import Choice, GhostCore
+from cluster.ghostcore import Attachment, GhostCore
 from cluster.working import worker
 from node.loop import Loop, clock
 from records.ended import Ended
@@ -34,7 +34,7 @@ class Phantom:
         self.writer = writer or os.urandom(8).hex()
         who = (self.writer, self.writer, "phantom%d" % number, "127.0.1.1")
         me = worker.Identity(*who, cores=1, memory=1 << 30, tags=["phantom"])
-        self.core = GhostCore(me, Choice("", random.Random(number).random))
+        self.core = GhostCore(me, Attachment("", random.Random(number).random))
         self.link: Optional[net.Link] = None
         self.peer = ""
         self.due: Optional[float] = 0.0  # 0: at once, for the core was told something
@@ -72,7 +72,7 @@ class Phantom:
             executor.on_ended(ended)
 
     def dial(self, address: str) -> None:
-        hello = net.Hello(self.writer, self.writer)
+        hello = net.PeerHello(self.writer, self.writer)
         codec = net.Codec(self.many.cookie, hello, True)
         former, self.link, self.peer = self.link, None, ""
         if former is not None:

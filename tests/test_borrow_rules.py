@@ -5,10 +5,10 @@ import json
 import pytest
 from test_scheduling import Bench, W
 
-from cluster.working.worker import Executor, Identity
+from cluster.working.worker import Identity, RunKeeper
 from commands.borrow.borrow_options import parse
 from commands.borrow.guard import NOT_ALLOWED, Guard, Verdict
-from commands.borrow.policy import Demand, Pilots, Plan, Sightings
+from commands.borrow.policy import BorrowStep, Demand, Pilots, Sightings
 from commands.port.errors import UsageError
 from node.contents.manifest import Entry, Kind, ManifestWriter
 from records.encoding import decode, text_of
@@ -118,7 +118,7 @@ def test_of_an_earlier_result_a_pilot_reads_the_files_but_not_what_they_mention(
 
 def test_a_pilot_cannot_claim_the_tags_of_other_nodes(guard):
     me = Identity(PILOT, PILOT, "n1-7", "10.0.0.1", tags=["home", "slurm-7"])
-    offer = Executor(granted(), me, set(), bool, None).offer
+    offer = RunKeeper(granted(), me, set(), bool, None).offer
     offer["holds"] = ["worker:on borrowed", "worker:on home", "worker:tag home"]
     frame = {"offer": offer, "session": 1, "term": 0, "former": [COMRADE]}
     passed = guard.from_pilot("OFFER", frame).forward
@@ -132,7 +132,7 @@ def test_a_pilot_cannot_pass_for_the_submitter_or_turn_a_tag_into_its_architectu
     me = Identity(
         PILOT, PILOT, "n1-7", "10.0.0.1", lasting_id=COMRADE, architecture="gpu"
     )
-    offer = Executor(granted(), me, set(), bool, None).offer
+    offer = RunKeeper(granted(), me, set(), bool, None).offer
     frame = {"offer": offer, "session": 1, "term": 0, "former": []}
     passed = guard.from_pilot("OFFER", frame).forward["offer"]
     assert (passed["lasting_id"], passed["tags"]) == (PILOT[8:], ["borrowed"])
@@ -160,7 +160,7 @@ def test_a_pilot_does_not_learn_the_digest_of_the_variables(guard):
 @pytest.mark.parametrize("name", ["laptop", "gpu", "PI-7", "laptop n1-7", "n1-7"])
 def test_a_pilot_cannot_take_the_name_or_a_tag_of_a_node_at_home(guard, name):
     me = Identity(PILOT, PILOT, name, "10.0.0.1", tags=["slurm-7"])
-    offer = Executor(granted(), me, set(), bool, None).offer
+    offer = RunKeeper(granted(), me, set(), bool, None).offer
     offer["holds"] = ["worker:on " + name, "worker:is " + name]
     frame = {"offer": offer, "session": 1, "term": 0, "former": []}
     passed = guard.from_pilot("OFFER", frame).forward["offer"]
@@ -188,8 +188,8 @@ def test_a_pilot_gets_only_tasks_that_fit_its_time_and_have_their_own_directory(
 
 def test_as_many_pilots_as_the_tasks_fill_within_the_limit():
     pilots = Pilots(parse(["-c", "4", "--at-most", "3"]))
-    assert pilots.plan(Demand(5, 5, ""), NOTHING_SEEN) == Plan(submit=2)
-    assert pilots.plan(Demand(99, 99, ""), NOTHING_SEEN) == Plan(submit=3)
+    assert pilots.plan(Demand(5, 5, ""), NOTHING_SEEN) == BorrowStep(submit=2)
+    assert pilots.plan(Demand(99, 99, ""), NOTHING_SEEN) == BorrowStep(submit=3)
     for job in "123":
         pilots.on_submitted(job)
     assert "--at-most 3" in pilots.plan(Demand(99, 99, ""), NOTHING_SEEN).why_none

@@ -12,8 +12,8 @@ from desk import Desk, parse, request
 from helpers import PATIENCE_S
 
 from commands import control
-from commands.port.channel import BUFFER_BYTES, Outbox
-from commands.port.columns import Table, cut, width_of
+from commands.port.channel import BUFFER_BYTES, UnsentAnswer
+from commands.port.columns import TextTable, cut, width_of
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import quoted
 from node.futures import Future, spawn
@@ -169,14 +169,14 @@ def test_a_progress_line_is_cleared_before_a_line_is_printed_and_at_the_end():
     + [(b, False) for b in (b"hello", b"\0\n", b"\xc3\xa4\n", b"x" * 600 + b"\n")],
 )
 def test_a_short_text_goes_as_lines_and_other_bytes_raw(data, is_short):
-    outbox = Outbox(bool)
+    outbox = UnsentAnswer(bool)
     outbox.put_raw("O", data)
     sent = outbox.take()
     assert sent.startswith(b"L ") == is_short and parse(sent).out == data
 
 
 def test_consecutive_output_is_one_block_and_keeps_its_order():
-    outbox = Outbox(bool)
+    outbox = UnsentAnswer(bool)
     for kind, data in (("O", b"\xff"), ("O", b"a"), ("R", b"b"), ("O", b"c")):
         outbox.put_raw(kind, data)
     outbox.put_line("X", "0")
@@ -311,10 +311,10 @@ def test_words_are_shown_harmlessly_and_in_bounds():
 def test_a_table_fits_a_terminal_and_is_whole_elsewhere():
     headings, elastic = ["ID", "COMMAND", "REASON"], {"COMMAND": 10, "REASON": 6}
     rows = [["a", "x" * 100, "why " * 9], ["bcd", "日本", ""]]
-    table = Table(headings, rows, 0, elastic)
+    table = TextTable(headings, rows, 0, elastic)
     assert table.heading == "ID   COMMAND" + " " * 35 + "REASON"
     assert table.line(rows[0]).endswith("x" * 100 + "  " + "why " * 9)
-    table = Table(headings, rows, 50, elastic)
+    table = TextTable(headings, rows, 50, elastic)
     assert table.line(rows[0]) == "a    " + "x" * 20 + ">  why why why why why>"
     assert table.line(rows[1]) == "bcd  日本"
     rows[0][-1] = ""  # Then the command may use the room.

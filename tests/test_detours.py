@@ -25,7 +25,7 @@ class Ghost:
         self.streams.verbs.update(content=self.serve, secret=self.serve)
         self.detours = ghost_links.Detours(
             self.streams,
-            net.Hello(self.name, self.name),
+            net.PeerHello(self.name, self.name),
             lambda me, is_client: net.Codec(cookie, me, is_client),
             ADDRESS,
             lambda: ADDRESS,

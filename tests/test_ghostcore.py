@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.attachment import FIND_S, ROUND_S, Choice
+from cluster.attachment import FIND_S, ROUND_S, Attachment
 
 FOUND = ["10.0.0.10", "10.0.0.9", "10.0.0.2"]
 LOWEST, SECOND, _ = ALL = ["10.0.0.2", "10.0.0.9", "10.0.0.10"]
@@ -10,7 +10,7 @@ LOWEST, SECOND, _ = ALL = ["10.0.0.2", "10.0.0.9", "10.0.0.10"]
 
 def choosing(wanted=""):
     """Make a choice that has looked around."""
-    choice = Choice(wanted, lambda: 0.5)
+    choice = Attachment(wanted, lambda: 0.5)
     choice.begin([], 0.0)
     any(map(choice.find, FOUND))
     return choice
@@ -46,7 +46,7 @@ def test_it_goes_to_the_lowest_or_the_one_at_the_index_modulo_all(wanted, first)
 
 
 def test_it_goes_at_once_to_the_address_that_it_was_given_and_always_back_there():
-    choice = Choice(SECOND, lambda: 0.5)
+    choice = Attachment(SECOND, lambda: 0.5)
     choice.begin([], 0.0)
     assert choice.next(0.0) == SECOND
     choice.on_up(0.0)

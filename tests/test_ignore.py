@@ -33,7 +33,7 @@ def make(top, paths):
 
 
 def sent_by_the_shell(top):
-    choice = selection.Choice()
+    choice = selection.FileChoice()
     selection.Selector(Tree(str(top), lambda path: False)).add_small_files(choice, ())
     return {path for path in choice.paths if not (top / path).is_dir()}
 

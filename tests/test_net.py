@@ -27,16 +27,16 @@ from net import Link
 from node import loop, wire
 from node.links.beacons import bound
 from node.links.discovery import STRANGERS_MAX
-from node.wire import KINDS, Closed, Codec, End, Hello
+from node.wire import KINDS, Closed, Codec, End, PeerHello
 from records.checks import canonical
 from records.encoding import encode_needs
 from records.keys import NUMBER_MAX
 from records.record import Needs
 
 SECRET = COOKIE.strip().encode("ascii")
-ALICE = Hello("00000000000000aa", "aaaaaaaaaaaaaaaa")
-BOB = Hello("00000000000000bb", "bbbbbbbbbbbbbbbb")
-GHOST = Hello("cccccccccccccccc", "cccccccccccccccc")
+ALICE = PeerHello("00000000000000aa", "aaaaaaaaaaaaaaaa")
+BOB = PeerHello("00000000000000bb", "bbbbbbbbbbbbbbbb")
+GHOST = PeerHello("cccccccccccccccc", "cccccccccccccccc")
 ANSWER = wire.HELLO.size + wire.ACCEPTED_BYTES
 CHOICE = wire.FINGERPRINT_BYTES + wire.PROOF_BYTES
 HANDSHAKE = wire.HELLO.size + ANSWER + CHOICE + wire.PROOF_BYTES
@@ -326,7 +326,7 @@ class Peer:
     """One end of a link to a comrade, driven by `turn`; it may say what it likes."""
 
     def __init__(self, port, own=MAD):
-        self.me = Hello(os.urandom(8).hex(), os.urandom(8).hex())
+        self.me = PeerHello(os.urandom(8).hex(), os.urandom(8).hex())
         self.loop, self.began = Loop(time.monotonic), time.monotonic()
         self.on_peer = self.on_frame = self.on_ended = lambda *_: None
         self.dial = lambda: net.dial(

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from commands.inputs.selection import Choice, Selector
+from commands.inputs.selection import FileChoice, Selector
 from commands.tree import Tree
 from python.leoronic.inputs.named_paths import (
     matches_of,
@@ -46,7 +46,7 @@ def test_they_are_those_that_leoronic_run_sends(tmp_path, rules):
     for size in 1 << 20, (1 << 20) + 1:
         (tmp_path / str(size)).write_bytes(bytes(size))
     (tmp_path / ".leoronicignore").write_text(rules)
-    choice = Choice()
+    choice = FileChoice()
     Selector(Tree(str(tmp_path), lambda path: False)).add_small_files(choice, ())
     assert chosen(tmp_path) == list(choice.paths)
 

@@ -12,7 +12,7 @@ from trips import Trips, next_tick, tree, write
 
 from node.contents.delivery_notes import DELIVERED, make_report, split_report
 from node.delivery import staging
-from node.delivery.staging import Unavailable
+from node.delivery.staging import ContentUnavailable
 
 
 @pytest.fixture
@@ -271,7 +271,7 @@ def test_a_damaged_content_changes_nothing_at_home(trips, home):
     ended = trips.run(trips.add("a"), "printf 2 >a; head -c 300000 /dev/zero >z")
     stored = trips.contents.path(ended.manifest.entries["z"].digest)
     Path(stored).write_bytes(b"x" * 300000)
-    with pytest.raises(Unavailable):
+    with pytest.raises(ContentUnavailable):
         trips.deliver(ended)
     assert tree(home) == {"a": "1"}
 

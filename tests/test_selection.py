@@ -12,7 +12,7 @@ from commands.bash.mentions import find_mentions
 from commands.bash.placeholders import Fields, PlaceholderError, Template
 from commands.ignore import IgnoreRules
 from commands.inputs import selection
-from commands.inputs.selection import Choice, Reason, Selector
+from commands.inputs.selection import FileChoice, Reason, Selector
 from commands.tree import Tree
 
 FILES = "a.txt b.txt c.csv p1.dat p2.dat .hidden d/x.txt d/e/y.txt d/.h".split()
@@ -27,7 +27,7 @@ def make(top, *paths, text="x"):
 
 
 def choose(top, command, skipped=()):
-    selector, choice = Selector(Tree(str(top), lambda path: False)), Choice()
+    selector, choice = Selector(Tree(str(top), lambda path: False)), FileChoice()
     mentions = find_mentions(syntax.parse(command), {})
     for mention in mentions.paths:
         selector.add(choice, mention)

@@ -21,7 +21,7 @@ def test_a_script_means_the_same_to_every_login_shell(shell):
 
 
 def test_only_whole_lines_that_begin_with_the_mark_are_answers():
-    reader, mark = ssh.Reader(), ssh.MARK
+    reader, mark = ssh.AnswerReader(), ssh.MARK
     for byte in f"+ echo {mark} a 1\nhello\n{mark} b 2 3\r\n/home/me".encode():
         reader.feed(bytes([byte]))
     reader.finish()
@@ -38,7 +38,7 @@ def set_up(home, line):
     done = subprocess.run(
         ["bash", "-c", script], input=b"input\n", env=env, stdout=subprocess.PIPE
     )
-    reader = ssh.Reader()
+    reader = ssh.AnswerReader()
     reader.feed(done.stdout)
     reader.finish()
     return setup.failure(reader.answers), reader.answers[-1].said

@@ -11,13 +11,13 @@ from faraway import faraway
 from commands.bash.placeholders import Fields
 from commands.port.errors import UsageError
 from commands.submit.braces import check_keys
-from commands.submit.csv_table import NO_SEPARATOR, Wanted, read_table
+from commands.submit.csv_table import NO_SEPARATOR, TableSpec, read_table
 from node.text import TextError
 
 
 def read(saved, keys="", encoding="utf-8", **options):
     """Return the rows as "a/b c/d", and the warnings."""
-    warnings, wanted = [], Wanted(keys.split(), **options)
+    warnings, wanted = [], TableSpec(keys.split(), **options)
     table = read_table(saved.encode(encoding), wanted, warnings.append)
     return " ".join("/".join(row) for row in table.rows), warnings
 
@@ -126,7 +126,7 @@ def test_what_a_spreadsheet_wrote_is_read_right_or_refused():
         rows = [dice.choices(cells, k=width) for _ in range(dice.randint(3, 6))]
         header = [list("abcd"[:width])] * has_header
         csv.writer(saved, delimiter=dice.choice(",;\t")).writerows(header + rows)
-        wanted = Wanted(["a"]) if has_header else Wanted([str(width)], "", False)
+        wanted = TableSpec(["a"]) if has_header else TableSpec([str(width)], "", False)
         try:
             table = read_table(saved.getvalue().encode(), wanted, len)
         except TextError:
@@ -138,7 +138,7 @@ def test_what_a_spreadsheet_wrote_is_read_right_or_refused():
 
 
 def names_in(saved, keys, **options):
-    return read_table(saved.encode(), Wanted(keys.split(), **options), len).names
+    return read_table(saved.encode(), TableSpec(keys.split(), **options), len).names
 
 
 def test_columns_are_found_regardless_of_case_but_exact_names_win():

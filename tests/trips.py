@@ -10,21 +10,21 @@ from typing import NamedTuple
 
 from commands.bash import syntax
 from commands.bash.mentions import find_mentions
-from commands.inputs.selection import Choice, Selector
+from commands.inputs.selection import FileChoice, Selector
 from commands.tree import Tree
 from node.contents.content_store import ContentStore, pieces_of
 from node.contents.manifest import Manifest
 from node.contents.protected import Protected
 from node.delivery.conflicts import Origin
-from node.delivery.destination import Home
+from node.delivery.destination import DeliverySite
 from node.delivery.journal import Journal
-from node.delivery.placing import Placement
+from node.delivery.placing import ResultPlacement
 from node.delivery.staging import Staging
 from node.legacy.format2 import load_manifest
 from node.workspace.layout import EarlierResult, Layout
-from node.workspace.result_capture import Capture
+from node.workspace.result_capture import ResultCapture
 from node.workspace.snapshot import Snapshot
-from node.workspace.workspace import Workspace
+from node.workspace.workspace import WorkspaceDirectory
 
 
 class Task(NamedTuple):
@@ -83,7 +83,9 @@ class Trips:
             path.mkdir(parents=True)
         self.contents = ContentStore(str(self.state))
         self.protected = Protected(str(self.program), str(self.state), [])
-        self.home = Home(Journal(str(self.state / "delivered.db")), self.protected)
+        self.home = DeliverySite(
+            Journal(str(self.state / "delivered.db")), self.protected
+        )
         self._numbers = count(1)
 
     def add(self, *paths, **origin):
@@ -92,7 +94,7 @@ class Trips:
     def add_line(self, line, **origin):
         """Add a task with the inputs that leoronic_run would choose for a line."""
         found = Tree(str(self.directory), lambda path: False)
-        selector, choice = Selector(found, [line]), Choice()
+        selector, choice = Selector(found, [line]), FileChoice()
         for mention in find_mentions(syntax.parse(line), {}).paths:
             selector.add(choice, mention)
         reach = partial(selector.reach, runs_code=False)
@@ -114,7 +116,9 @@ class Trips:
         return layout
 
     def workspace(self):
-        return Workspace(str(self.work / str(next(self._numbers))), self.contents)
+        return WorkspaceDirectory(
+            str(self.work / str(next(self._numbers))), self.contents
+        )
 
     def run(self, task, command, after=(), named=(), results=("*",)):
         """Run a line of bash, or a function that is given the workspace's path."""
@@ -133,7 +137,7 @@ class Trips:
             done = subprocess.run(words, cwd=workspace.path, stdout=subprocess.PIPE)
             origin = origin._replace(succeeded=done.returncode == 0)
             printed = done.stdout.decode()
-        capture = Capture(self.contents, workspace.path, str(self.state))
+        capture = ResultCapture(self.contents, workspace.path, str(self.state))
         result = capture.store(
             workspace.changes(), list(results), layout.notes, layout.is_confined
         )
@@ -149,7 +153,9 @@ class Trips:
             yield pieces_of(self.contents.path(digest))
 
         top = str(directory or self.directory)
-        placement = Placement(self.home, top, ended.manifest, ended.origin, overwrite)
+        placement = ResultPlacement(
+            self.home, top, ended.manifest, ended.origin, overwrite
+        )
         with Staging(ended.origin.run, copies) as staging:
             placement.run(staging)
         return placement

@@ -19,7 +19,7 @@ def is_large(file: File) -> bool:
     return file.size > SMALL_BYTES
 
 
-class Inputs:
+class InputDemand:
     """An index of the inputs of all unfinished tasks."""
 
     def __init__(self, chains: Chains) -> None:

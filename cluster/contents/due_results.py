@@ -39,7 +39,7 @@ class Hold:
         self.home, self.job = Home(home), job
 
 
-class Deliveries:
+class DueResults:
     """The results that are not home yet.
 
     `local_node` maps a home's node to this comrade's id or to the writer of one of its

@@ -23,7 +23,7 @@ CACHED_MAX = 64  # sets of conditions whose results are remembered
 Parents = Tuple[str, ...]  # the arguments of a task's `queue:after`: keys and labels
 
 
-class Result(NamedTuple):
+class InheritedResult(NamedTuple):
     """What an earlier task hands on."""
 
     root: str  # the key of its first try
@@ -46,7 +46,7 @@ def parents_of(record: Record) -> Parents:
 class Inheritance:
     """All results behind one set of parents, oldest first, indexed by path."""
 
-    def __init__(self, results: list[Result]) -> None:
+    def __init__(self, results: list[InheritedResult]) -> None:
         self.results = results
         self._manifests = [
             File("results of " + result.key, result.left.digest, result.left.size, 0)
@@ -85,7 +85,9 @@ class Chains:
         self._queue = queue
         self._heirs: Counter[Parents] = Counter()  # of the unfinished tasks
         self._cache: dict[Parents, Inheritance] = {}
-        self._ancestors: dict[str, Result | None] | None = None  # of all heirs, by root
+        self._ancestors: dict[str, InheritedResult | None] | None = (
+            None  # of all heirs, by root
+        )
         # What the cached answers depend on: labels, and roots with their good run.
         self._watched: dict[str, str] = {}
 
@@ -124,16 +126,16 @@ class Chains:
             self._cache[parents] = Inheritance(results)
         return self._cache[parents]
 
-    def ancestors(self) -> dict[str, Result | None]:
+    def ancestors(self) -> dict[str, InheritedResult | None]:
         """Return every task that an unfinished task is an heir of, by its root."""
         if self._ancestors is None:
             parents = dict.fromkeys(one for some in self._heirs for one in some)
             self._ancestors = self._walk(tuple(parents))
         return self._ancestors
 
-    def _walk(self, parents: Parents) -> dict[str, Result | None]:
+    def _walk(self, parents: Parents) -> dict[str, InheritedResult | None]:
         """Return all ancestors by root, each after its own, with their results."""
-        ancestors: dict[str, Result | None] = {}
+        ancestors: dict[str, InheritedResult | None] = {}
         seen: set[str] = set()  # keys and labels; conditions may form a cycle
         # An explicit stack, since a chain may be longer than Python's recursion limit.
         stack: list[tuple[Record | None, Iterator[Record]]]
@@ -175,10 +177,10 @@ def _successful_run(record: Record) -> str:
     return (record.telling_run() or "") if record.state is State.DONE else ""
 
 
-def _result_of(record: Record) -> Result | None:
+def _result_of(record: Record) -> InheritedResult | None:
     run_key, left = _successful_run(record), record.left()
     if not run_key or not left.digest:
         return None
     run = record.runs[run_key]
     large = run.detail.get("large", ())
-    return Result(record.root, record.key, run_key, run.worker, left, large)
+    return InheritedResult(record.root, record.key, run_key, run.worker, left, large)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Iterable, Sequence
 
-from cluster.contents.demand import Inputs, is_large
+from cluster.contents.demand import InputDemand, is_large
 from cluster.contents.inventory import Inventory
 from cluster.effects import Acked, OnAcked
 from cluster.frames import Holding, Presence
@@ -61,7 +61,7 @@ class Safety:
         queue: Queue,
         replicas: Replication,
         members: Membership,
-        inputs: Inputs,
+        inputs: InputDemand,
         inventory: Inventory,
         owner: Owner,
     ) -> None:

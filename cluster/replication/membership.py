@@ -46,7 +46,7 @@ DEAD_MAX, DEAD_TOLD = 10000, 200  # dead processes that are remembered, and goss
 NO_FACTS = cast(Facts, {})  # of a node that is unknown; it is false, and has no fields
 
 
-class Link:
+class PeerLink:
     """A connection to another comrade."""
 
     def __init__(self, writer: str, promise_by: float) -> None:
@@ -61,7 +61,7 @@ class Membership:
     def __init__(self, facts: Facts, owner: Owner) -> None:
         self.facts = facts  # this node's
         self.node_id, self.writer = facts["id"], facts["writer"]
-        self.links: dict[str, Link] = {}  # by node id
+        self.links: dict[str, PeerLink] = {}  # by node id
         self.members: dict[str, Facts] = {}  # the other comrades and the ghosts, by id
         self.component: set[str] = {self.node_id}
         self.present = {self.writer: self.node_id}  # writer -> id, including ghosts
@@ -84,7 +84,7 @@ class Membership:
         self._closed.pop(peer, None)
         if self.dead.pop(writer, None) is not None:
             self._tell_dead()
-        link = self.links[peer] = Link(writer, self._owner.now + PROMISE_S)
+        link = self.links[peer] = PeerLink(writer, self._owner.now + PROMISE_S)
         link.news = dict.fromkeys([self.node_id, *sorted(self.members)])
         self._beat_at, self.has_gap = 0.0, True
         self.tell(joins=self.facts["joins"] + 1)
@@ -161,7 +161,9 @@ class Membership:
             if dead not in self.present:
                 self.note_dead(dead)
 
-    def _is_news(self, link: Link | None, known: Facts | None, facts: Facts) -> bool:
+    def _is_news(
+        self, link: PeerLink | None, known: Facts | None, facts: Facts
+    ) -> bool:
         # A node restored from a backup reuses numbers of starts. So the process at the
         # end of our link wins over any other process of that node, and dead ones lose.
         if link is not None and link.writer != facts["writer"]:

@@ -21,7 +21,7 @@ from operator import attrgetter
 from typing import Callable, Iterable, Iterator, Tuple
 
 import conditions
-from cluster.contents.demand import Inputs
+from cluster.contents.demand import InputDemand
 from cluster.contents.inheritance import Chains, parents_of
 from cluster.contents.inventory import Inventory
 from cluster.frames import Holding, Presence
@@ -71,7 +71,7 @@ class Backlog:
     def __init__(self, queue: Queue, search: Matcher, inventory: Inventory) -> None:
         self.queue, self.search, self.inventory = queue, search, inventory
         self.chains = Chains(queue)
-        self.inputs = Inputs(self.chains)
+        self.inputs = InputDemand(self.chains)
         self.verdicts = Verdicts(self._on_verdict)
         self.requirements: Counter[str] = Counter()  # of the unfinished tasks
         self.workers: dict[str, Worker] = {}  # those that are present, by writer

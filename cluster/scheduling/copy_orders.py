@@ -75,7 +75,7 @@ class Setback(NamedTuple):
 NO_SETBACK = Setback()
 
 
-class Transfers:
+class CopyOrders:
     """A leader's account of the transfers in its cluster. `dispatch` sends an order."""
 
     def __init__(

@@ -22,7 +22,7 @@ from __future__ import annotations
 from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
 
 import conditions
-from cluster.contents.demand import Inputs
+from cluster.contents.demand import InputDemand
 from cluster.contents.inventory import Inventory
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.speeds import Speeds
@@ -39,7 +39,7 @@ LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
 class Board(Protocol):
     """What the rules need to know beyond one task and one worker: the scheduler."""
 
-    inputs: Inputs
+    inputs: InputDemand
     inventory: Inventory
     speeds: Speeds
     verdicts: Verdicts

@@ -27,7 +27,7 @@ from cluster.contents.inheritance import parents_of
 from cluster.frames import Holding, Order, Presence
 from cluster.owner import NEVER, Owner
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.copy_orders import PAUSE_S, Transfers, Urgency
+from cluster.scheduling.copy_orders import PAUSE_S, CopyOrders, Urgency
 from cluster.scheduling.prefetch import BUSY_MAX, Round
 from cluster.scheduling.scheduler import Scheduler
 from records.record import File, Phase, State
@@ -38,7 +38,7 @@ BATCH = 100  # tasks examined in one round, for second copies and for each sprea
 LOST_S = 20.0  # a result that no node has for this long is made again
 
 
-class Outcome(Enum):
+class CopyOutcome(Enum):
     """What an attempt to copy one task's inputs came to."""
 
     DONE = "nothing more is needed"
@@ -55,7 +55,7 @@ class Placement:
     ) -> None:
         self._scheduler, self._owner = scheduler, owner
         self._inputs, self._inventory = scheduler.inputs, scheduler.inventory
-        self.transfers = Transfers(scheduler, dispatch, owner)
+        self.transfers = CopyOrders(scheduler, dispatch, owner)
         self._comrades: dict[str, Worker] = {}  # for which the to-do lists were made
         self._unsafe: deque[str] = deque()  # tasks that may lack a second copy
         self._unspread: dict[
@@ -129,7 +129,7 @@ class Placement:
             self._comrades = {}  # So the next round makes the lists again.
 
     def _work_through(
-        self, todo: deque[str], attempt: Callable[[str], Outcome]
+        self, todo: deque[str], attempt: Callable[[str], CopyOutcome]
     ) -> None:
         """Attempt the first tasks of a list; drop those that are done."""
         batch = [todo.popleft() for _ in range(min(BATCH, len(todo)))]
@@ -138,11 +138,11 @@ class Placement:
         keys.sort(key=lambda key: live[key].state is not State.WAITING)
         kept, blocked, busy = [], [], 0
         for key in keys:
-            outcome = attempt(key) if busy < BUSY_MAX else Outcome.BUSY
-            busy += outcome is Outcome.BUSY
-            if outcome is Outcome.BLOCKED:
+            outcome = attempt(key) if busy < BUSY_MAX else CopyOutcome.BUSY
+            busy += outcome is CopyOutcome.BUSY
+            if outcome is CopyOutcome.BLOCKED:
                 blocked.append(key)
-            elif outcome is not Outcome.DONE:
+            elif outcome is not CopyOutcome.DONE:
                 kept.append(key)
         if todo and not busy and len(kept) + len(blocked) < len(batch):
             self._again_at = self._owner.now  # There is room for more.
@@ -154,28 +154,30 @@ class Placement:
     def _make_second_copies(self) -> None:
         self._work_through(self._unsafe, self._copy_once)
 
-    def _copy_once(self, key: str) -> Outcome:
+    def _copy_once(self, key: str) -> CopyOutcome:
         """See to it that two comrades have each large input of a task."""
         comrades, files = self._comrades.keys(), self._inputs.bulky[key]
         unsafe = [
             f for f in files if len(comrades & self._inventory.holders(f.digest)) < 2
         ]
         if not unsafe:
-            return Outcome.DONE
+            return CopyOutcome.DONE
         keepers = {file: self.transfers.keepers(file.digest) for file in files}
         missing = [file for file in unsafe if len(comrades & keepers[file]) < 2]
         if not missing:
-            return Outcome.MOVING
+            return CopyOutcome.MOVING
         if all(
             keepers[file] and not self.transfers.has_free_source(file, Urgency.SECOND)
             for file in missing
         ):
-            return Outcome.BUSY  # Usual while a job is fed; ranking all nodes is slow.
-        outcome = Outcome.BLOCKED
+            return (
+                CopyOutcome.BUSY
+            )  # Usual while a job is fed; ranking all nodes is slow.
+        outcome = CopyOutcome.BLOCKED
         for worker in self._best_keepers(key, missing, keepers):
             lacking = [file for file in missing if worker.writer not in keepers[file]]
             outcome = self._send(lacking, worker, Urgency.SECOND)
-            if outcome is Outcome.MOVING:
+            if outcome is CopyOutcome.MOVING:
                 self._kept[worker.writer] += 1
                 break
         return outcome
@@ -201,16 +203,16 @@ class Placement:
 
         return sorted(ranked[min(ranked)], key=load) if ranked else []
 
-    def _spread(self, worker: Worker, key: str) -> Outcome:
+    def _spread(self, worker: Worker, key: str) -> CopyOutcome:
         """See to it that one comrade has each large input of a task."""
         files, keepers = self._inputs.bulky[key], self.transfers.keepers
         if self._inventory.has_all(worker.writer, files):
-            return Outcome.DONE
+            return CopyOutcome.DONE
         missing = [file for file in files if worker.writer not in keepers(file.digest)]
         if not missing:
-            return Outcome.MOVING
+            return CopyOutcome.MOVING
         if worker.paused or not self._may_send(missing, worker, Urgency.SPREAD):
-            return Outcome.BLOCKED
+            return CopyOutcome.BLOCKED
         return self._send(missing, worker, Urgency.SPREAD)
 
     def _may_send(self, files: list[File], worker: Worker, urgency: Urgency) -> bool:
@@ -220,9 +222,9 @@ class Placement:
             for file in files
         )
 
-    def _send(self, files: list[File], worker: Worker, urgency: Urgency) -> Outcome:
+    def _send(self, files: list[File], worker: Worker, urgency: Urgency) -> CopyOutcome:
         started = [self.transfers.start(file, worker, urgency) for file in files]
-        return Outcome.MOVING if any(started) else Outcome.BUSY
+        return CopyOutcome.MOVING if any(started) else CopyOutcome.BUSY
 
     # --- results that are lost --------------------------------------------------------
 

@@ -18,7 +18,7 @@ from itertools import islice
 
 from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.copy_orders import Transfers, Urgency
+from cluster.scheduling.copy_orders import CopyOrders, Urgency
 from cluster.scheduling.eligibility import FIT, HISTORY, ROOM, SPEED, Pairing
 from cluster.scheduling.scheduler import Scheduler
 from records.record import File, Record
@@ -34,7 +34,7 @@ FOR_NOW = (*ROOM, *FOR_LATER)
 class Candidate:
     """A waiting task, and how much of its inputs each worker has or is getting."""
 
-    def __init__(self, record: Record, files: tuple[File, ...], transfers: Transfers):
+    def __init__(self, record: Record, files: tuple[File, ...], transfers: CopyOrders):
         self.record, self.files = record, files
         self.held: dict[str, int] = {}  # by writer
         self.size = self.copies = 0
@@ -49,7 +49,7 @@ class Candidate:
 class Round:
     """One assignment of the first waiting tasks to workers."""
 
-    def __init__(self, scheduler: Scheduler, transfers: Transfers, now: float) -> None:
+    def __init__(self, scheduler: Scheduler, transfers: CopyOrders, now: float) -> None:
         self._scheduler, self._transfers, self._now = scheduler, transfers, now
         self._workers = {w: one for w, one in scheduler.workers.items() if one.is_open}
         self._appetite: dict[str, int] = {}  # writer -> cores to fill in this pass

@@ -49,7 +49,7 @@ class Samples:
         self.squares += deviation * (value - self.mean)
 
 
-class Job:
+class JobSpeeds:
     """What one job has shown."""
 
     def __init__(self) -> None:
@@ -70,7 +70,7 @@ class Speeds:
     """The relative slowness of all nodes, by name."""
 
     def __init__(self) -> None:
-        self._jobs: dict[str, Job] = {}  # the most recently updated last
+        self._jobs: dict[str, JobSpeeds] = {}  # the most recently updated last
         self._paces: dict[str, float] = {}
         self._fitted = -MEMORY_S
         self._has_news = False
@@ -80,7 +80,7 @@ class Speeds:
         if seconds < SHORTEST_S:
             return
         name = job_of(record)
-        job = self._jobs[name] = self._jobs.pop(name, Job())
+        job = self._jobs[name] = self._jobs.pop(name, JobSpeeds())
         job.nodes.setdefault(node, Samples()).add(log(seconds))
         job.updated, self._has_news = now, True
         if len(self._jobs) > JOBS_MAX:  # Single runs must not displace a useful job.

@@ -18,7 +18,7 @@ from cluster.frames import Facts, Fields
 from cluster.owner import NEVER, Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import CONDITIONS, FIT, Board, Pairing
-from cluster.working.worker import KILL_GRACE_S, Executor
+from cluster.working.worker import KILL_GRACE_S, RunKeeper
 from records.checks import sequence, string
 from records.record import Record
 
@@ -36,7 +36,7 @@ IN_USE = "other programs need the processor"
 RELEASED = "its node was paused for ten minutes"
 
 
-class Reading(NamedTuple):
+class SensorReading(NamedTuple):
     """The state of the machine, as far as the settings ask for it."""
 
     is_off_hours: bool = False
@@ -48,9 +48,9 @@ class Reading(NamedTuple):
 class Pausing:
     """Decides whether this node is paused."""
 
-    def __init__(self, executor: Executor, owner: Owner) -> None:
+    def __init__(self, executor: RunKeeper, owner: Owner) -> None:
         self._executor, self._owner = executor, owner
-        self._reading = Reading()
+        self._reading = SensorReading()
         self._paused_until = self._busy_until = -NEVER
         self._is_hot = False
 
@@ -64,7 +64,7 @@ class Pausing:
         self._paused_until = -NEVER
         self.update()
 
-    def on_reading(self, reading: Reading) -> None:
+    def on_reading(self, reading: SensorReading) -> None:
         """Learn the state of the machine."""
         # Two readings in a row, so that opening a window does not stop the tasks.
         if min(reading.other_cores, self._reading.other_cores) >= BUSY_CORES:

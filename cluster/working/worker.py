@@ -73,7 +73,7 @@ class Identity(NamedTuple):
     system: str = ""
 
 
-class Executor:
+class RunKeeper:
     """One process's offer and its runs.
 
     `files` holds the digests in this node's store. `is_shared` says whether another

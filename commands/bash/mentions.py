@@ -60,7 +60,7 @@ class Mentions(NamedTuple):
 
 def find_mentions(line: syntax.Line, variables: Mapping[str, str]) -> Mentions:
     """Analyse a line. `variables` are those that the task is given."""
-    reader = _Reader(variables)
+    reader = _MentionReader(variables)
     reader.read(line, [""], 0)
     reads_lists = reader.reads_lists or (reader.substitutes and reader.has_unknown)
     return Mentions(list(reader.paths), reader.runs_code, reads_lists)
@@ -89,7 +89,7 @@ def _unquoted_wildcards(word: str) -> str:
     return re.sub(r"\\([*?])", r"\1", word)
 
 
-class _Reader:
+class _MentionReader:
     def __init__(self, variables: Mapping[str, str]) -> None:
         self.paths: dict[Mention, None] = {}
         self.runs_code = self.reads_lists = False

@@ -58,7 +58,7 @@ def without_extension(value: str) -> str:
     return os.path.splitext(value)[0]
 
 
-class Slot(NamedTuple):
+class ValueSlot(NamedTuple):
     """What a placeholder stands for: a part of one column, or of all (None)."""
 
     part: str
@@ -79,16 +79,16 @@ class Fields(NamedTuple):
         key = "|".join([*map(re.escape, keys), ""])
         return r"\{(?:#|(?P<key>%s)(?P<part>\.|/|//|/\.|))\}" % key
 
-    def slot(self, found: re.Match[str]) -> Slot:
+    def slot(self, found: re.Match[str]) -> ValueSlot:
         """Return the meaning of a match of `pattern`."""
         key, part = found["key"], found["part"]
         if part is None:
-            return Slot(NUMBER)
+            return ValueSlot(NUMBER)
         if not key:
-            return Slot(part)
-        return Slot(part, self.names[key] if key in self.names else int(key) - 1)
+            return ValueSlot(part)
+        return ValueSlot(part, self.names[key] if key in self.names else int(key) - 1)
 
-    def texts(self, slot: Slot, number: int, row: Sequence[str]) -> Sequence[str]:
+    def texts(self, slot: ValueSlot, number: int, row: Sequence[str]) -> Sequence[str]:
         """Return what a placeholder becomes: one text, or one for each column."""
         if slot.part == NUMBER:
             return [str(number)]
@@ -117,7 +117,7 @@ class _Hole(NamedTuple):
 
     before: str  # the command's text since the previous placeholder
     source: str
-    slot: Slot
+    slot: ValueSlot
     contexts: list[_Context]  # innermost shell first
     keeps_paths: bool  # an absolute path here must stay as it was typed
 
@@ -192,12 +192,12 @@ class Template:
         )
         kept = {marker for c in commands for marker in _markers_that_keep_paths(c)}
         contexts = _contexts(self.lines)
-        self.slots: dict[str, Slot] = {}  # by marker
+        self.slots: dict[str, ValueSlot] = {}  # by marker
         self._holes: list[_Hole] = []
         start = 0
         for marker in sorted(self.lines[0].places):
             found = by_marker[marker]
-            slot = self.fields.slot(found) if found[0][0] == "{" else Slot(ROOT)
+            slot = self.fields.slot(found) if found[0][0] == "{" else ValueSlot(ROOT)
             self.slots[marker] = slot
             before = text[start : found.start()]
             self._holes.append(

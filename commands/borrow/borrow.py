@@ -8,8 +8,8 @@ import shlex
 import time
 from typing import Sequence
 
-from commands.borrow.borrow_options import Options, parse
-from commands.borrow.gateway import Gateway, Home
+from commands.borrow.borrow_options import BorrowOptions, parse
+from commands.borrow.gateway import Gateway, HomeComrade
 from commands.borrow.policy import Demand, Pilots
 from commands.borrow.site import Site
 from commands.borrow.slurm import Slurm
@@ -31,7 +31,7 @@ LEAVING_S = 20.0  # for cancelled pilots to requeue their tasks and end
 class Borrower:
     """One run of leoronic borrow."""
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: BorrowOptions) -> None:
         self._options = options
         self._session = os.urandom(4).hex()
         self._credential = os.urandom(32).hex().encode("ascii")
@@ -70,11 +70,11 @@ class Borrower:
                 self._pause(LISTING_MOST_S)
             time.sleep(STEP_S)
 
-    def _ask_node(self) -> tuple[Demand, Home]:
+    def _ask_node(self) -> tuple[Demand, HomeComrade]:
         size = self._options.cores, self._options.memory, self._options.seconds
         answer = json.loads(client.ask("borrowable", *map(str, size), self._session))
         names = frozenset(answer.get("names", ()))
-        home = Home(answer["address"], answer["port"], self._cookie_file, names)
+        home = HomeComrade(answer["address"], answer["port"], self._cookie_file, names)
         return Demand(answer["tasks"], answer["cores"], answer["why_none"]), home
 
     def _step(self) -> None:

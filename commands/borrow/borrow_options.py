@@ -18,7 +18,7 @@ UNSUITABLE = re.compile(
 CLUSTERS = re.compile(r"(?:^| )(?:--clusters?[= ]|-[HOQksv]*M ?)(\S+)")
 
 
-class Options(NamedTuple):
+class BorrowOptions(NamedTuple):
     """What to borrow, and where."""
 
     host: str  # as ssh takes it; '': Slurm is on this machine
@@ -37,7 +37,7 @@ class Options(NamedTuple):
         return "".join(CLUSTERS.findall(" ".join(words))[-1:])
 
 
-def parse(arguments: Sequence[str]) -> Options:
+def parse(arguments: Sequence[str]) -> BorrowOptions:
     """Read the arguments, or raise UsageError."""
     own, sbatch = list(arguments), []
     if "--" in own:
@@ -60,7 +60,7 @@ def parse(arguments: Sequence[str]) -> Options:
         return parse_argument(name, given.get(name, default), read, remedy)
 
     duration = "Write a duration with its unit, such as 30m or 2h"
-    options = Options(
+    options = BorrowOptions(
         host="".join(hosts),
         cores=value("-c", "1", _count(100_000), "Write a number of cores"),
         memory=value("-m", "0", parse_size, "Write a size, such as 512M or 16G"),

@@ -28,7 +28,7 @@ DIALS_MAX = 32  # at a time; a comrade allows only 64 handshakes, and drops the 
 EARLY_FRAMES_MAX = 1000  # from a pilot, while the comrade is being dialled
 
 
-class Home(NamedTuple):
+class HomeComrade(NamedTuple):
     """The comrade that pilots work through."""
 
     address: str
@@ -53,7 +53,7 @@ class Pair:
 class Gateway:
     """All pilots' connections. A pilot's id must end with `session`."""
 
-    def __init__(self, credential: bytes, session: str, home: Home) -> None:
+    def __init__(self, credential: bytes, session: str, home: HomeComrade) -> None:
         self.home = home
         self._credential, self._session = credential, session
         self._loop = Loop(self._flush, say)
@@ -107,7 +107,7 @@ class Gateway:
         assert self._listener is not None
         with suppress(OSError):
             sock, (address, _) = self._listener.accept()
-            me = net.Hello("0" * 16, "0" * 16)
+            me = net.PeerHello("0" * 16, "0" * 16)
             codec = net.Codec(self._credential, me, is_client=False)
             self._strangers[net.Link(self._loop, self, sock, address, codec)] = None
         if len(self._strangers) > STRANGERS_MAX:
@@ -133,7 +133,7 @@ class Gateway:
         for pilot in waiting[: DIALS_MAX - len(self._dialling)]:
             try:
                 cookie = find_cookie(self.home, say)  # It may have been replaced.
-                me = net.Hello(pilot.node, pilot.writer)
+                me = net.PeerHello(pilot.node, pilot.writer)
                 where = self.home.address, self.home.port
                 home = net.dial(self._loop, self, *where, net.Codec(cookie, me, True))
             except (Misuse, OSError) as error:

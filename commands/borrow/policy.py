@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from typing import AbstractSet, Mapping, NamedTuple, Sequence
 
-from commands.borrow.borrow_options import Options
+from commands.borrow.borrow_options import BorrowOptions
 from commands.borrow.slurm import PENDING
 from commands.port.wording import counted
 
@@ -23,7 +23,7 @@ class Demand(NamedTuple):
     why_none: str  # if there are no such tasks
 
 
-class Plan(NamedTuple):
+class BorrowStep(NamedTuple):
     """What to do next."""
 
     submit: int = 0  # pilots
@@ -41,7 +41,7 @@ class Sightings(NamedTuple):
 class Pilots:
     """The jobs that were submitted and have not ended."""
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: BorrowOptions) -> None:
         self.states: dict[str, str] = {}  # by job id, as Slurm names them
         self.never_arrived = 0  # in a row
         self.never_worked = 0  # in a row, although tasks were waiting for them
@@ -80,23 +80,27 @@ class Pilots:
             return f"{self.never_worked} pilots in a row could run none of the tasks"
         return ""
 
-    def plan(self, demand: Demand, seen: Sightings) -> Plan:
+    def plan(self, demand: Demand, seen: Sightings) -> BorrowStep:
         """Ask for as many pilots as the waiting tasks would fill, within the limit."""
         if not demand.tasks:
             pending = [job for job, state in self.states.items() if state == PENDING]
             # Slurm's last listing may be older than a pilot's arrival.
             settled = {*self._cancelled, *seen.arrived}
             cancel = [job for job in pending if job not in settled]
-            return Plan(cancel=cancel, why_none=demand.why_none)
+            return BorrowStep(cancel=cancel, why_none=demand.why_none)
         coming = len(self.states.keys() - seen.arrived - self._cancelled)
         wanted = math.ceil(demand.cores / self._options.cores) - coming
         if wanted <= 0:
-            return Plan(why_none=f"waiting for {counted(coming, 'pilot')} to start")
+            return BorrowStep(
+                why_none=f"waiting for {counted(coming, 'pilot')} to start"
+            )
         room = self._options.at_most - len(self.states)
         if room <= 0:
-            return Plan(why_none=f"--at-most {self._options.at_most} is reached")
+            return BorrowStep(why_none=f"--at-most {self._options.at_most} is reached")
         if self.never_arrived or self.never_worked:  # Find out with one at a time.
             if coming:
-                return Plan(why_none="waiting to see whether the next pilot works")
-            return Plan(submit=1)
-        return Plan(submit=min(wanted, room))
+                return BorrowStep(
+                    why_none="waiting to see whether the next pilot works"
+                )
+            return BorrowStep(submit=1)
+        return BorrowStep(submit=min(wanted, room))

@@ -24,7 +24,7 @@ from contextlib import suppress
 from typing import IO, Sequence
 
 from commands.borrow import setup
-from commands.borrow.ssh_master import Connection, Disconnected, SiteError
+from commands.borrow.ssh_master import Disconnected, SiteError, SshMaster
 from commands.programs import ssh
 from node import program
 from records.checks import Parser, T, flag, mapping, string
@@ -47,8 +47,8 @@ class Site:
         self.variables: dict[str, str] = {}
         self.may_have_files = False
         self._setup, self._folder_name = setup, ".leoronic-borrow-" + session
-        self._connection = Connection(host) if host else None
-        self._session: ssh.Session | None = None
+        self._connection = SshMaster(host) if host else None
+        self._session: ssh.SshSession | None = None
         self._requests = 0
 
     def connect(self, may_ask: bool = True) -> None:
@@ -93,7 +93,7 @@ class Site:
 
     def last_words(self, job: str) -> str:
         """Return why a pilot ended, from its log."""
-        log, reader = self._ask(string, "log", job), ssh.Reader()
+        log, reader = self._ask(string, "log", job), ssh.AnswerReader()
         reader.feed(log.encode())
         reader.finish()
         failure = setup.failure(reader.answers)
@@ -133,7 +133,7 @@ class Site:
             f"LEORONIC_BORROW_DIRECTORY=~/{self._folder_name}\n"
         ) + setup.with_setup(self._setup, f'"${START}"', then)
         with tempfile.TemporaryFile() as errors:
-            self._session = ssh.Session(command, script, errors)
+            self._session = ssh.SshSession(command, script, errors)
             try:
                 first = self._session.begin(source)
             except TimeoutError:
@@ -192,7 +192,7 @@ class Site:
 
 def _why_not_run(printed: str, errors: IO[bytes]) -> str:
     errors.seek(0)
-    reader = ssh.Reader()
+    reader = ssh.AnswerReader()
     reader.feed(errors.read())
     reader.finish()
     said = reader.answers[-1].said

@@ -13,7 +13,7 @@ import shlex
 from contextlib import suppress
 from typing import Iterable
 
-from commands.borrow.borrow_options import Options
+from commands.borrow.borrow_options import BorrowOptions
 from commands.borrow.site import Site
 from commands.borrow.ssh_master import SiteError
 from commands.port.errors import Refused
@@ -33,7 +33,7 @@ DEFAULT = ""  # the cluster that needs no --clusters
 class Slurm:
     """This borrow's jobs on one site."""
 
-    def __init__(self, site: Site, options: Options, session: str) -> None:
+    def __init__(self, site: Site, options: BorrowOptions, session: str) -> None:
         self._site, self._options = site, options
         self._session = session
         self._name = "leoronic-" + session

@@ -41,7 +41,7 @@ class NoRoute(SiteError):
     """No login took place, so trying again does no harm."""
 
 
-class Connection:
+class SshMaster:
     """ssh's master process for one host."""
 
     def __init__(self, host: str) -> None:

@@ -31,7 +31,7 @@ def out_of_reach(node: str) -> Cause:
     return Cause(f"is not available from {node}, where it ran", can_return=True)
 
 
-class Unavailable(Refused):
+class OutputUnavailable(Refused):
     """No node has supplied an output."""
 
     def __init__(self, record: Record, which: str, cause: Cause) -> None:
@@ -56,7 +56,7 @@ class Gaps:
     def __bool__(self) -> bool:
         return bool(self._gaps)
 
-    def note(self, record: Record, missing: Sequence[Unavailable]) -> None:
+    def note(self, record: Record, missing: Sequence[OutputUnavailable]) -> None:
         """Take the next task of the command, with what is missing of it."""
         self._position += 1
         for cause in dict.fromkeys(each.cause for each in missing):

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Callable, Sequence, Tuple
 
 from cluster.scheduling.verdicts import QUICK_S
 from commands.following import gaps
-from commands.following.gaps import Unavailable
+from commands.following.gaps import OutputUnavailable
 from commands.following.lookup import title
-from commands.port.bookmark import Place
+from commands.port.bookmark import WaitPosition
 from commands.port.call import Call
 from commands.port.errors import Refused
 from node.contents.content_store import FREE_BYTES
@@ -106,7 +106,7 @@ class OutputPrinter:
         self.is_complete = False  # and the run that counts has ended
         self.may_hold_back = not call.caller.is_terminal(1)  # see `_is_on_probation`
         self.is_spoiled = False  # stdout has a part that the run that counts lacks
-        self.missing: list[Unavailable] = []  # the streams that were skipped
+        self.missing: list[OutputUnavailable] = []  # the streams that were skipped
         self.is_patient = True  # it waits for a node that has just left
         self._call, self._streams, self._on_stderr = call, streams, on_stderr
         self._run_key = record.telling_run() or ""
@@ -116,12 +116,12 @@ class OutputPrinter:
         self._poll_s = POLL_FIRST_S
         self.poll_at = call.core.now + POLL_FIRST_S
 
-    def place(self) -> Place:
+    def place(self) -> WaitPosition:
         """Return how far it has come, for `continue_from`."""
         marks = {w: each.mark() for w, each in self._progress.items() if each.mark()[0]}
-        return Place(run=self._run_key, marks=marks, is_spoiled=self.is_spoiled)
+        return WaitPosition(run=self._run_key, marks=marks, is_spoiled=self.is_spoiled)
 
-    def continue_from(self, place: Place) -> None:
+    def continue_from(self, place: WaitPosition) -> None:
         """Skip what an earlier call has printed of this task."""
         self._run_key, self.is_spoiled = place.run, place.is_spoiled
         self._progress.update((w, _Progress(*mark)) for w, mark in place.marks.items())
@@ -163,7 +163,9 @@ class OutputPrinter:
             and record.key not in self._call.core.queue.records
         ):
             streams = (which for which, _ in self._streams)
-            self.missing = [Unavailable(record, each, gaps.REMOVED) for each in streams]
+            self.missing = [
+                OutputUnavailable(record, each, gaps.REMOVED) for each in streams
+            ]
             self.is_caught_up = self.is_complete = True
             return True
         return False
@@ -220,7 +222,7 @@ class OutputPrinter:
         while not any(each.which == which for each in self.missing):
             try:
                 return await read_piece(call, record, self._run_key, which, offset)
-            except Unavailable as problem:
+            except OutputUnavailable as problem:
                 worker = record.runs[self._run_key].worker
                 left_at = call.core.members.missed.get(worker, -RETURN_S)
                 is_recent = call.core.now < left_at + RETURN_S
@@ -259,7 +261,7 @@ def newest(core: Core, record: Record) -> Record:
 
 
 def continued(
-    call: Call, remaining: list[Record], streams: Streams, place: Place
+    call: Call, remaining: list[Record], streams: Streams, place: WaitPosition
 ) -> OutputPrinter | None:
     """Return a printer for the last of these tasks, if an earlier call has begun it."""
     if not place.run:
@@ -294,13 +296,13 @@ async def read_piece(
     if piece is not None:
         return piece, size
     if record.key not in call.core.queue.records:
-        raise Unavailable(record, which, gaps.REMOVED)
+        raise OutputUnavailable(record, which, gaps.REMOVED)
     ask = {"digest": digest, "offset": offset}
     answer = await role.streams.ask(worker, "piece", ANSWER_S, **ask) if worker else {}
     if "body" in answer:
         return answer["body"], size
     away = gaps.out_of_reach(run.detail.get("node", "its node"))
-    raise Unavailable(record, which, gaps.DROPPED if answer else away)
+    raise OutputUnavailable(record, which, gaps.DROPPED if answer else away)
 
 
 def _successor(core: Core, run: Run) -> str:
@@ -345,7 +347,7 @@ async def dropped_bytes(call: Call, record: Record, which: str) -> int:
         return 0
     try:
         piece, _ = await read_piece(call, record, run_key, which, KEPT_BYTES)
-    except Unavailable:
+    except OutputUnavailable:
         return 0
     mark = CUT_MARK.match(piece)
     return int(mark[1]) if mark else 0
@@ -353,7 +355,7 @@ async def dropped_bytes(call: Call, record: Record, which: str) -> int:
 
 async def print_so_far(
     call: Call, record: Record, streams: Streams
-) -> list[Unavailable]:
+) -> list[OutputUnavailable]:
     """Print what a task has printed until now; return what no node has supplied."""
     core = call.core
     if not record.telling_run():

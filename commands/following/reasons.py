@@ -44,7 +44,7 @@ PROBLEMS_SHOWN = 3  # then the rest are only counted
 DEPENDENCIES_MAX = 1000  # tasks examined to find out whether one can ever start
 
 
-class Check(NamedTuple):
+class Requirement(NamedTuple):
     """One thing that a waiting task needs: a condition, a resource or a node."""
 
     subject: str
@@ -232,17 +232,17 @@ def shown_condition(core: Core, text: str) -> str:
     return f"{verb} {record.shown}" if record is not None else text
 
 
-def _cluster_checks(core: Core, record: Record) -> Iterator[Check]:
+def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
     for text in record.needs.conditions:
         yield _condition_check(core, record, text)
     yield from _oversized(core, record)
     missing = [file.shown for file in core.missing_files(record)]
     if missing:
         text = f"no reachable node has {listed(missing)} yet; added at {record.adder}"
-        yield Check("FILES", False, text)
+        yield Requirement("FILES", False, text)
     missing_software = unequipped(core, record)
     if missing_software:
-        yield Check("programs", False, missing_software)
+        yield Requirement("programs", False, missing_software)
 
 
 def unequipped(core: Core, record: Record) -> str:
@@ -266,7 +266,7 @@ def unequipped(core: Core, record: Record) -> str:
     return "; ".join(filter(None, [*clauses[:PROBLEMS_SHOWN], home])) if clauses else ""
 
 
-def _oversized(core: Core, record: Record) -> Iterator[Check]:
+def _oversized(core: Core, record: Record) -> Iterator[Requirement]:
     """Yield the needs of a task that exceed what any present node has."""
     workers = core.scheduler.workers.values()
     pairings = [_pairing(core, worker, record) for worker in workers]
@@ -275,29 +275,31 @@ def _oversized(core: Core, record: Record) -> Iterator[Check]:
         if is_measured and all(map(rule.forbids, pairings)):
             needed = getattr(record.needs, resource)
             shown = str(needed) if resource == "cores" else format_size(needed)
-            yield Check(resource, False, f"no node has {shown}")
+            yield Requirement(resource, False, f"no node has {shown}")
 
 
 def _pairing(core: Core, worker: Worker, record: Record) -> Pairing:
     return Pairing(core.scheduler, worker, record, core.now)
 
 
-def _condition_check(core: Core, record: Record, text: str) -> Check:
+def _condition_check(core: Core, record: Record, text: str) -> Requirement:
     subject, scheduler = shown_condition(core, text), core.scheduler
     if conditions.is_worker(text):
         names = sorted(w.name for w in scheduler.workers.values() if text in w.holds)
-        return Check(subject, bool(names), "on " + (listed(names) or "no node"))
+        return Requirement(subject, bool(names), "on " + (listed(names) or "no node"))
     if scheduler.is_met(text, record):
-        return Check(subject, True, "met")
+        return Requirement(subject, True, "met")
     others = _awaited_by(core, text, record)
     if not others:
-        return Check(subject, False, "that task is not known here yet")
+        return Requirement(subject, False, "that task is not known here yet")
     first = min(others, key=lambda other: (other.state not in UNSUCCESSFUL, other))
     if first.state in UNSUCCESSFUL:
         remedy = f"run it again with: leoronic_retry {first.shown}"
-        return Check(subject, False, f"{title(first)} {first.state.value}", remedy)
+        return Requirement(
+            subject, False, f"{title(first)} {first.state.value}", remedy
+        )
     more = f", and {len(others) - 1} more" if len(others) > 1 else ""
-    return Check(subject, False, ending(first) + more)
+    return Requirement(subject, False, ending(first) + more)
 
 
 def _awaited_by(core: Core, condition: str, record: Record) -> list[Record]:
@@ -357,12 +359,12 @@ def impossible(core: Core, record: Record) -> str:
 # --- what each node lacks -------------------------------------------------------------
 
 
-def _node_checks(core: Core, record: Record) -> list[Check]:
+def _node_checks(core: Core, record: Record) -> list[Requirement]:
     """Return a check for each present node, the most promising first."""
     checks, unfit = [], set()
     for worker in core.scheduler.workers.values():
         text = "; ".join(_obstacles(core, worker, record))
-        checks.append(Check(worker.name, not text, text or "fits"))
+        checks.append(Requirement(worker.name, not text, text or "fits"))
         if not _pairing(core, worker, record).passes((CONDITIONS, *SOFTWARE)):
             unfit.add(worker.name)
     # A node that is merely busy says more than one that could never run the task.
@@ -380,8 +382,8 @@ def _obstacles(core: Core, worker: Worker, record: Record) -> Iterator[str]:
     yield from pairing.objections(FAVOUR)
 
 
-def _absent_nodes(core: Core) -> Iterator[Check]:
+def _absent_nodes(core: Core) -> Iterator[Requirement]:
     for node_id, name in core.members.names().items():
         state = node_state(core, node_id)
         if state in ("lost", "suspect"):
-            yield Check(name, False, f"it is {state}")
+            yield Requirement(name, False, f"it is {state}")

@@ -1,9 +1,9 @@
 """Keeping the outputs of a command's tasks within reach until it has printed them.
 
-While a `Reading` lasts, this comrade keeps what its tasks have printed. Small outputs
-come to every comrade by themselves. A large one is only on the node that ran its task,
-which may leave or run out of space, so it is copied here as soon as that task has
-finished, if there is room.
+While a `UnreadOutputs` lasts, this comrade keeps what its tasks have printed. Small
+outputs come to every comrade by themselves. A large one is only on the node that ran
+its task, which may leave or run out of space, so it is copied here as soon as that task
+has finished, if there is room.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Iterable, NamedTuple, Sequence
 
-from cluster.awaited_outputs import Reader
+from cluster.awaited_outputs import OutputReader
 from commands.following.printing import Streams, newest
 from commands.port.call import Call
 from node.contents.content_store import FREE_BYTES
@@ -34,12 +34,12 @@ class _Due(NamedTuple):
     worker: str
 
 
-class Reading:
+class UnreadOutputs:
     """A context in which a command prints these streams of these tasks, in order."""
 
     def __init__(self, call: Call, records: Iterable[Record], streams: Streams) -> None:
         self._call = call
-        self._reader = Reader([which for which, _ in streams], self._on_finished)
+        self._reader = OutputReader([which for which, _ in streams], self._on_finished)
         self._due: deque[_Due] = deque()
         self._is_copying = False
         self._copied: dict[str, int] = {}  # bytes by task, until they are printed
@@ -48,7 +48,7 @@ class Reading:
             for record in records:
                 self._reader.note(newest(call.core, record))
 
-    def __enter__(self) -> Reading:
+    def __enter__(self) -> UnreadOutputs:
         self._call.core.readers.active.add(self._reader)
         return self
 

@@ -19,9 +19,9 @@ from commands.bash import syntax
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
 from commands.bash.placeholders import Fields, Template
 from commands.bash.scanner import MARKER
-from commands.inputs.selection import Choice, Omission, Reason, Selector
+from commands.inputs.selection import FileChoice, Omission, Reason, Selector
 from commands.port.errors import UsageError, invalid_argument
-from commands.port.remote_work import Json, Site, Unavailable
+from commands.port.remote_work import Json, SiteUnreachable, WorkSite
 from commands.port.wording import quoted
 from commands.software import code_variables
 from commands.software.survey import Shell, Surveyor
@@ -36,7 +36,7 @@ NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier re
 INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row
 
 
-class Request(NamedTuple):
+class InputRequest(NamedTuple):
     """What to choose files for: one command with placeholders, or one for each row."""
 
     directory: str
@@ -64,7 +64,7 @@ class Request(NamedTuple):
         return {**{n: exported[n] for n in names if n in exported}, **self.variables}
 
 
-class Part(NamedTuple):
+class InputPart(NamedTuple):
     """What all tasks get, or what one task gets besides."""
 
     paths: Sequence[str]  # every entry
@@ -74,15 +74,15 @@ class Part(NamedTuple):
     wanted: Sequence[str] | None
 
 
-_NOTHING = Part((), (), (), ())
+_NOTHING = InputPart((), (), (), ())
 
 
-class Reply(NamedTuple):
+class ChosenInputs(NamedTuple):
     """The chosen files. Tasks with equal inputs share an index."""
 
     roots: Sequence[str]  # the names of the directory
-    shared: Part
-    parts: Sequence[Part]
+    shared: InputPart
+    parts: Sequence[InputPart]
     inputs: list[Inputs]  # for each part that is stored so far, with the shared one
     indexes: Sequence[int]  # for each row, into `parts` and `inputs`
     size: int  # of all files, in bytes
@@ -93,17 +93,17 @@ class Reply(NamedTuple):
     outside: Sequence[str]  # directories outside that the command may write to
 
 
-def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
-    """A long job: take a Request, and yield a Reply and then its remaining inputs.
+def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
+    """A long job: answer an InputRequest with ChosenInputs, and then their rest.
 
     If the request has a shell, a Survey comes first.
     """
-    request, chosen_at = Request(*fields), time.time()
+    request, chosen_at = InputRequest(*fields), time.time()
     try:
         tree = Tree(request.directory, site.is_protected)
     except OSError as error:
         message = f"cannot read {quoted(request.directory)}: {error.strerror}"
-        raise Unavailable(message) from None
+        raise SiteUnreachable(message) from None
     plan = _Plan(request, tree)
     shared, parts = plan.shared_part(), list(plan.parts)
     code = plan.code()
@@ -132,7 +132,7 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
     small_files = [path for path in plan.small_files if os.path.isfile(tree.full(path))]
     versions = versions if request.wants_versions else {}
     yield from surveys
-    yield Reply(
+    yield ChosenInputs(
         tree.roots,
         shared,
         parts,
@@ -148,16 +148,16 @@ def choose_in_batches(site: Site, fields: Json) -> Iterator[Json]:
     yield from batches
 
 
-def _whole_paths(parts: Sequence[Part]) -> set[str]:
+def _whole_paths(parts: Sequence[InputPart]) -> set[str]:
     """Return the environments that are sent, and what was left out although named."""
     marks = (p for part in parts for p in part.paths if p.endswith(ENVIRONMENT_MARKS))
     omitted = (omission.path for part in parts for omission in part.omitted)
     return {*map(os.path.dirname, marks), *omitted}
 
 
-def parse_reply(fields: Json) -> Reply:
-    """Read a Reply from its JSON form."""
-    reply = Reply(*fields)
+def parse_reply(fields: Json) -> ChosenInputs:
+    """Read ChosenInputs from their JSON form."""
+    reply = ChosenInputs(*fields)
     shared, parts = _parse_part(reply.shared), list(map(_parse_part, reply.parts))
     return reply._replace(shared=shared, parts=parts, inputs=parse_inputs(reply.inputs))
 
@@ -174,15 +174,15 @@ def parse_inputs(fields: Json) -> list[Inputs]:
     ]
 
 
-def _parse_part(fields: Json) -> Part:
+def _parse_part(fields: Json) -> InputPart:
     paths, named, omitted, wanted = fields
     omissions = [
         Omission(path, Reason(why), is_named) for path, why, is_named in omitted
     ]
-    return Part(paths, named, omissions, wanted)
+    return InputPart(paths, named, omissions, wanted)
 
 
-def existing_paths(site: Site, request: Json) -> Json:
+def existing_paths(site: WorkSite, request: Json) -> Json:
     """A job: of some paths, map those that exist in a directory to their plain form.
 
     If a time is given, only what has not changed since then counts.
@@ -203,18 +203,18 @@ def existing_paths(site: Site, request: Json) -> Json:
 class _Plan:
     """The choice of files for all rows of a request."""
 
-    def __init__(self, request: Request, tree: Tree) -> None:
+    def __init__(self, request: InputRequest, tree: Tree) -> None:
         self._request, self._tree = request, tree
         self._selector = Selector(tree, request.commands)
-        self._shared = Choice()
+        self._shared = FileChoice()
         self._shared_wanted: list[str] | None = []
-        self.parts: dict[Part, int] = {}
+        self.parts: dict[InputPart, int] = {}
         self.indexes: list[int] = []
         for path in request.sends:
             self._send(path)
         if request.no_send:
             self._shared_wanted = None
-            self.parts[Part((), (), (), None)] = 0
+            self.parts[InputPart((), (), (), None)] = 0
             self.indexes = [0] * len(request.rows)
         else:
             self._choose()
@@ -224,7 +224,7 @@ class _Plan:
         named = before.union(*(part.paths for part in self.parts))
         self.small_files = {path for path in self._shared.paths if path not in named}
 
-    def shared_part(self) -> Part:
+    def shared_part(self) -> InputPart:
         """Return what every task gets."""
         return _part_of(self._shared, self._shared_wanted)
 
@@ -270,7 +270,7 @@ class _Plan:
             part = self._part_for(mentions)
             self.indexes.append(self.parts.setdefault(part, len(self.parts)))
 
-    def _part_for(self, mentions: Mentions) -> Part:
+    def _part_for(self, mentions: Mentions) -> InputPart:
         paths = [
             mention
             for mention in mentions.paths
@@ -279,7 +279,7 @@ class _Plan:
         wanted = None if mentions.reads_lists else self._wanted(mentions.paths)
         if not (paths or mentions.runs_code or mentions.reads_lists or wanted != []):
             return _NOTHING
-        choice = Choice()
+        choice = FileChoice()
         self._apply(choice, mentions._replace(paths=paths))
         self._shared.runs_code |= choice.runs_code
         return _part_of(choice, None if choice.runs_code else wanted)
@@ -309,7 +309,7 @@ class _Plan:
                 [*paths, *_of_values(row, paths)], False, mentions.reads_lists
             )
 
-    def _apply(self, choice: Choice, mentions: Mentions) -> None:
+    def _apply(self, choice: FileChoice, mentions: Mentions) -> None:
         choice.runs_code |= mentions.runs_code
         for mention in mentions.paths:
             self._selector.add(choice, mention)
@@ -344,10 +344,10 @@ class _Plan:
         return names if len(names) <= NAMED_MAX else None
 
 
-def _part_of(choice: Choice, wanted: Sequence[str] | None) -> Part:
+def _part_of(choice: FileChoice, wanted: Sequence[str] | None) -> InputPart:
     names = None if wanted is None else tuple(dict.fromkeys(wanted))
     paths = tuple(sorted(choice.paths))
-    return Part(paths, tuple(choice.named), tuple(choice.omitted), names)
+    return InputPart(paths, tuple(choice.named), tuple(choice.omitted), names)
 
 
 def _of_values(row: Sequence[str], known: Sequence[Mention] = ()) -> list[Mention]:

@@ -6,19 +6,19 @@ from contextlib import closing
 from typing import Sequence
 
 from commands.inputs import choosing
-from commands.inputs.choosing import Reply, Request
+from commands.inputs.choosing import ChosenInputs, InputRequest
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.software.survey import Survey, parse_survey
 from node.workspace.snapshot import Inputs
 
 
-class Reading:
+class InputReading:
     """Choosing and storing input files on a node ('' is this one), in batches."""
 
-    reply: Reply  # once `begin` has returned
+    reply: ChosenInputs  # once `begin` has returned
 
-    def __init__(self, call: Call, node: str, request: Request) -> None:
+    def __init__(self, call: Call, node: str, request: InputRequest) -> None:
         self._call, self._node = call, node
         self._replies = remote_work.Replies(
             call, node, choosing.choose_in_batches, request
@@ -54,10 +54,10 @@ class Reading:
 
 
 async def choose_inputs(
-    call: Call, node: str, request: Request
-) -> tuple[Reply, Survey | None]:
+    call: Call, node: str, request: InputRequest
+) -> tuple[ChosenInputs, Survey | None]:
     """Choose and store all input files on a node ('' is this one), and fetch them."""
-    with closing(Reading(call, node, request)) as reading:
+    with closing(InputReading(call, node, request)) as reading:
         survey = None if request.shell is None else await reading.survey()
         await reading.begin()
         return reading.reply, survey

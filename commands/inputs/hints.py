@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Sequence
 
 from commands.bash.mentions import fragments
-from commands.inputs.choosing import Reply, existing_paths
+from commands.inputs.choosing import ChosenInputs, existing_paths
 from commands.inputs.report import NAMES_SHOWN, omissions
 from commands.inputs.selection import Reason
 from commands.machines import live
@@ -44,7 +44,7 @@ class Complaints:
             self.lines += (os.fsdecode(line[:COMPLAINT_BYTES_MAX]) for line in lines)
 
 
-async def success_hint(call: Call, reply: Reply, complaints: Complaints) -> str:
+async def success_hint(call: Call, reply: ChosenInputs, complaints: Complaints) -> str:
     """Return what to add if tasks succeeded although they missed a file, or ''.
 
     A pipeline such as `cat "$f" | wc -l` does that.
@@ -88,7 +88,7 @@ def _worker_of(record: Record) -> str:
 
 
 async def failure_hint(
-    call: Call, directory: str, reply: Reply, causes: Sequence[str]
+    call: Call, directory: str, reply: ChosenInputs, causes: Sequence[str]
 ) -> str:
     """Return what to add if tasks may have failed for lack of a file, or ''.
 
@@ -113,7 +113,7 @@ async def failure_hint(
 async def _unsent_hint(
     call: Call,
     directory: str,
-    reply: Reply,
+    reply: ChosenInputs,
     errors: Sequence[str],
     since: float | None = None,
 ) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Iterable, Mapping
 
-from commands.inputs.choosing import Reply
+from commands.inputs.choosing import ChosenInputs
 from commands.port.call import Call
 from node.contents.manifest import BadManifest, Kind
 from node.legacy.format2 import load_manifest
@@ -19,7 +19,7 @@ Versions = Mapping[str, str]  # by path; only files and links
 class History:
     """Reads the stored manifests of tasks, each once. `reply` has today's versions."""
 
-    def __init__(self, call: Call, reply: Reply) -> None:
+    def __init__(self, call: Call, reply: ChosenInputs) -> None:
         self._call, self._reply = call, reply
         self._manifests: dict[str, Versions | None] = {}  # by digest
         self._changed: dict[Layer, list[str]] = {}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from typing import Iterable, Iterator, Sequence
 
-from commands.inputs.choosing import Part, Reply
+from commands.inputs.choosing import ChosenInputs, InputPart
 from commands.inputs.selection import Omission, Reason
 from commands.port.wording import amount, counted, listed
 from node.terminal import printable
@@ -13,11 +13,11 @@ from node.terminal import printable
 NAMES_SHOWN = 3
 
 
-def _parts(reply: Reply) -> list[Part]:
+def _parts(reply: ChosenInputs) -> list[InputPart]:
     return [reply.shared, *reply.parts]
 
 
-def omissions(reply: Reply) -> list[Omission]:
+def omissions(reply: ChosenInputs) -> list[Omission]:
     """Return all that was left out, what the command names first."""
     sent = {path for part in _parts(reply) for path in part.named}
     distinct = dict.fromkeys(o for part in _parts(reply) for o in part.omitted)
@@ -25,7 +25,7 @@ def omissions(reply: Reply) -> list[Omission]:
     return sorted(missing, key=lambda omission: not omission.is_named)
 
 
-def summary(reply: Reply, stdin_bytes: int = 0, verb: str = "sends") -> str:
+def summary(reply: ChosenInputs, stdin_bytes: int = 0, verb: str = "sends") -> str:
     """Return one line about what is sent and left out; '' if there is neither."""
     names = list(dict.fromkeys(name for part in _parts(reply) for name in part.named))
     names = ["./" if name == "." else name for name in names]
@@ -45,7 +45,7 @@ def summary(reply: Reply, stdin_bytes: int = 0, verb: str = "sends") -> str:
     return "; ".join(clauses)
 
 
-def outside_warning(reply: Reply, here: str) -> str:
+def outside_warning(reply: ChosenInputs, here: str) -> str:
     """Return a line about paths outside that the tasks may write."""
     directories = ", ".join(reply.outside[:NAMES_SHOWN])
     directories += " and elsewhere" if reply.outside[NAMES_SHOWN:] else ""
@@ -68,7 +68,7 @@ def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
         yield f"{listed(paths, NAMES_SHOWN)} ({reason.value}{advice})"
 
 
-def dry_run(reply: Reply, commands: Iterable[tuple[int, str]]) -> Iterator[str]:
+def dry_run(reply: ChosenInputs, commands: Iterable[tuple[int, str]]) -> Iterator[str]:
     """Yield the commands of some rows, with their files as comments."""
     shared = set(reply.shared.paths)
     yield from _comments(reply.shared.paths, reply.shared.omitted)

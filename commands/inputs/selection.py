@@ -81,7 +81,7 @@ class Omission(NamedTuple):
     is_named: bool = True  # False: only the rule for code could have sent it
 
 
-class Choice:
+class FileChoice:
     """The files chosen for some mentions. The dictionaries are ordered sets."""
 
     def __init__(self) -> None:
@@ -115,7 +115,7 @@ class Selector:
         self._tests_for_links = bool(_LINK_TEST.search(lines))
         self.outside: dict[str, None] = {}  # directories that the command may write to
         self._forced: list[str] = []  # the directories of --send
-        self._walked: dict[str, Choice] = {}  # by directory
+        self._walked: dict[str, FileChoice] = {}  # by directory
         self._named: set[str] = set()  # by the line, which is sure to go there
         self._asked: set[str] = set()  # links that it may stop at, and --send
 
@@ -131,7 +131,7 @@ class Selector:
             return Reach.UNLIKELY
         return Reach.POSSIBLE
 
-    def force(self, choice: Choice, path: str) -> bool:
+    def force(self, choice: FileChoice, path: str) -> bool:
         """Add what --send names, a path or a pattern; return whether it exists.
 
         Raises Outside.
@@ -153,7 +153,7 @@ class Selector:
     def _may_exist(self, location: Location) -> bool:
         return location.status is not None or location.path in self.tree.unexamined
 
-    def add(self, choice: Choice, mention: Mention) -> None:
+    def add(self, choice: FileChoice, mention: Mention) -> None:
         """Add what a mention stands for."""
         try:
             if mention.is_pattern:
@@ -182,7 +182,7 @@ class Selector:
             path = os.path.dirname(re.split(r"[*?\[]", path)[0])
         return not _SYSTEM.fullmatch(path) and os.path.exists(os.path.expanduser(path))
 
-    def _add_matches(self, choice: Choice, mention: Mention) -> None:
+    def _add_matches(self, choice: FileChoice, mention: Mention) -> None:
         paths = self.tree.glob(mention.path, self._shell_options)
         matches = [self.tree.locate(path) for path in paths]
         if mention.extent is Extent.GUESS:
@@ -198,7 +198,7 @@ class Selector:
             choice.add([*location.via, location.path] if location.is_directory else ())
 
     def _add_location(
-        self, choice: Choice, location: Location, mention: Mention
+        self, choice: FileChoice, location: Location, mention: Mention
     ) -> None:
         if not self._may_exist(location):
             choice.add(location.via)
@@ -220,11 +220,11 @@ class Selector:
         )
         choice.runs_code |= mention.is_code or (is_source and location.is_file)
 
-    def _add_file(self, choice: Choice, location: Location) -> None:
+    def _add_file(self, choice: FileChoice, location: Location) -> None:
         if self._add_entry(choice, location):
             choice.named[location.path] = None
 
-    def _add_entry(self, choice: Choice, location: Location) -> bool:
+    def _add_entry(self, choice: FileChoice, location: Location) -> bool:
         """Add anything but a directory, if it can be sent; return whether it can."""
         choice.add([*location.via, location.path.rpartition("/")[0]])
         if location.status is None:
@@ -240,7 +240,7 @@ class Selector:
             return True
         return False
 
-    def _add_directory(self, choice: Choice, location: Location) -> None:
+    def _add_directory(self, choice: FileChoice, location: Location) -> None:
         path = location.path
         choice.add([*location.via, path])
         if join(path, "").startswith(tuple(self._forced)):
@@ -252,21 +252,21 @@ class Selector:
         choice.named.update(contents.named)
         choice.omitted.update(contents.omitted)
 
-    def _contents(self, directory: Location) -> Choice:
-        contents = Choice()
+    def _contents(self, directory: Location) -> FileChoice:
+        contents = FileChoice()
         if not directory.path and self.tree.is_home:
             contents.omit("", Reason.HOME)
             return contents
         try:
             self._walk(contents, directory, is_limited=True)
         except _TooLarge:
-            contents = Choice()
+            contents = FileChoice()
             contents.omit(directory.path, Reason.LARGE_DIRECTORY)
         else:
             contents.named[directory.path or "."] = None
         return contents
 
-    def _walk(self, choice: Choice, start: Location, is_limited: bool) -> None:
+    def _walk(self, choice: FileChoice, start: Location, is_limited: bool) -> None:
         """Add a directory with all that is in it, and what its links point to."""
         pending, seen = deque([start]), set()
         size = 0
@@ -289,7 +289,9 @@ class Selector:
         if is_limited and size > DIRECTORY_BYTES_MAX:
             raise _TooLarge
 
-    def _list(self, choice: Choice, directory: str, is_named: bool = True) -> list[str]:
+    def _list(
+        self, choice: FileChoice, directory: str, is_named: bool = True
+    ) -> list[str]:
         try:
             return self.tree.names_in(directory)
         except OSError:
@@ -297,7 +299,7 @@ class Selector:
             return []
 
     def _children(
-        self, choice: Choice, directory: str, names: Iterable[str]
+        self, choice: FileChoice, directory: str, names: Iterable[str]
     ) -> list[Location]:
         children = []
         for name in names:
@@ -322,7 +324,7 @@ class Selector:
         real_parents = (os.path.realpath(self.tree.full(each)) for each in above)
         return any((parent + "/").startswith(target) for parent in real_parents)
 
-    def add_listed(self, choice: Choice, lists: Iterable[str]) -> None:
+    def add_listed(self, choice: FileChoice, lists: Iterable[str]) -> None:
         """Add the files whose names are written in other files."""
         for path in lists:
             with suppress(OSError), open(self.tree.full(path), "rb") as file:
@@ -330,7 +332,7 @@ class Selector:
                 if len(data) <= LIST_BYTES_MAX:
                     self.add_names(choice, os.fsdecode(data), os.path.dirname(path))
 
-    def add_names(self, choice: Choice, listing: str, directory: str = "") -> None:
+    def add_names(self, choice: FileChoice, listing: str, directory: str = "") -> None:
         """Add the files that a text names, seen from the top or from `directory`."""
         for line in dict.fromkeys(re.split(r"[\r\n\0]+", listing)):
             # The second form is that of a checksum file.
@@ -343,7 +345,7 @@ class Selector:
                         if self._may_exist(location):
                             self._add_location(choice, location, Mention(path, extent))
 
-    def add_small_files(self, choice: Choice, skipped: Collection[str]) -> None:
+    def add_small_files(self, choice: FileChoice, skipped: Collection[str]) -> None:
         """Add the small files of the tree, nearest the top first."""
         if self.tree.is_home:
             if "" not in self._forced:
@@ -372,7 +374,7 @@ class Selector:
                         directories.append(path)
 
     def _add_if_small(
-        self, choice: Choice, location: Location, path: str, budget: _Budget
+        self, choice: FileChoice, location: Location, path: str, budget: _Budget
     ) -> bool:
         """Add one entry; return whether it is a directory to descend into."""
         if location.path in self.tree.unexamined:

@@ -10,7 +10,7 @@ import conditions
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import UsageError
-from commands.port.remote_work import Json, Site
+from commands.port.remote_work import Json, WorkSite
 from commands.port.wording import quoted
 from node.workspace.copy_names import kept_name, renames
 from node.workspace.snapshot import InputError, store_whole_files
@@ -28,7 +28,7 @@ class BadFile(UsageError):
         self.path = path
 
 
-def store_files(site: Site, paths: Json) -> Json:
+def store_files(site: WorkSite, paths: Json) -> Json:
     """A job: store whole files. All are checked before the first is copied."""
     try:
         for path in paths:
@@ -52,7 +52,7 @@ def _check_readable(path: str) -> None:
         raise InputError(0, "Permission denied", path)
 
 
-def existing_files(site: Site, paths: Json) -> Json:
+def existing_files(site: WorkSite, paths: Json) -> Json:
     """A job: return those of some absolute paths that are regular files."""
     return [path for path in paths if os.path.isfile(path)]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from commands.machines.nodes import Node, own_nodes
+from commands.machines.nodes import KnownNode, own_nodes
 from commands.port.call import Call
 from commands.port.errors import invalid_argument, parse_seconds
 from node.links.keyring import GRACE_S_MAX
@@ -48,7 +48,7 @@ async def new_cookie(call: Call) -> int:
     return 0
 
 
-async def _has(call: Call, node: Node, rank: tuple[int, str]) -> bool:
+async def _has(call: Call, node: KnownNode, rank: tuple[int, str]) -> bool:
     """Ask a node until it has saved this cookie or a newer one; return if it has."""
     deadline = call.core.now + SPREAD_S
     while node["state"] != "lost" and call.core.now < deadline:

@@ -63,7 +63,7 @@ class NodeRow(TypedDict):
     architecture: str
 
 
-class Node(NodeRow):
+class KnownNode(NodeRow):
     """A node as other verbs address it."""
 
     id: str
@@ -175,17 +175,17 @@ def node_state(core: Core, node_id: str) -> str:
     return "suspect" if is_recent and writer not in members.dead else "lost"
 
 
-async def own_nodes(call: Call) -> list[Node]:
+async def own_nodes(call: Call) -> list[KnownNode]:
     """Return the nodes that are not borrowed."""
     return [node for node in await known_nodes(call) if not is_borrowed(node["tags"])]
 
 
-async def known_nodes(call: Call) -> list[Node]:
+async def known_nodes(call: Call) -> list[KnownNode]:
     """Return all nodes. This also works on a ghost, which asks its clairvoyant."""
     answer = await call.role.streams.ask("", "nodes", WAIT_S)
     if not answer:
         raise Unreachable(NO_COMRADE)
-    return cast("list[Node]", answer["nodes"])
+    return cast("list[KnownNode]", answer["nodes"])
 
 
 def find_node(core: Core, word: str) -> str:

@@ -20,7 +20,7 @@ RECHECK_S = 1.0  # a waiting task's prospects can change without any event
 EXPLAINED_MAX = 20  # of the waiting tasks, how many are checked for being impossible
 
 
-class TaskStatus(NamedTuple):
+class TaskStatusRow(NamedTuple):
     """One task, as status.py reads it."""
 
     id: str
@@ -40,7 +40,7 @@ async def pool_status(call: Call) -> None:
     changed, with only the tasks that have.
     """
     core, names = call.core, call.parse(0, ANY_NUMBER)[1]
-    told: dict[str, TaskStatus] = {}  # by key
+    told: dict[str, TaskStatusRow] = {}  # by key
     told_nodes = None
     while True:
         versions = core.queue.version, core.members.version
@@ -72,7 +72,7 @@ def _nodes(core: Core) -> list[dict[str, object]]:
 
 
 def _changes(
-    core: Core, names: list[str], told: dict[str, TaskStatus]
+    core: Core, names: list[str], told: dict[str, TaskStatusRow]
 ) -> Iterator[dict[str, object]]:
     """Yield the tasks whose status differs from `told`, and update that."""
     queue, waiting = core.queue, 0
@@ -93,7 +93,7 @@ def _changes(
 
 def _status(
     core: Core, record: Record, rivals: list[Record], explains: bool
-) -> TaskStatus:
+) -> TaskStatusRow:
     runs = record.runs.values()
     is_lost = any(run.phase not in (*LIVING, Phase.ENDED) for run in runs)
     workers = (core.scheduler.workers.get(r.worker) for r in runs if r.phase in LIVING)
@@ -105,7 +105,9 @@ def _status(
         must_leave, is_paused = not worker.is_open, bool(worker.paused)
     obstacle = _obstacle(core, record) if explains else ""
     name, state = record.name, record.state.value
-    return TaskStatus(name, state, "", is_lost, obstacle, rival, must_leave, is_paused)
+    return TaskStatusRow(
+        name, state, "", is_lost, obstacle, rival, must_leave, is_paused
+    )
 
 
 def _obstacle(core: Core, record: Record) -> str:

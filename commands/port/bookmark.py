@@ -19,7 +19,7 @@ RETURN_S = 60.0  # how long such a call waits for other nodes to return
 Marks = Mapping[str, Tuple[int, str]]  # a stream's bytes that were printed, and hash
 
 
-class Place(NamedTuple):
+class WaitPosition(NamedTuple):
     """How far `waiting.attend` has come. Tasks are given by their keys."""
 
     remaining: Sequence[str] = ()
@@ -36,7 +36,7 @@ class Saved(NamedTuple):
 
     ending: str  # a key of attaching.ENDINGS
     facts: Mapping[str, object]  # the arguments of that function
-    place: Place
+    place: WaitPosition
     nodes: Sequence[str]  # the lasting ids of the nodes that were present
 
     def encode(self) -> str:
@@ -49,7 +49,7 @@ def decode(word: str) -> Saved:
     """Read what `Saved.encode` wrote, or raise ValueError."""
     try:
         ending, facts, place, nodes = json.loads(zlib.decompress(a2b_base64(word)))
-        return Saved(ending, facts, Place(*place), nodes)
+        return Saved(ending, facts, WaitPosition(*place), nodes)
     except (TypeError, zlib.error) as error:
         raise ValueError(error) from None
 
@@ -62,8 +62,8 @@ class Bookmark:
     """One call's means of continuing. The verb names its ending before it waits."""
 
     def __init__(self) -> None:
-        self.start = Place()  # where the next `attend` begins
-        self.place: Callable[[], Place] | None = None  # set while the call waits
+        self.start = WaitPosition()  # where the next `attend` begins
+        self.place: Callable[[], WaitPosition] | None = None  # set while the call waits
         self._ending = ""
         self._facts: Callable[[], Mapping[str, object]] = dict
 
@@ -73,12 +73,12 @@ class Bookmark:
 
     def save(self, nodes: Sequence[str]) -> Saved | None:
         """Return the bookmark, if the call could continue from it right now."""
-        place = self.place() if self._ending and self.place else Place()
+        place = self.place() if self._ending and self.place else WaitPosition()
         if not place.remaining:
             return None
         return Saved(self._ending, self._facts(), place, nodes)
 
-    def take_start(self) -> Place:
+    def take_start(self) -> WaitPosition:
         """Return where to begin. That concerns only the first wait of a call."""
-        start, self.start = self.start, Place()
+        start, self.start = self.start, WaitPosition()
         return start

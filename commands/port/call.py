@@ -41,7 +41,7 @@ UNWAITED_MAX = 100000  # tasks of one shell; beyond that, purged ones are droppe
 Verb = Callable[["Call"], Awaitable[Optional[int]]]
 
 
-class Context:
+class CallContext:
     """What all calls of a node share."""
 
     def __init__(self, role: Role, verbs: dict[str, Verb]) -> None:
@@ -74,7 +74,11 @@ class Call:
     """What a verb is given."""
 
     def __init__(
-        self, control: Context, channel: Channel, header: list[str], words: list[str]
+        self,
+        control: CallContext,
+        channel: Channel,
+        header: list[str],
+        words: list[str],
     ) -> None:
         self.control = control
         self.role = control.role

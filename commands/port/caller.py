@@ -27,7 +27,7 @@ from contextlib import suppress
 from enum import IntEnum
 from hashlib import sha256
 
-from commands.port.channel import Inbox, Outbox
+from commands.port.channel import Inbox, UnsentAnswer
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.wording import amount, quoted
 from node.terminal import printable
@@ -42,7 +42,7 @@ DEFAULT_COLUMNS, DEFAULT_LINES = 80, 24
 _OCTAL = re.compile("[0-7]{1,4}")
 
 
-class Unavailable(UsageError):
+class CallerUnable(UsageError):
     """The caller could not supply what it was asked for."""
 
 
@@ -66,7 +66,7 @@ class Caller:
     """
 
     def __init__(
-        self, description: str, columns: str, outbox: Outbox, inbox: Inbox
+        self, description: str, columns: str, outbox: UnsentAnswer, inbox: Inbox
     ) -> None:
         words = description.split(" ")
         self._terminals, shell, lines, level, stdin_kind = (words + [""] * 4)[:5]
@@ -118,7 +118,7 @@ class Caller:
     async def has_variable(self, name: str) -> bool:
         """Say whether a shell variable is set and not empty, however long it is."""
         reply, size = self._ask("V", name, "$" + name), 0
-        with suppress(Unavailable):
+        with suppress(CallerUnable):
             chunk = await reply.read()
             while chunk:
                 size += len(chunk)
@@ -191,7 +191,7 @@ class Reply:
         self._status: bytes | None = None
 
     async def read(self) -> bytes:
-        """Return the next chunk, or b"" at the end. Raise Unavailable on failure."""
+        """Return the next chunk, or b"" at the end. Raise CallerUnable on failure."""
         while self._status is None:
             received = self._held + await self._inbox.read()
             chunk, mark, status = received.partition(self._mark)
@@ -205,9 +205,9 @@ class Reply:
             if chunk:
                 return chunk
         if self._status == NOT_AVAILABLE:
-            raise Unavailable(f"can't read {self._subject}")
+            raise CallerUnable(f"can't read {self._subject}")
         if self._status != COMPLETE:
-            raise Unavailable(f"can't read {self._subject} to its end")
+            raise CallerUnable(f"can't read {self._subject} to its end")
         return b""
 
     async def read_all(self, limit: int) -> bytes:
@@ -226,7 +226,7 @@ class Reply:
 async def _text_of(reply: Reply, limit: int) -> str | None:
     try:
         return os.fsdecode(await reply.read_all(limit))
-    except Unavailable:
+    except CallerUnable:
         return None
 
 

@@ -25,7 +25,7 @@ PART_HEAD = re.compile(rb"[OR] ([0-9]+)\n|.*\n")  # of a raw block, or a whole l
 Detach = Callable[[], socket.socket]
 
 
-class Outbox:
+class UnsentAnswer:
     """The part of an answer that the client has not been sent yet."""
 
     def __init__(self, call_soon: Callable[[Callback], object]) -> None:
@@ -129,7 +129,7 @@ class WholeParts:
 class Channel:
     """Both directions of one call, and where its client is."""
 
-    def __init__(self, outbox: Outbox, ghost: str, detach: Detach | None) -> None:
+    def __init__(self, outbox: UnsentAnswer, ghost: str, detach: Detach | None) -> None:
         self.outbox = outbox
         self.inbox = Inbox()
         self.ghost = ghost  # the id of the ghost that the client is at; "": this node

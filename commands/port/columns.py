@@ -42,7 +42,7 @@ def cut(text: str, width: int) -> str:
     return text + CUT_MARK
 
 
-class Table:
+class TextTable:
     """Aligns rows under headings. The widths come from a sample of the rows.
 
     `elastic` names the columns that may be cut when a line is too long for the
@@ -106,5 +106,5 @@ def table_lines(
     elastic: Mapping[str, int] | None = None,
 ) -> list[str]:
     """Format a whole table."""
-    table = Table(headings, rows, width, elastic)
+    table = TextTable(headings, rows, width, elastic)
     return [table.heading, *map(table.line, rows)]

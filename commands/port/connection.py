@@ -11,7 +11,7 @@ import os
 from typing import Awaitable, Callable, Optional
 
 from commands.port.bookmark import VERB, Released
-from commands.port.call import Call, Context
+from commands.port.call import Call, CallContext
 from commands.port.channel import Channel
 from commands.port.errors import CommandError
 from node.errors import traced
@@ -27,7 +27,7 @@ class Connection:
     """Reads a request, runs its verb, and ends the answer whatever the verb does."""
 
     def __init__(
-        self, context: Context, token: bytes, dispatch: Dispatch, channel: Channel
+        self, context: CallContext, token: bytes, dispatch: Dispatch, channel: Channel
     ) -> None:
         self.outbox, self.inbox = channel.outbox, channel.inbox
         self.has_token = False

@@ -35,7 +35,7 @@ Json = Any
 _task_environ = lru_cache(maxsize=1)(task_environ)
 
 
-class Site(NamedTuple):
+class WorkSite(NamedTuple):
     """What a job may use of the node that it runs on."""
 
     contents: ContentStore
@@ -45,15 +45,15 @@ class Site(NamedTuple):
     system: str
 
 
-Job = Callable[[Site, Json], Json]
-LongJob = Callable[[Site, Json], Iterator[Json]]
+Job = Callable[[WorkSite, Json], Json]
+LongJob = Callable[[WorkSite, Json], Iterator[Json]]
 
 
-class Unavailable(Refused):
+class SiteUnreachable(Refused):
     """The machine, or the directory on it, cannot be reached."""
 
 
-def _site_of(role: Role) -> Site:
+def _site_of(role: Role) -> WorkSite:
     config = role.config
     protected = Protected(config.program, config.home, cookie_places(config))
     environ, offer = (
@@ -61,14 +61,14 @@ def _site_of(role: Role) -> Site:
         role.core.executor.offer,
     )
     who = offer["lasting_id"], offer["system"]
-    return Site(role.store.contents, protected.covers, environ, *who)
+    return WorkSite(role.store.contents, protected.covers, environ, *who)
 
 
 def perform(job: Job, role: Role, request: bytes) -> bytes:
     """Run a job, and return its reply or its error as JSON. Blocks."""
     try:
         return _encode("reply", job(_site_of(role), json.loads(request)))
-    except (UsageError, Unavailable, OSError) as error:
+    except (UsageError, SiteUnreachable, OSError) as error:
         return _encode_error(error)
 
 
@@ -78,7 +78,7 @@ def perform_long(job: LongJob, role: Role, request: bytes) -> Iterator[bytes]:
         for reply in job(_site_of(role), json.loads(request)):
             yield _encode("reply", reply)
             yield b""  # So the stream sends it now.
-    except (UsageError, Unavailable, OSError) as error:
+    except (UsageError, SiteUnreachable, OSError) as error:
         yield _encode_error(error)
 
 
@@ -86,7 +86,7 @@ def _encode(kind: str, value: Json) -> bytes:
     return json.dumps({kind: value}).encode("ascii") + b"\n"
 
 
-def _encode_error(error: UsageError | Unavailable | OSError) -> bytes:
+def _encode_error(error: UsageError | SiteUnreachable | OSError) -> bytes:
     if isinstance(error, InputError):
         problem = f"cannot send {quoted(error.filename)}: {error.strerror}"
         return _encode("usage", problem)
@@ -99,15 +99,15 @@ def _encode_error(error: UsageError | Unavailable | OSError) -> bytes:
 def _decode(line: bytes) -> Json:
     """Return a job's reply, or raise its error."""
     outcome = json.loads(line)
-    errors = {"usage": UsageError, "unavailable": Unavailable, "refused": Refused}
+    errors = {"usage": UsageError, "unavailable": SiteUnreachable, "refused": Refused}
     for kind, error_class in errors.items():
         if kind in outcome:
             raise error_class(outcome[kind])
     return outcome["reply"]
 
 
-def _unreachable(why: object) -> Unavailable:
-    return Unavailable(f"{NOTHING_ADDED}the machine with the files: {why}")
+def _unreachable(why: object) -> SiteUnreachable:
+    return SiteUnreachable(f"{NOTHING_ADDED}the machine with the files: {why}")
 
 
 async def run_job(call: Call, node: str, job: Job, request: Json) -> Json:

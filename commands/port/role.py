@@ -9,7 +9,7 @@ from records.compat import Protocol
 if TYPE_CHECKING:
     from cluster.base import Node
     from node.config.node_settings import Settings
-    from node.delivery.delivery import Outcome
+    from node.delivery.delivery import DeliveryOutcome
     from node.delivery.working_directory import Folder
     from node.links.keyring import Keyring
     from node.links.streams import Streams
@@ -25,7 +25,7 @@ class FileErrands(Protocol):
 
     folder: Folder
 
-    async def fetch(self, record: Record, node: str, directory: str) -> Outcome:
+    async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
         """Put a task's result into a directory of a node, and overwrite nothing."""
 
 

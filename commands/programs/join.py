@@ -15,7 +15,7 @@ from typing import Sequence
 
 from commands.port.errors import Refused, UsageError
 from commands.programs import client, ssh
-from commands.programs.join_remote import JOINED, PLAN_NAME, Plan
+from commands.programs.join_remote import JOINED, PLAN_NAME, JoinPlan
 from node import program
 from node.config.cookie import COOKIE_NAME
 from node.terminal import say, show
@@ -46,7 +46,7 @@ def join(arguments: Sequence[str]) -> int:
         raise Refused("ssh is not installed. On Debian: apt install openssh-client")
     config = {row["name"]: row["value"] for row in client.ask_rows("config", "--json")}
     nodes = client.present_nodes()
-    plan = Plan(
+    plan = JoinPlan(
         is_ghost="--ghost" in options,
         starts_at_boot="--install" in options,
         port=config["LEORONIC_PORT"],
@@ -96,7 +96,7 @@ def _run_there(host: str, ssh_options: list[str], archive: bytes) -> str:
     """Run join_remote.py on a machine, and return its answer."""
     options = [*ssh_options, *ssh.overrides(host, ssh_options)]
     command = ["ssh", *options, "-T", "-o", f"ConnectTimeout={CONNECT_S}", "--", host]
-    session = ssh.Session(command, REMOTE_SCRIPT)
+    session = ssh.SshSession(command, REMOTE_SCRIPT)
     try:
         first = session.begin(archive)
         session.send(b"")

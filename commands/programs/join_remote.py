@@ -32,7 +32,7 @@ JOIN_S = 30.0
 POLL_S = 0.2
 
 
-class Plan(NamedTuple):
+class JoinPlan(NamedTuple):
     """What the new node is to be, and how it finds the cluster."""
 
     is_ghost: bool
@@ -45,7 +45,7 @@ class Plan(NamedTuple):
 
 def join_here(arguments: Sequence[str]) -> int:
     """Install the program, start a node unless one is running, and wait for it."""
-    plan = Plan(**json.loads(program.read(os.path.join(program.FOLDER, PLAN_NAME))))
+    plan = JoinPlan(**json.loads(program.read(os.path.join(program.FOLDER, PLAN_NAME))))
     was_running = _is_running()
     if was_running and not _cluster(plan):
         raise Refused("a node of another cluster is running there. Stop it first")
@@ -71,7 +71,7 @@ def _is_running() -> bool:
     return True
 
 
-def _cluster(plan: Plan) -> set[str]:
+def _cluster(plan: JoinPlan) -> set[str]:
     """Return the addresses that this machine's node sees, if it sees our cluster."""
     try:
         addresses = {row["address"] for row in client.present_nodes()}
@@ -80,7 +80,7 @@ def _cluster(plan: Plan) -> set[str]:
     return addresses if addresses & set(plan.peers) else set()
 
 
-def _await_cluster(plan: Plan) -> set[str]:
+def _await_cluster(plan: JoinPlan) -> set[str]:
     deadline = time.monotonic() + JOIN_S
     while time.monotonic() < deadline:
         addresses = _cluster(plan)
@@ -113,7 +113,7 @@ def _copy_program() -> None:
     os.umask(umask)
 
 
-def _settings(plan: Plan) -> dict[str, str]:
+def _settings(plan: JoinPlan) -> dict[str, str]:
     settings = {
         "LEORONIC_PORT": plan.port,
         "LEORONIC_DISCOVERY": plan.discovery,
@@ -130,7 +130,7 @@ def _settings(plan: Plan) -> dict[str, str]:
     return settings
 
 
-def _start_at_boot(plan: Plan, environment: Mapping[str, str]) -> bool:
+def _start_at_boot(plan: JoinPlan, environment: Mapping[str, str]) -> bool:
     """Run --install. Return whether systemd is now in charge of the node."""
     role = ["--ghost"] if plan.is_ghost else []
     _run([*LAUNCHER, "--install", "--yes", *role], environment)
@@ -144,7 +144,7 @@ def _start_at_boot(plan: Plan, environment: Mapping[str, str]) -> bool:
     return True
 
 
-def _start(plan: Plan, environment: Mapping[str, str], has_unit: bool) -> None:
+def _start(plan: JoinPlan, environment: Mapping[str, str], has_unit: bool) -> None:
     if has_unit:
         _run(["systemctl", "--user", "start", "leoronic"], environment)
     elif not plan.is_ghost:

@@ -57,7 +57,7 @@ class Answer(NamedTuple):
     said: str  # the last lines without a mark since the previous answer
 
 
-class Reader:
+class AnswerReader:
     """Separates answers from everything else that was printed."""
 
     def __init__(self) -> None:
@@ -87,7 +87,7 @@ class Reader:
         self._said.clear()
 
 
-class Session:
+class SshSession:
     """A running script. `ssh` is the command up to the host; empty for this machine.
 
     With `errors`, a file for ssh's stderr, the session is detached from the terminal.
@@ -106,7 +106,7 @@ class Session:
             stderr=errors,
             start_new_session=errors is not None,
         )
-        self._reader = Reader()
+        self._reader = AnswerReader()
         self._outgoing: SimpleQueue[bytes] = SimpleQueue()
         self.send(OPENING)
         threading.Thread(target=self._write, daemon=True).start()

@@ -6,11 +6,17 @@ import re
 from typing import Iterator
 
 from commands.adding import fields
-from commands.bash.placeholders import SIMPLE, Fields, PlaceholderError, Slot, Template
+from commands.bash.placeholders import (
+    SIMPLE,
+    Fields,
+    PlaceholderError,
+    Template,
+    ValueSlot,
+)
 from commands.inputs import seven_field_files
 from commands.port.call import Call
 from commands.port.errors import UsageError
-from commands.seven_fields.batch import Batch, Draft
+from commands.seven_fields.batch import Draft, DraftBatch
 from commands.submit import values
 from node.workspace.copy_names import renames
 from records.record import File, Needs, NewTask
@@ -48,7 +54,7 @@ async def add_sweep(call: Call) -> None:
         raise UsageError(
             f"every task would have the ID {sweep.name}. Put {{#}} or {{}} into it"
         )
-    batch = Batch(call, "value")
+    batch = DraftBatch(call, "value")
 
     def drafts() -> Iterator[Draft]:
         for number, value in enumerate(found, 1):
@@ -110,6 +116,6 @@ class _Sweep:
 
     def _fill_name(self, number: int, value: str) -> str:
         def part(found: re.Match[str]) -> str:
-            return _FIELDS.texts(Slot(found[1]), number, [value])[0]
+            return _FIELDS.texts(ValueSlot(found[1]), number, [value])[0]
 
         return SIMPLE.sub(part, self.name)

@@ -11,7 +11,7 @@ from commands.port import usage as verb_help
 from commands.port.call import Call
 from commands.port.errors import UsageError
 from commands.seven_fields import task_files
-from commands.seven_fields.batch import Batch, Draft
+from commands.seven_fields.batch import Draft, DraftBatch
 
 LIST_BYTES_MAX = 128 << 20  # a million tasks of ordinary length
 
@@ -38,7 +38,7 @@ async def add_task(call: Call) -> None:
     leoronic_add_task 1024 1 1024 true "" "" "echo hello world"
     leoronic_add_task 1G 2 1G true "queue:is_first; worker:tag x" a.csv "wc a.csv"
     """
-    await Batch(call).add([Draft(1, fields.parse_task(call.args))])
+    await DraftBatch(call).add([Draft(1, fields.parse_task(call.args))])
 
 
 async def task_format(call: Call) -> None:
@@ -81,7 +81,7 @@ add_tasks = add_tasks_from_str  # the name that the released shell functions sen
 
 async def _add_list(call: Call, data: bytes) -> None:
     fields.check_line_count(data, "the list")
-    batch = Batch(call, "line")
+    batch = DraftBatch(call, "line")
 
     def drafts() -> Iterator[Draft]:
         for number, words in task_files.read_list(data, batch.warn):

@@ -32,7 +32,7 @@ class Draft(NamedTuple):
         return self.paths or [file.name for file in self.task.needs.files]
 
 
-class Batch:
+class DraftBatch:
     """`unit` is what the numbers of drafts count, such as 'line'; '' for one task."""
 
     def __init__(self, call: Call, unit: str = "") -> None:

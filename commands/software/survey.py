@@ -12,7 +12,7 @@ from functools import lru_cache
 from hashlib import sha256
 from typing import Collection, Iterable, Mapping, NamedTuple, Sequence, Tuple
 
-from commands.port.remote_work import Json, Site
+from commands.port.remote_work import Json, WorkSite
 from commands.software import catalog
 from commands.software.called import Called
 from commands.software.code_variables import Code
@@ -81,7 +81,7 @@ class Surveyor:
 
     def __init__(
         self,
-        site: Site,
+        site: WorkSite,
         tree: Tree,
         shell: Shell,
         given: Mapping[str, str],
@@ -273,7 +273,7 @@ def _keep(store: ContentStore, name: str, data: bytes) -> File:
     return File(name, digest, len(data), 0o600)
 
 
-def installed_programs(site: Site, request: Json) -> Json:
+def installed_programs(site: WorkSite, request: Json) -> Json:
     """A job: return those of some names that are programs on a PATH."""
     path, names = request
     environ = {"PATH": path or site.environ["PATH"]}

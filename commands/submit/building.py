@@ -15,8 +15,8 @@ from commands.bash import known_programs, syntax
 from commands.bash.placeholders import Fields, PlaceholderError, Template
 from commands.following import lookup
 from commands.inputs import report
-from commands.inputs.choosing import Reply, Request
-from commands.inputs.chosen_files import Reading
+from commands.inputs.choosing import ChosenInputs, InputRequest
+from commands.inputs.chosen_files import InputReading
 from commands.inputs.recipe import FILES_MAX, Recipe
 from commands.port.call import Call
 from commands.port.errors import UsageError
@@ -36,7 +36,7 @@ class Built(NamedTuple):
     """Tasks, one for each row of values, and what they are sent."""
 
     tasks: list[NewTask]
-    reply: Reply
+    reply: ChosenInputs
     summary: str  # for the user
     shell: Shell | None
     rest: Builder | None = None  # makes the remaining tasks, and must be closed
@@ -91,7 +91,7 @@ class Builder:
         self,
         call: Call,
         values: Values,
-        reading: Reading,
+        reading: InputReading,
         model: NewTask,
         recipe: Recipe,
     ) -> None:
@@ -195,7 +195,7 @@ async def build(
     needs = needs._replace(
         files=(given.file,) if given.file else (), workspace=workspace
     )
-    reading = Reading(call, call.ghost, request)
+    reading = InputReading(call, call.ghost, request)
     recipe = Recipe(request.no_send, request.sends, ())
     builder = Builder(call, values, reading, NewTask("", needs, home=home), recipe)
     try:
@@ -219,9 +219,11 @@ async def build(
     return Built(tasks, reading.reply, summary, shell, rest)
 
 
-def _request(call: Call, options: Options, values: Values, needs: Needs) -> Request:
+def _request(
+    call: Call, options: Options, values: Values, needs: Needs
+) -> InputRequest:
     placeholders = values.fields or Fields()
-    return Request(
+    return InputRequest(
         directory=call.cwd,
         commands=[values.command],
         rows=values.rows,
@@ -276,7 +278,7 @@ def with_profile(needs: Needs, submitter: Submitter, survey: Survey) -> Needs:
     return needs._replace(files=(*others, *survey.files), submitter=submitter)
 
 
-def with_inputs(needs: Needs, recipe: Recipe, reply: Reply, index: int) -> Needs:
+def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -> Needs:
     """Return needs with the input files of one part of a reply, in place of others."""
     workspace = needs.workspace or Workspace()
     shared, part, stored = reply.shared, reply.parts[index], reply.inputs[index]

@@ -39,7 +39,7 @@ _QUOTED = '"(?:[^"]|"")*"'
 _QUOTED_CELL = re.compile(f"(?<![^{SEPARATORS} ]){_QUOTED}(?![^{SEPARATORS}])")
 
 
-class Wanted(NamedTuple):
+class TableSpec(NamedTuple):
     """What the command line says about its table."""
 
     keys: Collection[str] = ()  # what the command has in braces: names and numbers
@@ -61,7 +61,7 @@ class Wanted(NamedTuple):
         return {int(key) for key in self.keys if re.fullmatch("[1-9][0-9]{0,5}", key)}
 
 
-class Table(NamedTuple):
+class CsvTable(NamedTuple):
     """The contents of a CSV file. Every row has one cell for each column."""
 
     columns: list[str]  # without a header, the cells of the first row
@@ -75,7 +75,7 @@ class _Row(NamedTuple):
     cells: list[str]
 
 
-def read_table(data: bytes, wanted: Wanted, warn: Warn) -> Table:
+def read_table(data: bytes, wanted: TableSpec, warn: Warn) -> CsvTable:
     """Read a table, without its blank rows and its title. Raises TextError."""
     lines, declared = read_lines(data, warn)
     separator = wanted.separator or declared or _find_separator(lines, wanted)
@@ -98,7 +98,7 @@ def read_table(data: bytes, wanted: Wanted, warn: Warn) -> Table:
     if has_header:
         body = _without_repeats(body, columns, warn)
     cells = [_fill(row, first.line, len(columns)) for row in body]
-    table = Table(columns, cells, names, has_header)
+    table = CsvTable(columns, cells, names, has_header)
     if not is_named and wanted.has_header is None:
         _report_first_row(table, warn)
     if separator == NO_SEPARATOR != wanted.separator:
@@ -193,7 +193,7 @@ def _naming(row: _Row, names: set[str]) -> tuple[int, int]:
     return found, sum(map(bool, row.cells)) if found else 0
 
 
-def _find_separator(lines: list[str], wanted: Wanted) -> str:
+def _find_separator(lines: list[str], wanted: TableSpec) -> str:
     start = next((index for index, line in enumerate(lines) if plain(line)), 0)
     sample = [line[:SAMPLE_BYTES] for line in lines[start : start + SAMPLE_ROWS]]
     whole = _Reading(sample, NO_SEPARATOR)
@@ -230,7 +230,7 @@ def _by_header(named: list[_Reading], whole: _Reading, width: int) -> list[_Read
 
 
 def _by_rows(
-    readings: list[_Reading], whole: _Reading, wanted: Wanted
+    readings: list[_Reading], whole: _Reading, wanted: TableSpec
 ) -> list[_Reading]:
     """Choose among the readings of a table whose columns the command does not name."""
     split = [each for each in readings if each.split_rows]
@@ -259,7 +259,7 @@ def _likeliest(readings: list[_Reading]) -> list[_Reading]:
     ]
 
 
-def _may_be_one_column(reading: _Reading, wanted: Wanted) -> bool:
+def _may_be_one_column(reading: _Reading, wanted: TableSpec) -> bool:
     """Return whether the separator may as well be a part of the values."""
     if reading.is_decimal:
         return True
@@ -276,7 +276,7 @@ def _may_be_one_column(reading: _Reading, wanted: Wanted) -> bool:
 # --- the header -----------------------------------------------------------------------
 
 
-def _find_start(rows: list[_Row], wanted: Wanted) -> tuple[int, bool]:
+def _find_start(rows: list[_Row], wanted: TableSpec) -> tuple[int, bool]:
     """Return the index of the row after the title, and whether it is a header."""
     if wanted.has_header is False:
         return 0, False
@@ -330,7 +330,7 @@ def _looks_like_data(cell: str) -> bool:
     return bool(is_file or _NUMBER.fullmatch(cell) or _DATE_OR_PATH.match(cell))
 
 
-def _report_first_row(table: Table, warn: Warn) -> None:
+def _report_first_row(table: CsvTable, warn: Warn) -> None:
     row = listed([quoted(cell) for cell in table.columns])
     if table.has_header:
         role, option = "a header, not as values", "--no-header"
@@ -339,7 +339,7 @@ def _report_first_row(table: Table, warn: Warn) -> None:
     warn(f"the row {row} is read as {role}. If that is wrong, add {option}")
 
 
-def _report_unsplit(table: Table, warn: Warn) -> None:
+def _report_unsplit(table: CsvTable, warn: Warn) -> None:
     """Say so if the rows would make several columns, and only the header does not."""
     rows = table.rows[:SAMPLE_ROWS]
     common = [each for each in SEPARATORS if all(each in row[0] for row in rows)]
@@ -347,7 +347,7 @@ def _report_unsplit(table: Table, warn: Warn) -> None:
         warn(f"it is read as one column, although its rows contain {common[0]!r}")
 
 
-def _find_names(columns: list[str], wanted: Wanted, warn: Warn) -> dict[str, int]:
+def _find_names(columns: list[str], wanted: TableSpec, warn: Warn) -> dict[str, int]:
     """Find each key by its exact name, or else regardless of case and spacing."""
     names, keys = {}, [column_key(column) for column in columns]
     for key in sorted(wanted.keys):
@@ -393,7 +393,7 @@ def _without_repeats(body: list[_Row], columns: list[str], warn: Warn) -> list[_
 
 
 def _warn_of_odd_cells(
-    table: Table, lines: list[int], wanted: Wanted, warn: Warn
+    table: CsvTable, lines: list[int], wanted: TableSpec, warn: Warn
 ) -> None:
     """Report cells that are probably not meant as they are; they stay unchanged."""
     width = len(table.columns)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from commands.adding.enqueue import add_to_queue
 from commands.following import lookup, reasons
-from commands.following.gaps import Gaps, Unavailable
+from commands.following.gaps import Gaps, OutputUnavailable
 from commands.following.printing import BOTH, read_piece
-from commands.following.unread_outputs import Reading
+from commands.following.unread_outputs import UnreadOutputs
 from commands.machines.nodes import node_rows
 from commands.port.call import Call
 from commands.port.errors import Refused
@@ -48,7 +48,7 @@ async def _collect(call: Call, records: list[Record], problems: list[str]) -> in
         lambda: {"later": later, "problems": [*gaps.messages(), *problems]},
     )
     try:
-        with Reading(call, records, BOTH) as reading:
+        with UnreadOutputs(call, records, BOTH) as reading:
             for record in records:
                 del later[0]
                 unsuccessful = await wait.attend(call, [record], ())
@@ -79,7 +79,7 @@ def _places(call: Call) -> tuple[dict[str, str], list[str]]:
     return places, [text for place, text in absent.items() if place not in places]
 
 
-async def _print_labelled(call: Call, record: Record) -> list[Unavailable]:
+async def _print_labelled(call: Call, record: Record) -> list[OutputUnavailable]:
     """Print an output with its node's name before each line; return what is missing."""
     missing = []
     label, run_key = record.value.encode() + b": ", record.telling_run() or ""
@@ -88,7 +88,7 @@ async def _print_labelled(call: Call, record: Record) -> list[Unavailable]:
         while True:
             try:
                 data, _ = await read_piece(call, record, run_key, which, offset)
-            except Unavailable as problem:
+            except OutputUnavailable as problem:
                 missing.append(problem)
                 data = b""
             offset += len(data)

@@ -8,12 +8,12 @@ from typing import NamedTuple, Sequence
 from commands.adding import enqueue
 from commands.following import lookup
 from commands.inputs import chosen_files, report
-from commands.inputs.choosing import Request
+from commands.inputs.choosing import InputRequest
 from commands.inputs.history import History
 from commands.inputs.recipe import Recipe, recipe_of
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import Refused, UsageError
-from commands.port.remote_work import Unavailable
+from commands.port.remote_work import SiteUnreachable
 from commands.port.wording import listed
 from commands.software.survey import Shell
 from commands.submit import building, machine_check, variables
@@ -111,7 +111,7 @@ async def _read_inputs(call: Call, records: list[Record]) -> dict[str, Needs]:
     for group, members in groups.items():
         try:
             changed.update(dict.fromkeys(await _renew(call, group, members, renewed)))
-        except (Unavailable, UsageError) as error:
+        except (SiteUnreachable, UsageError) as error:
             call.err(f"using the stored input files of {members[0].shown}: {error}")
     if changed:
         call.err(f"using the current version of {listed(list(changed))}")
@@ -129,7 +129,7 @@ async def _renew(
     keys = queue.labels.get(group.label, ()) if is_map else ()
     job = await lookup.load(call, list(keys))
     conditions = {text for record in records for text in record.needs.conditions}
-    request = Request(
+    request = InputRequest(
         directory=directory,
         commands=[record.command for record in records],
         rows=[[record.value] for record in records],
@@ -173,5 +173,5 @@ async def _stored_shell(call: Call, group: _Group, record: Record) -> Shell | No
             raise OSError
         values = (await call.in_thread(profile.read_variables, path)).values
     except (OSError, ValueError):
-        raise Unavailable("its variables are no longer stored") from None
+        raise SiteUnreachable("its variables are no longer stored") from None
     return Shell(values, variables.referred_by(record.command, values))

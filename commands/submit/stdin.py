@@ -11,7 +11,7 @@ from commands.port.call import Call
 from commands.port.caller import Reply
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import amount
-from node.contents.content_store import ContentStore, Part
+from node.contents.content_store import ContentStore, PartialContent
 from records.record import File
 
 NAME = "(standard input)"  # stands in `Needs.files` where a file's name would
@@ -86,7 +86,7 @@ async def _store_long(call: Call, source: Reply, chunk: bytes) -> File:
         thread.close(0)
 
 
-def _append(contents: ContentStore, part: Part, chunk: bytes) -> None:
+def _append(contents: ContentStore, part: PartialContent, chunk: bytes) -> None:
     # The total is not known in advance, so room is made for each chunk as it comes.
     with contents.part(len(chunk)):
         part.write(chunk)

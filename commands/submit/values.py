@@ -196,7 +196,7 @@ def _combinations(factors: list[list[Row]]) -> list[Row]:
 async def _from_table(call: Call, options: Options) -> Values:
     words, path = options.words, options.get("--csv")
     keys = {key for word in words for key in KEYED.findall(word)}
-    wanted = csv_table.Wanted(keys, _separator(options), _has_header(options))
+    wanted = csv_table.TableSpec(keys, _separator(options), _has_header(options))
     data = await _read_file(call, path)
     read, digest = await _decode(
         call, quoted(path), data, lambda warn: csv_table.read_table(data, wanted, warn)

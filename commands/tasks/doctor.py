@@ -1,8 +1,8 @@
 """leoronic_doctor: find problems anywhere in the cluster, and suggest fixes.
 
 Every reachable node sends a report, and the reports are compared: links, clocks and
-versions. To add a check, put what it needs into a node's `health()` and into `Report`,
-and add a function to CHECKS.
+versions. To add a check, put what it needs into a node's `health()` and into
+`NodeReport`, and add a function to CHECKS.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Iterator, NamedTuple, cast
 
 from commands.following import reasons
 from commands.following.lookup import title
-from commands.machines.nodes import WAIT_S, Node, known_nodes
+from commands.machines.nodes import WAIT_S, KnownNode, known_nodes
 from commands.port.call import Call
 from commands.port.wording import counted
 from node.units import format_duration
@@ -26,7 +26,7 @@ CLOCK_TOLERANCE_S = 2.0
 TASKS_EXAMINED = 200  # of the waiting ones, and of those whose results are not home
 
 
-class Report(Node, total=False):
+class NodeReport(KnownNode, total=False):
     """A node's row, and what it answered. Only comrades send the second half."""
 
     wall: float  # its wall clock; missing if it did not answer
@@ -44,7 +44,7 @@ class Report(Node, total=False):
     undelivered: dict[str, str]  # task id -> its title, and why delivery failed
 
 
-class Finding(NamedTuple):
+class Problem(NamedTuple):
     """A problem, and what to type."""
 
     problem: str
@@ -98,17 +98,17 @@ async def doctor(call: Call) -> int:
     return 1 if count else 0
 
 
-async def _ask_for_report(call: Call, node: Node) -> Report:
+async def _ask_for_report(call: Call, node: KnownNode) -> NodeReport:
     answer, asked_at = {}, time.time()
     if node["state"] != "lost":
         answer = await call.role.streams.ask(node["id"], "health", WAIT_S)
-    report = cast(Report, {**node, **answer})
+    report = cast(NodeReport, {**node, **answer})
     if "wall" in report:
         report["ahead"] = report["wall"] - (asked_at + time.time()) / 2
     return report
 
 
-def findings(node: Report, nodes: list[Report]) -> list[Finding]:
+def findings(node: NodeReport, nodes: list[NodeReport]) -> list[Problem]:
     """Return the problems of one node, given the reports of all."""
     if "wall" not in node:
         dials = dict(chain.from_iterable(other.get("failing", ()) for other in nodes))
@@ -116,37 +116,37 @@ def findings(node: Report, nodes: list[Report]) -> list[Finding]:
     return [finding for check in CHECKS for finding in check(node, nodes)]
 
 
-def _unreachable(address: str, outcome: str) -> Finding:
+def _unreachable(address: str, outcome: str) -> Problem:
     if outcome == "wrong_cookie":
         copy = f"scp .leoronic_cookie {address}:leoronic/"
-        return Finding("it has a different cookie", copy)
+        return Problem("it has a different cookie", copy)
     if outcome == "refused":
-        return Finding("Leoronic is not running there", f"on {address}: bash leoronic")
-    return Finding("it does not answer", f"is it switched on? ping -c 3 {address}")
+        return Problem("Leoronic is not running there", f"on {address}: bash leoronic")
+    return Problem("it does not answer", f"is it switched on? ping -c 3 {address}")
 
 
-def _check_links(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+def _check_links(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]:
     if "hears" not in node:
         return
     port = node["port"]
     for other in nodes:
         if "hears" in other and other["id"] not in (node["id"], *node["hears"]):
             test = f"nc -vz {other['address']} {port}"
-            yield Finding(
+            yield Problem(
                 f"it has no link with {other['name']}; TCP port {port} may be closed",
                 f"on {node['name']}: {test}; on {other['name']}: sudo ufw allow {port}",
             )
     for address, why in node["strange"].items():
         problem, _, remedy = why.partition("; ")
-        yield Finding(f"{address} is not a node of this cluster: {problem}", remedy)
+        yield Problem(f"{address} is not a node of this cluster: {problem}", remedy)
     known = {*node["strange"], *(other["address"] for other in nodes)}
     for address, outcome in node["failing"]:
         if address not in known:
             problem, remedy = _unreachable(address, outcome)
-            yield Finding(f"{address}: {problem}", remedy)
+            yield Problem(f"{address}: {problem}", remedy)
 
 
-def _check_clock(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+def _check_clock(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]:
     answered = sorted((x for x in nodes if "wall" in x), key=lambda x: x["ahead"])
     median = answered[(len(answered) - 1) // 2]  # Most clocks agree with this one.
     offset = node["ahead"] - median["ahead"]
@@ -154,16 +154,16 @@ def _check_clock(node: Report, nodes: list[Report]) -> Iterator[Finding]:
         direction = "ahead of" if offset > 0 else "behind"
         where = node["name"] if len(answered) > 2 else "the one that is wrong"
         difference = format_duration(abs(offset))
-        yield Finding(
+        yield Problem(
             f"its clock is {difference} {direction} {median['name']}'s",
             f'on {where}: sudo date -s "@$(ssh {median["address"]} date +%s)"',
         )
 
 
-def _check_version(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+def _check_version(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]:
     newest = max(nodes, key=_version_numbers)
     if _version_numbers(node) < _version_numbers(newest):
-        yield Finding(
+        yield Problem(
             f"its Leoronic {node['version']} is behind "
             f"{newest['name']}'s {newest['version']}",
             f"copy the newer folder to {node['name']}, then there: "
@@ -171,31 +171,31 @@ def _check_version(node: Report, nodes: list[Report]) -> Iterator[Finding]:
         )
 
 
-def _check_records(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+def _check_records(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]:
     if node.get("refused"):
-        yield Finding(
+        yield Problem(
             "it cannot read some tasks of other nodes, so those may stall: "
             + node["refused"],
             "give all nodes the same program: leoronic_update NEWEST_FOLDER",
         )
 
 
-def _version_numbers(node: Report) -> list[int]:
+def _version_numbers(node: NodeReport) -> list[int]:
     return [int(number) for number in re.findall("[0-9]{1,9}", node["version"])]
 
 
-def _check_worker(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+def _check_worker(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]:
     name = node["name"]
     if any(name in other.get("failing_runs", ()) for other in nodes):
-        yield Finding(
+        yield Problem(
             "its recent runs failed while other nodes' succeed, so it gets few tasks",
             f"leoronic_get_queue failed; leoronic_drain {name}",
         )
     if node.get("stuck"):
         look = f"on {name}: df -h; df -i; sudo dmesg | tail"
-        yield Finding(f"it takes no task: {node['stuck']}", look)
+        yield Problem(f"it takes no task: {node['stuck']}", look)
     for problem, remedy in node.get("problems", ()):
-        yield Finding(problem, remedy)
+        yield Problem(problem, remedy)
 
 
 def _examined(count: int) -> str:
@@ -203,17 +203,17 @@ def _examined(count: int) -> str:
     return "at least " * (count >= TASKS_EXAMINED) + counted(count)
 
 
-def _check_tasks(node: Report, nodes: list[Report]) -> Iterator[Finding]:
+def _check_tasks(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]:
     """Report the queue's problems. All comrades see them, so only the first says so."""
     if node is next((other for other in nodes if other.get("never")), None):
         task, why = next(iter(node["never"].items()))
         what = f"{_examined(len(node['never']))} can't start, such as {task}: {why}"
-        yield Finding(what, f"leoronic_why {task}")
+        yield Problem(what, f"leoronic_why {task}")
     if node is next((other for other in nodes if other.get("undelivered")), None):
         task, why = next(iter(node["undelivered"].items()))
         count = _examined(len(node["undelivered"]))
         what = f"the results of {count} were not delivered, such as {why}"
-        yield Finding(what, f"fix the cause, then: leoronic_get {task} [DEST]")
+        yield Problem(what, f"fix the cause, then: leoronic_get {task} [DEST]")
 
 
 CHECKS = (

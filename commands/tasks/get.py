@@ -12,13 +12,13 @@ import stat
 from typing import Awaitable, Callable
 
 from commands.following import lookup, reasons
-from commands.machines.nodes import Node, own_nodes
+from commands.machines.nodes import KnownNode, own_nodes
 from commands.port.call import Call
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import amount, counted, listed, quoted
 from node.contents.delivery_notes import DELIVERED
 from node.contents.filesystem import make_directories
-from node.delivery.delivery import Status
+from node.delivery.delivery import DeliveryStatus
 from node.errors import words
 from records.record import Record, State
 
@@ -66,16 +66,16 @@ async def _fetch(call: Call, record: Record, directory: str) -> bool:
     """Fetch one task's files; return whether all of them arrived."""
     node = call.ghost or call.core.me.node_id
     status, text = await call.role.task_files.fetch(record, node, directory)
-    if status is Status.LOST:
+    if status is DeliveryStatus.LOST:
         again = f"leoronic_retry {record.shown}"
         text = f"no node that is up has its files. To run it again, type: {again}"
-    elif status is Status.UNREACHABLE:
+    elif status is DeliveryStatus.UNREACHABLE:
         text = "the connection broke before all its files arrived. Try again"
-    elif status is Status.FAILED:
+    elif status is DeliveryStatus.FAILED:
         text = f"not all its files could be written: {text}"
     if text != DELIVERED:
         call.err(f"{lookup.title(record)}: {text}")
-    return status is Status.DELIVERED
+    return status is DeliveryStatus.DELIVERED
 
 
 async def send_file(call: Call) -> int:
@@ -95,7 +95,7 @@ async def send_file(call: Call) -> int:
         raise UsageError(f"can't read {quoted(given)}: {words(error)}") from None
     what = f"{os.path.basename(path)}, {amount(size)}"
 
-    async def send(node: Node) -> None:
+    async def send(node: KnownNode) -> None:
         receipt = await call.role.task_files.folder.send(node["id"], path)
         _report_backups(call, node, receipt.backups)
         if receipt.problems:
@@ -128,7 +128,7 @@ async def get_all_files(call: Call) -> int:
     except OSError as error:
         raise Refused(f"can't write to {quoted(given)}: {words(error)}") from None
 
-    async def collect(node: Node) -> None:
+    async def collect(node: KnownNode) -> None:
         name = UNSAFE_IN_NAME.sub("_", node["name"]).lstrip(".-") or node["address"]
         into = os.path.join(destination, name)
         copy = await call.role.task_files.folder.collect(node["id"], into)
@@ -143,13 +143,16 @@ async def get_all_files(call: Call) -> int:
     return await _for_each(call, nodes, "copying what is new", collect)
 
 
-def _report_backups(call: Call, node: Node, backups: list[str]) -> None:
+def _report_backups(call: Call, node: KnownNode, backups: list[str]) -> None:
     if backups:
         call.err(f"{node['name']}: what was replaced is kept as {listed(backups)}")
 
 
 async def _for_each(
-    call: Call, nodes: list[Node], what: str, action: Callable[[Node], Awaitable[None]]
+    call: Call,
+    nodes: list[KnownNode],
+    what: str,
+    action: Callable[[KnownNode], Awaitable[None]],
 ) -> int:
     """Do something with one node after the other; return the exit code."""
     code = 0

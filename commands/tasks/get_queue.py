@@ -15,7 +15,7 @@ import conditions
 from commands.following import lookup, reasons
 from commands.inputs.recipe import input_names
 from commands.port.call import Call
-from commands.port.columns import GAP, Table, cut, width_of
+from commands.port.columns import GAP, TextTable, cut, width_of
 from commands.port.errors import invalid_argument
 from commands.port.wording import counted, quoted
 from node.terminal import harmless, printable
@@ -274,7 +274,9 @@ class TaskTable:
         if width and has_jobs:
             headings.insert(0, "NAME" if "COMMAND" in headings else "TASK")
         self._headings, self._width = headings, width
-        self._table = Table(headings, list(map(self._cells, sample)), width, ELASTIC)
+        self._table = TextTable(
+            headings, list(map(self._cells, sample)), width, ELASTIC
+        )
         self._previous_reason = ""
         self.heading = self._table.heading
 

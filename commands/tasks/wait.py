@@ -9,8 +9,8 @@ from commands.following.gaps import Gaps
 from commands.following.lookup import is_awaited, title
 from commands.following.printing import OnStderr, OutputPrinter, Streams
 from commands.following.progress import Progress
-from commands.following.unread_outputs import Reading, catch_up
-from commands.port.bookmark import Place
+from commands.following.unread_outputs import UnreadOutputs, catch_up
+from commands.port.bookmark import WaitPosition
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import TIMED_OUT, Refused, WrongOutput, parse_seconds
 from commands.port.wording import counted
@@ -164,7 +164,7 @@ async def attend(
     Tasks are removed from `remaining` as they finish, because each holds 1.5 KB. Those
     still in it on return were unfinished at the deadline.
     """
-    with Reading(call, remaining, streams) as reading:
+    with UnreadOutputs(call, remaining, streams) as reading:
         notes = Notes(call, reading)
         try:
             failures = await _follow(call, remaining, streams, until, on_stderr, notes)
@@ -230,8 +230,8 @@ def _place(
     failures: list[Record],
     notes: Notes,
     printer: OutputPrinter | None,
-) -> Place:
-    return (printer.place() if printer else Place())._replace(
+) -> WaitPosition:
+    return (printer.place() if printer else WaitPosition())._replace(
         remaining=[record.key for record in reversed(remaining)],
         failures=[record.key for record in failures],
         flaws=notes.flaws(),
@@ -241,7 +241,7 @@ def _place(
 class Notes:
     """Tells the user what else became of the tasks of a wait, and repeats nothing."""
 
-    def __init__(self, call: Call, reading: Reading) -> None:
+    def __init__(self, call: Call, reading: UnreadOutputs) -> None:
         self.gaps = Gaps()
         self.earlier_flaws: Sequence[str] = ()  # from before an update
         self._call, self._reading = call, reading
@@ -343,7 +343,7 @@ async def _print_to_the_end(call: Call, records: list[Record], streams: Streams)
 
 async def _print_all_so_far(call: Call, records: list[Record], streams: Streams) -> int:
     gaps = Gaps()
-    with Reading(call, records, streams) as reading:
+    with UnreadOutputs(call, records, streams) as reading:
         behind = await catch_up(call, records)
         try:
             for record in records:

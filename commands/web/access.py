@@ -31,7 +31,7 @@ KEY_ROUTE = ["api", "key"]
 TICKET_S = 300.0  # A browser may take minutes to start on an old machine.
 
 
-class Refused(Exception):
+class HttpRefusal(Exception):
     """A request is refused with an HTTP status and an explanation."""
 
     def __init__(self, status: int, text: str) -> None:
@@ -39,7 +39,7 @@ class Refused(Exception):
         self.status = status
 
 
-class Request(NamedTuple):
+class HttpRequest(NamedTuple):
     """What access depends on."""
 
     route: list[str]  # the parts of the path
@@ -68,36 +68,44 @@ class Access:
         self._used_tickets: set[str] = set()
         self._lock = threading.Lock()
 
-    def check(self, request: Request) -> None:
-        """Raise Refused unless the request is allowed."""
+    def check(self, request: HttpRequest) -> None:
+        """Raise HttpRefusal unless the request is allowed."""
         is_link = request.header("Sec-Fetch-Dest") in ("", "document")
         if _is_from_another_site(request) and not (request.is_for_page and is_link):
-            raise Refused(403, "other sites may link to this page, but cannot use it")
+            raise HttpRefusal(
+                403, "other sites may link to this page, but cannot use it"
+            )
         if request.route == ["metrics"] and self._has_token(request):
             return
         name = re.sub(r":\d+$", "", request.header("Host"))
         is_address = self.is_lan and re.fullmatch(r"[0-9.]+", name)
         if name not in ("127.0.0.1", "localhost") and not is_address:
-            raise Refused(403, "open this page at the address that leoronic_web prints")
+            raise HttpRefusal(
+                403, "open this page at the address that leoronic_web prints"
+            )
         if self.is_lan and request.is_change:
-            raise Refused(403, "the page is read-only with --lan")
+            raise HttpRefusal(403, "the page is read-only with --lan")
         is_private = not self.is_lan or request.route == KEY_ROUTE
         if (
             is_private
             and socket_owner.user_of(request.client, request.server) != os.geteuid()
         ):
-            raise Refused(403, "this page belongs to another user; run leoronic_web")
+            raise HttpRefusal(
+                403, "this page belongs to another user; run leoronic_web"
+            )
         if request.route == KEY_ROUTE:
             self._use_ticket(request.query.get("ticket", ""))
         elif request.is_change or (self.is_lan and not request.is_for_page):
             self._check_key(request)
 
-    def _check_key(self, request: Request) -> None:
+    def _check_key(self, request: HttpRequest) -> None:
         keys = [request.header("X-Leoronic-Key")]
         if not request.is_change:
             keys.append(request.query.get("key", ""))
         if not any(_is_same(key, self.key) for key in keys):
-            raise Refused(403, "the key is missing or wrong; run leoronic_web again")
+            raise HttpRefusal(
+                403, "the key is missing or wrong; run leoronic_web again"
+            )
 
     def _use_ticket(self, ticket: str) -> None:
         issued = ticket.partition("-")[0]
@@ -108,10 +116,12 @@ class Access:
                 and ticket not in self._used_tickets
             )
             if not is_valid:
-                raise Refused(403, "this address has expired; run leoronic_web again")
+                raise HttpRefusal(
+                    403, "this address has expired; run leoronic_web again"
+                )
             self._used_tickets.add(ticket)
 
-    def _has_token(self, request: Request) -> bool:
+    def _has_token(self, request: HttpRequest) -> bool:
         try:
             with open(self._token_path, encoding="ascii") as file:
                 token = file.read().strip()
@@ -136,7 +146,7 @@ def _is_same(given: str, secret: str) -> bool:
     return hmac.compare_digest(first, second)
 
 
-def _is_from_another_site(request: Request) -> bool:
+def _is_from_another_site(request: HttpRequest) -> bool:
     """Say whether a browser asks for a page of another origin, even on another port."""
     site = request.header("Sec-Fetch-Site")
     if site:

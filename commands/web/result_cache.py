@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 from typing import BinaryIO, Callable
 
-from commands.web.access import Refused
+from commands.web.access import HttpRefusal
 
 CACHE_BYTES_MAX = 200 << 20  # Beyond this, the least recently used copies are removed.
 # SVG is absent because it can carry scripts.
@@ -47,7 +47,7 @@ class ResultCache:
         with self._lock:
             directory, sizes = self._copy_of(task)
             if path not in sizes:
-                raise Refused(404, "the task has no such result file")
+                raise HttpRefusal(404, "the task has no such result file")
             return open(os.path.join(directory, path), "rb")
 
     def close(self) -> None:
@@ -94,4 +94,4 @@ def image_type(file: BinaryIO) -> str:
         if start.startswith(signature):
             return media_type
     file.close()
-    raise Refused(415, "this file is not an image")
+    raise HttpRefusal(415, "this file is not an image")

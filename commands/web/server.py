@@ -23,7 +23,7 @@ from typing import BinaryIO, Callable, Iterator, Sequence, Tuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from commands.web import body, metrics
-from commands.web.access import KEY_ROUTE, Access, Refused, Request, new_ticket
+from commands.web.access import KEY_ROUTE, Access, HttpRefusal, HttpRequest, new_ticket
 from commands.web.result_cache import ResultCache, image_type
 from commands.web.uploads import Uploads, job_directory
 from commands.web.web import token_path
@@ -100,7 +100,7 @@ class Handler(BaseHTTPRequestHandler):
         try:
             self._send(200, *self._respond())
             return
-        except Refused as error:
+        except HttpRefusal as error:
             status, text = error.status, str(error)
         except ConnectionError:
             status, text = 503, "this node has stopped; run leoronic_web on another one"
@@ -133,7 +133,7 @@ class Handler(BaseHTTPRequestHandler):
     def _respond(self) -> Response:
         url = urlsplit(self.path)
         parts = url.path.split("/")[1:]
-        request = Request(
+        request = HttpRequest(
             route=[unquote(part, errors="surrogateescape") for part in parts],
             query=dict(parse_qsl(url.query)),
             is_change=self.command != "GET",
@@ -167,7 +167,7 @@ class Handler(BaseHTTPRequestHandler):
         while time.monotonic() < deadline and self.connection.recv(CHUNK_BYTES):
             pass
 
-    def _show(self, request: Request) -> Response:
+    def _show(self, request: HttpRequest) -> Response:
         route = request.route
         if request.is_for_page:
             return _page_file("/".join(route[1:]) or "index.html")
@@ -178,7 +178,7 @@ class Handler(BaseHTTPRequestHandler):
             figures = metrics.render(now["counts"], now["nodes"])
             return _text(figures, metrics.CONTENT_TYPE)
         if route[0] != "api" or len(route) < 2:
-            raise Refused(404, "there is no such page")
+            raise HttpRefusal(404, "there is no such page")
         view, *words = route[1:]
         results = self.server.results
         if view == "files":
@@ -195,7 +195,7 @@ class Handler(BaseHTTPRequestHandler):
         length = body.declared_length(self.headers)
         if route[:2] == ["api", "upload"]:
             if len(route) != 4:
-                raise Refused(400, "nothing was stored; use /api/upload/NAME/FILE")
+                raise HttpRefusal(400, "nothing was stored; use /api/upload/NAME/FILE")
             self.server.uploads.store(route[2], route[3], self._body(length))
             return
         _check_size(length or 0)
@@ -209,7 +209,7 @@ class Handler(BaseHTTPRequestHandler):
         elif route == ["api", "do"] and given[0] in ALLOWED_VERBS:
             ask(*map(str, given))
         else:
-            raise Refused(400, "the page cannot do that")
+            raise HttpRefusal(400, "the page cannot do that")
 
     def _body(self, length: int | None) -> Iterator[bytes]:
         is_awaited = self.headers.get("Expect", "").lower() == "100-continue"
@@ -222,7 +222,7 @@ class Handler(BaseHTTPRequestHandler):
 
 def _check_size(size: int) -> None:
     if size > JSON_BYTES_MAX:
-        raise Refused(413, f"a request may have {JSON_BYTES_MAX} bytes at most")
+        raise HttpRefusal(413, f"a request may have {JSON_BYTES_MAX} bytes at most")
 
 
 def _text(text: str, media_type: str) -> Response:
@@ -232,7 +232,7 @@ def _text(text: str, media_type: str) -> Response:
 def _page_file(name: str) -> Response:
     extension = os.path.splitext(name)[1]
     if name not in os.listdir(PAGE) or extension not in PAGE_TYPES:
-        raise Refused(404, "there is no such page")
+        raise HttpRefusal(404, "there is no such page")
     media_type = PAGE_TYPES[extension] + "; charset=utf-8"
     return open(os.path.join(PAGE, name), "rb"), media_type
 

@@ -14,7 +14,7 @@ import tempfile
 from contextlib import suppress
 from typing import Iterable
 
-from commands.web.access import Refused
+from commands.web.access import HttpRefusal
 from node.errors import words
 
 TOP = "~/leoronic-page"  # The jobs' results come here too.
@@ -25,7 +25,9 @@ NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 def job_directory(job: str) -> str:
     """Create and return the directory for a job's uploads and results."""
     if not re.fullmatch(r"\w[\w.-]{0,40}", job):
-        raise Refused(400, f"the name cannot be {job}; use letters, digits and dashes")
+        raise HttpRefusal(
+            400, f"the name cannot be {job}; use letters, digits and dashes"
+        )
     directory = os.path.join(os.path.expanduser(TOP), job)
     os.makedirs(directory, exist_ok=True)
     return directory
@@ -38,20 +40,20 @@ class Uploads:
         self._partial: set[str] = set()
 
     def store(self, job: str, name: str, pieces: Iterable[bytes]) -> None:
-        """Store a file for a job, or raise Refused and leave an existing one alone."""
+        """Store a file for a job, or raise HttpRefusal and keep an existing one."""
         name = os.path.basename(name)
         if name in ("", ".", ".."):
-            raise Refused(400, "nothing was stored, because the file has no name")
+            raise HttpRefusal(400, "nothing was stored, because the file has no name")
         try:
             directory = job_directory(job)
             if os.path.islink(directory):
                 problem = f"{TOP}/{job} is a link; give the job another name"
-                raise Refused(409, f"{name} was not stored: {problem}")
+                raise HttpRefusal(409, f"{name} was not stored: {problem}")
             self._write(os.path.join(directory, name), pieces)
         except OSError as error:
             status = 507 if error.errno in NO_ROOM else 503
             text = f"{name} was not stored in {TOP}/{job}: {words(error)}"
-            raise Refused(status, text) from None
+            raise HttpRefusal(status, text) from None
 
     def close(self) -> None:
         """Remove the files that are still arriving."""

@@ -76,7 +76,7 @@ def pieces_of(content: bytes | str) -> Iterator[bytes]:
             yield from iter(partial(file.read, PIECE_BYTES), b"")
 
 
-class Part:
+class PartialContent:
     """A content that is being written, under a temporary name."""
 
     def __init__(self, path: str, size: int) -> None:
@@ -124,7 +124,7 @@ class ContentStore:
         self.on_stored: Callable[[str, int], object] = lambda digest, size: None
         self.on_dropped: Callable[[str], object] = lambda digest: None
         self._lock = threading.RLock()
-        self._parts: set[Part] = set()
+        self._parts: set[PartialContent] = set()
         self._fresh: dict[str, float] = {}  # when each was stored
         self._stored_at = 0.0  # ... and the latest of these times
         self._used: dict[str, float] = {}  # when each was last stored or named
@@ -199,7 +199,7 @@ class ContentStore:
         return digest
 
     @contextlib.contextmanager
-    def part(self, size: int, is_spare: bool = False) -> Iterator[Part]:
+    def part(self, size: int, is_spare: bool = False) -> Iterator[PartialContent]:
         """Reserve space for a content, or raise ENOSPC. Finish it with `adopt`.
 
         A spare copy leaves more space free, and evicts no output.
@@ -214,7 +214,7 @@ class ContentStore:
         with self._lock:
             if self._available() < size + leave_free:
                 raise no_space()
-            part = Part(self.scratch_path(), size)
+            part = PartialContent(self.scratch_path(), size)
             self._parts.add(part)
         try:
             yield part

@@ -14,7 +14,7 @@ from node.contents.confinement import is_inside
 from node.contents.delivery_notes import abridged
 from node.contents.manifest import Entry, Manifest, Reach
 from node.delivery.conflicts import Action, Origin
-from node.delivery.destination import Home
+from node.delivery.destination import DeliverySite
 from node.delivery.journal import Delivered, Provenance
 from node.delivery.spelling import Spellings, numbered
 
@@ -26,7 +26,12 @@ class Arrival:
     """
 
     def __init__(
-        self, home: Home, top: str, manifest: Manifest, origin: Origin, overwrite: bool
+        self,
+        home: DeliverySite,
+        top: str,
+        manifest: Manifest,
+        origin: Origin,
+        overwrite: bool,
     ) -> None:
         if manifest.is_confined:
             origin = origin._replace(is_borrowed=True)

@@ -23,9 +23,9 @@ from node.contents.delivery_notes import join_notes, make_report
 from node.contents.filesystem import make_directories
 from node.contents.manifest import BadManifest, Source
 from node.delivery.conflicts import Origin
-from node.delivery.destination import Home
-from node.delivery.placing import Placement
-from node.delivery.staging import Pieces, Staging, Unavailable
+from node.delivery.destination import DeliverySite
+from node.delivery.placing import ResultPlacement
+from node.delivery.staging import ContentUnavailable, Pieces, Staging
 from node.disk import free_bytes
 from node.errors import words
 from node.futures import NEVER
@@ -40,7 +40,7 @@ LINGER_S = 1.0  # an idle directory keeps its thread this long
 HOME_IS_GONE = "the directory has been moved or removed"
 
 
-class Status(Enum):
+class DeliveryStatus(Enum):
     """How a delivery ended."""
 
     DELIVERED = "delivered"
@@ -49,14 +49,14 @@ class Status(Enum):
     UNREACHABLE = "unreachable"  # It should be tried again later.
 
 
-class Outcome(NamedTuple):
+class DeliveryOutcome(NamedTuple):
     """A status, with the report for the user or the reason for the failure."""
 
-    status: Status
+    status: DeliveryStatus
     text: str = ""
 
 
-class Request(NamedTuple):
+class DeliveryRequest(NamedTuple):
     """One result, and where it is to go."""
 
     directory: str
@@ -77,14 +77,14 @@ class Deliveries:
         streams: Streams,
         transfers: Transfers,
         contents: ContentStore,
-        home: Home,
+        home: DeliverySite,
     ) -> None:
         self._node, self._loop, self._streams = node, loop, streams
         self._transfers, self._contents, self._home = transfers, contents, home
         self._lanes: dict[str, _Lane] = {}  # by directory
         streams.verbs.update(deliver=self._serve)
 
-    async def deliver(self, node: str, request: Request) -> Outcome:
+    async def deliver(self, node: str, request: DeliveryRequest) -> DeliveryOutcome:
         """Deliver a result on this machine or on a ghost's."""
         for attempt in range(ATTEMPTS if request.overwrite else 1):
             if attempt:
@@ -99,34 +99,38 @@ class Deliveries:
                 outcome = await self._deliver_here(request, small)
             else:
                 outcome = await self._ask(node, request, small)
-            if outcome.status is not Status.LOST:
+            if outcome.status is not DeliveryStatus.LOST:
                 return outcome
-        return Outcome(Status.LOST)
+        return DeliveryOutcome(DeliveryStatus.LOST)
 
     # --- through a ghost --------------------------------------------------------------
 
-    async def _ask(self, node: str, request: Request, small: Source | None) -> Outcome:
+    async def _ask(
+        self, node: str, request: DeliveryRequest, small: Source | None
+    ) -> DeliveryOutcome:
         head = json.dumps([time.time_ns(), request]).encode("ascii")
         with closing(self._streams.open(node, "deliver", NEVER)) as stream:
             stream.end(head + b"\n" + (small if isinstance(small, bytes) else b""))
             try:
                 status, text = json.loads(await stream.read_all())
             except OSError:
-                return Outcome(Status.UNREACHABLE)
-        return Outcome(Status(status), str(text))
+                return DeliveryOutcome(DeliveryStatus.UNREACHABLE)
+        return DeliveryOutcome(DeliveryStatus(status), str(text))
 
     async def _serve(self, stream: Stream) -> None:
         head, _, small = (await stream.read_all()).partition(b"\n")
         their_now_ns, (*fields, origin_fields) = json.loads(head)
         origin = Origin(*origin_fields)
         added_ns = origin.added_ns + time.time_ns() - their_now_ns  # by our own clock
-        request = Request._make([*fields, origin._replace(added_ns=added_ns)])
+        request = DeliveryRequest._make([*fields, origin._replace(added_ns=added_ns)])
         status, text = await self._deliver_here(request, small or None)
         stream.end(json.dumps([status.value, text]).encode("ascii"))
 
     # --- on this machine --------------------------------------------------------------
 
-    async def _deliver_here(self, request: Request, small: Source | None) -> Outcome:
+    async def _deliver_here(
+        self, request: DeliveryRequest, small: Source | None
+    ) -> DeliveryOutcome:
         await self._prefetch(request, has_manifest=small is not None)
         if request.directory not in self._lanes:
             forget = partial(self._lanes.pop, request.directory)
@@ -134,12 +138,12 @@ class Deliveries:
         try:
             return await self._lanes[request.directory].run(self._place, request, small)
         except RuntimeError:  # No thread can be started just now.
-            return Outcome(Status.UNREACHABLE)
+            return DeliveryOutcome(DeliveryStatus.UNREACHABLE)
         finally:
             contents = [request.manifest, *request.large]
             self._contents.release(digest for _, digest in contents)
 
-    async def _prefetch(self, request: Request, has_manifest: bool) -> None:
+    async def _prefetch(self, request: DeliveryRequest, has_manifest: bool) -> None:
         """Fetch the contents into the store, if that leaves as much room again."""
         wanted = (
             [*request.large] if has_manifest else [request.manifest, *request.large]
@@ -156,7 +160,9 @@ class Deliveries:
             for size, digest in wanted:
                 await self._transfers.find(digest, size, request.holders[0], True)
 
-    def _place(self, request: Request, source: Source | None) -> Outcome:
+    def _place(
+        self, request: DeliveryRequest, source: Source | None
+    ) -> DeliveryOutcome:
         """In the directory's thread: place a result."""
         run = request.origin.run if request.overwrite else "get " + request.origin.run
         try:
@@ -165,23 +171,26 @@ class Deliveries:
                 manifest = load_manifest(
                     source or self._manifest(request, staging, top)
                 )
-                placement = Placement(
+                placement = ResultPlacement(
                     self._home, top, manifest, request.origin, request.overwrite
                 )
                 placement.run(staging)
-        except Unavailable:
-            return Outcome(Status.LOST)
+        except ContentUnavailable:
+            return DeliveryOutcome(DeliveryStatus.LOST)
         except (OSError, BadManifest) as error:
-            return Outcome(Status.FAILED, f"{request.directory}: {words(error)}")
-        if placement.problems:
-            return Outcome(
-                Status.FAILED, join_notes(placement.problems + placement.notes)
+            return DeliveryOutcome(
+                DeliveryStatus.FAILED, f"{request.directory}: {words(error)}"
             )
-        return Outcome(
-            Status.DELIVERED, make_report(placement.notes, placement.not_removed)
+        if placement.problems:
+            return DeliveryOutcome(
+                DeliveryStatus.FAILED, join_notes(placement.problems + placement.notes)
+            )
+        return DeliveryOutcome(
+            DeliveryStatus.DELIVERED,
+            make_report(placement.notes, placement.not_removed),
         )
 
-    def _manifest(self, request: Request, staging: Staging, top: str) -> str:
+    def _manifest(self, request: DeliveryRequest, staging: Staging, top: str) -> str:
         """Return the path of a large manifest: in the store, or else staged."""
         digest = request.manifest[1]
         if os.path.exists(self._contents.path(digest)):
@@ -213,7 +222,7 @@ class Deliveries:
             self._loop.call_soon(stream.close)
 
 
-def _destination(request: Request) -> str:
+def _destination(request: DeliveryRequest) -> str:
     """Return the destination without links. A home is never created again."""
     if not request.overwrite:
         make_directories(request.directory, 0o755 & ~request.origin.umask)
@@ -232,7 +241,9 @@ class _Lane:
         self._thread = loop.thread()
         self._jobs = 0
 
-    async def run(self, job: Callable[..., Outcome], *args: object) -> Outcome:
+    async def run(
+        self, job: Callable[..., DeliveryOutcome], *args: object
+    ) -> DeliveryOutcome:
         self._loop.timers.pop(self._end, None)
         self._jobs += 1
         try:

@@ -22,7 +22,7 @@ from node.contents.protected import Protected
 from node.delivery.journal import Journal
 
 
-class Home:
+class DeliverySite:
     """What all deliveries on one machine share."""
 
     def __init__(self, journal: Journal, protected: Protected) -> None:

@@ -36,7 +36,7 @@ from node.contents.manifest import (
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action, Occupant, Origin, decide
 from node.delivery.destination import (
-    Home,
+    DeliverySite,
     has_entry,
     rename_to_free_name,
     version_as_sent,
@@ -63,11 +63,16 @@ class Staged(NamedTuple):
     is_behind_link: bool  # a link at home leads there
 
 
-class Placement:
+class ResultPlacement:
     """One result on its way into `top`; the arguments are those of an Arrival."""
 
     def __init__(
-        self, home: Home, top: str, manifest: Manifest, origin: Origin, overwrite: bool
+        self,
+        home: DeliverySite,
+        top: str,
+        manifest: Manifest,
+        origin: Origin,
+        overwrite: bool,
     ) -> None:
         self._arrival = arrival = Arrival(home, top, manifest, origin, overwrite)
         self.notes, self.problems = arrival.notes, arrival.problems

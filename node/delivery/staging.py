@@ -22,7 +22,7 @@ Pieces = Generator[bytes, None, None]
 Copies = Callable[[str], Iterable[Pieces]]
 
 
-class Unavailable(Exception):
+class ContentUnavailable(Exception):
     """No node has an intact copy of a part of the result."""
 
 
@@ -47,7 +47,7 @@ class Staging:
         return f"{directory}/{self._prefix}_{number}"
 
     def stage(self, entry: Entry, manifest: Manifest, path: str) -> None:
-        """Write a file or link. Raises OSError from the destination, or Unavailable."""
+        """Write a file or link. Raises ContentUnavailable, or the disk's OSError."""
         if entry.kind is Kind.LINK:
             discard(path)
             os.symlink(entry.target, path)
@@ -55,12 +55,12 @@ class Staging:
         elif entry.is_large:
             self.stage_content(entry.digest, path)
         elif not self._write(_inline(manifest, entry), entry.digest, path):
-            raise Unavailable(entry.path)
+            raise ContentUnavailable(entry.path)
 
     def stage_content(self, digest: str, path: str) -> None:
         """Write a content, from the first node that has an intact copy."""
         if not any(self._write(copy, digest, path) for copy in self._copies(digest)):
-            raise Unavailable(digest)
+            raise ContentUnavailable(digest)
 
     def placed(self, path: str) -> None:
         """Note that a temporary file has been renamed."""

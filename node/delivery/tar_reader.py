@@ -78,7 +78,7 @@ class Unpacker:
         """Place all members. Raises OSError if the stream breaks off or is damaged."""
         import tarfile
 
-        source = io.BufferedReader(_Reader(chain(pieces, [bytes(2 * BLOCK_BYTES)])))
+        source = io.BufferedReader(_PiecesFile(chain(pieces, [bytes(2 * BLOCK_BYTES)])))
         try:
             with tarfile.open(mode="r|", fileobj=source, encoding="utf-8") as archive:
                 self._take_members(archive)
@@ -199,7 +199,7 @@ class Unpacker:
         return placed is not None and has_size_and_time(full, *placed)
 
 
-class _Reader(io.RawIOBase):
+class _PiecesFile(io.RawIOBase):
     """Pieces of bytes as a file."""
 
     def __init__(self, pieces: Iterable[bytes]) -> None:

@@ -47,7 +47,7 @@ SHOWN_CHARS = 16  # of a generated id
 Fields = Dict[str, Any]  # a record as decoded JSON
 
 
-class Reader:
+class Format1Reader:
     """What a format 1 database holds. Works on a copy in the folder `scratch`."""
 
     def __init__(self, folder: str, scratch: str) -> None:

@@ -130,7 +130,7 @@ def _merge(db: Connection, home: str, folder: str) -> Imported:
     """Merge a format 1 database into `db` in one transaction."""
     stored_files = set(os.listdir(home + "/files"))
     tasks = without_inputs = 0
-    with contextlib.closing(format1.Reader(folder, home + "/scratch")) as old:
+    with contextlib.closing(format1.Format1Reader(folder, home + "/scratch")) as old:
         db.execute("BEGIN")
         for key, text in old.tasks():
             tasks += 1

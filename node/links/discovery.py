@@ -59,7 +59,7 @@ ALONE = """no other comrade is found. If there is one, both firewalls must let
 assert net.DIAL_S + REDIAL_S < net.DEAD_S  # one more attempt before a peer is dead
 
 
-class Identity(Protocol):
+class OwnIdentity(Protocol):
     """Who this process is."""
 
     @property
@@ -70,11 +70,11 @@ class Identity(Protocol):
     def address(self) -> str: ...
 
 
-class Core(Protocol):
+class LinkListener(Protocol):
     """What the core is told about links (cluster/core.py)."""
 
     @property
-    def me(self) -> Identity: ...
+    def me(self) -> OwnIdentity: ...
 
     def on_link(self, peer: str, writer: str) -> None: ...
     def on_lost(self, peer: str, why: str) -> None: ...
@@ -82,7 +82,7 @@ class Core(Protocol):
     def on_moved(self, address: str) -> None: ...
 
 
-class Owner(Protocol):
+class DiscoveryHost(Protocol):
     """The comrade that has these links."""
 
     def take(self, peer: str, kind: str, fields: net.Fields) -> None:
@@ -116,14 +116,19 @@ class Links:
     """All links of one comrade."""
 
     def __init__(
-        self, loop: Loop, core: Core, owner: Owner, keyring: Keyring, config: Settings
+        self,
+        loop: Loop,
+        core: LinkListener,
+        owner: DiscoveryHost,
+        keyring: Keyring,
+        config: Settings,
     ) -> None:
         """Start to listen, or raise OSError."""
         self.links: dict[str, net.Link] = {}  # those that the core knows, by node id
         self.targets: dict[str, str] = {}  # addresses to dial, and their node if known
         self._loop, self._core, self._owner = loop, core, owner
         self._keyring, self._config = keyring, config
-        self._me = net.Hello(core.me.node_id, core.me.writer)
+        self._me = net.PeerHello(core.me.node_id, core.me.writer)
         self._open: dict[net.Link, None] = {}  # every connection, the oldest first
         self._unmet: dict[str, Unmet] = {}  # by address
         self._members: dict[str, str] = {}

@@ -114,8 +114,8 @@ class Detours:
     def __init__(
         self,
         streams: Streams,
-        me: net.Hello,
-        codec: Callable[[net.Hello, bool], net.Codec],
+        me: net.PeerHello,
+        codec: Callable[[net.PeerHello, bool], net.Codec],
         address: str,
         announced: Callable[[], str],
     ) -> None:

@@ -39,7 +39,7 @@ SERIAL_LEAD_MAX = 1000  # so that a faulty peer cannot use up the numbers
 GRACE_S_MAX = 366 * 86400.0
 
 
-class Owner(Protocol):
+class KeyringHost(Protocol):
     """The node that has this keyring."""
 
     def peers(self) -> Iterable[str]:
@@ -59,7 +59,12 @@ class Keyring:
     """The cookies of one node. `secret` is the one that the cookie file holds."""
 
     def __init__(
-        self, loop: Loop, owner: Owner, places: cookie.Places, home: str, secret: bytes
+        self,
+        loop: Loop,
+        owner: KeyringHost,
+        places: cookie.Places,
+        home: str,
+        secret: bytes,
     ) -> None:
         self.newest = secret
         self.problem = ""  # why the newest could not be saved
@@ -94,7 +99,7 @@ class Keyring:
         now = self._loop.clock()
         return [secret for secret, expiry in self._expiry.items() if now < expiry]
 
-    def codec(self, me: net.Hello, is_client: bool) -> net.Codec:
+    def codec(self, me: net.PeerHello, is_client: bool) -> net.Codec:
         """Return a codec for a new connection."""
         return net.Codec(self.newest, me, is_client, self.former())
 

@@ -57,7 +57,7 @@ SILENT = "it doesn't answer"
 Verb = Callable[..., Awaitable[Optional[Fields]]]
 
 
-class Router(Protocol):
+class StreamHost(Protocol):
     """What streams need from the node that they belong to."""
 
     def way_to(self, node: str) -> str | None:
@@ -67,7 +67,7 @@ class Router(Protocol):
         """Send a frame to a peer."""
 
 
-class Mark(NamedTuple):
+class ByteMark(NamedTuple):
     """A number of bytes, and when it was reached."""
 
     size: int
@@ -95,7 +95,7 @@ class Stream:
         self._is_open = True
         self._is_ending = False  # END follows `out`
         self._window = streams.first_window(to)
-        self._full: Mark | None = None  # what had been sent when the window filled
+        self._full: ByteMark | None = None  # what had been sent when the window filled
         self._watch()
 
     # --- reading ----------------------------------------------------------------------
@@ -216,7 +216,7 @@ class Stream:
         while self._is_open and (self.out or self._is_ending):
             if self._sent >= self._acknowledged + window:
                 if self._full is None and window == self._window:
-                    self._full = Mark(self._sent, clock())
+                    self._full = ByteMark(self._sent, clock())
                 break
             body, self.out = bytes(self.out[:size]), self.out[size:]
             if self.out or not self._is_ending:
@@ -271,13 +271,13 @@ class Streams:
     """All streams of a node, and those that pass through it."""
 
     def __init__(
-        self, me: str, loop: Loop, links: Mapping[str, net.Link], router: Router
+        self, me: str, loop: Loop, links: Mapping[str, net.Link], router: StreamHost
     ) -> None:
         self.verbs: dict[str, Verb] = {}
         self.loop = loop
         self.ends: dict[tuple[str, int], Stream] = {}  # open ones, by node and number
         self._me, self._links, self._router = me, links, router
-        self._windows: dict[str, Mark] = {}  # the latest reached, by node
+        self._windows: dict[str, ByteMark] = {}  # the latest reached, by node
         # Random, because answers to a previous process may still arrive.
         self._count = int.from_bytes(os.urandom(4), "big")
 
@@ -345,4 +345,4 @@ class Streams:
 
     def remember_window(self, node: str, size: int) -> None:
         """Note that a stream to a node has grown its window to this size."""
-        self._windows[node] = Mark(size, clock())
+        self._windows[node] = ByteMark(size, clock())

@@ -31,7 +31,7 @@ class Collected(NamedTuple):
     failure: str = ""  # why results could not be kept: the task fails, and is not rerun
 
 
-class Workspace(Protocol):
+class RunWorkspace(Protocol):
     """The files of one run. Either `collect` or `discard` is called, once."""
 
     async def prepare(self) -> Prepared:
@@ -53,7 +53,7 @@ class Workspace(Protocol):
 class Workspaces(Protocol):
     """The files of all runs of a node."""
 
-    def open(self, run_key: str, record: Record) -> Workspace:
+    def open(self, run_key: str, record: Record) -> RunWorkspace:
         """Return the workspace of a new run, without touching a disk."""
 
     def has_file(self, name: str) -> bool:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from node.loop import clock
 
 
-class Usage(NamedTuple):
+class LoadSample(NamedTuple):
     """One sample. Sizes are in bytes, and processor time is in clock ticks."""
 
     at: float  # seconds since boot
@@ -27,7 +27,7 @@ class Usage(NamedTuple):
     sent: int
 
 
-def sample(directory: str) -> Usage:
+def sample(directory: str) -> LoadSample:
     """Measure this machine, and the disk of a directory. This may block."""
     ticks = [int(word) for word in _lines("/proc/stat")[0].split()[1:9]]
     idle = ticks[3] + ticks[4]  # including time spent waiting for I/O
@@ -41,7 +41,7 @@ def sample(directory: str) -> Usage:
         if interface.strip() != "lo":
             received += int(counters.split()[0])
             sent += int(counters.split()[8])
-    return Usage(
+    return LoadSample(
         at=clock(),
         cpu_busy=sum(ticks) - idle,
         cpu_all=sum(ticks),

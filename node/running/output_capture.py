@@ -100,7 +100,7 @@ class Output:
             discard(self.path)
 
 
-class Capture:
+class OutputCapture:
     """The stdout and stderr of one run.
 
     `writer` writes large outputs. `on_write` is called before each such write.

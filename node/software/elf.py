@@ -39,7 +39,7 @@ def read_binary(path: str) -> Binary | None:
     """Describe a file, or return None if it is not a readable ELF program."""
     try:
         with open(path, "rb") as file:
-            return _Reader(file).read() if file.read(4) == MAGIC else None
+            return _ElfReader(file).read() if file.read(4) == MAGIC else None
     except (OSError, LookupError, OverflowError, ValueError, struct.error):
         return None
 
@@ -51,7 +51,7 @@ class _Section(NamedTuple):
     link: int  # the index of the section with its names
 
 
-class _Reader:
+class _ElfReader:
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
         bits, order = file.read(2)

@@ -24,7 +24,7 @@ OF_LOCALE = re.compile(r"LANG|LANGUAGE|LC_\w+")
 PLAIN_LOCALE = "C.UTF-8"  # replaces one that is not installed
 
 
-class Setting(NamedTuple):
+class JobSetting(NamedTuple):
     """How the tasks of a job run here."""
 
     variables: Mapping[str, str | None]  # laid over the node's; None removes one
@@ -44,14 +44,14 @@ class Setting(NamedTuple):
         return bool(self.absent or self.unsuitable)
 
 
-def setting_at_home(own: Mapping[str, str], caller: Variables) -> Setting:
+def setting_at_home(own: Mapping[str, str], caller: Variables) -> JobSetting:
     """Return the setting on the submitter's node. `own` are that node's variables."""
     variables = _over(own, caller.values)
     if "PATH" in caller.values:  # What only the node's PATH finds is still found.
         folders = caller.values["PATH"].split(os.pathsep)
         more = [folder for folder in probing.path_folders(own) if folder not in folders]
         variables["PATH"] = os.pathsep.join([*folders, *more])
-    return Setting(variables)
+    return JobSetting(variables)
 
 
 def setting_elsewhere(
@@ -60,7 +60,7 @@ def setting_elsewhere(
     catalog: Catalog,
     caller: Variables,
     given: Mapping[str, str],
-) -> Setting:
+) -> JobSetting:
     """Return the setting on any other node. `given` are the variables of --env."""
     values = {
         name: _installed_locale(value, catalog) if OF_LOCALE.fullmatch(name) else value
@@ -69,7 +69,7 @@ def setting_elsewhere(
     }
     active = filter(probing.is_environment, catalog.environments)
     values["PATH"] = os.pathsep.join([*(f"{path}/bin" for path in active), own["PATH"]])
-    setting = Setting(_over(own, values), caller.redirected)
+    setting = JobSetting(_over(own, values), caller.redirected)
     if submitter.is_for_one_machine:
         return setting
     environ = {**own, **values, **given}

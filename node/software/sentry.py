@@ -21,7 +21,7 @@ from node.loop import Loop, clock
 from node.running.environment import not_found_in
 from node.running.interfaces import Prepared
 from node.software import probing, profile
-from node.software.job_setting import Setting, setting_at_home, setting_elsewhere
+from node.software.job_setting import JobSetting, setting_at_home, setting_elsewhere
 from node.software.stubs import Stubs
 from node.software.tripwire import Tripwire
 from records.record import Needs
@@ -55,7 +55,7 @@ class Watch:
     def __init__(self, on_lack: Callable[[], None]) -> None:
         self.lack = ""
         self.parent_pid = 0  # of the process that starts its bash
-        self.setting = Setting({})
+        self.setting = JobSetting({})
         self.environ: Mapping[str, str] = {}  # for lookups: the run's, without stubs
         self.tripwire: Tripwire | None = None
         self._on_lack = on_lack
@@ -70,7 +70,9 @@ class Watch:
 class _Job:
     """A job's setting, with its stubs."""
 
-    def __init__(self, setting: Setting, first: str, last: str, until: float) -> None:
+    def __init__(
+        self, setting: JobSetting, first: str, last: str, until: float
+    ) -> None:
         self.setting, self.until = setting, until
         self.first, self.last = first, last  # folders for the PATH, or ''
         self.unfit: dict[str, str] = {}  # an executable's digest -> its lack, or ''

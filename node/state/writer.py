@@ -63,7 +63,7 @@ class Pending(NamedTuple):
     then: OnWritten
 
 
-class Outcome(NamedTuple):
+class WriteOutcome(NamedTuple):
     """What became of the changes that were pending."""
 
     errors: Sequence[tuple[Pending, str]]
@@ -87,7 +87,7 @@ def describe(problem: Exception, home: str) -> str:
     return f"can't write to {home}: {text}"
 
 
-class Journal:
+class DatabaseWriter:
     """The writer of one database.
 
     `on_trouble` is told why the disk fails, and '' when it works again. `on_record` is
@@ -140,7 +140,7 @@ class Journal:
         written = self.thread.submit(self.write_pending)
         written.when_done(lambda: self._report(written.result()))
 
-    def _report(self, outcome: Outcome) -> None:
+    def _report(self, outcome: WriteOutcome) -> None:
         if outcome.trouble != self._trouble:
             self._trouble = outcome.trouble
             self._on_trouble(outcome.trouble)
@@ -167,13 +167,15 @@ class Journal:
                     return data
         return None
 
-    def write_pending(self) -> Outcome:
+    def write_pending(self) -> WriteOutcome:
         """Write all pending changes in one transaction, or failing that, one by one."""
         pending = [self._pending.popleft() for _ in range(len(self._pending))]
         changes = [change for change, _ in pending]
         has_work = changes or self.unsaved_outputs or self._facts != self._saved_facts
         if self._is_healthy and not has_work:
-            return Outcome((), "", set())  # The previous transaction took everything.
+            return WriteOutcome(
+                (), "", set()
+            )  # The previous transaction took everything.
         trouble = "" if self._is_healthy else self._probe_disk()
         trouble = trouble or self._commit(changes)
         errors = [""] * len(changes)
@@ -184,7 +186,7 @@ class Journal:
             self._limit_unsaved_outputs()
         self._is_healthy = not trouble
         released, self._released = self._released, set()
-        return Outcome(list(zip(pending, errors)), trouble, released)
+        return WriteOutcome(list(zip(pending, errors)), trouble, released)
 
     def _commit(self, changes: Sequence[Change], disk_trouble: str = "") -> str:
         """Write all of these or none; return why that failed, or ''."""

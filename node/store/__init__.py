@@ -27,7 +27,7 @@ from node.futures import Event, Future
 from node.loop import Loop, clock
 from node.state import database, state_directory, writer
 from node.state.state_directory import InUse as InUse
-from node.state.writer import Change, Journal, OnWritten
+from node.state.writer import Change, DatabaseWriter, OnWritten
 from node.store import migrations
 from node.store.output_store import Outputs
 from node.units import format_size
@@ -43,7 +43,7 @@ NEARLY_FULL_BYTES = 1 << 30  # less than this, and less than 5% of the disk, is 
 T = TypeVar("T")
 
 
-class Stock(Protocol):
+class StockListener(Protocol):
     """The core's view of which contents are here."""
 
     def on_stored(self, digest: str, size: int) -> None:
@@ -53,7 +53,7 @@ class Stock(Protocol):
         """A content was removed."""
 
 
-class Core(Protocol):
+class StoreListener(Protocol):
     """What the store needs from a comrade's core or a ghost's."""
 
     @property
@@ -61,7 +61,7 @@ class Core(Protocol):
         """The tasks."""
 
     @property
-    def stock(self) -> Stock:
+    def stock(self) -> StockListener:
         """Where to report contents."""
 
     def needed_contents(self) -> set[str]:
@@ -84,7 +84,7 @@ class Store:
         self.disk = loop.thread()  # for short jobs that may wait for this disk
         self._loop, self._on_trouble = loop, on_trouble
         self._lock = -1
-        self._journal: Journal
+        self._journal: DatabaseWriter
         self._outputs: Outputs
         self._queue: Queue | None = None
         self._unnamed: set[str] = set()  # contents that no loaded record names
@@ -104,7 +104,7 @@ class Store:
             self.meta = database.facts(db)
             self.contents.open()
             listeners = self._on_trouble, self.contents.on_record
-            self._journal = Journal(db, self.home, self._loop, *listeners)
+            self._journal = DatabaseWriter(db, self.home, self._loop, *listeners)
         except (OSError, DatabaseError) as problem:
             self._unlock()
             raise Quit(writer.describe(problem, self.home)) from problem
@@ -114,7 +114,7 @@ class Store:
         self._outputs = Outputs(self.home, self._loop, self._journal, self.contents)
         return notices
 
-    def follow(self, core: Core, is_ghost: bool = False) -> None:
+    def follow(self, core: StoreListener, is_ghost: bool = False) -> None:
         """Report to the core which contents are here, and keep those that it needs."""
         contents, stock, call_soon = self.contents, core.stock, self._loop.call_soon
         for digest, size in contents.held.items():

@@ -25,7 +25,7 @@ from node.disk import free_bytes
 from node.futures import NEVER, spawn
 from node.loop import Loop, clock
 from node.state.archive import Archive
-from node.state.writer import BALLAST_BYTES, Journal, Surplus
+from node.state.writer import BALLAST_BYTES, DatabaseWriter, Surplus
 from node.units import format_size
 
 TIGHT_BYTES = 40 << 20
@@ -39,7 +39,7 @@ class Outputs:
     """One node's archive, and the rules above."""
 
     def __init__(
-        self, home: str, loop: Loop, journal: Journal, contents: ContentStore
+        self, home: str, loop: Loop, journal: DatabaseWriter, contents: ContentStore
     ) -> None:
         self.archive = Archive(home)
         self.archive.measure()

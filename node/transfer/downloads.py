@@ -9,7 +9,7 @@ import threading
 import time
 from typing import Callable, Iterator
 
-from node.contents.content_store import PIECE_BYTES, ContentStore, Part
+from node.contents.content_store import PIECE_BYTES, ContentStore, PartialContent
 from node.futures import Future
 from node.links.streams import Stream, Streams
 
@@ -43,7 +43,7 @@ class Download:
         self.stream: Stream | None = None
         self.outcome: Future[str] = Future()  # '' once it is stored, or why it failed
         self.began, self.ended = time.time(), 0.0  # wall clock, for display
-        self._part: Part | None = None
+        self._part: PartialContent | None = None
         self._has_ended = False
         self._progress = threading.Condition()
 
@@ -98,7 +98,7 @@ class Download:
                     raise OSError(WRONG_BYTES)
                 yield piece
 
-    def _wait_for_more_than(self, offset: int) -> Part:
+    def _wait_for_more_than(self, offset: int) -> PartialContent:
         with self._progress:
             while self._part is None or self._part.written <= offset:
                 if self._has_ended:

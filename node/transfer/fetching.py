@@ -43,7 +43,7 @@ AGAIN_EACH_S = 0.003  # ... plus this for each, so 10,000 cost no more than 600
 RECENT_MAX = 500  # downloads that are remembered for display
 
 
-class Owner(Protocol):
+class TransferHost(Protocol):
     """What transfers need from a comrade or a ghost."""
 
     def holders(self, node: str) -> list[str]:
@@ -53,7 +53,7 @@ class Owner(Protocol):
         """Return the nodes to ask for that node's files; itself comes last."""
 
 
-class Stock(Protocol):
+class TransferListener(Protocol):
     """The part of the core that follows transfers."""
 
     def on_fetch_failed(self, digest: str) -> None:
@@ -63,11 +63,11 @@ class Stock(Protocol):
         """Another node has received this many more bytes of a content."""
 
 
-class Core(Protocol):
+class TransferCore(Protocol):
     """What transfers need from the core."""
 
     @property
-    def stock(self) -> Stock:
+    def stock(self) -> TransferListener:
         """Where to report progress and failures."""
 
     def holders(self, digest: str) -> list[str]:
@@ -83,7 +83,7 @@ class Wanted(NamedTuple):
     is_file: bool  # otherwise it is a small output, which goes into the database
 
 
-class Line:
+class FetchQueue:
     """Wanted contents that wait for their turn."""
 
     def __init__(self) -> None:
@@ -104,7 +104,12 @@ class Transfers:
     """One node's downloads, and the server for other nodes' downloads."""
 
     def __init__(
-        self, loop: Loop, streams: Streams, store: Store, owner: Owner, core: Core
+        self,
+        loop: Loop,
+        streams: Streams,
+        store: Store,
+        owner: TransferHost,
+        core: TransferCore,
     ) -> None:
         self.server = ContentServer(loop, streams, store)
         self.server.on_sent = core.stock.on_sent
@@ -113,7 +118,10 @@ class Transfers:
         self._store, self._owner, self._core = store, owner, core
         self._downloads = self.server.downloads
         self._wanted: set[tuple[str, bool]] = set()  # digest and is_file
-        self._small, self._large = Line(), Line()  # so that none waits for a large one
+        self._small, self._large = (
+            FetchQueue(),
+            FetchQueue(),
+        )  # so that none waits for a large one
 
     # --- what the core asks for -------------------------------------------------------
 
@@ -175,7 +183,7 @@ class Transfers:
             # Later, so that everything wanted in this turn can join a batch.
             self._loop.call_soon(lambda: spawn(self._work(line)))
 
-    async def _work(self, line: Line) -> None:
+    async def _work(self, line: FetchQueue) -> None:
         try:
             while line.waiting:
                 taken = line.take(BATCH_MAX if line is self._small else 1)

@@ -50,7 +50,7 @@ class Changes(NamedTuple):
     closed: dict[str, Entry]
 
 
-class Start(NamedTuple):
+class Baseline(NamedTuple):
     """A workspace as it was when a run began."""
 
     placed: dict[str, Placed]
@@ -62,7 +62,7 @@ class Start(NamedTuple):
 class Comparison:
     """Of the workspace at `top` with its start. `now_ns` is its file system's clock."""
 
-    def __init__(self, top: str, start: Start, now_ns: Callable[[], int]) -> None:
+    def __init__(self, top: str, start: Baseline, now_ns: Callable[[], int]) -> None:
         self._top, self._now_ns = top, now_ns
         self._group = -1  # of the workspace, and so of new files in it
         self._placed, self._started_ns, self._has_modes, self._stand_ins = start

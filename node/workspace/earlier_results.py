@@ -19,7 +19,7 @@ ANSWER_S = 20.0  # for the clairvoyant; then the run is handed back
 CLAIRVOYANT = ""  # in a stream's address
 
 
-class Link(NamedTuple):
+class ResultLocation(NamedTuple):
     """Where the result of one earlier task is."""
 
     key: str
@@ -39,11 +39,13 @@ class Link(NamedTuple):
 class ChainQueue(NamedTuple):
     """What chains need of a comrade's queue."""
 
-    links: Callable[[str], Sequence[Link]]  # of the task with a key, oldest first
+    links: Callable[
+        [str], Sequence[ResultLocation]
+    ]  # of the task with a key, oldest first
     report_lost: Callable[[str, str], object]  # task and run: it is to run again
 
 
-class Chains:
+class EarlierResults:
     """The earlier results of this node's runs."""
 
     def __init__(self, streams: Streams, transfers: Transfers) -> None:
@@ -55,22 +57,24 @@ class Chains:
         self._queue = queue
         self._streams.verbs.update(chain=self._serve_links, chain_lost=self._serve_lost)
 
-    async def links(self, record: Record) -> Sequence[Link]:
+    async def links(self, record: Record) -> Sequence[ResultLocation]:
         """Return the results that a task receives, oldest first. Raises OSError."""
         if self._queue is not None:
             return self._queue.links(record.key)
         stream = self._streams.open(CLAIRVOYANT, "chain", ANSWER_S, key=record.key)
-        return [Link(*row) for row in json.loads(await stream.read_all())]
+        return [ResultLocation(*row) for row in json.loads(await stream.read_all())]
 
-    async def manifest(self, link: Link) -> Source:
+    async def manifest(self, link: ResultLocation) -> Source:
         """Fetch a result's manifest. If it is lost, its task runs again: OSError."""
         return await self._fetch(link, link.digest, link.size, is_file=False)
 
-    async def large_file(self, link: Link, digest: str, size: int) -> None:
+    async def large_file(self, link: ResultLocation, digest: str, size: int) -> None:
         """Fetch a large file of a result into the store. Raises OSError."""
         await self._fetch(link, digest, size, is_file=True)
 
-    async def _fetch(self, link: Link, digest: str, size: int, is_file: bool) -> Source:
+    async def _fetch(
+        self, link: ResultLocation, digest: str, size: int, is_file: bool
+    ) -> Source:
         found = await self._transfers.find(digest, size, link.worker, is_file)
         if found is not None:
             return found
@@ -79,7 +83,7 @@ class Chains:
             await self._report_lost(link)
         raise OSError("a result of an earlier task could not be fetched")
 
-    async def _report_lost(self, link: Link) -> None:
+    async def _report_lost(self, link: ResultLocation) -> None:
         if self._queue is not None:
             self._queue.report_lost(link.key, link.run)
         else:

@@ -41,7 +41,7 @@ ENTRY_BYTES = 200  # roughly, in a manifest's index
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
-class Result(NamedTuple):
+class CapturedResult(NamedTuple):
     """A captured result. Without changes or notes, it has no manifest."""
 
     size: int = 0  # of the manifest
@@ -50,7 +50,7 @@ class Result(NamedTuple):
     small: bytes = b""  # the manifest itself, if it is too small for the store
 
 
-class Capture:
+class ResultCapture:
     """Stores the changes in the workspace at `top`; `scratch` is on the state disk."""
 
     def __init__(self, contents: ContentStore, top: str, scratch: str) -> None:
@@ -62,12 +62,12 @@ class Capture:
         patterns: Sequence[str],
         notes: Sequence[str],
         is_confined: bool = False,
-    ) -> Result:
+    ) -> CapturedResult:
         """Store the changes that match the patterns of --results."""
         entries = [entry for entry in changes.entries if _matches(entry.path, patterns)]
         notes = [*notes, *_omissions(changes, patterns)]
         if not (entries or notes or changes.problems):
-            return Result()
+            return CapturedResult()
         entries += _directories_above(entries, changes)
         sizes = {entry.path: entry.size for entry in entries}
         large = {path: self._store_large(path) for path in sorted(choose_large(sizes))}
@@ -91,14 +91,16 @@ class Capture:
         if inline <= SMALL_OUTPUT_BYTES:
             data = b"".join(pieces())
             if len(data) <= SMALL_OUTPUT_BYTES:
-                return Result(len(data), digest_of(data), files, data)
+                return CapturedResult(len(data), digest_of(data), files, data)
         try:
             digest = self._contents.keep(pieces(), inline + ENTRY_BYTES * len(entries))
         except OSError as error:
             if error.errno not in NO_ROOM:
                 raise
             digest = self._overflow_manifest(pieces())
-        return Result(os.path.getsize(self._contents.path(digest)), digest, files)
+        return CapturedResult(
+            os.path.getsize(self._contents.path(digest)), digest, files
+        )
 
     def _read(self, entry: Entry) -> Iterator[bytes]:
         return pieces_of(f"{self._top}/{entry.path}") if entry.size else iter(())

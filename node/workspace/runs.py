@@ -22,12 +22,12 @@ from node.loop import Loop
 from node.running.interfaces import Collected, Prepared
 from node.workspace.copies import Copies, run_name
 from node.workspace.copy_names import renames, unique_name
-from node.workspace.earlier_results import Chains, Link
+from node.workspace.earlier_results import EarlierResults, ResultLocation
 from node.workspace.layout import EarlierResult, Layout
-from node.workspace.result_capture import OVERFLOW_PREFIX, Capture, Result
+from node.workspace.result_capture import OVERFLOW_PREFIX, CapturedResult, ResultCapture
 from node.workspace.reuse import is_worth_keeping
 from node.workspace.snapshot import layers_of
-from node.workspace.workspace import Workspace
+from node.workspace.workspace import WorkspaceDirectory
 from records.record import Record
 
 LINGER_S = 0.3  # an idle workspace waits this long for the job's next task ...
@@ -35,12 +35,14 @@ LINGER_LARGE_S = 2.0  # ... or this long, if it holds large files
 MANIFESTS_MAX = 4096  # kept parsed while there are workspaces
 
 
-class Slot:
+class WorkspaceSlot:
     """A workspace, with the thread that works on it."""
 
     def __init__(self, files: RunFiles, name: str) -> None:
         self.name, self.job = name, ""
-        self.workspace = Workspace(os.path.join(files.directory, name), files.contents)
+        self.workspace = WorkspaceDirectory(
+            os.path.join(files.directory, name), files.contents
+        )
         self.thread = files.loop.thread()
         self.is_noted = False  # so that it is removed after a crash
         self._files = files
@@ -62,7 +64,7 @@ class RunFiles:
         directory: str,
         notes: str,
         contents: ContentStore,
-        chains: Chains,
+        chains: EarlierResults,
     ) -> None:
         self.loop, self.directory, self.notes = loop, directory, notes
         self.contents, self.chains = contents, chains
@@ -72,8 +74,8 @@ class RunFiles:
         self.is_borrowed = False  # A pilot need not guard itself against its like.
         # Whether another task may follow this one. The role knows better than this.
         self.expects_more: Callable[[Record], bool] = lambda record: bool(record.label)
-        self._slots: set[Slot] = set()
-        self._idle: list[Slot] = []
+        self._slots: set[WorkspaceSlot] = set()
+        self._idle: list[WorkspaceSlot] = []
         self._manifests: dict[str, Manifest] = {}  # by digest; threads share it
         os.makedirs(notes, 0o700, exist_ok=True)
         self.copier.do(partial(self._clear, os.listdir(notes)))
@@ -116,18 +118,18 @@ class RunFiles:
 
     # --- for runs ---------------------------------------------------------------------
 
-    def take_slot(self, name: str, job: str) -> Slot:
+    def take_slot(self, name: str, job: str) -> WorkspaceSlot:
         """Return an idle workspace of this job, or a new one."""
         for slot in reversed(self._idle):
             if slot.job == job:
                 self._idle.remove(slot)
                 del self.loop.timers[slot.retire]
                 return slot
-        slot = Slot(self, name)
+        slot = WorkspaceSlot(self, name)
         self._slots.add(slot)
         return slot
 
-    def park(self, slot: Slot, job: str) -> None:
+    def park(self, slot: WorkspaceSlot, job: str) -> None:
         """Keep a workspace for the next task of a job."""
         slot.job = job
         self._idle.append(slot)
@@ -144,7 +146,7 @@ class RunFiles:
         self.loop.timers.pop(self.remove_idle_copies, None)
         return self.copier.submit(self.copies.remove_idle)
 
-    def forget(self, slot: Slot) -> None:
+    def forget(self, slot: WorkspaceSlot) -> None:
         """Forget a workspace that is being removed."""
         self._slots.discard(slot)
         if slot in self._idle:
@@ -215,7 +217,7 @@ class PrivateRun:
 
     def __init__(self, files: RunFiles, name: str, record: Record) -> None:
         self._files, self._name, self._record = files, name, record
-        self._slot: Slot | None = None
+        self._slot: WorkspaceSlot | None = None
         self._notes: Sequence[str] = ()
         self._is_confined = False
         self._fetched: list[str] = []  # digests; the store keeps them until released
@@ -278,7 +280,9 @@ class PrivateRun:
         if self._slot is not None:
             self._slot.retire()
 
-    async def _chained_layout(self, slot: Slot, links: Sequence[Link]) -> Layout:
+    async def _chained_layout(
+        self, slot: WorkspaceSlot, links: Sequence[ResultLocation]
+    ) -> Layout:
         """Fetch what the task receives from earlier tasks, and return the layout."""
         files, manifests = self._files, []
         for link in links:
@@ -324,22 +328,24 @@ class PrivateRun:
         self._notes, self._is_confined = layout.notes, layout.is_confined
         return layout
 
-    def _build(self, slot: Slot, make_layout: Callable[[], Layout]) -> None:
+    def _build(self, slot: WorkspaceSlot, make_layout: Callable[[], Layout]) -> None:
         if not slot.is_noted:
             self._files.copies.note(slot.name, slot.workspace.path)
             slot.is_noted = True
         slot.workspace.build(make_layout(), self._is_cancelled)
 
-    def _finish(self, slot: Slot, wanted: bool, keep: bool) -> tuple[Result, bool]:
+    def _finish(
+        self, slot: WorkspaceSlot, wanted: bool, keep: bool
+    ) -> tuple[CapturedResult, bool]:
         """Return the result, and whether the workspace can serve another run."""
         files, workspace = self._files, slot.workspace
-        result, is_reusable = Result(), False
+        result, is_reusable = CapturedResult(), False
         try:
             patterns = conditions.split_list(self._record.needs.results or "")
             if wanted and (patterns or keep):
                 changes = workspace.changes()
                 if patterns:
-                    capture = Capture(files.contents, workspace.path, files.notes)
+                    capture = ResultCapture(files.contents, workspace.path, files.notes)
                     notes, is_confined = self._notes, self._is_confined
                     result = capture.store(changes, patterns, notes, is_confined)
                 is_reusable = keep and workspace.tidy(changes)

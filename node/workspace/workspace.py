@@ -31,7 +31,7 @@ from node.contents.filesystem import (
     write_all,
 )
 from node.contents.manifest import Entry, Kind, local_times
-from node.workspace.changes import Changes, Comparison, Placed, Start
+from node.workspace.changes import Baseline, Changes, Comparison, Placed
 from node.workspace.layout import Item, Layout
 from node.workspace.stand_ins import StandIns
 from records.record import File
@@ -45,7 +45,7 @@ WORTH_WAITING_BYTES = 2 << 20  # hashing this much takes longer than a tick
 SLOW_BYTES, SLOW_PATHS = 32 << 20, 5000  # from here on, a removal is noticeable
 
 
-class Workspace:
+class WorkspaceDirectory:
     """A private directory at `path`. It is created by the first `build`."""
 
     def __init__(self, path: str, contents: ContentStore) -> None:
@@ -169,7 +169,9 @@ class Workspace:
     def changes(self) -> Changes:
         """Compare the directory with what was built. The task must be gone."""
         self.release()
-        start = Start(self._placed, self._started_ns, self._has_modes, self._stand_ins)
+        start = Baseline(
+            self._placed, self._started_ns, self._has_modes, self._stand_ins
+        )
         changes = Comparison(self.path, start, self._now_ns).changes()
         self._paths_found = len(changes.present)
         return changes

@@ -20,11 +20,11 @@ from .messages import Setup, digest_of
 from .pickling import logs, process_state
 from .pool import pool_options
 from .pool.capture import Arguments, Capturer
-from .pool.open_calls import Backlog
+from .pool.open_calls import OpenCalls
 from .pool.pool_options import PathLike
 from .pool.progress_bar import ProgressBar
 from .pool.session import Session
-from .pool.status import Status
+from .pool.status import PoolStatus
 from .source import PYTHON
 
 # Iterating over these runs none of the user's code.
@@ -82,7 +82,7 @@ class Cluster(futures.Executor):
             name or "", send, max_workers, python, requirements, run_options
         )
         self._initializer, self._initargs = initializer, tuple(initargs)
-        self._backlog = Backlog(ProgressBar() if progress else None)
+        self._backlog = OpenCalls(ProgressBar() if progress else None)
         self._session = Session(self._options, self._backlog)
         sends_files = "no-send" not in self._options.given
         self._capturer = Capturer(bool(name), sends_files)
@@ -95,7 +95,7 @@ class Cluster(futures.Executor):
         known = self._options.max_workers or self._session.slots
         if known:
             return known
-        status = Status(self._options)
+        status = PoolStatus(self._options)
         status.update(ask("pool_status"))
         return status.slots
 

@@ -28,7 +28,7 @@ def register() -> None:
     joblib.register_parallel_backend("leoronic", Backend)
 
 
-class Batch:
+class JoblibBatch:
     """Some of joblib's calls, as one call of the pool."""
 
     def __init__(self, items: Sequence[Item]) -> None:
@@ -93,7 +93,7 @@ class Backend(
     ) -> BaseFuture:
         """Schedule a batch."""
         try:
-            future: BaseFuture = self._pool().submit(Batch(func.items))
+            future: BaseFuture = self._pool().submit(JoblibBatch(func.items))
         except Exception as problem:
             # joblib submits from callbacks, where an exception would leave it waiting.
             future = BaseFuture()

@@ -16,9 +16,9 @@ from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
 from snakemake_interface_executor_plugins.settings import CommonSettings, SharedFSUsage
 
 from . import job_files, rules
-from .internals import VERSION, Job, Workflow
-from .job_client import Client, Task, find_leoronic
-from .workflow_sources import Sources
+from .internals import VERSION, SnakemakeJob, Workflow
+from .job_client import Client, JobTask, find_leoronic
+from .workflow_sources import WorkflowSources
 
 common_settings = CommonSettings(
     non_local_exec=True,
@@ -49,14 +49,14 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             )
         self.next_seconds_between_status_checks = POLL_S
         self._leoronic = find_leoronic()
-        self._sources = Sources(self.workflow)
+        self._sources = WorkflowSources(self.workflow)
         self._clients: set[Client] = set()
         # Outputs are here when a job ends, as on a shared disk. Only if Snakemake knows
         # that does it apply touch(), ensure(), protected() and directory() to them.
         shared = frozenset([SharedFSUsage.INPUT_OUTPUT])
         self.workflow.storage_settings.shared_fs_usage = shared
 
-    def run_job(self, job: Job) -> None:
+    def run_job(self, job: SnakemakeJob) -> None:
         """Start the job's `leoronic run`."""
         info = SubmittedJobInfo(job)
         # Errors here end the run. As the job's errors, they would remove its outputs.
@@ -71,7 +71,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         info.aux = {"client": client}
         self.report_job_submission(info)
 
-    def _task(self, job: Job) -> Task:
+    def _task(self, job: SnakemakeJob) -> JobTask:
         options = rules.resource_options(job)
         inputs = job_files.inputs(job, self.workflow)
         extras = job_files.side_files(set(inputs))
@@ -91,7 +91,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         else:
             setup += rules.thread_exports(job)
         line = job_files.uncached(line, self.workflow)
-        return Task(options, setup, line, self._variables(), inputs, extras)
+        return JobTask(options, setup, line, self._variables(), inputs, extras)
 
     def _variables(self) -> dict[str, str]:
         """Return the variables that the workflow declares or has set."""
@@ -102,7 +102,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         }
         return {**changed, **self.envvars()}
 
-    def get_job_args(self, job: Job) -> str:
+    def get_job_args(self, job: SnakemakeJob) -> str:
         """Return the arguments for a node's Snakemake, which waits for no files."""
         return str(RealExecutor.get_job_args(self, job, cores=max(job.threads, 1)))
 

@@ -15,7 +15,7 @@ from typing import Protocol  # isort: skip  # novermin
 VERSION = "9.27"
 
 
-class File(Protocol):
+class JobFile(Protocol):
     """An input, output or log. It is also a string."""
 
     is_storage: bool
@@ -33,34 +33,34 @@ class Resource(Protocol):
     def is_evaluable(self) -> bool: ...
 
 
-class Source(Protocol):
+class WorkflowSource(Protocol):
     """A file or a directory of the workflow, here or on a server."""
 
     def get_path_or_uri(self, secret_free: bool) -> str: ...
 
 
-class Rule(Protocol):
+class SnakemakeRule(Protocol):
     """A rule of the Snakefile."""
 
     name: str
     resources: Mapping[str, Resource]
-    basedir: Source
+    basedir: WorkflowSource
     script: str | None
     notebook: str | None
 
 
-class Job(Protocol):
+class SnakemakeJob(Protocol):
     """A job, or a group of jobs."""
 
     name: str
     threads: int
     resources: Mapping[str, object]
-    input: Iterable[File]
-    jobs: Iterable[Job]  # of a group; the rest is for single jobs only
-    rule: Rule
-    output: Iterable[File]
-    log: Iterable[File]
-    benchmark: File | None
+    input: Iterable[JobFile]
+    jobs: Iterable[SnakemakeJob]  # of a group; the rest is for single jobs only
+    rule: SnakemakeRule
+    output: Iterable[JobFile]
+    log: Iterable[JobFile]
+    benchmark: JobFile | None
     params: Iterable[object]
     shellcmd: str
     is_shell: bool
@@ -80,7 +80,7 @@ class Dag(Protocol):
     def get_sources(self) -> Iterable[str]: ...
 
 
-class Persistence(Protocol):
+class Bookkeeping(Protocol):
     """The bookkeeping in .snakemake."""
 
     def backup_output(self, path: Path) -> None: ...
@@ -108,12 +108,12 @@ class Workflow(Protocol):
     """A Snakefile that has been read, with its settings."""
 
     main_snakefile: str
-    included: Iterable[Source]
-    rules: Iterable[Rule]
+    included: Iterable[WorkflowSource]
+    rules: Iterable[SnakemakeRule]
     configfiles: Iterable[str]
     config: Mapping[str, object]
     dag: Dag
-    persistence: Persistence
+    persistence: Bookkeeping
     sourcecache: SourceCache
     deployment_settings: Deployment
     storage_settings: Storage

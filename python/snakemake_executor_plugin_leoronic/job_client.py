@@ -23,7 +23,7 @@ STARTS_MAX = 5
 SETUP = "SNAKEMAKE_LEORONIC_SETUP"
 
 
-class Task(NamedTuple):
+class JobTask(NamedTuple):
     """What a job is to Leoronic."""
 
     options: Sequence[str]
@@ -48,7 +48,7 @@ def find_leoronic() -> str:
 class Client:
     """Runs a task from its creation on. Raises OSError if it cannot be started."""
 
-    def __init__(self, leoronic: str, task: Task) -> None:
+    def __init__(self, leoronic: str, task: JobTask) -> None:
         self._leoronic, self._task = leoronic, task
         self._lock = threading.Lock()  # Snakemake polls in a thread of its own.
         self._starts_left = STARTS_MAX

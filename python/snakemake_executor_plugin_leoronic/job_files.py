@@ -8,14 +8,14 @@ from pathlib import Path
 
 from snakemake_interface_common.exceptions import WorkflowError
 
-from .internals import File, Job, Workflow
+from .internals import JobFile, SnakemakeJob, Workflow
 from .rules import members
 
 # Indexes that replace the extension of their file, as in reads.bam and reads.bai.
 INDEX_EXTENSIONS = (".bai", ".crai", ".dict")
 
 
-def inside(path: str | File) -> str | None:
+def inside(path: str | JobFile) -> str | None:
     """Return a path relative to the working directory, or None if it is outside."""
     relative = os.path.relpath(path)
     return None if relative.split(os.sep)[0] == os.pardir else relative
@@ -37,11 +37,11 @@ def cached_originals(workflow: Workflow) -> list[str]:
     return [uncached(str(copy), workflow) for copy in copies if copy.is_file()]
 
 
-def _products(job: Job) -> list[File]:
+def _products(job: SnakemakeJob) -> list[JobFile]:
     return [*job.output, *job.log, *([job.benchmark] if job.benchmark else [])]
 
 
-def check(job: Job) -> None:
+def check(job: SnakemakeJob) -> None:
     """Raise WorkflowError if a node could not reach one of the job's files."""
     for member in members(job):
         for path in [*member.input, *_products(member)]:
@@ -57,7 +57,7 @@ def check(job: Job) -> None:
             )
 
 
-def prepare(job: Job, workflow: Workflow) -> None:
+def prepare(job: SnakemakeJob, workflow: Workflow) -> None:
     """Remove old outputs here, so that none passes for a result or mixes with one."""
     for member in members(job):
         workflow.async_run(member.check_protected_output())
@@ -66,17 +66,17 @@ def prepare(job: Job, workflow: Workflow) -> None:
             workflow.persistence.backup_output(Path(path))
 
 
-def _updated(job: Job) -> list[str]:
+def _updated(job: SnakemakeJob) -> list[str]:
     """Return the existing outputs that are marked with update()."""
     updated = (path for path in job.output if path.flags.get("update"))
     return [str(path) for path in updated if os.path.exists(path)]
 
 
-def _declared(job: Job, workflow: Workflow) -> list[str]:
+def _declared(job: SnakemakeJob, workflow: Workflow) -> list[str]:
     return [uncached(str(path), workflow) for path in job.input]
 
 
-def inputs(job: Job, workflow: Workflow) -> list[str]:
+def inputs(job: SnakemakeJob, workflow: Workflow) -> list[str]:
     """Return the job's inputs in this directory."""
     paths = _declared(job, workflow)
     for member in members(job):
@@ -99,7 +99,7 @@ def side_files(paths: set[str]) -> list[str]:
     return sorted(found)
 
 
-def setup_commands(job: Job, workflow: Workflow) -> list[str]:
+def setup_commands(job: SnakemakeJob, workflow: Workflow) -> list[str]:
     """Return commands that make the outputs' directories and check unsent inputs."""
     products = [path for member in members(job) for path in _products(member)]
     folders = {os.path.dirname(inside(path) or path) or "." for path in products}

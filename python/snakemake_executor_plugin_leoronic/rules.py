@@ -9,7 +9,7 @@ import inspect
 import math
 import os
 
-from .internals import Job, Resource, Workflow
+from .internals import Resource, SnakemakeJob, Workflow
 
 UNDECIDED = "<TBD>"  # stands for a value that only the node can compute
 THREAD_VARIABLES = (
@@ -18,12 +18,12 @@ THREAD_VARIABLES = (
 )
 
 
-def members(job: Job) -> list[Job]:
+def members(job: SnakemakeJob) -> list[SnakemakeJob]:
     """Return the jobs of a group, or the job itself."""
     return list(job.jobs) if job.is_group() else [job]
 
 
-def plain_command(job: Job, workflow: Workflow) -> str | None:
+def plain_command(job: SnakemakeJob, workflow: Workflow) -> str | None:
     """Return the job as a line for bash, or None if it takes Snakemake to run it."""
     from snakemake.shell import shell
 
@@ -41,17 +41,17 @@ def plain_command(job: Job, workflow: Workflow) -> str | None:
     return None if UNDECIDED in line else line
 
 
-def commands(job: Job) -> list[str]:
+def commands(job: SnakemakeJob) -> list[str]:
     """Return the commands of those of a job's members that are shell rules."""
     return [member.shellcmd for member in members(job) if member.is_shell]
 
 
-def thread_exports(job: Job) -> list[str]:
+def thread_exports(job: SnakemakeJob) -> list[str]:
     """Return commands that limit numerical libraries, as Snakemake does."""
     return [f"export {name}={job.threads}" for name in THREAD_VARIABLES]
 
 
-def resource_options(job: Job) -> list[str]:
+def resource_options(job: SnakemakeJob) -> list[str]:
     """Return the options of `leoronic run` for the job's cores and memory."""
     options = ["-c", str(max(job.threads, 1))]
     megabytes = job.resources.get("mem_mb")
@@ -62,7 +62,7 @@ def resource_options(job: Job) -> list[str]:
     return options
 
 
-def _is_default(job: Job, name: str) -> bool:
+def _is_default(job: SnakemakeJob, name: str) -> bool:
     """Return whether a resource is still Snakemake's built-in expression."""
     from snakemake.resources import Resources
 

@@ -9,7 +9,7 @@ from typing import Iterable, Iterator, Mapping
 
 from snakemake_interface_common.exceptions import WorkflowError
 
-from .internals import Job, Workflow
+from .internals import SnakemakeJob, Workflow
 from .job_files import cached_originals, inside, uncached
 from .rules import members
 
@@ -22,7 +22,7 @@ _LOOKS_AT_FILES = re.compile(
 )
 
 
-class Sources:
+class WorkflowSources:
     """The files from which a node's Snakemake derives the same job as ours did."""
 
     def __init__(self, workflow: Workflow) -> None:
@@ -30,7 +30,7 @@ class Sources:
         self._paths: list[str] | None = None
         self._looks_at_files = False
 
-    def paths(self, job: Job) -> list[str]:
+    def paths(self, job: SnakemakeJob) -> list[str]:
         """Return what to send. Raises WorkflowError if the Snakefile cannot be sent."""
         workflow = self._workflow
         if inside(workflow.main_snakefile) is None:

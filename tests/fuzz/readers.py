@@ -30,7 +30,7 @@ import net
 from cluster import core
 from cluster.effects import Log
 from cluster.frames import Order
-from cluster.ghostcore import Choice, GhostCore
+from cluster.ghostcore import Attachment, GhostCore
 from cluster.replication import replication
 from cluster.working.worker import Identity
 from commands import ignore
@@ -39,7 +39,7 @@ from commands.following import reasons
 from commands.machines import nodes
 from commands.port.errors import CommandError
 from commands.seven_fields import task_files
-from commands.submit.csv_table import Wanted, read_table
+from commands.submit.csv_table import TableSpec, read_table
 from node import wire
 from node.config import node_settings
 from node.contents.filesystem import PART_PREFIX, remove_tree
@@ -137,7 +137,7 @@ TO_GHOSTS = {"FETCH", "NEWS", *replication.FRAMES}
 
 def decoder(dice):
     """Frames as bytes: some authentic with junk in them, some damaged on the way."""
-    me, data = net.Hello(V, V), b""
+    me, data = net.PeerHello(V, V), b""
     ends = [net.Codec(b"c" * 32, me, False) for _ in range(2)]
     for end in ends:
         end.begin(me, (b"k" * 32, b"k" * 32))
@@ -161,8 +161,8 @@ SAID = []  # what both ends of a good handshake said
 
 def _handshake():
     ends = [
-        net.Codec(b"c" * 32, net.Hello(V, V), True),
-        net.Codec(b"c" * 32, net.Hello(W, W), False),
+        net.Codec(b"c" * 32, net.PeerHello(V, V), True),
+        net.Codec(b"c" * 32, net.PeerHello(W, W), False),
     ]
     said = []
     for i in (0, 1, 0, 1):
@@ -178,7 +178,7 @@ def handshake(dice):
     SAID[:] = SAID or _handshake()
     is_client = dice.random() < 0.5
     who = V if is_client else W
-    end = net.Codec(b"c" * 32, net.Hello(who, who), is_client)
+    end = net.Codec(b"c" * 32, net.PeerHello(who, who), is_client)
     good = [SAID[1], SAID[3]] if is_client else [SAID[0], SAID[2]]
     data = mangled(b"".join(good), dice, SAID)
     while data:
@@ -230,7 +230,7 @@ class Cluster(Lan):
     def __init__(self):
         super().__init__(A, B)
         me = Identity(GHOST, GHOST, "g", "10.0.0.9", 1, 2, 1 << 30)
-        self.ghost = GhostCore(me, Choice("10.0.0.97", lambda: 0.5))
+        self.ghost = GhostCore(me, Attachment("10.0.0.97", lambda: 0.5))
         self.cores[GHOST], self.disks[GHOST] = self.ghost, ""
         self.ghost.begin([], self.now)
         self.ghost.on_link(A, process(A))
@@ -384,7 +384,7 @@ def task_sheet(dice):
 def csv_table(dice):
     """The table of a map."""
     keys = dice.sample(["1", "3", "cores", "2023"], dice.randint(0, 2))
-    wanted = Wanted(keys, "", dice.choice([None, None, True, False]))
+    wanted = TableSpec(keys, "", dice.choice([None, None, True, False]))
     read = read_table(mangled(SHEET, dice, CELLS), wanted, len)
     assert all(len(row) == len(read.columns) for row in read.rows)
 

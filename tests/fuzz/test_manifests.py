@@ -16,7 +16,7 @@ from trips import Ended, Trips, write
 
 from node.contents.filesystem import remove_tree
 from node.contents.manifest import MAGIC, TRAILER_BYTES, BadManifest
-from node.delivery.staging import Unavailable
+from node.delivery.staging import ContentUnavailable
 from node.legacy.format2 import load_manifest
 from node.workspace.layout import Layout
 
@@ -86,7 +86,7 @@ def test_no_manifest_crashes_the_reader_or_leads_outside(tmp_path, monkeypatch):
         workspace.remove()
         remove_tree(str(trips.directory))
         write(trips.directory, a="old", gone="x")
-        with suppress(Unavailable):
+        with suppress(ContentUnavailable):
             trips.deliver(Ended(manifest, task.origin._replace(run=str(seed)), ""))
         assert sorted(os.listdir(str(tmp_path))) == around, seed
     assert INPUTS // 20 < len(accepted) < INPUTS // 2

@@ -25,7 +25,7 @@ from world import World
 from cluster.replication import replication
 from cluster.scheduling.scheduler import DOUBT_S
 from cluster.working import pausing
-from cluster.working.pausing import Reading
+from cluster.working.pausing import SensorReading
 from commands.following.reasons import reason
 from records.record import LIVING, UNFINISHED, File, Phase, State
 from records.submitter import Submitter
@@ -228,7 +228,9 @@ class Faulty(World):
         """Let other programs need the processor for two readings."""
         process = self.machines[name].process
         for cores in (1.0, 1.0, 0.0) if process is not None else ():
-            process.tell(process.node.pausing.on_reading, Reading(other_cores=cores))
+            process.tell(
+                process.node.pausing.on_reading, SensorReading(other_cores=cores)
+            )
 
     def heal(self):
         super().heal()

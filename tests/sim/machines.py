@@ -12,7 +12,7 @@ from pathlib import Path
 
 from contents import RATE, Store
 
-from cluster.attachment import Choice
+from cluster.attachment import Attachment
 from cluster.core import Core
 from cluster.effects import Persist, Send
 from cluster.ghostcore import GhostCore
@@ -663,7 +663,7 @@ class Relay(Process):
 class Ghost(Worker):
     def __init__(self, host):
         super().__init__(host)
-        self.choice = Choice(host.wanted, self.world.rng.random)
+        self.choice = Attachment(host.wanted, self.world.rng.random)
         who = (self.writer, self.writer, host.name, host.address, 1)
         me = worker.Identity(*who, host.cores, MEMORY, host.tag_names())
         me = me._replace(lasting_id=host.name, system=host.system)

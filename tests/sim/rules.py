@@ -10,7 +10,7 @@ import test_scheduling as grants
 from faults import simulate
 
 from cluster import ghostcore
-from cluster.attachment import Choice
+from cluster.attachment import Attachment
 from cluster.clairvoyance import Clairvoyance
 from cluster.core import Core
 from cluster.ghostcore import GhostCore
@@ -23,7 +23,7 @@ from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.verdicts import Verdicts
 from cluster.working import worker
-from cluster.working.worker import Executor
+from cluster.working.worker import RunKeeper
 from records.purged import Purged
 from records.record import Phase, Standing
 from taskqueue import Queue
@@ -50,7 +50,7 @@ def always(answer):
 
 
 yes, no, nothing = always(True), always(False), always(None)
-ADVANCE, LOSE_GHOST, LOOK = Queue.advance, Clairvoyance.on_lost, Executor.look
+ADVANCE, LOSE_GHOST, LOOK = Queue.advance, Clairvoyance.on_lost, RunKeeper.look
 NOTE_PRESENT, WAYS = Membership._note_present, Membership.ways
 TELL, VOTE, JOIN = Membership.tell, Membership._vote, Queue.join
 SETTLE, WRITE = Replication._settle, Persistence.write
@@ -147,8 +147,8 @@ rule("3 a leader that stops isn't followed", Membership, "tell", tell_no_stop)
 rule("3 a leader is above all terms used", Membership, "learn_term", nothing)
 rule("4 a leader needs all promises", Membership, "may_grant", Membership.leads)
 rule("4 who restarts waits for the others", Core, "is_waiting", no)
-rule("4 grants of a lower term aren't started", Executor, "look", forget_term)
-rule("4 nor are those from before a pause", Executor, "look", begin_all)
+rule("4 grants of a lower term aren't started", RunKeeper, "look", forget_term)
+rule("4 nor are those from before a pause", RunKeeper, "look", begin_all)
 rule("5 living runs go before facts", Replication, "may_gossip", yes)
 rule("5 what has just ended goes before facts", Replication, "_put", put_as_if_old)
 rule("5 a grant starts once others know it", Replication, "is_shared", yes)
@@ -172,7 +172,7 @@ rule("what was refused waits", Scheduler, "_refuse", nothing)
 rule("a retry goes elsewhere", Scheduler, "_failed_on", always(set()))
 rule("where all fails little is tried", Scheduler, "is_failing", no)
 rule("who kills its nodes is given up", scheduler, "LOSSES_MAX", 99)
-rule("a ghost's index counts all comrades", Choice, "is_meant", yes)
+rule("a ghost's index counts all comrades", Attachment, "is_meant", yes)
 rule("a job avoids what its runs have blamed", Verdicts, "standing", always(Standing()))
 rule("a failure on another system is checked", verdicts, "QUICK_S", -1.0)
 rule("a failure that is not checked counts", DeadEnds, "_uphold", nothing)

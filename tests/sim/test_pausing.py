@@ -4,7 +4,7 @@ import pytest
 from test_histories import added, begun, cluster
 
 from cluster.working import pausing
-from cluster.working.pausing import Reading
+from cluster.working.pausing import SensorReading
 from records.record import Phase
 
 LONG = "100000 0"
@@ -108,7 +108,7 @@ def test_readings_pause_a_node_without_flapping():
     world = cluster(1)
 
     def after(**state):
-        order(world, "a", "on_reading", Reading(**state))
+        order(world, "a", "on_reading", SensorReading(**state))
         return world.node("a").executor.offer["paused"]
 
     heat = [after(excess_c=excess) for excess in (-1, 1, -1, -6, -1)]

@@ -38,7 +38,7 @@ USES_FILES = re.compile(
 )
 
 
-class Content(NamedTuple):
+class FileAtSubmit(NamedTuple):
     """One file as it was at submit."""
 
     digest: str
@@ -57,7 +57,7 @@ class View:
     """The files and directories of a workspace, by their paths in it."""
 
     def __init__(
-        self, files: dict[str, Content], directories: set[str], sent: set[str]
+        self, files: dict[str, FileAtSubmit], directories: set[str], sent: set[str]
     ) -> None:
         self.home = os.getcwd()  # where the files that calls write belong
         self.files, self.directories = files, directories
@@ -191,7 +191,7 @@ class FileReader:
     """Reads views for one pool, and copies only the files that have changed."""
 
     def __init__(self) -> None:
-        self._contents: dict[str, Content] = {}
+        self._contents: dict[str, FileAtSubmit] = {}
         self._trees: dict[str, tuple[list[str], float]] = {}  # with when it expires
         self._too_large: dict[str, list[str]] = {}  # what each of those lacks
         self._has_warned = False
@@ -261,7 +261,7 @@ class FileReader:
         return True
 
     def _read_view(self, sent: list[str], others: list[str]) -> View:
-        files: dict[str, Content] = {}
+        files: dict[str, FileAtSubmit] = {}
         directories: set[str] = set()
         required, room = set(sent), HELD_BYTES
         here = os.getcwd() + "/"
@@ -286,7 +286,7 @@ class FileReader:
             self._contents = {file.path: file for file in files.values()}
         return View(files, directories, {places[path] for path in sent})
 
-    def _content(self, path: str, status: os.stat_result, room: int) -> Content:
+    def _content(self, path: str, status: os.stat_result, room: int) -> FileAtSubmit:
         signature, known = _signature(status), self._contents.get(path)
         if known is not None and known.signature == signature:
             return known
@@ -300,7 +300,7 @@ class FileReader:
                 data = file.read()
             digest = digest_of(data)
         mode = stat.S_IMODE(status.st_mode) | stat.S_IRUSR
-        return Content(digest, data, path, mode, status.st_mtime_ns, signature)
+        return FileAtSubmit(digest, data, path, mode, status.st_mtime_ns, signature)
 
 
 def is_under_any(strings: Iterable[str], root: Root) -> bool:

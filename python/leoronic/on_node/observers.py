@@ -23,7 +23,7 @@ def open_scratch(folder: str) -> int:
     return descriptor
 
 
-class Redirection:
+class DescriptorCapture:
     """Collects what is written to a file descriptor, also by C code and children."""
 
     def __init__(self, descriptor: int, folder: str) -> None:

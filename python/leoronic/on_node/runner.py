@@ -26,7 +26,7 @@ from ..messages import (
 from ..pickling.process_state import Ambience
 from ..source import PYTHON
 from .importer import Importer
-from .observers import FileWatch, Redirection, flush_streams
+from .observers import DescriptorCapture, FileWatch, flush_streams
 
 Call = Tuple[Callable[..., object], Sequence[object], Mapping[str, object]]
 DEFINITIONS_MAX = 100  # that are remembered, so that switching between them is quick
@@ -58,7 +58,10 @@ class Runner:
         self._setup, self._workspace, self._problem = plan.setup, workspace, problem
         scratch = os.path.join(workspace, PROGRAM) if workspace else _temporary_folder()
         self.scratch = scratch
-        self.stdout, self.stderr = Redirection(1, scratch), Redirection(2, scratch)
+        self.stdout, self.stderr = (
+            DescriptorCapture(1, scratch),
+            DescriptorCapture(2, scratch),
+        )
         faulthandler.enable(self.stderr.original)
         self._watch = FileWatch(workspace, plan) if workspace else None
         self._importer = Importer(workspace)

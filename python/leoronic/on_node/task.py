@@ -33,7 +33,7 @@ OUTPUT_S = 0.5  # how often a long call's output is copied to the task's stderr
 FILE_CHECK_S = 0.2  # looking at the files after every short call would be too slow
 
 
-class Journal:
+class ReportWriter:
     """Writes a task's reports to stdout, and what its calls print to stderr."""
 
     def __init__(self, runner: Runner) -> None:
@@ -79,7 +79,7 @@ def _text(text: str) -> bytes:
 
 def run_calls(runner: Runner, requests: list[Request]) -> int:
     """Run calls in order, and return the task's exit code."""
-    journal, code = Journal(runner), 0
+    journal, code = ReportWriter(runner), 0
     for request in requests:
         try:
             result = runner.run(request)

@@ -42,7 +42,7 @@ UNSENT_BYTES = 1 << 20  # of results, before they are sent without waiting
 CACHED_BLOBS, CACHED_BYTES = 200, 1 << 30  # each is an open file without a name
 
 
-class Connection:
+class ScriptConnection:
     """Messages to and from the script. The process ends if the script is lost."""
 
     def __init__(self, sock: socket.socket) -> None:
@@ -81,7 +81,7 @@ class Connection:
 class Blobs:
     """A worker's blobs. It shares large ones with the pool's workers on its node."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: ScriptConnection) -> None:
         self.small: dict[str, bytes] = {}  # of the current batch
         self.folder = ""
         self._connection = connection
@@ -146,11 +146,15 @@ def _open_without_waiting(path: str, flags: int) -> int:
     return os.open(path, flags | os.O_NONBLOCK)
 
 
-class Worker:
+class WarmWorker:
     """Runs the batches that arrive on a connection."""
 
     def __init__(
-        self, connection: Connection, plan: Plan, workspace: str, problem: str = ""
+        self,
+        connection: ScriptConnection,
+        plan: Plan,
+        workspace: str,
+        problem: str = "",
     ) -> None:
         self._connection, self._plan = connection, plan
         self._blobs = Blobs(connection)
@@ -232,9 +236,9 @@ def serve_from_node(plan: Plan, workspace: str, problem: str) -> int:
     task = os.environ["LEORONIC_TASK_ID"]
     sock = control.connect("pool_join", plan.script_node, task)
     control.await_joined(sock)
-    connection = Connection(sock)
+    connection = ScriptConnection(sock)
     connection.send(Hello(os.environ["LEORONIC_RUN"], os.environ["LEORONIC_NODE"]))
-    return Worker(connection, plan, workspace, problem).serve()
+    return WarmWorker(connection, plan, workspace, problem).serve()
 
 
 def serve_locally(descriptor: int) -> int:
@@ -242,7 +246,7 @@ def serve_locally(descriptor: int) -> int:
     os.set_inheritable(descriptor, False)
     sock = socket.socket(fileno=descriptor)
     sock.setblocking(True)
-    connection = Connection(sock)
+    connection = ScriptConnection(sock)
     plan = connection.receive()
     assert isinstance(plan, Plan)
-    return Worker(connection, plan, "").serve()
+    return WarmWorker(connection, plan, "").serve()

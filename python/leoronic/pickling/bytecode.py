@@ -33,7 +33,7 @@ class Import(NamedTuple):
         return above + [f"{full}.{member}" for member in self.names]
 
 
-class Usage(NamedTuple):
+class CodeUsage(NamedTuple):
     """What a code object refers to, including the functions nested in it."""
 
     chains: tuple[tuple[str, ...], ...]  # a global and its attributes: os, path, join
@@ -44,7 +44,7 @@ class Usage(NamedTuple):
 
 
 @lru_cache(maxsize=4096)
-def usage_of(code: CodeType) -> Usage:
+def usage_of(code: CodeType) -> CodeUsage:
     """Analyse a code object. The result is the same for every version of Python."""
     chains: set[tuple[str, ...]] = set()
     stored: set[str] = set()
@@ -64,7 +64,7 @@ def usage_of(code: CodeType) -> Usage:
                 imports.append(Import(level, step.argval, members or ()))
             elif step.opname == "LOAD_CONST":  # unlike co_consts, without docstrings
                 strings.update(_strings_in(step.argval))
-    return Usage(
+    return CodeUsage(
         tuple(sorted(chains)),
         frozenset(stored),
         tuple(imports),
@@ -73,7 +73,7 @@ def usage_of(code: CodeType) -> Usage:
     )
 
 
-def usage_of_source(text: str, path: str) -> Usage | None:
+def usage_of_source(text: str, path: str) -> CodeUsage | None:
     """Analyse a module that has not been imported; None if it does not compile."""
     try:
         return usage_of(compile(text, path, "exec", dont_inherit=True))

@@ -13,14 +13,14 @@ from .. import modules, restore
 from ..messages import PROTOCOL, Definitions, Source
 from . import pickler
 from .process_state import variables_in
-from .reachable import READS_VARIABLES, Binding, Snapshot, is_code
+from .reachable import READS_VARIABLES, Binding, Reachable, is_code
 from .uses import Blob, Reduction, Uses
 
 # Objects of these types have no identity to keep, or keep it by other means.
 NOT_KEPT = (int, float, str, bytes, tuple, frozenset, type, types.ModuleType)
 
 
-class End:
+class EndOfValue:
     """Follows a value in a pickle, and so tells the pickler that it is complete."""
 
     def __init__(self, value: object) -> None:
@@ -34,7 +34,7 @@ class BindingsPacker(pickler.GlobalsPacker):
     also be the one that new bindings refer to, in place of the copy that they bring.
     """
 
-    def __init__(self, snapshot: Snapshot, uses: Uses, roots: Iterable[str]) -> None:
+    def __init__(self, snapshot: Reachable, uses: Uses, roots: Iterable[str]) -> None:
         super().__init__(uses, roots)
         versions = snapshot.versions()
         self._names: dict[int, list[tuple[bytes, bytes]]] = {}  # by id of the value
@@ -47,7 +47,7 @@ class BindingsPacker(pickler.GlobalsPacker):
 
     def persistent_id(self, item: object) -> object:
         """Wrap the value of a binding in restore.keep."""
-        if type(item) is End:
+        if type(item) is EndOfValue:
             self._unfinished.discard(id(item.value))
             return 0
         if id(item) not in self._names or id(item) in self._unfinished:
@@ -55,11 +55,13 @@ class BindingsPacker(pickler.GlobalsPacker):
         if id(item) not in self._kept:
             self._unfinished.add(id(item))
             names = tuple(self._names[id(item)])
-            self._kept[id(item)] = Reduction(restore.keep, names, item, End(item))
+            self._kept[id(item)] = Reduction(
+                restore.keep, names, item, EndOfValue(item)
+            )
         return self._kept[id(item)]
 
 
-def export(snapshot: Snapshot) -> dict[str, Blob]:
+def export(snapshot: Reachable) -> dict[str, Blob]:
     """Return the blobs that carry a snapshot. The first holds its Definitions."""
     uses, versions, sources = Uses(), snapshot.versions(), _sources(snapshot)
     variables = dict(snapshot.variables)
@@ -84,7 +86,7 @@ def export(snapshot: Snapshot) -> dict[str, Blob]:
     return {blob.digest: blob, **uses.blobs}
 
 
-def _steps(snapshot: Snapshot, versions: Mapping[str, str]) -> tuple[Reduction, ...]:
+def _steps(snapshot: Reachable, versions: Mapping[str, str]) -> tuple[Reduction, ...]:
     # Code goes first, since loading an instance may run methods of its class.
     bindings = reversed(list(snapshot.bindings.values()))
     ordered = sorted(bindings, key=lambda binding: not is_code(binding.value))
@@ -105,7 +107,7 @@ def _step(binding: Binding, version: str) -> Reduction:
     return Reduction(restore.bind, *names, owner, binding.name, binding.value)
 
 
-def _sources(snapshot: Snapshot) -> dict[str, Source]:
+def _sources(snapshot: Reachable) -> dict[str, Source]:
     names, uses = ["__main__"], snapshot.uses
     if snapshot.bindings or snapshot.unloaded or uses.code or uses.imported:
         names += modules.loaded_own_modules()

@@ -25,7 +25,7 @@ from ..messages import Root, Source, digest_of
 from ..source import PYTHON
 from . import pickler
 from .aliases import Aliases
-from .bytecode import Usage, usage_of, usage_of_source
+from .bytecode import CodeUsage, usage_of, usage_of_source
 from .fingerprints import GlobalsFingerprinter
 from .process_state import variables_in
 from .remaking import can_be_made_again
@@ -61,7 +61,7 @@ class Binding(NamedTuple):
         return f"{classes.token_of(cls)}:{_label(self.owner)}.{self.name}"
 
 
-class Snapshot:
+class Reachable:
     """Everything reachable from some starting points, as it is at this moment.
 
     `provided` are globals (module, name) that the pool's initializer assigns.
@@ -126,7 +126,7 @@ class Snapshot:
         for module in uses.modules:
             self._bind_module(module)
 
-    def _follow_code(self, module: str, usage: Usage) -> None:
+    def _follow_code(self, module: str, usage: CodeUsage) -> None:
         self.names |= usage.names
         self.uses.strings |= usage.strings
         package = getattr(sys.modules.get(module), "__package__", None)
@@ -160,7 +160,7 @@ class Snapshot:
         if modules.is_own(module):  # It is passed on, as in getattr(module, name).
             self._bind_module(module)
 
-    def _follow_imports(self, usage: Usage, package: str | None) -> None:
+    def _follow_imports(self, usage: CodeUsage, package: str | None) -> None:
         if usage.names & ANY_MODULE:
             beside = pkgutil.iter_modules([sys.path[0] or "."])
             script = getattr(sys.modules["__main__"], "__file__", None) or ""

@@ -24,7 +24,7 @@ class Stored(NamedTuple):
     files_read: dict[str, str]
 
 
-class Task:
+class BatchTask:
     """A task whose end the pool is waiting for."""
 
     def __init__(self, name: str, hints: str, is_own: bool, had_finished: bool) -> None:

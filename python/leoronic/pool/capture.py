@@ -26,7 +26,7 @@ from ..messages import PROTOCOL, Request, Root, digest_of, identity_of
 from ..pickling import fingerprints, pickler
 from ..pickling.exporting import export
 from ..pickling.pickler import ATOMS
-from ..pickling.reachable import Snapshot
+from ..pickling.reachable import Reachable
 from ..pickling.uses import Blob, Reduction, Uses
 from ..settings import Function
 
@@ -39,7 +39,7 @@ SNAPSHOTS_MAX = 64
 NAME_CHARS = 99
 
 
-class Part(NamedTuple):
+class PickledPart(NamedTuple):
     """A function or an argument, pickled."""
 
     stand_in: object  # what represents it in the call's pickle
@@ -50,7 +50,7 @@ class Part(NamedTuple):
 class Taken(NamedTuple):
     """A snapshot and its exported form."""
 
-    snapshot: Snapshot
+    snapshot: Reachable
     blobs: dict[str, Blob]
     needs: str
     expires: float  # after this, its mutable values are read again even in a burst
@@ -92,7 +92,7 @@ class Capturer:
             uses = Uses()
             try:
                 data = pickler.pack(pickler.GlobalsPacker, setting, uses, ())
-                Snapshot(uses, self._roots, set())
+                Reachable(uses, self._roots, set())
             except Exception as problem:
                 remedy = "If calls need it, set it in the pool's initializer"
                 what = ".".join(map(str, setting.arguments[:2]))
@@ -145,13 +145,13 @@ class Capturer:
         is_burst: bool = False,
         is_stable: bool = False,
         command: str = "",
-    ) -> tuple[list[Captured], list[Snapshot], set[str]]:
+    ) -> tuple[list[Captured], list[Reachable], set[str]]:
         with self._lock:
             self._update_roots()
             self._variables = frozenset(os.environ)
         head = self._pack(function)
         strings = {*_words_of(command), *self._setup_uses[1], *head.uses.strings}
-        parts: dict[int, tuple[object, Part]] = {}
+        parts: dict[int, tuple[object, PickledPart]] = {}
         taken: dict[object, Taken] = {}
         packed = []
         for args, kwargs in calls:
@@ -213,7 +213,7 @@ class Capturer:
 
     # --- arguments --------------------------------------------------------------------
 
-    def _pack(self, item: object) -> Part:
+    def _pack(self, item: object) -> PickledPart:
         uses, roots = Uses(), [root.path for root in self._roots]
         try:
             data, digest = pickler.pack(pickler.Packer, item, uses, roots), ""
@@ -227,18 +227,18 @@ class Capturer:
             text = f"this can't be sent: {problem}. {remedy}"
             raise pickle.PicklingError(text) from problem
         if len(data) <= INLINE_BYTES:
-            return Part(Reduction(restore.loads, data), digest, uses)
+            return PickledPart(Reduction(restore.loads, data), digest, uses)
         blob = Blob.of(data)
         uses.blobs[blob.digest] = blob
-        return Part(Reduction(restore.load_part, blob.digest), digest, uses)
+        return PickledPart(Reduction(restore.load_part, blob.digest), digest, uses)
 
     def _pack_call(
         self,
         function: object,
-        head: Part,
+        head: PickledPart,
         args: tuple[object, ...],
         kwargs: dict[str, object],
-        known: dict[int, tuple[object, Part]],
+        known: dict[int, tuple[object, PickledPart]],
     ) -> tuple[bytes, str, Uses]:
         """Return a call's pickle, its digest and what it depends on."""
         values = [*args, *kwargs.values()]
@@ -279,7 +279,7 @@ class Capturer:
             taken = old
         else:
             start = _without_data(uses, self._variables)
-            snapshot = Snapshot(start, self._roots, self._provided)
+            snapshot = Reachable(start, self._roots, self._provided)
             pause = RETAKE_FACTOR * (time.monotonic() - began)
             expires = began + pause if snapshot.size > CHEAP_SNAPSHOT_BYTES else 0.0
             if old is not None and old.snapshot.version == snapshot.version:

@@ -20,8 +20,8 @@ from ..inputs.call_files import Interest, View
 from ..messages import LARGE_BYTES, PROGRAM, Plan, Request, Setup, dumps
 from ..pickling.uses import Blob
 from .package import package_files
-from .pool_options import PER_CALL, Options
-from .status import Status, TaskStatus
+from .pool_options import PER_CALL, PoolOptions
+from .status import PoolStatus, TaskStatus
 
 LINE_BYTES_MAX = 1 << 28  # the first status lists every task of a named pool
 FIXED_TIME = 1_500_000_000  # of the program's files, so that equal ones are stored once
@@ -49,7 +49,7 @@ class Ending(NamedTuple):
     undelivered: str = ""  # why those files did not arrive
 
 
-class Channel:
+class PortChannel:
     """One connection to the control port."""
 
     def __init__(
@@ -87,16 +87,16 @@ class Channel:
         return parts[-1].data
 
 
-class Link:
+class NodeLink:
     """Belongs to the pool's thread, and to one event loop."""
 
     def __init__(
-        self, options: Options, setup: Setup, initializer: Captured | None
+        self, options: PoolOptions, setup: Setup, initializer: Captured | None
     ) -> None:
         self.options, self.setup = options, setup
         self.setup_blobs = initializer.blobs if initializer else {}
         self.transient_name = "pool-" + os.urandom(4).hex()
-        self.status = Status(options)
+        self.status = PoolStatus(options)
         self.changed = asyncio.Event()  # something may need a decision
         self.on_new_task: Callable[[TaskStatus], None] = lambda task: None
         self.error: BaseException | None = None  # what has ended the link
@@ -145,11 +145,11 @@ class Link:
 
     # --- requests ---------------------------------------------------------------------
 
-    async def connect(self, *words: str, cwd: str = "/") -> Channel:
+    async def connect(self, *words: str, cwd: str = "/") -> PortChannel:
         """Send a request."""
         sock = control.connect(*words, shell=self.transient_name, cwd=cwd)
         streams = await asyncio.open_connection(sock=sock, limit=LINE_BYTES_MAX)
-        return Channel(*streams)
+        return PortChannel(*streams)
 
     async def ask(self, *words: str, cwd: str = "/") -> str:
         """Like control.ask."""
@@ -201,7 +201,7 @@ class Link:
         for task in (await self.ask("pool_follow", *tasks)).split():
             self.end(task, Ending("gone", f"{task} is no longer in the queue"))
 
-    async def _read_status(self, channel: Channel, is_known: asyncio.Event) -> None:
+    async def _read_status(self, channel: PortChannel, is_known: asyncio.Event) -> None:
         try:
             while True:
                 for task in self.status.update(await channel.read_line()):
@@ -212,7 +212,7 @@ class Link:
             is_known.set()
             channel.writer.close()
 
-    async def _read_results(self, channel: Channel) -> None:
+    async def _read_results(self, channel: PortChannel) -> None:
         parts: list[Part] = []
         try:
             async for part in channel.parts():

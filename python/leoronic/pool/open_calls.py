@@ -15,7 +15,7 @@ from .. import restore
 from ..calls import Future, NoFitNode, TaskDied, explain, show_notes
 from ..messages import Report, Result, Unfit
 from .progress_bar import ProgressBar
-from .status import Status
+from .status import PoolStatus
 
 BYTES_PER_S = 100e6  # of a LAN: large results count as long calls
 OVERHEAD_S = 20e-6  # of handling one call
@@ -23,7 +23,7 @@ SAMPLE_CALLS = 100
 LOSSES_MAX = 5  # as for a task: the call may be what brings its nodes down
 
 
-class Backlog:
+class OpenCalls:
     """Whoever removes a call from `open` decides its outcome."""
 
     def __init__(self, progress: ProgressBar | None) -> None:
@@ -143,7 +143,7 @@ class Backlog:
         last_line = self.broken.strip().rpartition("\n")[2]
         return explain(TaskDied(f"the initializer failed: {last_line}"), self.broken)
 
-    def note_unfit(self, needs: str, unfit: Unfit, status: Status) -> None:
+    def note_unfit(self, needs: str, unfit: Unfit, status: PoolStatus) -> None:
         """Note that a node cannot run some calls, and fail them if it was the last."""
         nodes = self.unfit.setdefault(needs, {})
         nodes[unfit.node] = unfit.reason

@@ -30,7 +30,7 @@ SHORTEST = {
 }
 
 
-class Options(NamedTuple):
+class PoolOptions(NamedTuple):
     """How a pool runs its calls."""
 
     name: str  # "" for a pool that ends with the script
@@ -89,7 +89,7 @@ def parse(
     python: PathLike,
     requirements: PathLike | Iterable[PathLike],
     others: Mapping[str, object],
-) -> Options:
+) -> PoolOptions:
     """Check everything that can be checked before the first call."""
     if not re.fullmatch(r"([A-Za-z0-9][\w.-]{0,29})?", name, re.ASCII):
         remedy = "Use up to 30 letters, digits, dots, dashes and underscores"
@@ -106,7 +106,7 @@ def parse(
     arguments, wheels = _pip_arguments(as_paths(requirements))
     timeout = given.get("timeout")
     seconds = float(ask("pool_seconds", timeout[-1])) if timeout else 0.0
-    return Options(
+    return PoolOptions(
         name, max_workers, paths, os.fspath(python), arguments, wheels, given, seconds
     )
 

@@ -15,9 +15,9 @@ from ..calls import Future, TaskDied, show_notes, show_output
 from ..messages import LARGE_BYTES, Broken, Report, Unfit, digest_of
 from ..pickling import logs
 from . import batches
-from .batches import CALLS_MAX, HINT_CHARS, Stored, Task, hints_of, large_blobs
-from .link import Ending, Link
-from .open_calls import Backlog
+from .batches import CALLS_MAX, HINT_CHARS, BatchTask, Stored, hints_of, large_blobs
+from .link import Ending, NodeLink
+from .open_calls import OpenCalls
 from .status import BORROWED, TaskStatus
 
 TASK_S = 1.0  # short calls are put together until a task takes this long
@@ -34,13 +34,13 @@ FINISHED = ("done", "failed", "deleted")
 class Queued:
     """The tasks of one link."""
 
-    def __init__(self, link: Link, backlog: Backlog) -> None:
+    def __init__(self, link: NodeLink, backlog: OpenCalls) -> None:
         self.adding = 0  # requests in progress
         self._link, self._backlog = link, backlog
         self._is_named = bool(link.options.name)
         self._job = link.options.name or link.transient_name
         self._options_hash = digest_of(*link.options.words())[:5]
-        self._tasks: dict[str, Task] = {}
+        self._tasks: dict[str, BatchTask] = {}
         self._hints: dict[str, str] = {}  # of the tasks that may still be joined
         self._tasks_with: dict[str, list[str]] = {}  # by hint, oldest first
         self._used_ids: set[str] = set()
@@ -59,7 +59,7 @@ class Queued:
         """Return whether calls are in tasks, other than those for borrowed nodes."""
         return not all(task.is_overflow for task in self._tasks.values())
 
-    def _waiting(self) -> Iterator[Task]:
+    def _waiting(self) -> Iterator[BatchTask]:
         state = self._link.status.state
         return (task for task in self._tasks.values() if state(task.id) in UNSTARTED)
 
@@ -95,7 +95,7 @@ class Queued:
             self._backlog.tell_of_recomputing("they are from Leoronic 1.0")
         return False
 
-    def _join(self, name: str) -> Task | None:
+    def _join(self, name: str) -> BatchTask | None:
         hints, state = self._hints.pop(name, ""), self._link.status.state(name)
         if not hints or state == "deleted":
             return None
@@ -103,9 +103,9 @@ class Queued:
             self._link.delete(name)  # Its needs have been corrected since.
             return None
         self._to_follow.append(name)
-        return self._track(Task(name, hints, False, state in FINISHED))
+        return self._track(BatchTask(name, hints, False, state in FINISHED))
 
-    def _track(self, task: Task) -> Task:
+    def _track(self, task: BatchTask) -> BatchTask:
         self._tasks[task.id] = task
         self._link.spawn(self._await_end(task, self._link.ending_of(task.id)))
         return task
@@ -129,17 +129,17 @@ class Queued:
             if task.is_overflow:
                 self._drop(task)
 
-    def _drop_if_unwanted(self, task: Task) -> None:
+    def _drop_if_unwanted(self, task: BatchTask) -> None:
         has_only_these = len(task.calls) * HINT_CHARS >= len(task.hints)
         if has_only_these and not any(call.is_open for call in task.calls.values()):
             self._drop(task)
 
-    def _drop(self, task: Task) -> None:
+    def _drop(self, task: BatchTask) -> None:
         if not task.is_dropped and not task.had_finished:
             task.is_dropped = True
             self._link.delete(task.id)
 
-    def _on_stuck(self, task: Task, obstacle: str) -> None:
+    def _on_stuck(self, task: BatchTask, obstacle: str) -> None:
         needs = next((call.needs for call in task.calls.values()), "")
         if not task.is_own or task.is_overflow:
             self._drop(task)  # A new one will try all nodes again.
@@ -276,7 +276,7 @@ class Queued:
             ids = [call.id for call in group]
             name = self.new_id(ids)
             hints = hints_of(ids) if self._is_named else ""
-            task = self._track(Task(name, hints, True, False))
+            task = self._track(BatchTask(name, hints, True, False))
             task.is_overflow = is_overflow
             task.give(group)
             groups[name] = group
@@ -333,7 +333,7 @@ class Queued:
 
     # --- results ----------------------------------------------------------------------
 
-    async def _await_end(self, task: Task, future: Awaitable[Ending]) -> None:
+    async def _await_end(self, task: BatchTask, future: Awaitable[Ending]) -> None:
         ending = await future
         del self._tasks[task.id]
         messages = list(batches.read_messages(ending.output))
@@ -362,7 +362,7 @@ class Queued:
             self._backlog.fail(first, TaskDied(ending.description))
         self._backlog.requeue(left)
 
-    def _take_results(self, task: Task, reports: list[Report]) -> set[str]:
+    def _take_results(self, task: BatchTask, reports: list[Report]) -> set[str]:
         """Answer the calls whose results are valid; return the ids of all results."""
         files_read: dict[str, str] = {}
         for report in reports:
@@ -397,7 +397,9 @@ class Queued:
         show_output(stored.stdout, stored.stderr)
         return self._backlog.finish(call, stored.result, is_stored)
 
-    def _on_unfit(self, task: Task, unfit: Unfit, left: list[Future]) -> list[Future]:
+    def _on_unfit(
+        self, task: BatchTask, unfit: Unfit, left: list[Future]
+    ) -> list[Future]:
         """Move calls to the task that tries other nodes; return those left over."""
         if not left:
             return []
@@ -407,7 +409,9 @@ class Queued:
             self._hints.pop(unfit.successor, None)
             successor = self._tasks.get(unfit.successor)
             if successor is None:
-                successor = self._track(Task(unfit.successor, task.hints, True, False))
+                successor = self._track(
+                    BatchTask(unfit.successor, task.hints, True, False)
+                )
                 successor.is_overflow = task.is_overflow
                 self._to_follow.append(successor.id)
             successor.give(left)

@@ -12,8 +12,8 @@ from __future__ import annotations
 import time
 from typing import NamedTuple
 
-from .link import Link
-from .open_calls import Backlog
+from .link import NodeLink
+from .open_calls import OpenCalls
 from .queued import SETUP_FACTOR, TRIAL_S, Queued
 from .standby import Insurance
 from .warm import Warm
@@ -36,7 +36,7 @@ class Script(NamedTuple):
 class Router:
     """Connects the parts that run the calls of one link."""
 
-    def __init__(self, link: Link, backlog: Backlog, lends_core: bool) -> None:
+    def __init__(self, link: NodeLink, backlog: OpenCalls, lends_core: bool) -> None:
         self._link, self._backlog, self._lends_core = link, backlog, lends_core
         self._is_named = bool(link.options.name)
         self._queued = Queued(link, backlog)

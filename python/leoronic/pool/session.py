@@ -15,9 +15,9 @@ from typing import Callable
 
 from ..calls import Captured, Future
 from ..messages import IN_CALL, Setup
-from .link import Link
-from .open_calls import Backlog
-from .pool_options import Options
+from .link import NodeLink
+from .open_calls import OpenCalls
+from .pool_options import PoolOptions
 from .router import Router, Script
 from .warm import IDLE_S
 
@@ -28,7 +28,7 @@ RECONNECT_S, RECONNECTS = 0.5, 120  # a node that was stopped may come back
 class Session:
     """The part of a pool that lives on after the Cluster has been dropped."""
 
-    def __init__(self, options: Options, backlog: Backlog) -> None:
+    def __init__(self, options: PoolOptions, backlog: OpenCalls) -> None:
         self.is_shut = False
         self.is_interrupted = False  # hand everything over, or stop it, at once
         self.slots = 0  # while the thread is connected
@@ -122,7 +122,10 @@ class Session:
                     return
 
     async def _serve(self, setup: Setup, initializer: Captured | None) -> None:
-        loop, link = asyncio.get_running_loop(), Link(self._options, setup, initializer)
+        loop, link = (
+            asyncio.get_running_loop(),
+            NodeLink(self._options, setup, initializer),
+        )
         router = Router(link, self._backlog, self._lends_core)
         self._wake = lambda: loop.call_soon_threadsafe(link.changed.set)
         busy_at = time.monotonic()

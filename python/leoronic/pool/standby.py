@@ -16,10 +16,10 @@ from typing import NamedTuple, Sequence
 from ..calls import Future, show_notes
 from ..messages import PROGRAM, Report, encode
 from .batches import CALLS_MAX, RECEIPT, STANDBY, hints_of
-from .link import Link
-from .open_calls import Backlog
+from .link import NodeLink
+from .open_calls import OpenCalls
 from .queued import Queued
-from .worker_record import Worker
+from .worker_record import WorkerRecord
 
 INSURE_S = 2.0  # calls that have been open for this long get a standby
 RENEW_S = 5.0  # how often results are saved, and finished calls leave their standby
@@ -30,14 +30,14 @@ class Standby(NamedTuple):
     """A task that starts when a worker ends."""
 
     task: str
-    worker: Worker
+    worker: WorkerRecord
     calls: Sequence[Future]
 
 
 class Insurance:
     """The standbys and receipts of one link."""
 
-    def __init__(self, link: Link, backlog: Backlog, queued: Queued) -> None:
+    def __init__(self, link: NodeLink, backlog: OpenCalls, queued: Queued) -> None:
         self._link, self._backlog, self._queued = link, backlog, queued
         self._standbys: list[Standby] = []
         self._look_at = self._renew_at = self._save_at = 0.0
@@ -47,7 +47,7 @@ class Insurance:
     # --- standbys ---------------------------------------------------------------------
 
     def cover(
-        self, workers: Sequence[Worker], has_pending: bool, is_urgent: bool
+        self, workers: Sequence[WorkerRecord], has_pending: bool, is_urgent: bool
     ) -> None:
         """See that calls have standbys. `has_pending`: pending ones are for workers."""
         now = time.monotonic()
@@ -71,11 +71,11 @@ class Insurance:
         if is_due or is_stale:
             self._renew(shares)
 
-    def covers(self, workers: Sequence[Worker]) -> bool:
+    def covers(self, workers: Sequence[WorkerRecord]) -> bool:
         """Return whether all that these workers have would go on without the script."""
         return self._covered().issuperset(c for w in workers for c in w.unfinished())
 
-    def release(self, worker: Worker) -> None:
+    def release(self, worker: WorkerRecord) -> None:
         """Delete the standbys that the end of a worker would start."""
         for standby in list(self._standbys):
             if standby.worker is worker:
@@ -85,8 +85,8 @@ class Insurance:
         return {call for standby in self._standbys for call in standby.calls}
 
     def _share_out(
-        self, workers: Sequence[Worker], has_pending: bool
-    ) -> dict[Worker, list[Future]]:
+        self, workers: Sequence[WorkerRecord], has_pending: bool
+    ) -> dict[WorkerRecord, list[Future]]:
         staying = [worker for worker in workers if worker.is_serving]
         pending = [c for c in self._backlog.pending if c.is_open] if has_pending else []
         return {
@@ -94,7 +94,7 @@ class Insurance:
             for index, worker in enumerate(staying)
         }
 
-    def _renew(self, shares: dict[Worker, list[Future]]) -> None:
+    def _renew(self, shares: dict[WorkerRecord, list[Future]]) -> None:
         old, self._renew_at = list(self._standbys), time.monotonic() + RENEW_S
         for worker, calls in shares.items():
             for group in self._queued.split(calls):

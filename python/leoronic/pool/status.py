@@ -6,13 +6,13 @@ import json
 import time
 from typing import NamedTuple
 
-from .pool_options import Options
+from .pool_options import PoolOptions
 
 STUCK_S = 3.0  # nodes need a moment to evaluate a new task's conditions
 BORROWED = "borrowed"  # the tag of borrowed nodes
 
 
-class Node(NamedTuple):
+class NodeStatus(NamedTuple):
     """A node that takes tasks."""
 
     name: str
@@ -43,11 +43,11 @@ class TaskStatus(NamedTuple):
     is_paused: bool
 
 
-class Status:
+class PoolStatus:
     """The latest news."""
 
-    def __init__(self, options: Options) -> None:
-        self.nodes: list[Node] = []  # that the options allow
+    def __init__(self, options: PoolOptions) -> None:
+        self.nodes: list[NodeStatus] = []  # that the options allow
         self.slots = 1  # how many calls can run at once
         self.own_slots = 1  # of those, on nodes that are not borrowed
         self.tasks: dict[str, TaskStatus] = {}
@@ -59,7 +59,7 @@ class Status:
         news, options = json.loads(line), self._options
         self.nodes = [
             node
-            for node in (Node(**fields) for fields in news["nodes"])
+            for node in (NodeStatus(**fields) for fields in news["nodes"])
             if node.cores >= options.cores
             and all(
                 node.is_called(w) or w in node.tags for w in options.given.get("on", ())
@@ -80,7 +80,7 @@ class Status:
                 self._stuck_since.pop(task.id, None)
         return new
 
-    def _count_slots(self, nodes: list[Node]) -> int:
+    def _count_slots(self, nodes: list[NodeStatus]) -> int:
         options = self._options
         is_alone = "alone" in options.given
         slots = sum(1 if is_alone else node.cores // options.cores for node in nodes)

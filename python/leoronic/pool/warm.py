@@ -19,10 +19,10 @@ import time
 
 from ..calls import Future
 from ..messages import Batch
-from .link import Ending, Link, small_blobs
-from .open_calls import Backlog
+from .link import Ending, NodeLink, small_blobs
+from .open_calls import OpenCalls
 from .worker_links import Crew
-from .worker_record import Worker
+from .worker_record import WorkerRecord
 
 BATCH_S = 0.1  # short calls are sent together until they take this long
 BATCH_CALLS, BATCH_BYTES = 2000, 1 << 20
@@ -36,7 +36,7 @@ STALL_S = 0.25  # if the script stands still for longer, results may be waiting 
 class Warm:
     """Decides which workers a link has, and what they run."""
 
-    def __init__(self, link: Link, backlog: Backlog, crew: Crew) -> None:
+    def __init__(self, link: NodeLink, backlog: OpenCalls, crew: Crew) -> None:
         self._link, self._backlog, self._crew = link, backlog, crew
         self._numbers = itertools.count(1)
         self._wanted_at = time.monotonic()  # when calls were last pending
@@ -89,14 +89,14 @@ class Warm:
             elif self._link.options.timeout_s:
                 self._run_clock(worker, min(elapsed, now - worker.busy_at))
 
-    def _run_clock(self, worker: Worker, seconds: float) -> None:
+    def _run_clock(self, worker: WorkerRecord, seconds: float) -> None:
         """Charge time to a busy worker's call, unless its node is paused."""
         if not self._link.status.is_paused(worker.task):
             worker.unanswered_s += min(seconds, STALL_S)
         if worker.unanswered_s > self._link.options.timeout_s:
             self._crew.time_out(worker)
 
-    def _must_go(self, worker: Worker) -> bool:
+    def _must_go(self, worker: WorkerRecord) -> bool:
         """Return whether an idle worker must end even if calls are pending."""
         now = time.monotonic()
         turn = max(TURN_S, SETUP_FACTOR * self._backlog.setup_seconds)
@@ -110,14 +110,14 @@ class Warm:
         outranks = status.rival < self._link.options.priority
         return not outranks and now > worker.connected_at + turn
 
-    def _can_run(self, worker: Worker, call: Future) -> bool:
+    def _can_run(self, worker: WorkerRecord, call: Future) -> bool:
         node = worker.hello.node
         if node in call.avoids or node in self._backlog.unfit.get(call.needs, ()):
             return False
         known = self._backlog.known_inputs
         return worker.view is None or call.files.accepts(worker.view, known)
 
-    def _on_stuck(self, worker: Worker, obstacle: str) -> None:
+    def _on_stuck(self, worker: WorkerRecord, obstacle: str) -> None:
         avoiding = [call for call in self._backlog.pending if call.avoids]
         if avoiding:  # The nodes where they have failed may be the only ones that fit.
             for call in avoiding:
@@ -129,7 +129,7 @@ class Warm:
         else:
             self._link.warn_stuck(obstacle)
 
-    def _assign(self, worker: Worker) -> None:
+    def _assign(self, worker: WorkerRecord) -> None:
         """Send a worker the first calls that it can run."""
         backlog, slots = self._backlog, self._link.status.slots
         backlog.head()
@@ -173,7 +173,9 @@ class Warm:
             return
         # A leaving worker that is still in a call counts against max_workers.
         room = limit - sum(1 for w in self._crew.workers if w.calls or not w.is_leaving)
-        parcels: dict[Future, list[Worker]] = {}  # by the call whose files they get
+        parcels: dict[
+            Future, list[WorkerRecord]
+        ] = {}  # by the call whose files they get
         for call in itertools.islice(self._backlog.pending, limit):
             match = next((w for w in starting if self._can_run(w, call)), None)
             if match is not None:
@@ -182,7 +184,7 @@ class Warm:
                 room -= 1
                 model = next((m for m in parcels if self._is_like(m, call)), call)
                 task = f"{self._link.transient_name}-{next(self._numbers)}"
-                worker = Worker(task, model.files.view, model.needs)
+                worker = WorkerRecord(task, model.files.view, model.needs)
                 parcels.setdefault(model, []).append(worker)
         for model, workers in parcels.items():
             self._crew.workers += workers
@@ -193,7 +195,7 @@ class Warm:
         has_same_nodes = (call.needs, call.avoids) == (model.needs, model.avoids)
         return has_same_nodes and call.files.accepts(model.files.view, known)
 
-    async def _add(self, model: Future, workers: list[Worker]) -> None:
+    async def _add(self, model: Future, workers: list[WorkerRecord]) -> None:
         link, node = self._link, ""
         for worker in workers:
             channel = await link.connect("pool_accept", worker.task)
@@ -223,6 +225,6 @@ class Warm:
 
     def _start_locally(self) -> None:
         """Start a worker on the core of the task that this pool was created in."""
-        worker = Worker(f"{self._link.transient_name}-local", None, "")
+        worker = WorkerRecord(f"{self._link.transient_name}-local", None, "")
         self._crew.workers.append(worker)
         self._link.spawn(self._crew.attend_locally(worker))

@@ -34,10 +34,10 @@ from ..messages import (
     encode,
 )
 from ..pickling import logs
-from .link import Channel, Ending, Link, small_blobs
-from .open_calls import Backlog
+from .link import Ending, NodeLink, PortChannel, small_blobs
+from .open_calls import OpenCalls
 from .package import PACKAGE
-from .worker_record import Copy, Worker
+from .worker_record import BlobCopy, WorkerRecord
 
 LOOK_S = 0.2  # how often a worker without a connection is checked for being lost
 GRACE_S = 5.0  # a worker that has not noticed its closed connection by then is deleted
@@ -57,24 +57,24 @@ class Crew:
 
     def __init__(
         self,
-        link: Link,
-        backlog: Backlog,
+        link: NodeLink,
+        backlog: OpenCalls,
         on_results: Callable[[str, Report], None],
-        on_leaving: Callable[[Worker], None],
+        on_leaving: Callable[[WorkerRecord], None],
     ) -> None:
-        self.workers: list[Worker] = []
+        self.workers: list[WorkerRecord] = []
         self._on_results, self._on_leaving = on_results, on_leaving
         self._link, self._backlog = link, backlog
-        self._copies: dict[tuple[str, str], Copy] = {}  # by node and digest
+        self._copies: dict[tuple[str, str], BlobCopy] = {}  # by node and digest
         self._failed_starts = 0
 
     # --- ending workers ---------------------------------------------------------------
 
-    def retire(self, worker: Worker) -> None:
+    def retire(self, worker: WorkerRecord) -> None:
         """Tell an idle worker to end."""
         self._dismiss(worker, lambda: worker.send(Batch([], {})))
 
-    def stop(self, worker: Worker, keeps_files: bool = False) -> None:
+    def stop(self, worker: WorkerRecord, keeps_files: bool = False) -> None:
         """End a worker, even in the middle of a call."""
         worker.is_stopped, writer = True, worker.writer
         if writer is not None and (keeps_files or worker.held or worker.view is None):
@@ -84,7 +84,7 @@ class Crew:
             self._leave(worker)
             self._link.delete(worker.task)
 
-    def time_out(self, worker: Worker) -> None:
+    def time_out(self, worker: WorkerRecord) -> None:
         """End a worker whose call has run for too long."""
         calls, worker.calls = list(worker.calls.values()), {}
         limit, node = self._link.options.timeout_s, worker.hello.node
@@ -92,11 +92,11 @@ class Crew:
         self._blame(worker, calls, TaskDied(text))
         self.stop(worker, keeps_files=True)
 
-    def _leave(self, worker: Worker) -> None:
+    def _leave(self, worker: WorkerRecord) -> None:
         worker.is_leaving = True
         self._on_leaving(worker)
 
-    def _dismiss(self, worker: Worker, end: Callable[[], None]) -> None:
+    def _dismiss(self, worker: WorkerRecord, end: Callable[[], None]) -> None:
         async def after_deletions() -> None:
             await self._link.flush()  # Tasks that stand by must not see it end.
             end()
@@ -107,7 +107,7 @@ class Crew:
     # --- one worker's life ------------------------------------------------------------
 
     async def attend(
-        self, worker: Worker, channel: Channel, ending: asyncio.Future[Ending]
+        self, worker: WorkerRecord, channel: PortChannel, ending: asyncio.Future[Ending]
     ) -> None:
         """Serve a worker that is a task, from before its start until after its end."""
 
@@ -132,14 +132,14 @@ class Crew:
             await asyncio.wait([ending], timeout=LOOK_S)
         self._settle(worker, ending.result())
 
-    async def attend_locally(self, worker: Worker) -> None:
+    async def attend_locally(self, worker: WorkerRecord) -> None:
         """Start a worker as a child of this process, and serve it until it ends."""
         ours, theirs = socket.socketpair()
         with theirs:
             words = [LOCAL_ENTRY_POINT, os.path.dirname(PACKAGE), str(theirs.fileno())]
             command = [sys.executable, "-B", "-c", *words]
             process = subprocess.Popen(command, pass_fds=[theirs.fileno()])
-        channel = Channel(*await asyncio.open_connection(sock=ours))
+        channel = PortChannel(*await asyncio.open_connection(sock=ours))
         try:
             small = small_blobs(self._link.setup_blobs)
             channel.writer.write(encode(Plan(self._link.setup, {}, {}, small, {}, "")))
@@ -152,7 +152,7 @@ class Crew:
         self._settle(worker, Ending("failed", f"a local worker ended (exit {code})"))
 
     async def _converse(
-        self, worker: Worker, channel: Channel, has_greeting: bool
+        self, worker: WorkerRecord, channel: PortChannel, has_greeting: bool
     ) -> None:
         """Handle a worker's messages until its connection ends."""
         reader = channel.reader
@@ -176,7 +176,7 @@ class Crew:
             self._link.changed.set()
 
     async def _on_message(
-        self, worker: Worker, channel: Channel, message: object
+        self, worker: WorkerRecord, channel: PortChannel, message: object
     ) -> None:
         if worker.is_stopped and worker.writer is not None and not worker.calls:
             return  # It has timed out, and its calls have been settled.
@@ -189,13 +189,15 @@ class Crew:
         elif isinstance(message, (Unfit, Broken)):
             self._on_refusal(worker, message)
 
-    def _on_hello(self, worker: Worker, channel: Channel, hello: Hello) -> None:
+    def _on_hello(
+        self, worker: WorkerRecord, channel: PortChannel, hello: Hello
+    ) -> None:
         worker.hello, worker.writer = hello, channel.writer
         worker.connected_at = worker.idle_at = time.monotonic()
         self._failed_starts = 0
         self._link.changed.set()
 
-    async def _on_blob(self, worker: Worker, message: WantBlob | BlobAt) -> None:
+    async def _on_blob(self, worker: WorkerRecord, message: WantBlob | BlobAt) -> None:
         """Send a large blob to each node once; its other workers read that copy."""
         key = worker.hello.node, message.digest
         copy = self._copies.get(key)
@@ -209,10 +211,12 @@ class Crew:
                 worker.send(BlobAt(message.digest, path))
                 return
         if copy is None or copy.path.done():
-            self._copies[key] = Copy(worker, asyncio.get_running_loop().create_future())
+            self._copies[key] = BlobCopy(
+                worker, asyncio.get_running_loop().create_future()
+            )
         worker.send(worker.blobs[message.digest].data)
 
-    def _on_refusal(self, worker: Worker, message: Unfit | Broken) -> None:
+    def _on_refusal(self, worker: WorkerRecord, message: Unfit | Broken) -> None:
         calls, worker.calls = list(worker.calls.values()), {}
         if isinstance(message, Broken):
             self._backlog.break_down(message.traceback)
@@ -220,7 +224,7 @@ class Crew:
             self._backlog.requeue(calls)
             self._backlog.note_unfit(calls[0].needs, message, self._link.status)
 
-    def _on_report(self, worker: Worker, report: Report) -> None:
+    def _on_report(self, worker: WorkerRecord, report: Report) -> None:
         backlog = self._backlog
         show_output(report.stdout, report.stderr)
         logs.show(report.logged)
@@ -247,7 +251,9 @@ class Crew:
         elif calls:
             self._deliver(worker, report, calls)
 
-    def _deliver(self, worker: Worker, report: Report, calls: list[Future]) -> None:
+    def _deliver(
+        self, worker: WorkerRecord, report: Report, calls: list[Future]
+    ) -> None:
         good, again = [], []
         for call, result in zip(calls, report.results):
             if not call.files.agrees_with(report.files_read):
@@ -262,7 +268,7 @@ class Crew:
             saved = report._replace(results=good, files_read=dict(worker.files_read))
             self._on_results(calls[0].name, saved)
 
-    def _settle(self, worker: Worker, ending: Ending) -> None:
+    def _settle(self, worker: WorkerRecord, ending: Ending) -> None:
         """Decide what becomes of the calls of a worker that has ended."""
         backlog, error = self._backlog, TaskDied(ending.description)
         self.workers.remove(worker)
@@ -291,7 +297,9 @@ class Crew:
                 text = f"no worker has started: {ending.description}"
                 backlog.fail(list(backlog.pending), TaskDied(text))
 
-    def _blame(self, worker: Worker, calls: list[Future], error: TaskDied) -> None:
+    def _blame(
+        self, worker: WorkerRecord, calls: list[Future], error: TaskDied
+    ) -> None:
         """Deal with calls of which one has ended its process, or has hung it."""
         if len(calls) == 1 and not self._takes_retry(worker, calls[0]):
             self._backlog.fail(calls, error)
@@ -300,7 +308,7 @@ class Crew:
             call.runs_alone = True  # Running them singly shows which it was.
         self._backlog.requeue(calls)
 
-    def _takes_retry(self, worker: Worker, call: Future) -> bool:
+    def _takes_retry(self, worker: WorkerRecord, call: Future) -> bool:
         """Count a failure of a call, and return whether it is to run again."""
         call.failures += 1
         if worker.view is not None:  # As with a task, another node is to try it.

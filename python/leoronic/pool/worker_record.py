@@ -11,7 +11,7 @@ from ..messages import Hello, Report, encode
 from ..pickling.uses import Blob
 
 
-class Worker:
+class WorkerRecord:
     """The script's record of one worker."""
 
     def __init__(self, task: str, view: View | None, needs: str) -> None:
@@ -50,8 +50,8 @@ class Worker:
             self.writer.write(encode(message))
 
 
-class Copy(NamedTuple):
+class BlobCopy(NamedTuple):
     """A large blob that a worker has, or is receiving."""
 
-    worker: Worker
+    worker: WorkerRecord
     path: asyncio.Future[str]
