@@ -26,14 +26,12 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent.parent))
-import pools
-import releases
-import work
-from haunts import Haunted
-from helpers import CHECKOUT, free_port, processes_of, stat_of
-from nodes import Member
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from tests.bench import pools, work
+from tests.support import releases
+from tests.support.helpers import CHECKOUT, free_port, processes_of, stat_of
+from tests.support.nodes import Member
+from tests.support.real_ghosts import Haunted
 
 ADDRESSES = ["127.14.0.%d" % n for n in range(31, 39)]
 MANY = 100000

@@ -17,12 +17,10 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent.parent))
-import netlab
-import releases
-from helpers import CHECKOUT
-from nodes import Member, await_component
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from tests.support import netlab, releases
+from tests.support.helpers import CHECKOUT
+from tests.support.nodes import Member, await_component
 
 PACKAGES = "joblib", "scikit-learn", "dask[distributed]"
 PYTHON = os.path.realpath(sys.executable)  # outside the environment of the tests

@@ -14,9 +14,9 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
-import netlab
-from helpers import until
-from nodes import await_component
+from tests.support import netlab
+from tests.support.helpers import until
+from tests.support.nodes import await_component
 
 SLOTS = 2
 RATE_KBIT = 100000

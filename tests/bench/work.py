@@ -9,7 +9,7 @@ import os
 import time
 from typing import NamedTuple
 
-from testbed import BYTES_S, SLOTS, Testbed, missing
+from tests.bench.testbed import BYTES_S, SLOTS, Testbed, missing
 
 MB = 10**6
 SLOWER = 6

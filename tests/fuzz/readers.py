@@ -19,11 +19,6 @@ from types import SimpleNamespace
 from typing import Callable, NamedTuple, Tuple
 
 import pytest
-from desk import Desk, request
-from mutations import changed, mangled, words
-from test_core import SOUND, Lan, M
-from test_membership import GHOST, A, B, facts, process
-from test_streams import Net
 
 import conditions
 import net
@@ -51,6 +46,11 @@ from node.links import beacons
 from node.software import probing
 from node.text import TextError
 from records.checks import canonical
+from tests.cluster.replication.test_membership import GHOST, A, B, facts, process
+from tests.cluster.test_core import SOUND, Lan, M
+from tests.fuzz.mutations import changed, mangled, words
+from tests.node.links.test_streams import Net
+from tests.support.offline_comrade import Desk, request
 
 
 class Reader(NamedTuple):

@@ -19,8 +19,9 @@ import time
 from contextlib import suppress
 
 import pytest
-from helpers import memory_of
-from readers import READERS, uncounted_s, user_s
+
+from tests.fuzz.readers import READERS, uncounted_s, user_s
+from tests.support.helpers import memory_of
 
 INPUTS = int(os.environ.get("LEORONIC_FUZZ_INPUTS", "1000"))
 BATCH = 5

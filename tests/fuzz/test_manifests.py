@@ -11,14 +11,14 @@ from contextlib import suppress
 from hashlib import sha256
 
 import pytest
-from mutations import changed, mangled
-from trips import Ended, Trips, write
 
 from node.contents.filesystem import remove_tree
 from node.contents.manifest import MAGIC, TRAILER_BYTES, BadManifest
 from node.delivery.staging import ContentUnavailable
 from node.legacy.format2 import load_manifest
 from node.workspace.layout import Layout
+from tests.fuzz.mutations import changed, mangled
+from tests.support.round_trips import Ended, Trips, write
 
 INPUTS = int(os.environ.get("LEORONIC_FUZZ_INPUTS", "1000"))
 PATHS = ["a", "d", "d/x", "link", "link/x", "d/../../x", "../x", "d//x", "\udcc3\udca9"]

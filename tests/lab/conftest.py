@@ -2,9 +2,10 @@
 
 import os
 
-import figures
 import pytest
-from netlab import lab  # noqa: F401
+
+from tests.support import figures
+from tests.support.netlab import lab  # noqa: F401
 
 
 def pytest_collection_modifyitems(items):

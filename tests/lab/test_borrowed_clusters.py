@@ -1,8 +1,9 @@
 """leoronic borrow on a site with two clusters, which takes slurmdbd and a database."""
 
 import pytest
-from helpers import until
-from slurmlab import PACKAGES, PATIENCE_S, SLURM_CONF, Borrowing, SlurmLab
+
+from tests.support.helpers import until
+from tests.support.slurmlab import PACKAGES, PATIENCE_S, SLURM_CONF, Borrowing, SlurmLab
 
 pytestmark = pytest.mark.timeout(600)
 ACCOUNTING = """

@@ -8,9 +8,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from helpers import until
-from netlab import small_disk
-from shells import Terminal
+
+from tests.support.helpers import until
+from tests.support.netlab import small_disk
+from tests.support.shells import Terminal
 
 MB = 10**6
 RATE = "100mbit"

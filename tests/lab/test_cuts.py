@@ -4,10 +4,11 @@ import time
 from functools import partial
 
 import pytest
-from figures import note, took, within
-from helpers import memory_of, until
-from netlab import NEVER, line, long
-from nodes import at_once, await_component, await_equal, start_at_once
+
+from tests.support.figures import note, took, within
+from tests.support.helpers import memory_of, until
+from tests.support.netlab import NEVER, line, long
+from tests.support.nodes import at_once, await_component, await_equal, start_at_once
 
 DROP_S = 7.0  # by then a link on which one end hears nothing is closed
 

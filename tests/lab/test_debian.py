@@ -10,9 +10,10 @@ import subprocess
 import sys
 
 import pytest
-from debian_roots import base_system
-from helpers import CHECKOUT
-from installs import PRINTED, SESSION
+
+from tests.support.debian_roots import base_system
+from tests.support.helpers import CHECKOUT
+from tests.support.installs import PRINTED, SESSION
 
 pytestmark = pytest.mark.timeout(1800)
 SUITE = "bookworm"
@@ -92,7 +93,7 @@ def test_the_package_installs_runs_and_is_removed(architecture, tmp_path):
 @pytest.mark.parametrize(
     "arguments",
     [
-        pytest.param("tests/test_text.py", id="one file"),
+        pytest.param("tests/node/test_text.py", id="one file"),
         pytest.param("--jobs 3", id="all tests", marks=pytest.mark.long),
     ],
 )

@@ -12,10 +12,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from figures import took, within
-from helpers import memory_of, processes_of, until
-from netlab import NEVER, fill, run, small_disk
-from nodes import await_component, await_equal, of_user
+
+from tests.support.figures import took, within
+from tests.support.helpers import memory_of, processes_of, until
+from tests.support.netlab import NEVER, fill, run, small_disk
+from tests.support.nodes import await_component, await_equal, of_user
 
 LONG = "x" * 30000  # a command that takes room
 

@@ -3,7 +3,13 @@
 from itertools import count
 
 import pytest
-from updates import archive_of, kill_an_update, newer_version, update_with_little_room
+
+from tests.support.updates import (
+    archive_of,
+    kill_an_update,
+    newer_version,
+    update_with_little_room,
+)
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

@@ -1,7 +1,7 @@
 """What happens to ghosts, and to those whose ghosts they are: killed, paused, cut off.
 
 The ghosts here are started plainly and find their comrades by broadcast; they are of
-old1, the lowest address. What needs no cables is in tests/test_ghost.py.
+old1, the lowest address. What needs no cables is in tests/system/test_ghost.py.
 """
 
 import json
@@ -9,8 +9,9 @@ import time
 from pathlib import Path
 
 import pytest
-from figures import note, took, within
-from helpers import cpu_of, until
+
+from tests.support.figures import note, took, within
+from tests.support.helpers import cpu_of, until
 
 LOST_S = 20.0  # from a ghost's silence until its tasks run elsewhere
 

@@ -8,11 +8,12 @@ import resource
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from figures import note
-from helpers import memory_of
-from limits import MIB, capped_node
-from phantoms import Phantoms
-from test_pool import run
+
+from tests.python.test_executor import run
+from tests.support.fake_ghosts import Phantoms
+from tests.support.figures import note
+from tests.support.helpers import memory_of
+from tests.support.limits import MIB, capped_node
 
 pytestmark = pytest.mark.timeout(1800)
 USUAL_OPEN_FILES = 1024  # Debian's soft limit

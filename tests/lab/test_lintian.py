@@ -5,7 +5,8 @@ import subprocess
 import sys
 
 import pytest
-from helpers import CHECKOUT
+
+from tests.support.helpers import CHECKOUT
 
 
 @pytest.mark.timeout(300)

@@ -6,10 +6,11 @@ from contextlib import suppress
 
 import psutil
 import pytest
-from figures import note
-from haunts import relays_of
-from phantom_pilots import PhantomPilots
-from slurmlab import Borrowing, SlurmLab
+
+from tests.support.fake_pilots import PhantomPilots
+from tests.support.figures import note
+from tests.support.real_ghosts import relays_of
+from tests.support.slurmlab import Borrowing, SlurmLab
 
 TASKS = 5000
 IDLE_S = 5

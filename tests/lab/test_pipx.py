@@ -2,8 +2,8 @@
 
 import os
 
-from helpers import copy_program
-from test_packaging import first_session, install, run
+from tests.project.test_packaging import first_session, install, run
+from tests.support.helpers import copy_program
 
 
 def test_pipx_gives_the_command_and_a_node_that_finds_psutil(tmp_path):

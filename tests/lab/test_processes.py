@@ -14,11 +14,12 @@ import sys
 import time
 
 import pytest
-from figures import note, took, within
-from helpers import until
-from netlab import long, meanwhile
-from nodes import at_once, await_component, await_equal, others
-from test_cluster import find_python
+
+from tests.support.figures import note, took, within
+from tests.support.helpers import until
+from tests.support.netlab import long, meanwhile
+from tests.support.nodes import at_once, await_component, await_equal, others
+from tests.system.test_cluster import find_python
 
 YEAR_S = 365 * 86400
 

@@ -1,9 +1,10 @@
 """The sessions of released_face.txt hold on the releases that they describe."""
 
 import pytest
-import test_released_face as face
-from helpers import CHECKOUT
-from releases import checkout
+
+from tests.compatibility import test_released_face as face
+from tests.support.helpers import CHECKOUT
+from tests.support.releases import checkout
 
 node_of = face.node_of
 

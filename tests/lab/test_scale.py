@@ -7,13 +7,13 @@ import sys
 import time
 
 import pytest
-from figures import note, took, within
-from helpers import COOKIE, cpu_of, memory_of, until
-from netlab import NEVER, PORT
-from nodes import at_once, await_component
 
 from node import wire
 from node.links.beacons import BEACON, HERE
+from tests.support.figures import note, took, within
+from tests.support.helpers import COOKIE, cpu_of, memory_of, until
+from tests.support.netlab import NEVER, PORT
+from tests.support.nodes import at_once, await_component
 
 
 def test_two_halves_with_a_thousand_waiting_tasks_each_72(lab):

@@ -6,8 +6,9 @@ import subprocess
 import sys
 
 import pytest
-from helpers import CHECKOUT, copy_program
-from nodes import Member
+
+from tests.support.helpers import CHECKOUT, copy_program
+from tests.support.nodes import Member
 
 SNAKEFILE = """
 rule all:

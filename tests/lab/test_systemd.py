@@ -8,8 +8,9 @@ import subprocess
 import sys
 
 import pytest
-from helpers import CHECKOUT
-from test_debian import Debian
+
+from tests.lab.test_debian import Debian
+from tests.support.helpers import CHECKOUT
 
 pytestmark = pytest.mark.timeout(1800)
 LOOPBACK = "LEORONIC_DISCOVERY=off LEORONIC_ADDRESS=127.0.0.1"

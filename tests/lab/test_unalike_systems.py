@@ -10,11 +10,11 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-import netlab
 import pytest
-import requires
-from debian_roots import base_system
-from unalike_cases import CASES, check_case
+
+from tests.support import netlab, requires
+from tests.support.debian_roots import base_system
+from tests.support.unalike_cases import CASES, check_case
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
 FIRST_USER, OLD_USER = 65534, 1000

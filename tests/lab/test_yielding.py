@@ -4,13 +4,13 @@ import subprocess
 import time
 
 import pytest
-from figures import within
-from helpers import until
-from nodes import Member
 
 from cluster.working.pausing import IN_USE, QUIET_S
 from node.running.processes import read_process
 from roles.machine_sharing import BUSY_S, IDLE_S
+from tests.support.figures import within
+from tests.support.helpers import until
+from tests.support.nodes import Member
 
 pytest.importorskip("psutil")
 BURN = "while :; do :; done"

@@ -18,10 +18,6 @@ import random
 import re
 from unittest import mock
 
-from judge import FINISHED, Broken
-from machines import NEW, OLD
-from world import World
-
 from cluster.replication import replication
 from cluster.scheduling.scheduler import DOUBT_S
 from cluster.working import pausing
@@ -29,6 +25,9 @@ from cluster.working.pausing import SensorReading
 from commands.following.reasons import reason
 from records.record import LIVING, UNFINISHED, File, Phase, State
 from records.submitter import Submitter
+from tests.sim.judge import FINISHED, Broken
+from tests.sim.machines import NEW, OLD
+from tests.sim.world import World
 
 FAULTS_S = 12.0  # faults happen for this long
 SETTLED_S = 10.0  # after them: late echoes end links till then

@@ -10,8 +10,6 @@ import re
 from collections import deque
 from pathlib import Path
 
-from contents import RATE, Store
-
 from cluster.attachment import Attachment
 from cluster.core import Core
 from cluster.effects import Persist, Send
@@ -23,6 +21,7 @@ from node.relay import FRESH_S
 from records.ended import Ended
 from records.record import File
 from records.submitter import PROGRAM, requirement
+from tests.sim.contents import RATE, Store
 
 TICK_S = 0.002  # what is due within this happens together
 DRIFT = 0.005  # a clock gains or loses up to this much of a second each second

@@ -4,11 +4,6 @@
 arguments. Where there is none, one of the first seeds must fail, or a test of a part.
 """
 
-import machines
-import test_membership as ballots
-import test_scheduling as grants
-from faults import simulate
-
 from cluster import ghostcore
 from cluster.attachment import Attachment
 from cluster.clairvoyance import Clairvoyance
@@ -27,6 +22,10 @@ from cluster.working.worker import RunKeeper
 from records.purged import Purged
 from records.record import Phase, Standing
 from taskqueue import Queue
+from tests.cluster.replication import test_membership as ballots
+from tests.cluster.scheduling import test_scheduler as grants
+from tests.sim import machines
+from tests.sim.faults import simulate
 
 SEEDS = 40
 RULES = {}  # rule -> owner, name, what is there instead

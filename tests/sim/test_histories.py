@@ -7,13 +7,13 @@ Times are those of the rules. Who did what is asked of the judge, which saw it. 
 """
 
 import pytest
-from faults import SHAPES, may_finish, unfinished, untold
-from machines import DISK, MEMORY
-from rules import RULES, SEEN_BY, catches, seeds
-from world import World
 
 from cluster.replication import replication
 from records.record import File, Phase, State
+from tests.sim.faults import SHAPES, may_finish, unfinished, untold
+from tests.sim.machines import DISK, MEMORY
+from tests.sim.rules import RULES, SEEN_BY, catches, seeds
+from tests.sim.world import World
 
 pytestmark = pytest.mark.timeout(300)  # Some take 20 s of processor time.
 

@@ -1,11 +1,11 @@
 """Pausing a node, in the simulator. Its tasks outlast every pause here."""
 
 import pytest
-from test_histories import added, begun, cluster
 
 from cluster.working import pausing
 from cluster.working.pausing import SensorReading
 from records.record import Phase
+from tests.sim.test_histories import added, begun, cluster
 
 LONG = "100000 0"
 

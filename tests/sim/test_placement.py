@@ -6,10 +6,10 @@ Times are simulated, and compared with what the wires and cores allow at best.
 import hashlib
 
 import pytest
-from contents import RATE
-from test_histories import begun, cluster, finish, healthy
 
 from records.record import File, Needs, NewTask, Phase, State, Workspace
+from tests.sim.contents import RATE
+from tests.sim.test_histories import begun, cluster, finish, healthy
 
 pytestmark = pytest.mark.timeout(300)  # Some simulate eight nodes, or ten minutes.
 

@@ -9,8 +9,9 @@ import subprocess
 import sys
 
 import pytest
-from faults import simulate
-from judge import Broken
+
+from tests.sim.faults import simulate
+from tests.sim.judge import Broken
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 TOP = os.path.dirname(os.path.dirname(HERE))
@@ -44,7 +45,7 @@ def test_a_seed_that_fails_can_be_replayed_by_its_number():
 TRACE = """
 import sys
 sys.path[:0] = sys.argv[2:]
-from faults import simulate
+from tests.sim.faults import simulate
 for seed in range(3, 13):
     world = simulate(seed, walls=int(sys.argv[1]))
     print(*world.story, world.events, sep="\\n")
@@ -55,6 +56,6 @@ def test_a_seed_decides_all_whatever_wall_clocks_and_the_order_of_sets_are():
     stories = set()
     for number in ("1", "2"):
         environ = dict(os.environ, PYTHONHASHSEED=number)
-        command = [sys.executable, "-c", TRACE, number, HERE, TOP]
+        command = [sys.executable, "-c", TRACE, number, TOP]
         stories.add(subprocess.check_output(command, env=environ))
     assert len(stories) == 1

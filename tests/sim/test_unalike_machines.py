@@ -1,14 +1,14 @@
 """Lookups, void runs and checked failures, on one new machine and several old ones."""
 
 import pytest
-from machines import NEW, OLD
-from world import World
 
 from cluster.scheduling import deadends
 from cluster.scheduling.verdicts import DOUBTS_MAX
 from commands.following import reasons
 from records.record import Phase, State
 from records.submitter import Submitter
+from tests.sim.machines import NEW, OLD
+from tests.sim.world import World
 
 CONVERT = {"required": ("program convert",)}
 

@@ -15,11 +15,10 @@ import random
 from heapq import heappop, heappush
 from math import ceil
 
-from contents import Network
-from judge import Judge
-from machines import TICK_S, Comrade, Disk, Ghost, Machine
-
 from records.record import Needs, NewTask, State
+from tests.sim.contents import Network
+from tests.sim.judge import Judge
+from tests.sim.machines import TICK_S, Comrade, Disk, Ghost, Machine
 
 KILLED_S = 1.0  # a killed process's tasks are gone within this (D13)
 STOP_S = 1.9  # then a process that is being stopped ends as it is

@@ -1,0 +1,198 @@
+"""Nodes as users see them: listed, tagged, drained, stopped, watched, examined."""
+
+import json
+import socket
+
+import pytest
+
+from commands.machines.nodes import HEADINGS
+from commands.port.columns import width_of
+from commands.tasks.doctor import findings
+from tests.support.helpers import PATIENCE_S, until
+from tests.support.nodes import Cluster
+from tests.support.offline_comrade import Desk
+from tests.support.real_ghosts import Haunted
+
+
+@pytest.fixture
+def desk():
+    return Desk()
+
+
+def test_nodes_are_a_table_or_json(desk):
+    desk.add()
+    desk.ask("add_tag", "gpu", "big")
+    clients = desk.client("nodes"), desk.client("nodes", "--json")
+    desk.advance(1)
+    (head, line), whole = (client.answer.lines for client in clients)
+    assert head.split() == HEADINGS
+    assert line.split()[:5] == ["127.0.0.2", "old1", "comrade", "ready", "3/4"]
+    assert line.split()[7:] == ["1", "big", "gpu"]
+    (node,) = json.loads("".join(whole))
+    names = "address name role state cores cores_free memory_free disk_free running "
+    assert (
+        list(node) == (names + "tags clairvoyant version paused architecture").split()
+    )
+    assert (node["cores_free"], node["disk_free"] >> 20) == (3, 100 * 1024 - 1)
+
+
+def test_tags_are_added_and_taken_away_and_a_wrong_one_changes_nothing(desk):
+    assert desk.ask("add_tag", "b", "a", "é").code == 0
+    answer = desk.ask("del_tag", "a", "nope")
+    assert answer.code == 1 and "no tag nope" in answer.err[0]
+    for tag in ("", "a b", "a\nb", "\x1b", "-x", "x" * 201):
+        codes = [desk.ask(verb, "new", tag).code for verb in ("add_tag", "del_tag")]
+        assert codes == [2, 2] and desk.ask("get_tags").lines == ["b", "é"]
+
+
+@pytest.mark.parametrize("name", [[], ["old1"], ["OLD1"], ["127.0.0.2"]])
+def test_a_drained_node_takes_no_new_task_until_it_is_undrained(desk, name):
+    assert desk.ask("drain", *name).code == 0
+    text = desk.add()
+    assert not desk.started and "the node is draining" in desk.ask("why", text).lines[1]
+    assert desk.ask("undrain", *name).code == 0 and desk.started
+    assert "there is no node x. See: leoronic_nodes" in desk.ask("drain", "x").err[0]
+
+
+def test_a_paused_node_says_why_in_nodes_top_and_why(desk):
+    desk.core.pausing.pause(None)
+    desk.settle()
+    why = desk.core.executor.offer["paused"]
+    task = desk.add()
+    shown = [desk.client(verb, tty="1") for verb in ("nodes", "top")]
+    piped = desk.client("nodes")
+    desk.advance(0.5)
+    assert why and all(f"  paused: {why}" in x.answer.out.decode() for x in shown)
+    assert len(piped.answer.lines) == 2 and piped.answer.lines[1].split()[3] == "paused"
+    assert piped.answer.err == [f"leoronic: old1 is paused: {why}"]
+    assert f"old1: it is paused ({why})" in desk.ask("why", task).lines[1]
+
+
+def test_drain_waits_for_running_tasks_or_returns_124_and_keeps_draining(desk):
+    task = desk.add()
+    hasty, patient = (desk.client("drain", "--timeout", t) for t in ("10", "1h"))
+    desk.advance(9.9)
+    assert hasty.answer.code is None
+    desk.advance(0.2)
+    assert hasty.answer.code == 124 and "1 task still running" in hasty.answer.err[0]
+    assert patient.answer.code is None and desk.core.executor.offer["draining"]
+    desk.end(task)
+    desk.advance(2)
+    assert patient.answer == (0, b"", [], [])
+
+
+def test_a_wrong_timeout_drains_nothing(desk):
+    assert desk.ask("drain", "--timeout", "soon").code == 2
+    assert not desk.core.executor.offer["draining"]
+
+
+def test_the_live_view_fits_the_screen_and_is_drawn_each_second(desk):
+    for n in range(40):
+        desk.add(f"echo {n} " + "日" * 50)
+    client = desk.client("top", tty="1", columns="70")
+    desk.advance(3.5)
+    frames = client.answer.out.decode().split("\033[H")[1:]
+    assert len(frames) == 4
+    lines = frames[-1].replace("\033[J\n", "").split("\033[K\n")
+    assert len(lines) == 23 and max(map(width_of, lines)) <= 70
+    assert lines[0] == "40 tasks: 36 waiting, 4 running"
+    assert [lines[n].split()[0] for n in (2, 3, 5)] == ["ADDRESS", "127.0.0.2", "ID"]
+    assert lines[6].split()[:2] == ["1-aaaaaaaa", "running"]
+    assert len(desk.ask("top").lines) == 6 + 28 + 1
+
+
+def node(number):
+    """Make a comrade that is well, and hears all three."""
+    found = dict(id=f"id{number}", name=f"old{number}", address=f"10.0.0.{number}")
+    found.update(version="1.0", wall=1.0, ahead=0.0, port=7117)
+    found.update(stuck="")
+    found.update(hears=["id1", "id2", "id3"], failing=[], strange={})
+    return found
+
+
+@pytest.mark.parametrize(
+    "name, value, text, remedy",
+    [
+        ("wall", ..., "it does not answer", "ping -c 3 10.0.0.1"),
+        ("hears", ["id2"], "no link with old3", "on old1: nc -vz 10.0.0.3 7117"),
+        ("version", "0.9", "Leoronic 0.9 is behind old2's 1.0", "copy the newer"),
+        ("ahead", 7200.0, "its clock is 2h00m ahead of old3's", "on old1: sudo date"),
+        ("problems", [["a database was set aside", "ls"]], "was set aside", "ls"),
+        (
+            "undelivered",
+            {"t": "t: full"},
+            "1 task were not delivered",
+            "leoronic_get t",
+        ),
+        ("stuck", "it is read-only", "takes no task: it is read-only", "dmesg"),
+        ("failing_runs", ["old1"], "its recent runs failed", "leoronic_drain old1"),
+        ("never", {"t": "p failed"}, "1 task can't start, such as t: p", "why t"),
+        (
+            "failing",
+            [["10.0.0.9", "refused"]],
+            "9: Leoronic is not running",
+            "bash leo",
+        ),
+        ("strange", {"10.0.0.9": "it is old; update"}, "not a node of this", "update"),
+    ],
+)
+def test_each_problem_is_told_once_with_what_mends_it(name, value, text, remedy):
+    nodes = [node(1), node(2), node(3)]
+    nodes[0].update({name: value})
+    if value is ...:
+        del nodes[0][name]
+    assert not list(findings(nodes[1], nodes))
+    ((said, typed),) = findings(nodes[0], nodes)
+    assert text in said and remedy in typed
+
+
+def test_versions_are_compared_as_numbers():
+    old, new = dict(node(1), version="1.9"), dict(node(2), version="1.10")
+    assert len(findings(old, [old, new])) == 1 and not findings(new, [old, new])
+
+
+def test_the_one_wrong_clock_is_told_of_whoever_asks_and_of_two_neither():
+    clocks = [node(1), node(2), node(3)]
+    clocks[1]["ahead"], clocks[2]["ahead"] = -90.0, -91.0
+    told = [list(findings(one, clocks)) for one in clocks]
+    assert told[1:] == [[], []] and "1m30s ahead of old2's" in told[0][0][0]
+    (found,) = findings(clocks[0], clocks[:2])
+    assert "on the one that is wrong: sudo date" in found[1]
+
+
+def test_a_real_cluster_is_well_until_one_is_killed_and_can_be_stopped_at_once():
+    with Haunted(2, 1, first=61) as haunted:
+        first, second = haunted.nodes
+        (ghost,) = haunted.ghosts
+        for env in ({}, {"LEORONIC_HOME": str(ghost.home)}):
+            told = first.sh("leoronic_doctor", env=env)
+            assert told == (0, b"3 nodes, all is well\n", b"")
+        assert first.sh(f"leoronic_stop {ghost.address}") == (0, b"", b"")
+        assert ghost.process.wait(PATIENCE_S) == 0
+        second.kill9()
+        until("lost", lambda: first.members()[second.address]["state"] == "lost")
+        code, out, err = first.sh("leoronic_doctor")
+        assert (code, err) == (1, b"") and b"ping -c 3 " in out, out
+        second.start()
+        until("ready", lambda: first.members()[second.address]["state"] == "ready")
+        assert first.sh("leoronic_stop all") == (0, b"", b"")
+        assert second.process.wait(PATIENCE_S) == first.process.wait(PATIENCE_S) == 0
+
+
+def test_an_address_that_a_comrade_has_left_is_not_dialled_for_ever():
+    with Cluster(2) as cluster:
+        here, moved = cluster.nodes
+        old = moved.address, moved.port
+        for node in cluster.nodes:
+            node.stop()
+        here.env["LEORONIC_PEERS"] = ""
+        here.start()
+        moved.address = moved.env["LEORONIC_ADDRESS"] = "127.0.0.49"
+        moved.start()
+        until("both are met", lambda: len(here.members()) == 2)
+        with socket.socket() as left:
+            left.bind(old)
+            left.listen(5)
+            left.settimeout(PATIENCE_S)
+            with pytest.raises(socket.timeout):
+                left.accept()

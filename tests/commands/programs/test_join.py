@@ -1,0 +1,139 @@
+"""`leoronic join` against a real sshd, on a LAN of network namespaces.
+
+Each sshd gives its sessions a HOME of their own, and a PATH with stand-ins for crontab
+and systemctl, so nothing of this machine's is read or changed.
+"""
+
+import shutil
+import subprocess
+
+import pytest
+
+from tests.support.helpers import COOKIE, until
+from tests.support.netlab import lab  # noqa: F401
+
+SSHD = shutil.which("sshd", path="/usr/sbin:/sbin")
+pytestmark = [
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(not SSHD, reason="needs openssh-server"),
+]
+STAND_INS = {
+    "systemctl": "exit 1",
+    "loginctl": "exit 1",
+    "crontab": '[ "$1" = - ] && exec cat >~/crontab; echo no crontab for >&2; exit 1',
+}
+SERVER = """
+HostKey {keys}/key
+AuthorizedKeysFile {keys}/key.pub
+PidFile none
+StrictModes no
+UsePAM no
+PermitUserRC no
+SetEnv "HOME={home}" "PATH={keys}/bin:/usr/bin:/bin" "LEORONIC_PYTHON={python}"
+"""
+CLIENT = """
+IdentityFile {keys}/key
+UserKnownHostsFile /dev/null
+StrictHostKeyChecking no
+BatchMode yes
+LogLevel ERROR
+"""
+INTERACTIVE_HOST = """
+RemoteCommand tmux attach
+RequestTTY force
+StdinNull yes
+RemoteForward 22 127.0.0.1:22
+ExitOnForwardFailure yes
+"""
+
+
+@pytest.fixture
+def network(lab, tmp_path, request):  # noqa: F811
+    """Yield a function that joins, a running node, and two machines with only sshd.
+
+    A parameter gives a further line for the configuration of each sshd.
+    """
+    keygen = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f"]
+    subprocess.run([*keygen, str(tmp_path / "key")], check=True)
+    (tmp_path / "bin").mkdir()
+    for name, line in STAND_INS.items():
+        (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{line}\n")
+        (tmp_path / "bin" / name).chmod(0o755)
+    (tmp_path / "client").write_text(CLIENT.format(keys=tmp_path))
+    lan = lab(3, is_up=False)
+    first, *bare = lan.nodes
+    first.start()
+    for machine, more in zip(bare, getattr(request, "param", ["", ""])):
+        config, python = tmp_path / machine.name, machine.env["LEORONIC_PYTHON"]
+        text = SERVER.format(keys=tmp_path, home=machine.top, python=python)
+        config.write_text(text + more)
+        script = 'mount -t tmpfs none /run && mkdir /run/sshd && exec "$0" -f "$1"'
+        unshare = [*machine.prefix, "unshare", "--mount"]
+        subprocess.run([*unshare, "sh", "-c", script, SSHD, str(config)], check=True)
+        is_open = f": </dev/tcp/{machine.address}/22"
+        until("sshd listens", lambda is_open=is_open: first.sh(is_open)[0] == 0)
+
+    def join(*words):
+        ssh_options = ["--", "-F", str(tmp_path / "client")]
+        code, out, err = first.ask("join", *words, *ssh_options, timeout=200)
+        return code, out.decode(), err.decode()
+
+    yield join, first, bare
+    for machine in bare:
+        machine.power_off()
+
+
+def test_a_comrade_and_a_ghost_join_and_run_tasks(network):
+    join, first, (second, third) = network
+    host = "root@" + second.address
+    assert join(host) == (0, f"{host}: joined as a comrade\n", "")
+    code, out, err = join("--ghost", "--install", third.address)
+    assert (code, err) == (0, "") and "joined as a ghost, and starts at boot" in out
+    roles = [row["role"] for row in first.members().values()]
+    assert roles == ["comrade", "comrade", "ghost"]
+    for machine in (second, third):
+        printed = first.run("pwd", "worker:is " + machine.address)
+        assert printed == bytes(machine.top / "leoronic-work") + b"\n"
+        cookie = machine.top / "leoronic/.leoronic_cookie"
+        assert (cookie.read_text(), cookie.stat().st_mode & 0o777) == (COOKIE, 0o600)
+    line = (third.top / "crontab").read_text()
+    assert "--ghost" in line and first.address in line
+    assert not (second.top / "crontab").exists()
+
+    assert join(host) == (0, f"{host}: has joined already\n", "")
+    first.call("leoronic_stop", second.address)
+    until("it has stopped", lambda: not (second.home / "control").exists())
+    until("it is missed", lambda: second.address not in first.ready())
+    assert join(host) == (0, f"{host}: joined as a comrade\n", "")
+
+
+@pytest.mark.parametrize(
+    "network", [["MaxSessions 1", "ForceCommand timeout 1 cat >~/got"]], indirect=True
+)
+def test_the_habits_of_a_login_do_not_matter_or_are_named(network, tmp_path):
+    join, first, (second, third) = network
+    with (tmp_path / "client").open("a") as client:
+        client.write(INTERACTIVE_HOST)
+    (second.top / ".bashrc").write_text("read x; export BASH_ENV=~/noise; . ~/noise")
+    (second.top / "noise").write_text("printf hello; trap 'echo ~; exit 3' EXIT")
+    code, out, err = join(second.address, third.address)
+    assert (code, out) == (1, f"{second.address}: joined as a comrade\n")
+    assert f"{third.address} has not joined: the login works, but commands" in err
+    assert (third.top / "got").read_bytes().replace(b"exit", b"").strip() == b""
+
+
+def test_obstacles_are_named_and_do_not_hold_up_other_machines(network):
+    join, first, (second, third) = network
+    assert join()[0] == join("--now", second.address)[0] == 2
+    folder = second.top / "leoronic"
+    folder.mkdir()
+    (folder / "thesis.txt").write_text("mine")
+    code, _, err = join(second.address)
+    assert code == 1 and "is not Leoronic" in err
+    (folder / ".leoronic_cookie").write_text("the cookie of another cluster")
+
+    code, out, err = join(first.address, second.address, third.address)
+    assert (code, out) == (1, f"{third.address}: joined as a comrade\n")
+    assert f"{first.address} has not joined: ssh failed" in err
+    assert "another cluster's cookie" in err
+    assert len(list(folder.iterdir())) == 2

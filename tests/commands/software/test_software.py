@@ -1,0 +1,168 @@
+"""What a line calls, which variables travel, and what a machine has: without nodes."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from commands.software.called import Called
+from commands.software.exported import travelling
+from node.running.environment import not_found_in
+from node.software import probing, system
+from node.software.job_setting import setting_at_home, setting_elsewhere
+from node.software.profile import Catalog, Variables
+from node.software.stubs import Stubs
+from records import encoding
+from records.record import Needs
+from records.submitter import Submitter
+from tests.support import requires
+from tests.support.helpers import until
+
+
+# A name with ! is certain to be called.
+@pytest.mark.parametrize(
+    "line, expected",
+    [
+        ("pdftotext {} - | wc -w >{.}.n", "pdftotext! wc!"),
+        ("cd out && convert a b; gzip b", "convert! gzip"),
+        ("timeout 5 nice R -f x", "timeout! nice x"),
+        ("find . -exec identify {} +", "find! identify"),
+        ("bash -c 'ffmpeg -i a b'", "bash! ffmpeg"),
+        ("bash -lc 'sbatch job'", "bash!"),
+        ("for f in *; do oggenc $f; done", "oggenc!"),
+        ("pigz x || gzip x", "pigz gzip"),
+        ("command -v pigz", ""),
+        ("busybox httpd", "busybox!"),
+        ("f() { jq .; }; f", "jq"),
+        ("module load R; Rscript x; /opt/x/run", "/opt/x/run"),
+        ("PATH=bin:$PATH tool", ""),
+        ("$CC -c x; $TWO x; $UNSET x; {} x; ./*.sh", "clang!"),
+        ("CC=gcc; $CC x", ""),
+        ("echo 'convert'; [[ -e x ]]; ~/bin/tool", "~/bin/tool"),
+    ],
+)
+def test_the_programs_of_a_line(line, expected):
+    called = Called(line, {"CC": "clang", "TWO": "gcc -O2"})
+    assert [
+        name + "!" * sure for name, sure in called.names.items()
+    ] == expected.split()
+
+
+@pytest.mark.parametrize(
+    "name",
+    "GITHUB_TOKEN AWS_SECRET_ACCESS_KEY api_key OPENAI_APIKEY PGPASSWORD MYSQL_PWD "
+    "DB_PASS SSHPASS SSH_AUTH_SOCK DISPLAY TMPDIR LEORONIC_HOME PWD _".split(),
+)
+def test_secrets_and_variables_of_a_login_stay(name):
+    assert travelling({name: "x"}) == {}
+
+
+@pytest.mark.parametrize(
+    "value", ["postgres://ann:p@ss@db/x", "redis://:hush@db", "Server=a;Password=b"]
+)
+def test_a_value_with_a_password_stays(value):
+    assert travelling({"WHERE": value}) == {}
+
+
+def test_variables_that_only_resemble_secrets_travel():
+    names = "PATH AUTHOR KEYBOARD MONKEY PASSES TOKENIZERS_PARALLELISM _JAVA_OPTIONS"
+    variables = dict.fromkeys(names.split(), "https://ann@example.org:8080/a")
+    assert travelling(variables) == variables
+
+
+def test_the_nodes_lc_all_does_not_override_the_callers_language():
+    own = {"PATH": "/bin:/opt/bin", "LC_ALL": "C"}
+    caller = Variables({"LANG": "de_DE.UTF-8", "PATH": "/mine:/bin"})
+    assert setting_at_home(own, caller).variables == {
+        "LC_ALL": None,
+        "LANG": "de_DE.UTF-8",
+        "PATH": "/mine:/bin:/opt/bin",
+    }
+
+
+def test_without_the_callers_locale_sort_is_missing_and_utf_8_still_works():
+    requires.programs("locale")
+    name = "xx_XX.UTF-8"
+    catalog = Catalog(["sort", "wc"], {"locale " + name: ["sort"]}, (), [name])
+    own, caller = {"PATH": os.environ["PATH"]}, Variables({"LANG": name})
+    setting = setting_elsewhere(own, Submitter(), catalog, caller, {})
+    assert setting.variables == {"LANG": "C.UTF-8"} and not setting.absent
+    assert setting.unsuitable == {"sort": "the locale " + name}
+
+
+def test_a_program_needs_its_architecture_and_the_versions_of_its_libraries():
+    first, *libraries = probing.requirements_of_file(shutil.which("bash"))
+    assert first == "architecture " + system.architecture()
+    assert all(probing.meets(text, {}) for text in [first, *libraries])
+    (libc,) = [text for text in libraries if " libc.so.6 GLIBC_2." in text]
+    assert not probing.meets(libc + "9", {})
+    assert not probing.meets("architecture elf-999", {})
+
+
+@pytest.mark.parametrize(
+    "start, expected",
+    [
+        (b"#!/usr/bin/env -S A=1 Rscript --vanilla\n", ["/usr/bin/env", "Rscript"]),
+        (b"#! /bin/sh -e\r\n", ["/bin/sh"]),
+        (b"echo\n", []),
+        (b"\x7fELF\x02\x01", []),
+    ],
+)
+def test_a_script_needs_its_interpreter(tmp_path, start, expected):
+    (tmp_path / "s").write_bytes(start)
+    needs = probing.requirements_of_file(str(tmp_path / "s"))
+    assert needs == ["program " + name for name in expected]
+
+
+def test_a_folders_programs_follow_installing_and_chmod(tmp_path):
+    (tmp_path / "tool").touch()
+    (tmp_path / "folder").mkdir()
+    os.utime(str(tmp_path), (1e9, 1e9))
+    assert probing.programs_in(str(tmp_path)) == set()
+    (tmp_path / "tool").chmod(0o755)
+    assert probing.programs_in(str(tmp_path)) == {"tool"}
+    (tmp_path / "other").symlink_to("tool")
+    assert probing.programs_in(str(tmp_path)) == {"tool", "other"}
+
+
+def test_stubs_avoid_a_place_that_a_path_cannot_name_and_report_their_caller(tmp_path):
+    places = [tmp_path / "a:b", tmp_path / "it's usable"]
+    for place in places:
+        place.mkdir()
+    stubs = Stubs(list(map(str, places)), shutil.which("bash"))
+    folder = stubs.folder_for(frozenset(["con vert"]), is_last=True)
+    assert folder.startswith(str(places[1]))
+    with subprocess.Popen([folder + "/con vert"], env={}) as process:
+        (call,) = until("it reports", lambda: list(stubs.calls()))
+        assert process.poll() is None
+        process.kill()
+    assert call.name == "con vert" and os.getpid() in call.pids
+    stubs.remove()
+    assert not [path for place in places for path in place.iterdir()]
+
+
+def test_messages_about_missing_programs_are_recognised():
+    errors = (
+        "s.sh: line 2: convert: command not found\nsh: 1: ffmpeg: not found\n"
+        "env: \u2018Rscript\u2019: No such file or directory\n"
+        "make: gcc: Command not found\n"
+        "FileNotFoundError: [Errno 2] No such file or directory: 'pdftotext'\n"
+    )
+    assert not_found_in(errors) == "convert ffmpeg Rscript gcc pdftotext".split()
+
+
+def test_a_submitter_survives_its_encoding_and_a_link_cannot_leave_the_workspace():
+    links = ((".venv", "/home/ann/.venv"),)
+    full = Submitter(
+        "a", "b", "mine", True, ("c",), ("d",), (("e", 1),), True, links, "f", False
+    )
+    for submitter in (Submitter(), full):
+        needs = Needs(submitter=submitter)
+        text = encoding.encode_needs(needs)
+        assert (encoding.decode_needs(text), encoding.text_of_needs(needs)) == (
+            needs,
+            text,
+        )
+    with pytest.raises(ValueError):
+        encoding.decode_needs(text.replace('".venv"', '"../x"'))

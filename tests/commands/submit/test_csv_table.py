@@ -1,0 +1,294 @@
+"""leoronic_map --csv: a table is read as it was meant, or refused with the remedy."""
+
+import csv
+import io
+import random
+import re
+
+import pytest
+
+from commands.bash.placeholders import Fields
+from commands.port.errors import UsageError
+from commands.submit.braces import check_keys
+from commands.submit.csv_table import NO_SEPARATOR, TableSpec, read_table
+from node.text import TextError
+from tests.support.distant_worker import faraway
+
+
+def read(saved, keys="", encoding="utf-8", **options):
+    """Return the rows as "a/b c/d", and the warnings."""
+    warnings, wanted = [], TableSpec(keys.split(), **options)
+    table = read_table(saved.encode(encoding), wanted, warnings.append)
+    return " ".join("/".join(row) for row in table.rows), warnings
+
+
+@pytest.mark.parametrize("wanted", ["", "2", "Size"])
+@pytest.mark.parametrize(
+    "saved",
+    [
+        'name,size\n"a, b","1,5"\né,\n"two\nlines",3\n',
+        'name;size\r\na, b;1,5\r\né;\r\n"two\r\nlines";3',
+        'name\tsize\na, b\t1,5\né\n"two\nlines"\t3\n',
+        '```csv\nname;size\na, b;1,5\né;\n"two\nlines";3\n```\n',
+        'sep=;\nname;size\na, b;1,5\né;\n"two\nlines";3\n',
+        'Sizes, 2024;\n;\nname;size\na, b;1,5\n\n;\né;\n"two\nlines";3\n;\n',
+        'Sizes\nname, size,,\n"a, b", "1,5",,\né,,,\n"two\nlines", 3,,\n',
+    ],
+)
+def test_every_form_of_a_table_gives_the_same_rows(saved, wanted):
+    for encoding in ("utf-8", "utf-16"):
+        assert read(saved, wanted, encoding)[0] == "a, b/1,5 é/ two\nlines/3"
+
+
+@pytest.mark.parametrize(
+    "saved, keys, rows",
+    [
+        ("a.txt;0,5;1,5\nb.txt;2,5;3,5\n", "", "a.txt/0,5/1,5 b.txt/2,5/3,5"),
+        ("a.txt;0,5;1,5\n", "1 2 3", "a.txt/0,5/1,5"),
+        ("0,5;1.234,5\n-2,5;3,5\n", "1", "0,5/1.234,5 -2,5/3,5"),
+        ("0,5\t1,5\n2,5\t3,5\n", "2", "0,5/1,5 2,5/3,5"),
+        ("a.txt;0,5;x\nb.txt;1,5\n", "2", "a.txt/0,5/x b.txt/1,5/"),
+        ("Doe, Jo;1\nRoe, Al;2\n", "2", "Doe, Jo/1 Roe, Al/2"),
+        ("1,make; ls\n2,cd; ls\n", "2", "1/make; ls 2/cd; ls"),
+        ("1,a;b\n2,c\n", "", "1/a;b 2/c"),
+        ("1,2,a;b\n", "3", "1/2/a;b"),
+        ("1,2\n3,4\n", "2", "1/2 3/4"),
+        ("1,2,3\n4,5,6\n", "", "1/2/3 4/5/6"),
+        ('"0,5"\n"1,5"\n', "", "0,5 1,5"),
+        ("x,y\n1,2\n", "", "1/2"),
+        (",n\n0,a\n1,b\n", "", "0/a 1/b"),
+        ("rate\n0,5\n1,5\n", "rate", "0,5 1,5"),
+        ("line\ncd a;ls\ncd b;ls;\n", "line", "cd a;ls cd b;ls;"),
+        ("line\na|b\nc,d\n", "line", "a|b c,d"),
+        ("line\na;b\nc\nd\n", "1", "a;b c d"),
+        ("name\na;\nb;\n", "name", "a b"),
+        ("name,2023\na,1\n", "2023", "a/1"),
+        ("2023,2024\n5,6\n", "2024", "5/6"),
+        ("Sepal.Length,Sepal.Width\n5.1,3.5\n", "1 2", "5.1/3.5"),
+        ("a.txt,x\n5,y\n", "1 2", "a.txt/x 5/y"),
+        ("2024-01-31,rain\n2024-02-01,sun\n", "1", "2024-01-31/rain 2024-02-01/sun"),
+        ("a.txt,\nb.txt,1\nc.txt,2\n", "2", "a.txt/ b.txt/1 c.txt/2"),
+        ("My runs\na.txt,1\nb.txt,2\n", "2", "a.txt/1 b.txt/2"),
+    ],
+)
+def test_the_rows_and_the_command_show_how_to_read_a_table(saved, keys, rows):
+    assert read(saved, keys)[0] == rows
+
+
+@pytest.mark.parametrize(
+    "saved, keys, choices",
+    [
+        ("0,5\n1,5\n", "", "',' none"),
+        ("0,5\n1,5\n", "1 4", "',' none"),
+        ("0,5\n1\n2\n", "1", "',' none"),
+        ("rate\n0,5\n1,5\n", "1", "',' none"),
+        ("1,200,000\n1,000\n", "1", "',' none"),
+        ("line\ncd a;ls\ncd b;ls\n", "", "';' none"),
+        ("1,a;b\n2,c;d\n", "2", "',' ';'"),
+        ("1, a\n2, b;c\n", "2", "',' ';'"),
+        ("Name\nname;size\na;1\n", "name", "';' none"),
+    ],
+)
+def test_two_readings_that_fit_equally_are_offered_as_options(saved, keys, choices):
+    with pytest.raises(TextError, match="more than one way") as refusal:
+        read(saved, keys)
+    assert re.findall(r"--separator (\S+)", str(refusal.value)) == choices.split()
+    separators = [NO_SEPARATOR if c == "none" else c[1] for c in choices.split()]
+    assert len({read(saved, keys, separator=each)[0] for each in separators}) == 2
+
+
+def test_the_options_overrule_every_guess():
+    assert read("a,b\nc,d\n", "2", has_header=False) == ("a/b c/d", [])
+    assert read("1,2\n3,4\n", "2", has_header=True) == ("3/4", [])
+    assert (
+        read("a\nb,c\nd,e\n", "1", separator=",", has_header=False)[0] == "a/ b/c d/e"
+    )
+    assert read("sep=,\nx:y\n1:2,3\n", "y", separator=":") == ("1/2,3", [])
+
+
+def test_a_guess_about_the_first_row_names_the_option_that_corrects_it():
+    assert read("a,b\nc,d\n", "2")[1][0].endswith("add --no-header")
+    assert read("a,1\nc,2\n", "2")[1][0].endswith("add --header")
+
+
+def test_rows_that_only_their_header_keeps_whole_are_reported():
+    (warning,) = read("name\nann,30\nbob,25\n", "name")[1]
+    assert warning == "it is read as one column, although its rows contain ','"
+    assert read("name\nann,30\n", "name", separator=NO_SEPARATOR)[1] == []
+
+
+def test_what_a_spreadsheet_wrote_is_read_right_or_refused():
+    cells = ["0,5", "1.234,5", "7", "a.txt", "Doe, Jo", "x;y", "a|b", 'say "hi"', "z"]
+    understood = 0
+    for seed in range(2000):
+        dice, saved = random.Random(seed), io.StringIO()
+        width, has_header = dice.randint(2, 4), dice.random() < 0.5
+        rows = [dice.choices(cells, k=width) for _ in range(dice.randint(3, 6))]
+        header = [list("abcd"[:width])] * has_header
+        csv.writer(saved, delimiter=dice.choice(",;\t")).writerows(header + rows)
+        wanted = TableSpec(["a"]) if has_header else TableSpec([str(width)], "", False)
+        try:
+            table = read_table(saved.getvalue().encode(), wanted, len)
+        except TextError:
+            assert not has_header, seed
+        else:
+            assert table.rows == rows, seed
+            understood += 1
+    assert understood > 1900
+
+
+def names_in(saved, keys, **options):
+    return read_table(saved.encode(), TableSpec(keys.split(), **options), len).names
+
+
+def test_columns_are_found_regardless_of_case_but_exact_names_win():
+    found = names_in("File Name,n,N\n", "file_name N x")
+    assert found == {"file_name": 0, "N": 2}
+
+
+def test_a_number_is_a_name_only_in_a_header_and_beyond_the_last_position():
+    assert names_in("id,10,2023\n", "id 10 2023") == {"id": 0, "10": 1, "2023": 2}
+    assert names_in("5,10\n6,11\n", "2 10") == {}
+    assert names_in("5,10\n6,11\n", "2 10", has_header=True) == {"10": 1}
+    (warning,) = read("id,1,2\na,b,c\n", "id 2")[1]
+    assert warning == "{2} is column number 2. For the column named 2, write {3}"
+
+
+def test_a_repeated_header_is_skipped_and_one_that_may_be_a_value_is_named():
+    rows, (warning,) = read("a,b\n1,2\n\ufeffa,b\n3,4\na,b,\n", "a")
+    assert rows == "1/2 3/4" and warning.startswith("line 3 repeats the header")
+    doubt = ["line 3 looks like a header, but was read as a row"]
+    assert read("a,b\n1,2\nb,a\n", "a") == ("1/2 b/a", doubt)
+    assert read("word\nthe\nword\n", "word") == ("the word", doubt)
+
+
+@pytest.mark.parametrize(
+    "saved, cause",
+    [
+        ("\n\n", "empty"),
+        ("a,b\n1,2\n1,2,3\n", "3 cells in line 3"),
+        ('a,b\n1,2\n"1,2\n3,4\n', "quote in line 3"),
+        ("a,a\n1,2\n", '2 columns named "a"'),
+        ("A,A_\n1,2\n", r"write \{1\} or \{2\}"),
+    ],
+)
+def test_a_broken_table_is_refused_with_the_cause(saved, cause):
+    with pytest.raises(TextError, match=cause):
+        read(saved, "a")
+
+
+def test_odd_cells_are_kept_and_reported_once():
+    cells = ["", "x ", "y ", "z\u00a0z", "\x1b[32mx", "#N/A", "Total"]
+    rows, warnings = read("a,b\n" + "".join(f"{cell},1\n" for cell in cells), "a")
+    assert rows == " ".join(f"{cell}/1" for cell in cells)
+    assert warnings == [
+        'in line 2, the column "a" is empty',
+        'in line 3, the column "a" ends with a blank',
+        'in line 5, the column "a" contains a no-break space',
+        'in line 6, the column "a" contains a terminal\'s colour codes',
+        'in line 7, the column "a" contains a spreadsheet\'s error value',
+        "line 8 looks like a total, but was read as a row",
+    ]
+
+
+# --- braces ---------------------------------------------------------------------------
+
+COLUMNS = ["name", "Sepal.Length", "size (kB)", "point", "rate"]
+
+
+def warnings_of(command):
+    return check_keys(command, Fields(len(COLUMNS), {"name": 0}), COLUMNS)
+
+
+@pytest.mark.parametrize(
+    "command, meant",
+    [
+        ("echo {Sepal.Lenght}", "Sepal.Length"),
+        ("echo >{Sepal.Lenght/.}.txt", "Sepal.Length"),
+        ("echo {nmae}", "name"),
+        ("echo {size (MB)}", "size (kB)"),
+        ('echo "{size(kB)}"', "size (kB)"),
+        ("x={rtae}; echo $x", "rate"),
+        ("for x in {rtae}; do :; done", "rate"),
+        ("sed s/RATE/{rtae}/ in", "rate"),
+        ("bash -c 'echo {rtae}'", "rate"),
+        ("python3 -c 'print(\"{Sepal.Lenght}\")'", "Sepal.Length"),
+        ("awk '{print {Sepal.Lenght}}'", "Sepal.Length"),
+        ("cat <<END\n{Sepal.Lenght}\nEND", "Sepal.Length"),
+    ],
+)
+def test_a_misspelt_column_is_refused_with_the_nearest_name(command, meant):
+    with pytest.raises(UsageError, match=re.escape(f"Did you mean {{{meant}}}?")):
+        warnings_of(command)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "awk '{print}' {name}",
+        "awk '{print $1} {rates++} {next}'",
+        "bash -c \"awk '{print}' {name}\"",
+        "jq '{id} | {rate: .rate}'",
+        "echo ${rates} ${Sepal:-1} '${names}' a{b,c} {1..3} {a..z}",
+        "python3 -c 'rates = 1; print(f\"{rates} {rates:.2f} {x.y} {0}\")'",
+        "python3 plot.py --title '{rate:.2f} {rate!r} {x.y}'",
+        "kubectl get -o jsonpath='{.rate}'; docker inspect -f '{{.Name}}'",
+        "grep -E 'a{12}' {name}",
+        "echo \\{rates\\} {\"\"rates} '{''colour}'",
+    ],
+)
+def test_braces_that_are_meant_for_a_program_pass_without_a_word(command):
+    assert warnings_of(command) == []
+
+
+@pytest.mark.parametrize(
+    "command", ["jq '{names}'", "perl -e '$h{rates}=1'", "sed 's/{names}/{name}/'"]
+)
+def test_braces_that_could_be_either_pass_with_a_warning(command):
+    (warning,) = warnings_of(command)
+    assert "is left as text. For the column, write" in warning
+
+
+# --- on a node ------------------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def shell(tmp_path_factory):
+    with faraway(tmp_path_factory, first=121) as cluster:
+        yield lambda table, words: cluster.sh(
+            f"printf '{table}' >t; leoronic_map --csv t {words}", cluster.top
+        )
+
+
+@pytest.mark.parametrize(
+    "table, words, printed",
+    [
+        (r"a.txt;0,5;1,5\n", "echo {2}+{3}", "0,5+1,5"),
+        (r"0,5\n1,5\n", "--separator none echo", "0,5 1,5"),
+        (r"a,b\tc\n", r"--separator '\t' --no-header echo {1}", "a,b"),
+        (r"5;10\n6;11\n", "--header echo {10}", "11"),
+        (r"city,2023\nOslo,7.5\ncity,2023\n", "echo {2023} {2023.}", "7.5 7"),
+        (r"x\na;b\n", "echo {x}", "a;b"),
+        (r"No.;size, kg;x\n1;2;3\n", "'echo {No.} {size, kg} {x}'", "1 2 3"),
+        (r"x\n1\n", """'echo {x} \\{y\\} "{""y}"'""", "1 {y} {y}"),
+        (r"x\n1\n", "--s t --se t --h . echo {x}", "1"),
+    ],
+)
+def test_a_map_runs_the_rows_of_its_table(shell, table, words, printed):
+    code, out, err = shell(table, words)
+    assert (code, out.split()) == (0, printed.split()), err
+
+
+@pytest.mark.parametrize(
+    "table, words, message",
+    [
+        (r"0,5\n1,5\n", "echo", "or --separator none for 1 column"),
+        (r"Sepal.Length\n5\n", "echo {Sepal.Lenght}", "mean {Sepal.Length}?"),
+        (r"5,10\n6,11\n", "echo {2} {10}", "add --header"),
+        (r"a\nb\n", "--separator ab echo", "--separator can't be ab"),
+        (r"a\nb\n", "--header --no-header echo", "only one"),
+    ],
+)
+def test_a_map_adds_nothing_for_a_doubtful_table(shell, table, words, message):
+    code, out, err = shell(table, words)
+    assert (code, out) == (2, "") and message in err, err

@@ -1,0 +1,154 @@
+"""A map with large inputs starts its first tasks while the rest is still being read.
+
+The nodes run a copy of the program that waits before it reads a file NAME as long as
+NAME.hold exists.
+"""
+
+import json
+import os
+import signal
+import subprocess
+
+import pytest
+
+from node.workspace.snapshot import BATCH_BYTES_MIN
+from tests.commands.tasks.test_get import Ghost
+from tests.support.helpers import copy_program, until
+from tests.support.nodes import Cluster
+
+HOLD = """
+def store_file(contents, path, name, store_file=store_file):
+    while os.path.exists(path + ".hold"):
+        __import__("time").sleep(0.02)
+    return store_file(contents, path, name)
+"""
+NAMES = "a", "b", "c"  # each is a batch
+MAP = """leoronic_map --name %s --env LOG 'echo {} >>"$LOG"; %s' -- a b c"""
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    program = copy_program(tmp_path_factory.mktemp("growing") / "program")
+    with (program / "node/workspace/snapshot.py").open("a") as file:
+        file.write(HOLD)
+    with Cluster(1, first=131) as cluster:
+        (comrade,) = cluster.nodes
+        comrade.program = program
+        comrade.restart()
+        ghost = cluster.node("127.0.0.132", Ghost, program=program)
+        ghost.start()
+        yield {"comrade": comrade, "ghost": ghost}
+
+
+class Job:
+    """A map of three large files, of which the last cannot be read yet."""
+
+    def __init__(self, node, directory, name):
+        self.node, self.directory, self.name = node, directory, name
+        self.log, self.process = directory.parent / (name + ".log"), None
+        self.log.touch()
+        for file_name in NAMES:
+            with (directory / file_name).open("w") as file:
+                file.write(file_name + "\n")
+                file.truncate(BATCH_BYTES_MIN)
+        (directory / "c.hold").touch()
+
+    def start(self, command="head -1 {} | tee {}.out"):
+        line = MAP % (self.name, command)
+        self.process = subprocess.Popen(
+            ["bash", "-c", 'source "$0"; ' + line]
+            + [str(self.node.program / "leoronic_utilities")],
+            cwd=str(self.directory),
+            env=dict(self.node.env, LOG=str(self.log)),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+        )
+
+    def count(self, state):
+        jobs = json.loads(self.node.call("leoronic_jobs", "--json"))
+        return sum(job[state] for job in jobs if job["name"] == self.name)
+
+    def ran(self):
+        return "".join(sorted(self.log.read_text().split()))
+
+    def await_first(self):
+        until("two tasks are done", lambda: self.count("done") == 2)
+
+    def let_go(self):
+        (self.directory / "c.hold").unlink()
+
+    def end(self):
+        out, err = self.process.communicate()
+        return self.process.returncode, out.decode(), err.decode()
+
+    def results(self):
+        return "".join(sorted(path.stem for path in self.directory.glob("*.out")))
+
+
+@pytest.fixture
+def job(request, nodes, tmp_path):
+    name = "job" + os.urandom(4).hex()
+    job = Job(nodes[getattr(request, "param", "comrade")], tmp_path, name)
+    yield job
+    if (tmp_path / "c.hold").exists():
+        job.let_go()
+    if job.process.poll() is None:
+        os.killpg(job.process.pid, signal.SIGKILL)
+        job.end()
+
+
+anywhere = pytest.mark.parametrize("job", ["comrade", "ghost"], indirect=True)
+
+
+@anywhere
+def test_tasks_run_meanwhile_and_their_results_wait(job):
+    job.start()
+    job.await_first()
+    code, _, err = job.node.ask("add", "--after", job.name, "true")
+    assert code == 1 and b"still being added" in err
+    assert job.node.ask("wait", "--timeout", "0.2", job.name)[0] == 124
+    assert (job.ran(), job.results()) == ("ab", "")
+    job.let_go()
+    assert job.end()[:2] == (0, "a\nb\nc\n")
+    assert (job.ran(), job.results(), job.count("done")) == ("abc", "abc", 3)
+
+
+@anywhere
+def test_after_ctrl_c_the_same_line_adds_the_rest(job):
+    wait = 'until [ -e "$LOG.go" ]; do sleep 0.1; done'
+    command = "head -1 {} | tee {}.out; [ {#} != 2 ] || " + wait
+    job.start(command)
+    until("two tasks have begun", lambda: job.ran() == "ab")
+    os.killpg(job.process.pid, signal.SIGINT)
+    assert "only the first tasks of %s were added" % job.name in job.end()[2]
+    until("the result is released", lambda: job.results() == "a")
+    job.let_go()
+    job.start(command)
+    until("the third has run", lambda: job.ran() == "abc")
+    job.log.with_suffix(".log.go").touch()
+    assert job.end()[:2] == (0, "a\nb\nc\n")
+    assert (job.ran(), job.results()) == ("abc", "abc")
+
+
+@anywhere
+def test_a_file_that_vanishes_meanwhile_is_an_error_that_says_what_runs(job):
+    job.start()
+    job.await_first()
+    (job.directory / "c").unlink()
+    job.let_go()
+    code, out, err = job.end()
+    assert (code, out) == (1, "")
+    assert "No such file or directory. Only the first 2 of 3 tasks were added" in err
+    assert job.node.ask("wait", job.name)[0] == 0 and job.results() == "ab"
+
+
+def test_deleting_the_job_stops_the_adding(job):
+    job.start("sleep 600")
+    until("two tasks have begun", lambda: job.ran() == "ab")
+    job.node.call("leoronic_del_task", job.name)
+    job.let_go()
+    code, _, err = job.end()
+    assert code == 1 and "was deleted while its tasks were being added" in err
+    assert (job.count("waiting"), job.count("running"), job.ran()) == (0, 0, "ab")

@@ -1,0 +1,464 @@
+"""leoronic_run and leoronic_map as a user meets them, on a node that is far away."""
+
+import json
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+
+import pytest
+
+from tests.support.distant_worker import faraway
+from tests.support.nodes import until
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with faraway(tmp_path_factory, first=111) as started:
+        yield started
+
+
+class User:
+    """Types commands in a directory of their own."""
+
+    def __init__(self, cluster, name, from_ghost=False):
+        self.cluster, self.from_ghost = cluster, from_ghost
+        self.directory = cluster.top / name
+        self.directory.mkdir()
+        # The node can see these: tasks wait for the one, and log to the other.
+        self.gate = cluster.worker.top / f"{name} gate"
+        self.log = cluster.worker.top / f"{name} log"
+        self.log.touch()
+        self.variables = f"--env GATE={shlex.quote(str(self.gate))} "
+        self.variables += f"--env LOG={shlex.quote(str(self.log))}"
+
+    def __call__(self, script, **more):
+        script = script.replace("VARIABLES", self.variables)
+        return self.cluster.sh(script, self.directory, self.from_ghost, **more)
+
+    def ok(self, script, **more):
+        code, out, err = self(script, **more)
+        assert code == 0, err
+        return out
+
+    def write(self, files):
+        for name, text in files.items():
+            (self.directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.directory / name).write_text(text)
+
+    def read(self, name):
+        return (self.directory / name).read_text()
+
+    def names(self, pattern="*"):
+        return sorted(path.name for path in self.directory.glob(pattern))
+
+    def logged(self):
+        """Return what tasks have logged since the last look."""
+        lines = sorted(self.log.read_text().split())
+        self.log.write_text("")
+        return lines
+
+    def tasks(self):
+        return len(json.loads(self.ok("leoronic_get_queue --json")))
+
+
+@pytest.fixture
+def user(cluster, request):
+    return User(cluster, request.node.name[:80].replace("/", "_"))
+
+
+@pytest.fixture(params=["comrade", "ghost"])
+def anywhere(cluster, request):
+    """A user at a comrade, and one at a ghost."""
+    name = request.node.originalname[:60] + request.param
+    return User(cluster, name, from_ghost=request.param == "ghost")
+
+
+def needs(*programs):
+    missing = [name for name in programs if not shutil.which(name)]
+    return pytest.mark.skipif(bool(missing), reason=f"not installed: {missing}")
+
+
+# --- as a new user would --------------------------------------------------------------
+
+
+@needs("convert", "identify")
+def test_photos_from_subfolders_are_resized_into_one(anywhere):
+    anywhere.ok(
+        "mkdir 2023 '2024 trip' out; for f in 2023/a 2023/b '2024 trip/IMG (1)'; do "
+        'convert -size 900x600 plasma: "$f.jpg"; done'
+    )
+    anywhere.ok("leoronic_map 'convert {} -resize 50% out/{/}' -- */*.jpg")
+    sizes = anywhere.ok("identify -format '%f %w;' out/*")
+    assert sizes == "IMG (1).jpg 450;a.jpg 450;b.jpg 450;"
+
+
+@needs("ffmpeg", "ffprobe")
+def test_clips_are_encoded_and_then_joined(anywhere):
+    anywhere.write({"list.txt": "file 'small/a.mp4'\nfile 'small/b.mp4'\n"})
+    anywhere.ok(
+        "mkdir small; ffmpeg -v error -f lavfi -i testsrc=d=1:s=64x64:r=5 a.avi\n"
+        "cp a.avi b.avi"
+    )
+    out = anywhere.ok(
+        "leoronic_map --no-wait --name clips$$ "
+        "'ffmpeg -v error -i {} -vf scale=32:-1 small/{.}.mp4' -- *.avi >/dev/null\n"
+        "leoronic_run --after clips$$ ffmpeg -v error -f concat -i list.txt all.mp4\n"
+        "ffprobe -v error -show_entries stream=width,nb_frames -of csv=p=0 all.mp4"
+    )
+    assert out == "32,10\n"
+
+
+def test_a_sweep_from_a_table_fails_is_fixed_and_retried(anywhere):
+    rows = "".join(f"run {n};{n % 3}\r\n" for n in range(9))
+    script = (
+        "import sys, lib\nprint(lib.f(int(sys.argv[1])), file=open(sys.argv[2], 'w'))"
+    )
+    anywhere.write({"runs.csv": "Name;Rate\r\n" + rows, "sim.py": script, "out/x": ""})
+    anywhere.write({"lib.py": "def f(n): return 6 // n"})
+    code, _, err = anywhere(
+        "leoronic_map --csv runs.csv 'python3 sim.py {rate} out/{name}.txt'"
+    )
+    assert code == 1 and "3 of 9 tasks failed" in err
+    assert err.count(" failed on ") == 1 and " and 2 more failed on " in err
+    name = err.split()[-1]
+    anywhere.write({"lib.py": "def f(n): return 6 // n if n else 0"})
+    code, out, err = anywhere(f"leoronic_retry {name} && leoronic_wait {name}")
+    assert (code, len(out.split())) == (0, 3), err
+    assert "using the current version of lib.py" in err
+    results = [anywhere.read(f"out/run {n}.txt") for n in range(9)]
+    assert results == ["0\n", "6\n", "3\n"] * 3
+    assert len(anywhere.names("out/*")) == 10
+
+
+def test_a_chain_hands_on_its_results_and_not_yesterdays(anywhere):
+    anywhere.write({"mid": "old\n"})
+    script = (
+        "leoronic_add --name one$$ 'sleep 0.3; seq 7 >mid' >/dev/null\n"
+        "leoronic_run --after one$$ wc -l mid"
+    )
+    assert anywhere.ok(script) == "7 mid\n"
+
+
+def test_what_outlives_its_bash_for_a_moment_is_finished_and_more_is_reported(user):
+    # The last process ends as soon as the task's bash is gone.
+    late = "while kill -0 $$ 2>/dev/null; do :; done; cat >late"
+    assert user(f"leoronic_run 'echo x | tee >({late})'") == (0, "x\n", "")
+    assert user.read("late") == "x\n"
+    code, _, err = user("leoronic_run '(echo half; sleep 600) >part &'")
+    assert code == 0 and "background processes were stopped" in err
+
+
+# --- what is sent, and what is said about it ------------------------------------------
+
+
+def test_a_variable_that_only_the_caller_has_is_pointed_out(anywhere):
+    def said(line):
+        code, _, err = anywhere(f"size=5; printf -v huge %200000s; leoronic_{line}")
+        assert code == 0, err
+        return err
+
+    warning = "leoronic: $size is set here, but is not sent. Add: --env size\n"
+    assert said("run 'echo \"[$size]\"'") == warning
+    assert said("map 'echo ${size} {}' -- a") == warning
+    assert said("run 'echo $huge $size'") == warning.replace("size", "huge") + warning
+    assert said("run 'echo --size $size size >size.txt'") == warning
+    assert said("run 'echo 1 | while read -r size; do echo $size; done'") == ""
+    assert said("run 'export size=1; huge=2; echo $size $huge'") == ""
+    assert said("run --env size 'echo $size'") == ""
+    assert said("run 'for size in 1; do echo $size; done'") == ""
+    assert said("run 'echo \\$size $unset $HOME $RANDOM $1 $π'") == ""
+    assert said("run echo '$size'") == ""
+    for use in "${size:-1}", "${#size}", "${size%.x}", "$((2 * size))", "${size[0]}":
+        assert said(f"run 'echo {use}'") == warning
+    assert said("run '((size > 1)) || true'") == warning
+    assert said("run 'for ((size = 0; size < 2; size++)); do echo $size; done'") == ""
+    assert said("run 'echo $(($(echo size | wc -l) + 1))'") == ""
+
+
+def unsent(user, line):
+    """Run a line that succeeds, and return the variables that it is warned about."""
+    code, _, err = user(line)
+    assert code == 0, err
+    return [text.split()[-1] for text in err.splitlines() if "is set here" in text]
+
+
+def test_a_variable_that_is_set_for_the_call_is_sent_or_pointed_out(anywhere):
+    line = "A='x y' B=$(echo C=1) leoronic_map 'printenv A B; :' -- D=1"
+    assert anywhere(line) == (0, "x y\nC=1\n", "")
+    assert unsent(anywhere, "LC_ALL=C leoronic_run --no-send sort /dev/null") == [
+        "LC_ALL"
+    ]
+    assert unsent(anywhere, "set -eu; A_KEY=1 leoronic_add true | cat") == ["A_KEY"]
+    assert unsent(anywhere, "A_KEY=1 COLUMNS=90 leoronic_run --env A_KEY true") == []
+    assert unsent(anywhere, "A=1; leoronic_run true B=2") == []
+    assert unsent(anywhere, "A=$(leoronic_run true)") == []
+
+
+def test_a_secret_that_the_code_reads_is_pointed_out(anywhere):
+    anywhere.write(
+        {
+            "run.sh": "# $NOTE\nN=${N:-1}; OWN=2; echo $N $OWN $PLAIN $HOME\n",
+            "main.py": "import config\n",
+            "config.py": "import os\nos.environ.get('SEED', 1)\n",
+            "other.py": "import os\nos.getenv('OTHER')\n",
+            "Makefile": "OWN = 1\nN ?= 1\nall:\n\t@echo $(N) $(OWN)\n",
+        }
+    )
+    start = "export {N,SEED,OWN,NOTE,OTHER,CFLAGS}=db://ann:hush@host; "
+    start += "PLAIN=2; leoronic_run "
+    for command, names in {
+        "bash run.sh": ["N"],
+        "python3 main.py": ["SEED"],
+        "--dry-run make": ["N", "CFLAGS"],
+        "bash -c 'echo $N $PLAIN'": ["N"],
+        "python3 -c 'import os; os.getenv(\"SEED\")'": ["SEED"],
+        "--env SEED python3 main.py": [],
+        "'N=3 bash run.sh'": [],
+        "wc run.sh config.py": [],
+    }.items():
+        assert unsent(anywhere, start + command) == names, command
+    err = anywhere(start + "python3 main.py")[2]
+    assert "$SEED is set here and read by config.py, but is not sent." in err
+
+
+def test_a_task_that_succeeds_without_a_file_from_here_is_pointed_out(anywhere):
+    anywhere.write({"a.txt": "1\n"})
+    hint = "leoronic: the result may be wrong: a.txt was not sent. Add: --send a.txt\n"
+    line = "'echo txt.a | rev | xargs cat | wc -l'"
+    for call in f"run {line}", f"map {line}'; : {{}}' -- 1 2":
+        code, _, err = anywhere("leoronic_" + call)
+        assert code == 0 and err.endswith(hint), err
+    assert anywhere.ok(f"leoronic_run --send a.txt {line}") == "1\n"
+    for other in (
+        "cat nowhere | wc",
+        "cat new || echo 1 >new",
+        "rm a.txt; cat a.txt | wc",
+    ):
+        code, _, err = anywhere(f"leoronic_run '{other}'")
+        assert code == 0 and "No such file" in err and "may be wrong" not in err
+
+
+def test_what_exists_only_in_the_callers_shell_is_explained(anywhere):
+    hint = 'f is a function of this shell. To send it, write: "$(declare -f f); f ..."'
+    for call, code in ("run f", 127), ("map f -- 1", 1), ("run 'f | cat || :'", 0):
+        answer = anywhere("f() { :; }; leoronic_" + call)
+        assert answer[0] == code and hint in answer[2], answer
+    assert "function" not in anywhere("leoronic_run f")[2]
+    assert "Put the whole line in quotes" in anywhere("leoronic_run cat <(echo 1)")[2]
+
+
+def test_one_line_says_what_is_sent_and_left_out(user):
+    user.write({"main.py": "print(open('big').read(3))", "util.py": "", "in": "12"})
+    user.write({"big": "x" * 2_000_000})
+    code, _, err = user("leoronic_run python3 main.py")
+    first, *_, last = err.splitlines()
+    assert code == 1
+    assert first == (
+        "leoronic: sends main.py, 2 small files nearby (28 bytes); "
+        "left out big (over 1 MB)"
+    )
+    assert last == "leoronic: big was not sent. Add: --send big"
+    assert user.ok("leoronic_run --send big python3 main.py") == "xxx\n"
+
+
+def test_a_directory_that_is_too_large_never_costs_the_users_file(user):
+    user.write({"pics/huge": "", "all.tar": "good"})
+    os.truncate(str(user.directory / "pics/huge"), 200 << 20)
+    _, _, err = user("leoronic_run tar cf all.tar pics")
+    assert "left out pics (over 100 MB or 10,000 entries; add --send pics)" in err
+    assert user.read("all.tar.~1~") == "good"
+
+
+def test_a_dry_run_prints_commands_and_files_and_adds_nothing(user):
+    user.write({"a b": "1", "c": "2", "common": "3"})
+    before = user.tasks()
+    out = user.ok("leoronic_map --dry-run 'cat common {}' -- 'a b' c")
+    assert (
+        out
+        == "# sends common\ncat common 'a b'\n# sends a b\ncat common c\n# sends c\n"
+    )
+    assert user.tasks() == before
+
+
+def test_standard_input_is_sent_only_where_it_is_meant(anywhere):
+    anywhere.write({"list": "a\nb\n"})
+    code, out, err = anywhere("while read x; do leoronic_run cat; echo $x; done <list")
+    assert (code, out) == (0, "a\nb\n") and "add -i to send it" in err
+    assert anywhere("{ read x; leoronic_run -i cat; } <list")[1] == "b\n"
+    assert anywhere("leoronic_run -n cat <list") == (0, "", "")
+    assert anywhere.ok("leoronic_map -i 'grep {}' -- b a <list") == "b\na\n"
+    long = "head -c 3500000 /dev/urandom >r; md5sum <r; leoronic_run md5sum <r"
+    here, there = anywhere.ok(long).splitlines()
+    assert here == there
+
+
+def test_variables_are_passed_on_request(user):
+    script = "A=$'x\\ny'; B=no; leoronic_run --env A --env C=1=2 'echo \"$A|$B|$C\"'"
+    assert user.ok(script) == "x\ny||1=2\n"
+
+
+def test_a_retry_can_use_the_stored_files(user):
+    user.write({"s.sh": "echo old; exit 1"})
+    script = (
+        "leoronic_add bash s.sh; leoronic_wait; echo 'echo new' >s.sh\n"
+        "leoronic_retry --same-files last; leoronic_wait; leoronic_get_output last\n"
+        "leoronic_retry last; leoronic_wait; leoronic_get_output last\n"
+        'rm -r "$PWD"; leoronic_retry last; leoronic_wait; leoronic_get_output last'
+    )
+    _, out, err = user(script)
+    first = out.split()[0]
+    expected = [first, first + ".r1", "old", first + ".r2", "new", first + ".r3", "new"]
+    assert out.split() == expected
+    assert "using the stored input files" in err
+
+
+# --- values ---------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "script, expected",
+    [
+        ("leoronic_map 'echo {2}{1.}' ::: a.x b ::: 1 2", "1a 2a 1b 2b"),
+        ("leoronic_map echo ::: a b :::+ 1 2 ::: x", "a 1 x b 2 x"),
+        ("leoronic_map 'echo {1}{2}' :::: <(seq 2) ::: a", "1a 2a"),
+        ("leoronic_map printf -- {1}, ::: a b", "a,b,"),
+        ("printf 'a\\nb\\0c\\0' | leoronic_map -0 'printf %q, {}'", "$'a\\nb',c,"),
+        ("printf 'a\\0b\\0' | leoronic_map echo", "a b"),
+        ("printf 'a\\rb\\r\\r' | leoronic_map echo", "a b"),
+        ("printf 'a\\r\\n\\r\\nb' | iconv -t UTF-16 | leoronic_map echo", "a b"),
+        ("printf 'x,y\\n1,\"2,3\"\\n' | leoronic_map --csv - echo {y} {1}", "2,3 1"),
+        ("leoronic_map --csv <(printf '1\\t2\\n3\\t4\\n') echo {2}", "2 4"),
+        ("leoronic_map --csv <(printf 'x\\n1\\n') \"echo {x} | awk '{print}'\"", "1"),
+        ("leoronic_map \"echo {} | grep -E 'a{2}'\" -- aa", "aa"),
+        ("leoronic_map 'echo \"{}\"' -- '$(id)'", "$(id)"),
+    ],
+)
+def test_values_come_in_many_forms(user, script, expected):
+    assert user.ok(script).split() == expected.split()
+
+
+MISTAKES = {
+    "leoronic_map echo :::": "no values after :::",
+    "leoronic_map echo ::: a ::: ::: b": "no values after :::",
+    "leoronic_map echo -- a -- b": "a second --",
+    "leoronic_map echo -- a ::: b": "Use only one",
+    "leoronic_map --csv t.csv echo ::: b": "Use only one",
+    "leoronic_map 'echo {1} {3}' ::: a ::: b": "uses {3}",
+    "leoronic_map echo ::: a b :::+ 1": "same number of values",
+    "leoronic_map 'echo {}' a b": "put -- between",
+    "leoronic_map 'echo {} ::: a b'": "outside the quotes",
+    "leoronic_map 'echo {name}' --csv t.csv": "--csv before the command",
+    "leoronic_map 'echo {}' --dry-run -- a": "--dry-run before the command",
+    "leoronic_map ::: a": "the command is missing",
+    "leoronic_map --csv t.csv echo {colour}": "The columns are: name, color",
+    "leoronic_map --csv none.csv echo": "none.csv",
+    "leoronic_map --csv <(echo a,b) echo {a}": "no rows",
+    "leoronic_map 'echo $(({}))' -- 1 'a[$(id)]'": "value 2, a[$(id)]: it is not a",
+    "leoronic_map echo ::: {1..200} ::: {1..200} ::: {1..200}": "1,000,000",
+    "yes | head -n 4000000 | leoronic_map echo": "1,000,000",
+    "leoronic_run --env UNSET true": "not set",
+    "leoronic_run --env 'a b' true": "NAME=VALUE",
+    "leoronic_run -i -n true": "only one",
+    "leoronic_run --resume true": "--resume",
+    "mkfifo p; leoronic_run --send p true": "not a regular file",
+}
+
+
+def test_clear_mistakes_are_refused(user):
+    user.write({"t.csv": "name,color\na,red\n"})
+    before = user.tasks()
+    for script, message in MISTAKES.items():
+        code, out, err = user(script)
+        assert (code, out) == (2, "") and message in err, (script, err)
+    assert user.tasks() == before
+
+
+# --- interrupting and resuming --------------------------------------------------------
+
+GATED = (
+    'leoronic_map VARIABLES \'echo {} >>"$LOG"; '
+    'until test {#} = 1 -o -e "$GATE"; do sleep 0.05; done; tee {}.out <{}\' -- a b'
+)
+
+
+def interrupt(user, script):
+    """Start a script, press Ctrl-C once the first result is here; return stderr."""
+    home, at_ghost = user.cluster.home, user.cluster.at_ghost
+    script = 'source "$0"; ' + script.replace("VARIABLES", user.variables)
+    process = subprocess.Popen(
+        ["bash", "-c", script, str(home.program / "leoronic_utilities")],
+        cwd=str(user.directory),
+        env={**home.env, **(at_ghost if user.from_ghost else {})},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        start_new_session=True,
+    )
+    assert process.stdout.readline() == b"A\n"
+    until("the first result", (user.directory / "a.out").exists)
+    os.killpg(process.pid, signal.SIGINT)
+    return process.communicate()[1].decode()
+
+
+def open_gate_after_attaching(user):
+    gate = shlex.quote(str(user.gate))
+    notes = (
+        f'tee /dev/stderr | {{ grep -q "attaching"; touch {gate}; cat >/dev/null; }}'
+    )
+    return user(f"set -o pipefail; {{ {GATED} 2>&1 >&3 | {notes}; }} 3>&1")
+
+
+def test_after_ctrl_c_the_tasks_continue_and_the_same_line_attaches(anywhere):
+    anywhere.write({"a": "A\n", "b": "B\n"})
+    err = interrupt(anywhere, GATED)
+    assert "continue" in err and "leoronic_del_task" in err
+    code, out, err = open_gate_after_attaching(anywhere)
+    assert (code, out) == (0, "A\nB\n"), err
+    assert anywhere.logged() == ["a", "b"]
+    assert anywhere.ok(GATED) == "A\nB\n"  # The job has ended, so this is a new one.
+    assert anywhere.logged() == ["a", "b"]
+    assert anywhere.names() == ["a", "a.out", "b", "b.out"]
+
+
+@pytest.mark.parametrize("change, result", [("echo C >a", "C\n"), ("rm a.out", "A\n")])
+def test_attaching_runs_again_what_is_no_longer_valid(user, change, result):
+    user.write({"a": "A\n", "b": "B\n"})
+    interrupt(user, GATED)
+    user.ok(change)
+    assert open_gate_after_attaching(user)[:2] == (0, result + "B\n")
+    assert user.logged() == ["a", "a", "b"]
+    assert user.read("a.out") == result
+
+
+def test_resume_runs_only_what_failed_changed_or_is_new(anywhere):
+    script = 'echo "$1" >>"$LOG"; grep ok "$1" >"$1.out" && sed -i s/$/!/ "$1"'
+    anywhere.write(
+        {"f.sh": script, "a": "ok\n", "b": "bad\n", "c": "ok\n", "d": "ok\n"}
+    )
+    anywhere.write({"values": "a\nb\nc\n", "a.out": "stale"})
+    line = "leoronic_map --resume VARIABLES 'bash f.sh {}' <values"
+    assert anywhere(line)[0] == 1
+    assert anywhere.logged() == ["a", "b", "c"]
+    anywhere.write({"b": "ok\n", "c": "ok too\n", "values": "a\nb\nc\nd\n"})
+    code, _, err = anywhere(line)
+    assert code == 0 and "skipping 1 value" in err, err
+    assert anywhere.logged() == ["b", "c", "d"]
+    code, _, err = anywhere(line)
+    assert (code, anywhere.logged()) == (0, []), err
+    assert [anywhere.read(name) for name in "abd"] == ["ok!\n"] * 3
+    anywhere.write({"f.sh": script + " # edited"})
+    anywhere.ok(line)
+    assert anywhere.logged() == ["a", "b", "c", "d"]
+
+
+def test_no_wait_prints_a_name_that_means_this_job_alone(user):
+    script = (
+        "a=$(leoronic_map --no-wait 'test {} = 1' -- 1)\n"
+        "b=$(leoronic_map --no-wait 'test {} = 1' -- 1 2)\n"
+        "leoronic_wait $a; echo $? $a; leoronic_wait $b; echo $? $b"
+    )
+    first_code, first, second_code, second = user(script)[1].split()
+    assert (first_code, second_code) == ("0", "1")
+    assert first.startswith("test-") and first != second

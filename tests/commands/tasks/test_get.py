@@ -1,0 +1,211 @@
+"""Names of FILES, collecting and sending files, and calls on a ghost's machine."""
+
+import os
+import shutil
+import subprocess
+import time
+
+import pytest
+
+from node.links import streams
+from node.transfer.fetching import COMING_MAX, STALL_S
+from node.workspace.copy_names import renames, unique_name
+from tests.node.delivery.test_tar_streams import fill, tree
+from tests.support.helpers import PATIENCE_S, until
+from tests.support.nodes import Cluster, Member
+
+MIB = 1 << 20
+
+
+# --- names of necessary files ---------------------------------------------------------
+
+
+def rename(command, *names):
+    return renames(command, names, lambda i: "U%d" % i)
+
+
+def test_names_are_replaced_literally_longest_first_and_in_one_pass():
+    assert rename("cat a.txt b", "a.txt", "b") == ("cat U0 U1", [])
+    assert rename("x d/in.c in.c", "d/in.c") == ("x U0 U0", [])
+    assert rename("in.csv in.c", "in.c", "in.csv") == ("U1 U0", [])
+    assert rename("U1 a", "a", "U1") == ("U1 U0", [])
+    assert rename("a.c abc", "a.c") == ("U0 abc", [])
+    assert rename("x/a.c y/a.c a.c", "x/a.c", "y/a.c") == ("U0 U1 a.c", [])
+    assert rename("x/a.c a.c", "x/a.c", "a.c") == ("U0 U1", [])
+    command, warnings = rename("echo main.c in.c2 -in.c xin.c", "in.c")
+    assert command == "echo maU0 U02 -U0 xU0"
+    assert [w.split()[-1] for w in warnings] == ["main.c", "in.c2", "xin.c"]
+
+
+def test_unique_names_keep_the_extension():
+    names = {"a.tar.gz": ".tar.gz", "a.txt": ".txt", "d.d/a": "", ".hidden": ""}
+    names.update({"a.b c": "", "a.": "", "x/y.c++": ".c++", "a.$(id)": ""})
+    for name, extension in names.items():
+        assert unique_name("run", 3, name).endswith("-3" + extension), name
+    assert unique_name("a", 0, "x") != unique_name("b", 0, "x")
+
+
+# --- utilities, among two comrades and a ghost ----------------------------------------
+
+
+class Ghost(Member):
+    """A ghost in a folder of its own; its utilities ask its control port."""
+
+    def command(self):
+        return [self.env["LEORONIC_PYTHON"], str(self.program / "ghost.py")]
+
+    def is_ready(self):
+        return " is ready, of " in self.printed()
+
+
+@pytest.fixture(scope="module")
+def haunted():
+    with Cluster(2, first=71) as cluster:
+        cluster.node("127.0.0.73", Ghost, {"LEORONIC_TAGS": "spooky"}).start()
+        until("here", lambda: len(cluster.nodes[1].members()) == 3)
+        yield cluster.all
+
+
+@pytest.fixture
+def all_three(haunted):
+    """Give the nodes, with empty working directories."""
+    for node in haunted:
+        shutil.rmtree(str(node.directory), ignore_errors=True)
+        node.directory.mkdir()
+    return haunted
+
+
+def test_all_is_collected_from_any_node_and_nothing_twice(all_three):
+    for node in all_three:
+        fill(node.directory)
+    for asked in all_three:
+        dest = asked.directory / "all of them"
+        for count in (9, 0):
+            out = asked.call("leoronic_get_all_files", str(dest))
+            assert out.count(": 9 files, %d new, " % count) == 3
+        for node in all_three:
+            (part,) = dest.glob("*@" + node.address)
+            # Without what was collected there.
+            found, wanted = (
+                {p: f for p, f in tree(top).items() if not p.startswith("all of them")}
+                for top in (part, node.directory)
+            )
+            assert found == wanted
+
+
+def test_a_sent_file_is_everywhere_and_a_task_waits_for_it(all_three):
+    first, second, ghost = all_three
+    task = first.add("cat 'data set'", "worker:tag spooky; worker:has_file data set")
+    for text in ("one", "another"):  # what was sent may be sent anew
+        (ghost.directory / "data set").write_text(text)
+        out = ghost.call("leoronic_send_file", "data set")
+        assert out.count(" has data set, %d bytes" % len(text)) == 3
+        for node in all_three:
+            assert (node.directory / "data set").read_text() == text
+    assert first.wait(task) == 0 and first.output(task) in (b"one", b"another")
+    (second.directory / "data set").write_text("its own")
+    (first.directory / "data set").write_text("newer")
+    code, out, err = first.sh("leoronic_send_file 'data set'")
+    assert (code, out.count(b" has ")) == (0, 3)
+    assert err.count(b"is kept as data set.~1~") == 2  # The ghost's was its own, too.
+    for node in all_three:
+        assert (node.directory / "data set").read_text() == "newer"
+    assert (second.directory / "data set.~1~").read_text() == "its own"
+
+
+def test_files_of_a_ghosts_machine_come_to_where_the_task_runs(all_three):
+    first, second, ghost = all_three
+    large = os.urandom(20 * MIB)
+    (ghost.directory / "large").write_bytes(large)
+    (ghost.directory / "a b").write_text("small\n")
+    (ghost.directory / "run").write_text("#!/bin/sh\necho ran\n")
+    (ghost.directory / "run").chmod(0o755)
+    task = ghost.add("cat 'a b'; ./run; cat large", "", "a b;large;run")
+    assert ghost.wait(task) == 0
+    for node in all_three:
+        assert node.output(task) == b"small\nran\n" + large
+
+
+def asking(node, script):
+    """Start a utility and don't wait for it."""
+    utilities = str(node.program / "leoronic_utilities")
+    words = ["bash", "--norc", "-c", 'source "$0"\n' + script, utilities]
+    pipe = subprocess.PIPE
+    return subprocess.Popen(words, env=node.env, stdout=pipe, stderr=pipe)
+
+
+def test_an_output_is_followed_from_any_node_wherever_it_runs(all_three):
+    text = "echo one; until test -e gate; do sleep 0.05; done; echo two; exit 3"
+    for runner in all_three:
+        task = all_three[2].add(text, "worker:is " + runner.address)
+        follow = "leoronic_get_output --follow " + task
+        calls = [asking(node, follow) for node in all_three]
+        assert {call.stdout.readline() for call in calls} == {b"one\n"}
+        (runner.directory / "gate").write_text("")
+        for call in calls:
+            assert call.communicate(timeout=PATIENCE_S) == (b"two\n", b"")
+
+
+REFUSED = [
+    ("add_task 1K 1 1K true '' gone true", 2, "gone"),
+    ("add_task 1K 1 1K true '' / true", 2, "directory"),
+    ("add_tasks_from_file gone", 2, "gone"),
+    ("add_tasks_from_file 'bad list'", 2, "line 2: CONCURRENCY"),
+    ("get_output zzz", 1, "there is no task zzz"),
+    ("wait --timeout 0.1 zzz", 1, "there is no task zzz"),
+    ("drain nobody", 1, "there is no node nobody"),
+    ("send_file", 2, "an argument is missing"),
+    ("send_file nowhere", 2, "can't read nowhere: No such file"),
+    ("send_file .", 2, "can't read .: it is not a regular file"),
+    ("send_file a b c", 2, "unexpected argument c"),
+    ("send_file /etc/hostname unknown", 1, "no node has the tag unknown"),
+    ("get_all_files a b", 2, "unexpected argument b"),
+    ("get_all_files /etc/hostname", 1, "can't write to /etc/hostname: "),
+    ("get_all_files /proc/x", 1, "can't write to /proc/x: No such file"),
+]
+
+
+def test_what_is_wrong_is_refused_in_the_same_words_everywhere(all_three):
+    for node in all_three:
+        (node.directory / "bad list").write_text("# one\n1K 1 1K maybe '' '' true\n")
+        for words, code, text in REFUSED:
+            found, _, err = node.sh("leoronic_" + words)
+            assert found == code and text in err.decode(), (words, err)
+
+
+def test_a_ghost_adds_asks_and_leaves_and_its_own_calls_are_its_own(all_three):
+    first, _, ghost = all_three
+    task = ghost.add("true", "worker:tag never")
+    waiting = asking(ghost, "leoronic_wait " + task)
+    time.sleep(0.3)
+    waiting.kill()
+    waiting.communicate()
+    ids = ghost.add_all(["echo %d" % i for i in range(2000)], "worker:tag never")
+    assert len(set(ids)) == 2000
+    ghost.call("leoronic_del_task", task, *ids)
+    assert ghost.call("leoronic_get_tags") == "spooky\n"
+    for words in (["task_format"], ["run", "--help"], ["add_tag", "--help"]):
+        assert ghost.ask(*words) == first.ask(*words)
+    assert "Traceback" not in first.told() + ghost.told()
+
+
+def test_a_clairvoyant_that_is_killed_ends_a_call_with_3_and_the_next_serves(all_three):
+    first, second, ghost = all_three
+    task = ghost.add("echo begun; sleep 600", "worker:is " + second.address)
+    waiting = asking(ghost, "leoronic_get_output --follow " + task)
+    assert waiting.stdout.readline() == b"begun\n"
+    first.kill9()
+    _, err = waiting.communicate(timeout=PATIENCE_S)
+    assert waiting.returncode == 3 and b"the link to the comrade broke" in err
+    until("the next", lambda: ghost.ask("get_queue")[0] == 0)
+    until("it is lost", lambda: second.members()[first.address]["state"] == "lost")
+    code, out, err = second.ask("get_all_files", "all")
+    assert code == 1 and out.count(b" new, ") == 2
+    assert b"%s: it can't be reached" % first.address.encode() in err
+    second.kill9()
+    until("alone", lambda: ghost.ask("get_all_files")[0] == 3)
+
+
+def test_what_comes_at_once_over_64_kbit_s_does_not_look_like_a_stall():
+    round_s = 2 * COMING_MAX * streams.PIECE_BYTES / 8000
+    assert round_s < STALL_S

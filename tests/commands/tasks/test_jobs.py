@@ -1,0 +1,202 @@
+"""Jobs as users see them: their names, retries, progress and undelivered results."""
+
+import csv
+import io
+import json
+
+import pytest
+
+from commands.port.columns import width_of
+from commands.tasks.doctor import health_of_core
+from records.checks import canonical
+from records.record import Phase
+from tests.support.offline_comrade import Desk
+
+WRITER = "b" * 16
+DIGEST = "d" * 64
+
+
+@pytest.fixture
+def desk():
+    return Desk(cores=2)
+
+
+def merge(desk, number, job="resize", value="", end=None, took=5.0, **fields):
+    """Add a task of a job, as if from another node. `end` is its exit code, if any."""
+    task = {"k": f"{number}-{WRITER}", "o": number, "c": "convert", **fields}
+    task.update(label=f"{job}/1-{WRITER}", val=value, home="elsewhere:/photos")
+    if end is not None:
+        detail = {"node": "old2", "exit": end, "at": 1e9, "took": took}
+        detail.update(end=1e9 + took, cpu=1.5, peak=4096)
+        if end:
+            detail["cause"] = "convert: no decode delegate for this image format"
+        if end == 137:
+            detail.update(cause="out of memory", peak=600 << 20)
+        if "fail" in fields:
+            detail["left"] = [10, DIGEST]
+        task["runs"] = {f"1.1.{WRITER}.{number}": [WRITER, 0, Phase.ENDED, detail]}
+    assert desk.core.queue.merge([canonical({k: v for k, v in task.items() if v})])
+    desk.settle()
+    return f"{number}-bbbbbbbb"
+
+
+def jobs(desk):
+    return {job["name"]: job for job in json.loads(desk.ask("jobs", "--json").out)}
+
+
+def counts(desk, name="resize"):
+    job = jobs(desk)[name]
+    return [job[state] for state in ("waiting", "running", "done", "failed")]
+
+
+def test_a_job_counts_each_task_once_by_its_newest_try(desk):
+    merge(desk, 1, value="a.jpg", end=0)
+    first = merge(desk, 2, value="b.jpg", end=1)
+    second = merge(desk, 3, value="c.jpg", end=1)
+    assert counts(desk) == [0, 0, 1, 2]
+    retry = desk.ask("retry", first).lines[0]
+    assert counts(desk) == [0, 1, 1, 1]
+    desk.end(retry)
+    assert counts(desk) == [0, 0, 2, 1]
+    answer = desk.ask("wait", "resize")
+    assert answer.code == 1 and len(answer.err) == 1
+    assert answer.err[0].startswith(
+        f"leoronic: resize[c.jpg] ({second}) failed on old2"
+    )
+    desk.end(desk.ask("retry", "resize").lines[0])
+    assert desk.ask("wait", "resize") == (0, b"", [], [])
+    assert desk.ask("wait", first).code == 1  # An id still means that one try.
+    assert desk.ask("clean", "resize").code == 0 and not desk.records()
+
+
+def test_a_wait_for_a_job_follows_a_retry_that_is_added_meanwhile(desk):
+    failed, slow = merge(desk, 1, end=1), merge(desk, 2)
+    client = desk.client("wait", "resize")
+    desk.settle()
+    retry = desk.ask("retry", failed).lines[0]
+    desk.end(slow)
+    assert client.answer.code is None
+    desk.end(retry)
+    assert client.answer.code == 0
+
+
+def test_a_job_keeps_the_order_of_its_values_after_a_retry(desk):
+    first = merge(desk, 1, value="a", end=1)
+    merge(desk, 2, value="b", end=0)
+    desk.ask("retry", first)
+    names = [line for line in desk.ask("why", "resize").lines if "job" in line]
+    assert names == ["  job resize[a]", "  job resize[b]"]
+
+
+def test_a_whole_id_beats_a_name_and_a_name_beats_a_prefix(desk):
+    desk.add(ID="sync-db", CORES="9")
+    merge(desk, 11, job="sync", end=0)
+    merge(desk, 12, job="sync")
+    assert desk.ask("del_task", "sync") == (0, b"", [], [])
+    assert desk.states() == ["waiting", "done", "deleted"]
+    assert "the job sync has already finished" in desk.ask("del_task", "sync").err[0]
+    merge(desk, 13, job="sync-db")
+    assert desk.ask("del_task", "sync-db").code == 0
+    assert desk.states() == ["deleted", "done", "deleted", "running"]
+
+
+def test_a_lack_of_memory_comes_with_a_suggestion(desk):
+    merge(desk, 1, end=137)
+    advice = "out of memory after using 600M. Ask for more, such as -m 1.1G"
+    assert desk.ask("wait", "resize").err[0].endswith(advice)
+    assert desk.ask("why", "resize").lines[-1] == "  " + advice
+
+
+def test_the_time_left_follows_from_finished_tasks(desk):
+    for number in range(2, 12):
+        merge(desk, number)
+    assert jobs(desk)["resize"]["time_left"] is None
+    assert desk.ask("jobs").lines[1].split()[5] == "?"
+    merge(desk, 1, end=0, took=60.0)
+    assert jobs(desk)["resize"]["time_left"] == 300.0  # ten of 60 s on two cores
+    assert (jobs(desk)["resize"]["safe"], jobs(desk)["resize"]["tasks"]) == (1, 11)
+    heading, line = (text.split() for text in desk.ask("jobs").lines)
+    assert heading[:5] == ["NAME", "WAITING", "RUNNING", "DONE", "FAILED"]
+    assert line[:6] == ["resize", "8", "2", "1", "0", "5m00s"]
+
+
+def test_failed_on_a_terminal_lists_only_what_needs_attention(desk):
+    fixed = merge(desk, 1, value="a.jpg", end=1)
+    merge(desk, 2, value="holidays/2023/summer/IMG_0002.jpg", end=1)
+    desk.end(desk.ask("retry", fixed).lines[0])
+    heading, task, reason, note, _ = desk.ask("get_queue", "failed", tty="1").lines
+    assert heading.split() == ["TASK", "ID", "STATE", "NODE", "TIME", "REASON"]
+    assert task.split()[:2] == ["resize[..mer/IMG_0002.jpg]", "2-bbbbbbbb"]
+    assert reason == "  convert: no decode delegate for this image format"
+    assert note == ".. and 1 retried: leoronic_get_queue all"
+    piped = desk.ask("get_queue", "failed").lines
+    assert [line.split()[0] for line in piped] == ["ID", fixed, "2-bbbbbbbb"]
+
+
+def test_the_new_fields_follow_the_old_ones(desk):
+    merge(desk, 1, value="a.jpg", end=0)
+    desk.add("true", "--timeout", "1m")
+    done, plain = (
+        list(x.items())[17:] for x in json.loads(desk.ask("get_queue", "--json").out)
+    )
+    assert done == [
+        ("name", "resize"),
+        ("value", "a.jpg"),
+        ("timeout", None),
+        ("cpu_seconds", 1.5),
+        ("peak_memory", 4096),
+        ("delivered", True),
+    ]
+    assert [value for _, value in plain] == [None, None, 60.0, None, None, None]
+
+
+@pytest.mark.parametrize("text", ["=1+1", "+x", "-x", "@SUM(A1)", " =1", "\t=1", "\rx"])
+def test_a_spreadsheet_evaluates_no_cell_and_json_stays_exact(desk, text):
+    merge(desk, 1, value=text, c=text)
+    merge(desk, 2, value="-1.5")
+    table = desk.ask("get_queue", "--csv").out.decode()
+    formula, number = csv.DictReader(io.StringIO(table, newline=""))
+    assert formula["command"] == formula["value"] == "'" + text
+    assert number["value"] == "-1.5"
+    assert json.loads(desk.ask("get_queue", "--json").out)[0]["command"] == text
+
+
+def test_an_undelivered_result_is_a_failure_that_every_command_shows(desk):
+    why = "can't write to /photos: No space left on device"
+    task = merge(desk, 1, value="a.jpg", end=0, fail=why)
+    for word in (task, "resize"):
+        answer = desk.ask("wait", word)
+        assert answer.code == 1 and why in answer.err[0]
+        assert f"leoronic_get {task}" in answer.err[0]
+    (row,) = json.loads(desk.ask("get_queue", "--json").out)
+    assert (row["delivered"], row["reason"]) == (False, "not delivered: " + why)
+    for words in (["get_queue", "failed"], ["why", task], ["top"]):
+        client = desk.client(*words, tty="1")
+        desk.settle()
+        assert why in client.answer.out.decode(), words
+    assert counts(desk) == [0, 0, 0, 1]
+    assert why in health_of_core(desk.core)["undelivered"][task]
+    for words in ([], [task], ["resize"]):
+        answer = desk.ask("clean", *words)
+        assert answer.code == 1 and "were not delivered" in answer.err[0]
+    assert desk.ask("clean", "--force", task).code == 0 and not desk.records()
+
+
+def test_a_result_that_was_delivered_later_is_no_failure(desk):
+    task = merge(desk, 1, end=0, fail="the disk is full", got="home")
+    assert desk.ask("wait", task) == (0, b"", [], []) and counts(desk) == [0, 0, 1, 0]
+
+
+def test_top_shows_jobs_and_the_reason_of_a_failure_at_80_by_24(desk):
+    merge(desk, 1, value="broken.jpg", end=1)
+    for number in range(2, 60):
+        merge(desk, number, job=("resize", "encode")[number % 2], value=f"{number}.jpg")
+    client = desk.client("top", tty="1")
+    desk.settle()
+    screen = client.answer.out.decode()[len("\033[H") : -len("\033[J\n")]
+    lines = screen.split("\033[K\n")
+    assert len(lines) == 23 and max(map(width_of, lines)) <= 80
+    first_words = [line.split()[0] for line in lines if line]
+    assert {"127.0.0.2", "resize", "encode", "resize[broken.jpg]"} <= set(first_words)
+    assert "  convert: no decode delegate for this image format" in lines
+    assert lines[-1].startswith(".. and ")

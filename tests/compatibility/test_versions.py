@@ -1,0 +1,73 @@
+"""Nodes of two versions of the wire: neither works with the other, and both say why.
+
+The newer ones run a copy of the program whose wire.VERSION is greater by one.
+"""
+
+import re
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from node import wire
+from node.links.discovery import ALONE
+from tests.support.helpers import copy_program, free_port, until
+from tests.support.nodes import Member
+from tests.support.real_ghosts import Ghost
+
+OLD, NEW = "127.0.0.91", "127.0.0.92"
+QUIET_S = 12.0  # long enough for several more dials
+THEIRS = "it speaks version %d of Leoronic's protocol, this node version %d; "
+
+
+@pytest.fixture(scope="module")
+def scene(tmp_path_factory):
+    """Two comrades of two versions and an old ghost, which all have had their say."""
+    folder, port = tmp_path_factory.mktemp("versions"), free_port([OLD, NEW])
+    program = copy_program(folder / "newer")
+    text = (program / "node/wire.py").read_text()
+    line = r"(?m)^VERSION = %d\b" % wire.VERSION
+    text, count = re.subn(line, "VERSION = %d" % (wire.VERSION + 1), text)
+    assert count == 1
+    (program / "node/wire.py").write_text(text)
+    older = Member(OLD, port, [NEW])
+    newer = Member(NEW, port, [OLD], program=program)
+    ghost = Ghost(folder, newer, 1, [NEW])
+    try:
+        for node in (older, newer, ghost):
+            node.start()
+        for node in (older, newer, ghost):
+            until("it is told", lambda: told(node))  # noqa: B023
+        until("of the ghost, too", lambda: told(newer, ghost.address))
+        time.sleep(QUIET_S)
+        yield SimpleNamespace(older=older, newer=newer, ghost=ghost)
+    finally:
+        for node in (ghost, older, newer):
+            node.close()
+
+
+def told(node, about=""):
+    # A comrade that stays alone for long sums up the reasons once more.
+    printed = node.printed().partition(ALONE[:20])[0]
+    lines = [x for x in printed.splitlines() if "Leoronic's protocol" in x]
+    return [line for line in lines if about in line]
+
+
+def test_two_versions_say_at_both_ends_which_has_which_and_what_to_do_once(scene):
+    one, two = wire.VERSION, wire.VERSION + 1
+    (at_older,) = told(scene.older)
+    assert NEW + ": " + THEIRS % (two, one) + "update this node" in at_older
+    (at_newer,) = told(scene.newer, OLD)
+    assert OLD + ": " + THEIRS % (one, two) + "update that node" in at_newer
+    for node, other in ((scene.older, NEW), (scene.newer, OLD)):
+        for utility in ("nodes", "doctor"):
+            said = b"".join(node.ask(utility)[1:]).decode()
+            assert other + " is not a node of this cluster: it speaks" in said, utility
+        node.run("echo alone")  # each serves on alone
+        assert len(node.members()) == 1
+
+
+def test_a_ghost_of_another_version_says_so_once_and_so_does_its_comrade(scene):
+    (line,) = told(scene.ghost)
+    assert NEW + ": " in line and "update this node" in line
+    assert len(told(scene.newer, scene.ghost.address)) == 1

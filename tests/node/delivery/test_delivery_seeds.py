@@ -1,0 +1,415 @@
+"""Random histories of one directory: edits, results, failures, retries and crashes.
+
+Every text that the user or a task writes is unique, so its fate can be followed.
+
+D17  A text that is at home before a delivery is there afterwards, unless the rules
+     allow this very task to replace it.
+D16  After a delivery without problems, each file of the result is under its name or
+     under one that the notes give; a crash on the way makes no second copy.
+
+Histories also run with names that differ only in case, which the disk ignores. Two more
+tests add links, and the made-up results of a borrowed node.
+
+LEORONIC_SEED=N repeats one history.
+"""
+
+import errno
+import os
+import random
+import re
+import subprocess
+import tempfile
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from node.contents.content_store import digest_of, pieces_of
+from node.contents.filesystem import PART_PREFIX
+from node.contents.manifest import (
+    DIRECTORY_VERSION,
+    MAGIC,
+    UNKNOWN_MODE,
+    BadManifest,
+    Entry,
+    Kind,
+    Manifest,
+    ManifestWriter,
+    Reach,
+    read_manifest,
+)
+from node.delivery import staging
+from node.delivery.journal import Journal
+from tests.support.exfat import ignoring_case
+from tests.support.round_trips import Ended, Trips, tree, write
+
+SEEDS = int(os.environ.get("LEORONIC_SIM_SEEDS", "60"))
+STEPS = 60
+NAMES = ["a", "b", "a.1", "d/c"]
+SPELLINGS = ["a", "A", "b", "a.1", "d/c", "D/C"]
+EFFECTS = [(os, name) for name in ("rename", "link", "unlink", "mkdir", "rmdir")]
+EFFECTS += [(staging, "write_all"), (Journal, "add")]
+
+
+class Killed(BaseException):
+    """The node is gone: nothing that it does from now on has any effect."""
+
+
+class History:
+    def __init__(self, seed, trips, names):
+        self.random, self.trips, self.names = random.Random(seed), trips, names
+        self.home = self.trips.directory
+        self.clock = count()
+        self.pending, self.delivered = [], []  # ended tasks
+        self.added_at, self.inputs = {}, {}  # by run
+        self.authors = {}  # text -> the tasks that wrote it; none for the user's
+        self.arrived_at = {}  # text of a task -> when it first came home
+        self.seen = set()  # which situations have occurred
+
+    def files(self):
+        found = tree(self.home).items()
+        return {name: text for name, text in found if PART_PREFIX not in name}
+
+    def put(self, top, name, author=None):
+        text = f"text {next(self.clock)}"
+        os.makedirs(str((top / name).parent), exist_ok=True)
+        with open(str(top / name), "w") as file:
+            file.write(text)
+        if author is not None:
+            self.authors[text] = [author]
+
+    # --- steps ------------------------------------------------------------------------
+
+    def edit(self):
+        self.put(self.home, self.random.choice(self.names))
+
+    def remove(self):
+        for name in self.random.sample(sorted(self.files()), min(len(self.files()), 2)):
+            (self.home / name).unlink()
+
+    def add(self, **given):
+        chance, here = self.random.random, self.files()
+        sent = [name for name in self.names if name in here and chance() < 0.6]
+        good = [each for each in self.delivered + self.pending if each.origin.succeeded]
+        after = self.random.sample(good, 1) if good and chance() < 0.2 else []
+        origin = {"succeeded": chance() < 0.7, "had_everything": chance() < 0.9}
+        origin.update(mirror=chance() < 0.3, job=self.random.choice(["", "", "j", "k"]))
+        task = self.trips.add(*sent, **{**origin, **given})
+        self.added_at[task.origin.run] = next(self.clock)
+
+        def work(top):
+            self.inputs[task.origin.run] = tree(top)
+            for name in self.random.sample(self.names, self.random.randint(1, 3)):
+                if (top / name).exists() and chance() < 0.3:
+                    (top / name).unlink()
+                elif (top / name).exists() and chance() < 0.2:
+                    os.utime(str(top / name), (1, 1))  # as if it wrote the same again
+                    self.authors.get((top / name).read_text(), []).append(task.origin)
+                else:
+                    self.put(top, name, task.origin)
+
+        self.pending.append(self.trips.run(task, work, after))
+
+    def retry(self):
+        failed = [e for e in self.delivered + self.pending if not e.origin.succeeded]
+        if failed:
+            origin = self.random.choice(failed).origin
+            self.add(task=origin.task, job=origin.job)
+
+    def lose_journal(self):
+        if self.random.random() < 0.2:
+            self.trips.home.journal.close()
+            for path in self.trips.state.glob("delivered.db*"):
+                path.unlink()
+
+    def deliver(self):
+        if not self.pending:
+            return
+        ended = self.pending.pop(self.random.randrange(len(self.pending)))
+        before = self.files()
+        fault = self.random.choice(
+            [None, None, Killed(), OSError(errno.ENOSPC, "full")]
+        )
+        placed = self.attempt(ended, fault)
+        self.check_nothing_destroyed(ended, before)
+        if placed is None or placed.problems:
+            self.seen.add("crash" if placed is None else "problem")
+            if (
+                self.random.random() < 0.3
+            ):  # Other things happen before the next attempt.
+                self.note_arrivals()
+                self.pending.append(ended)
+                return
+            placed = self.attempt(ended, None)
+            self.check_nothing_destroyed(ended, before)
+        self.check_result(ended, placed, before)
+        self.note_arrivals()
+        self.delivered.append(ended)
+
+    def attempt(self, ended, fault):
+        """Deliver, with a fault at one of the effects. Return None after a crash."""
+        numbers, fatal = count(), self.random.randrange(12)
+
+        def failing(effect):
+            def call(*args, **options):
+                number = next(numbers)
+                if number == fatal or (number > fatal and isinstance(fault, Killed)):
+                    raise fault
+                return effect(*args, **options)
+
+            return call
+
+        with pytest.MonkeyPatch.context() as patch:
+            for owner, name in EFFECTS if fault else ():
+                if isinstance(fault, Killed) or name not in ("unlink", "add"):
+                    patch.setattr(owner, name, failing(getattr(owner, name)))
+            try:
+                return self.trips.deliver(ended)
+            except Killed:
+                return None
+
+    def note_arrivals(self):
+        for text in self.files().values():
+            self.arrived_at.setdefault(text, next(self.clock))
+
+    # --- checks -----------------------------------------------------------------------
+
+    def check_nothing_destroyed(self, ended, before):
+        origin, remaining = ended.origin, set(self.files().values())
+        for name, text in before.items():
+            if text in remaining:
+                continue
+            is_trusted = origin.succeeded and origin.had_everything
+            was_input = self.inputs[origin.run].get(name) == text
+            if is_trusted and was_input:
+                self.seen.add("input replaced")
+                continue
+            assert text in self.authors, f"the user's {name} is gone"
+            authors = self.authors[text]
+            assert is_trusted or not authors[0].succeeded, f"a failure destroyed {name}"
+            is_related = any(it.task in (origin.task, *origin.after) for it in authors)
+            is_older = self.arrived_at[text] < self.added_at[origin.run]
+            is_other_job = any(not it.job or it.job != origin.job for it in authors)
+            assert is_related or (is_older and is_other_job), f"a peer's {name} is gone"
+            self.seen.add("delivery replaced")
+
+    def check_result(self, ended, placed, before):
+        assert not placed.problems
+        files, notes = self.files(), "\n".join(placed.notes)
+        for entry in ended.manifest.entries.values():
+            if entry.kind is Kind.FILE:
+                text = b"".join(ended.manifest.inline_pieces(entry)).decode()
+                told = rf"(?m)^{re.escape(entry.path)} .* result is in (\S+)$"
+                names = [entry.path, *re.findall(told, notes)]
+                paths = [str(self.home / name) for name in names]
+                there = filter(os.path.exists, paths)
+                found = [b"".join(pieces_of(path)).decode() for path in there]
+                assert text in found, f"{entry.path} is missing"
+                if text not in before.values():
+                    assert list(files.values()).count(text) == 1, "it came twice"
+            elif entry.kind is Kind.REMOVED and entry.path in files:
+                assert entry.path in notes or placed.not_removed
+        for backup in (name for name in files.keys() - before.keys() if "~" in name):
+            assert backup.lower() in notes.lower()
+            self.seen.add("backup")
+        if "result is in" in notes:
+            self.seen.add("conflict")
+
+    def play(self):
+        steps = [self.edit, self.remove, self.add, self.retry, self.deliver]
+        for _ in range(STEPS):
+            self.random.choices([*steps, self.lose_journal], [3, 1, 4, 1, 6, 1])[0]()
+        while self.pending:
+            self.deliver()
+        assert tree(self.home) == self.files(), "temporary files are left"
+        return self.seen
+
+
+def each_seed(play, seeds=SEEDS):
+    """Call `play` with each seed and a new machine; return all that it has seen."""
+    one = os.environ.get("LEORONIC_SEED")
+    seen = set()
+    for seed in [int(one)] if one else range(seeds):
+        with tempfile.TemporaryDirectory(dir="/dev/shm") as top:  # Syncs cost nothing.
+            trips = Trips(Path(top))
+            try:
+                seen |= play(seed, trips)
+            except AssertionError as error:
+                raise AssertionError(f"seed {seed}: {error}") from error
+            trips.home.journal.close()
+    if one:
+        pytest.skip("one seed has passed, which cannot show every situation")
+    return seen
+
+
+SITUATIONS = {"crash", "problem", "backup", "conflict"}
+SITUATIONS |= {"input replaced", "delivery replaced"}
+pytestmark = pytest.mark.timeout(180 + SEEDS)
+
+
+def test_no_history_destroys_a_file_or_loses_a_result_in_silence():
+    assert (
+        each_seed(lambda seed, trips: History(seed, trips, NAMES).play()) >= SITUATIONS
+    )
+
+
+def test_nor_does_one_on_a_disk_that_ignores_case():
+    def play(seed, trips):
+        with ignoring_case(trips.directory):
+            return History(seed, trips, SPELLINGS).play()
+
+    assert each_seed(play, SEEDS // 2) >= SITUATIONS
+
+
+# --- links ----------------------------------------------------------------------------
+
+PLACES = ["dir", "dir/", "dir/a", "dir/sub", "dir/sub/b", "dir/*", "file", "own", "."]
+PLACES += ["own/far", "own/far/a", "own/c", "new"]
+COMMANDS = [
+    *("rm -r {}", "rm -r {0}; mkdir {0}", "rm -r {0}; echo new >{0}", "mv {} {}"),
+    *("echo new >{}", "echo new >>{}", "sed -i s/old/new/ {}", "ln -sfT own {}"),
+    *("find {} -type f -delete", "find {} -type f -exec truncate -s0 '{{}}' +"),
+    *("chmod -R a+w {}", "cp -r {} {}"),
+]
+
+
+def with_links(top):
+    """Make a directory `home` whose links lead to `raw` beside it."""
+    for name in ("raw/a", "raw/sub/b", "raw/g", "home/own/c"):
+        write(top, **{name: f"old {name}"})
+    for name, target in ("dir", "raw"), ("file", "raw/g"), ("own/far", "../raw"):
+        (top / "home" / name).symlink_to(f"../{target}")
+    return top / "home"
+
+
+def described(top):
+    modes = {path: path.lstat().st_mode for path in top.rglob("*")}
+    names = {str(path.relative_to(top)): mode for path, mode in modes.items()}
+    texts = tree(top)
+    return {name: (mode, texts.get(name)) for name, mode in names.items()}
+
+
+def test_no_line_loses_a_file_behind_a_link_that_a_local_bash_keeps():
+    def play(seed, trips):
+        dice = random.Random(seed)
+        line = dice.choice(COMMANDS).format(*dice.sample(PLACES, 2))
+        quiet = f"({line}) 2>/dev/null"
+        local = with_links(trips.top / "local")
+        subprocess.call(["bash", "-c", quiet], cwd=str(local))
+        with_links(trips.top)
+        before = described(trips.top / "raw")
+        placed = trips.deliver(trips.run(trips.add_line(line, mirror=True), quiet))
+        after, notes = described(trips.top / "raw"), " ".join(placed.notes)
+        kept = before.items() & described(local.parent / "raw").items()
+        for name, state in kept - after.items():
+            assert after.get(f"{name}.~1~") == state, f"{line} changed {name}"
+            assert f"{name}.~1~" in notes
+        return {"changed" if after != before else "unchanged"}
+
+    assert each_seed(play, 5 * SEEDS) >= {"changed", "unchanged"}
+
+
+# --- borrowed nodes -------------------------------------------------------------------
+
+FORGED_PATHS = ["d", "d/x", "e", "e/d", "e/d/x", "dir", "dir/a", "dir/x", "file", "own"]
+FORGED_PATHS += ["own/c", "own/far/a", ".ssh", ".ssh/key", ".profile", "dir/sub"]
+FORGED_TARGETS = [
+    ".",
+    "..",
+    "../raw",
+    "../..",
+    "e/..",
+    "d/../raw",
+    "e",
+    "d",
+    "dir",
+    "file",
+]
+FORGED_TARGETS += ["e/dir/a", "e/.ssh/key", "d/far/a", "dir/a", ".ssh/key"]
+FORGED_TARGETS += [".ssh", "../.ssh", "own/far", "own", "../own", "/", "{top}/raw"]
+
+
+def forged(dice, top):
+    """Return a manifest that the reader accepts, made up to do harm."""
+    writer, data = ManifestWriter(), MAGIC
+    for path in dice.sample(FORGED_PATHS, dice.randint(1, 3)):
+        there = top / "home" / path
+        known = digest_of(there.read_bytes()) if there.is_file() else DIRECTORY_VERSION
+        entry = Entry(path, dice.choice([*Kind, Kind.LINK]), 0o777, reach=Reach.NAMED)
+        entry = entry._replace(
+            base=dice.choice(["", known, known]),
+            base_mode=dice.choice([UNKNOWN_MODE, 0]),
+            is_recreated=dice.random() < 0.2,
+        )
+        if entry.kind is Kind.FILE:
+            data += b"".join(writer.inline(entry, [b"forged"]))
+        elif entry.kind is Kind.LINK:
+            writer.add(
+                entry._replace(target=dice.choice(FORGED_TARGETS).format(top=top))
+            )
+        else:
+            writer.add(entry)
+    try:
+        return read_manifest(data + writer.end())
+    except BadManifest:
+        return forged(dice, top)
+
+
+def leading_out(directory, allowed=()):
+    links = [path for path in directory.rglob("*") if path.is_symlink()]
+    own = [path for path in links if os.readlink(str(path)) not in allowed]
+    real = [os.path.realpath(str(path)) + "/" for path in own]
+    return [path for path in real if not path.startswith(f"{directory}/")]
+
+
+def test_no_series_of_forged_results_reaches_outside_or_opens_a_file(monkeypatch):
+    def play(seed, trips):
+        dice, top, seen = random.Random(seed), trips.top, set()
+        home = with_links(top)
+        monkeypatch.setenv("HOME", str(home))
+        write(home, **{".ssh/key": "secret"})
+        before, results = (described(top / "raw"), described(home / ".ssh")), []
+        for _ in range(10):
+            origin = trips.add(mirror=True, is_borrowed=True).origin
+            results.append(Ended(forged(dice, top), origin, ""))
+            placed = trips.deliver(results[-1], overwrite=dice.random() < 0.9)
+            seen.update(re.findall("may not (?:write|lead)", " ".join(placed.notes)))
+            assert (described(top / "raw"), described(home / ".ssh")) == before
+            links = (path for path in home.rglob("*") if path.is_symlink())
+            assert f"{home}/.ssh/key" not in map(os.path.realpath, links)
+            assert not os.path.lexists(str(home / ".profile"))
+            assert not leading_out(home, ["../raw", "../raw/g", "../../raw"])
+            files = (path for path in home.rglob("*") if not path.is_symlink())
+            assert not any(path.stat().st_mode & 0o022 for path in files)
+        assert sorted(os.listdir(str(top))) == [
+            "home",
+            "program",
+            "raw",
+            "state",
+            "work",
+        ]
+
+        def heir(workspace):
+            assert not leading_out(workspace)
+            for path in [path for path in workspace.rglob("*") if path.is_symlink()]:
+                with suppress(OSError):
+                    path.write_text("from the user's own task")
+
+        trips.deliver(trips.run(trips.add(), heir, after=results))
+        assert (described(top / "raw"), described(home / ".ssh")) == before
+        return seen
+
+    assert each_seed(play) >= {"may not write", "may not lead"}
+
+
+def test_an_endless_chain_of_links_is_a_problem_and_not_a_crash(tmp_path):
+    trips = Trips(tmp_path)
+    links = [Entry(f"l{n}", Kind.LINK, target=f"l{n + 1}") for n in range(1200)]
+    for entries in (
+        links,
+        [Entry("z", Kind.LINK, target="l0"), Entry("d", Kind.DIRECTORY)],
+    ):
+        manifest = Manifest(b"", {entry.path: entry for entry in entries})
+        trips.deliver(Ended(manifest, trips.add(is_borrowed=True).origin, ""))
+    assert (trips.directory / "d").is_dir()

@@ -1,0 +1,199 @@
+"""Working directories as streams: what leoronic_get_all_files and send_file do."""
+
+import json
+import os
+import stat
+import subprocess
+
+import pytest
+
+from node.contents.content_store import PIECE_BYTES
+from node.contents.filesystem import PART_PREFIX
+from node.contents.protected import PROGRAM_NAMES, Protected
+from node.delivery.tar_reader import SENT, Unpacker
+from node.delivery.tar_writer import COLLECTED, pack_directory, pack_file
+from tests.support import requires
+from tests.support.helpers import CHECKOUT
+from tests.support.round_trips import write
+
+NOTHING = Protected("/no/program", "/no/state", [])
+
+
+@pytest.fixture
+def top(tmp_path):
+    (tmp_path / "top").mkdir()
+    return tmp_path / "top"
+
+
+@pytest.fixture
+def dest(tmp_path):
+    return tmp_path / "a" / "b"
+
+
+def copy(top, dest, protected=NOTHING):
+    """Collect a directory, in pieces that are cut anywhere."""
+    into = Unpacker(str(dest), COLLECTED, protected)
+    data = b"".join(pack_directory(str(top), json.loads(into.known()), protected))
+    into.take(data[at : at + 777] for at in range(0, len(data), 777))
+    return into
+
+
+def tree(top):
+    """Return the mode of all below a directory, and the time and bytes of each file."""
+    found = {}
+    for path in sorted(top.rglob("*")):
+        status, name = path.lstat(), str(path.relative_to(top))
+        if path.name not in (COLLECTED, SENT):
+            found[name] = (oct(status.st_mode),)
+            if stat.S_ISREG(status.st_mode):
+                found[name] += (status.st_mtime_ns, path.read_bytes())
+    return found
+
+
+def fill(top):
+    """Put nine files of all sorts into a directory."""
+    write(top, **{"sub dir__deeper__x.txt": "hello", ".hidden": "h", "nothing": ""})
+    (top / "empty").mkdir(mode=0o700, exist_ok=True)
+    for name in ("-rf", "$(id)", "new\nline", "\u00e9", os.fsdecode(b"bytes \xff")):
+        (top / name).write_text("odd")
+    (top / "large").write_bytes(os.urandom(300_001))
+    os.chmod(str(top / "large"), 0o640)
+    os.utime(str(top / "large"), ns=(1, 1234567890123456789))
+
+
+def test_a_copy_is_equal_and_only_what_has_changed_comes_again(top, dest):
+    fill(top)
+    assert copy(top, dest).new_files == 9 and tree(dest) == tree(top)
+    assert stat.S_IMODE(dest.stat().st_mode) == 0o755  # whatever the umask
+    assert copy(top, dest).new_files == 0
+    (top / "-rf").write_text("grown more")
+    (dest / "$(id)").unlink()
+    found = copy(top, dest)
+    assert (found.files, found.new_files, found.new_bytes) == (9, 2, 13)
+    assert (found.missing, found.backups, tree(dest)) == ([], [], tree(top))
+
+
+def test_a_damaged_stream_is_refused(top, dest):
+    fill(top)
+    data = b"".join(pack_directory(str(top), {}, NOTHING))
+    for damaged in (data[:1000], b"x" + data[1:], data[:2048] + b"x" + data[2049:]):
+        with pytest.raises(OSError, match="the files are damaged"):
+            Unpacker(str(dest), COLLECTED, NOTHING).take([damaged])
+
+
+def test_what_the_user_has_changed_or_made_in_a_copy_is_kept(top, dest, tmp_path):
+    fill(top)
+    (dest / "nothing").mkdir(parents=True)
+    (dest / "-rf").write_text("mine")
+    (tmp_path / "outside").mkdir()
+    (dest / "sub dir").symlink_to(tmp_path / "outside")
+    assert copy(top, dest).backups == ["-rf.~1~"]
+    (dest / "-rf").write_text("mine, too")
+    found = copy(top, dest)
+    texts = [(dest / name).read_text() for name in ("-rf", "-rf.~1~", "-rf.~2~")]
+    assert texts == ["odd", "mine", "mine, too"]
+    assert not os.listdir(str(tmp_path / "outside"))
+    missing = sorted(text.partition(":")[0] for text in found.missing)
+    assert missing == ["nothing", "sub dir/deeper", "sub dir/deeper/x.txt"]
+
+
+def test_secrets_the_program_former_copies_and_special_files_are_left_out(top, dest):
+    private = "cookie .leoronic_cookie comrade.py .git__x state__x roles__x copy__x"
+    private += " sub__.leoronic_cookie sub__.leoronic__x copy__" + COLLECTED
+    write(top, **dict.fromkeys(f"{private} train.py sub__.env sub__docs".split(), ""))
+    (top / "link").symlink_to("/etc")
+    os.mkfifo(str(top / "pipe"))
+    found = copy(
+        top, dest, Protected(str(top), str(top / "state"), [str(top / "cookie")])
+    )
+    assert sorted(tree(dest)) == ["sub", "sub/.env", "sub/docs", "train.py"]
+    assert found.left_out == ["link: it is a link", "pipe: it is not a regular file"]
+    assert found.missing == []
+
+
+def test_the_hidden_names_of_a_home_directory_are_left_out(top, dest, monkeypatch):
+    monkeypatch.setenv("HOME", str(top / "ann"))
+    write(top, **dict.fromkeys([".a", "ann__.ssh__key", "ann__work__.b"], ""))
+    copy(top, dest, Protected("/no/program", "/no/state", []))
+    assert sorted(tree(dest)) == [".a", "ann", "ann/work", "ann/work/.b"]
+
+
+def test_every_name_in_the_programs_folder_is_protected():
+    requires.history()
+    git = ["git", "-c", "safe.directory=*", "-C", str(CHECKOUT), "ls-files"]
+    paths = subprocess.check_output(git).decode().splitlines()
+    names = {path.partition("/")[0] for path in paths if not path.startswith(".")}
+    assert names <= PROGRAM_NAMES
+
+
+def test_the_programs_own_files_are_never_written_over(top, tmp_path):
+    write(top, **{"net.py": "old", "mine.py": "old"})
+    write(tmp_path, new="new")
+    into = Unpacker(str(top), SENT, Protected(str(top), "/no/state", []))
+    for name in ("net.py", "mine.py"):
+        into.take(pack_file(str(tmp_path / "new"), name))
+    assert into.missing == ["net.py: it would replace a part of Leoronic"]
+    found = {name: facts[2] for name, facts in tree(top).items()}
+    assert found == {"net.py": b"old", "mine.py": b"new", "mine.py.~1~": b"old"}
+
+
+def test_half_a_line_that_a_power_cut_has_left_stops_no_later_collection(top, dest):
+    write(top, a="a")
+    write(dest, **{COLLECTED: '["b", 1'})
+    assert [copy(top, dest).new_files for _ in range(2)] == [1, 0]
+
+
+def test_two_collections_into_one_folder_at_once_mix_up_nothing(top, dest):
+    write(top, a="a" * 3000000, b="b" * 3000000)
+    pieces = list(pack_directory(str(top), {}, NOTHING))
+
+    def halting():
+        yield from pieces[:7]
+        copy(top, dest)
+        yield from pieces[7:]
+
+    Unpacker(str(dest), COLLECTED, NOTHING).take(halting())
+    assert tree(dest) == tree(top)
+
+
+@pytest.mark.parametrize("path", ["../x", "/x", "a/../../x", "", ".", "a//x"])
+def test_nothing_is_written_outside_the_target(top, tmp_path, path):
+    write(tmp_path, file="x")
+    into = Unpacker(str(top), SENT, NOTHING)
+    into.take(pack_file(str(tmp_path / "file"), path))
+    assert len(into.missing) == 1
+    assert sorted(name.name for name in tmp_path.rglob("*")) == [SENT, "file", "top"]
+
+
+def test_a_file_that_changes_while_it_is_read_or_breaks_off_is_not_placed(
+    top, tmp_path
+):
+    path = tmp_path / "file"
+    path.write_bytes(bytes(3 * PIECE_BYTES))
+    into = Unpacker(str(top), SENT, NOTHING)
+
+    def halting(then):
+        pieces = pack_file(str(path), "file")
+        yield next(pieces) + next(pieces)
+        names = [name[: len(PART_PREFIX)] for name in sorted(os.listdir(top))]
+        assert names == [PART_PREFIX, SENT]
+        then()
+        yield from pieces
+
+    with pytest.raises(OSError, match="No such file"):
+        into.take(halting((top / "none").read_bytes))
+    assert os.listdir(str(top)) == [SENT]
+    into.take(halting(lambda: path.write_text("shorter")))
+    assert into.missing == ["file: it changed while it was read"]
+    assert os.listdir(str(top)) == [SENT]
+
+
+def test_a_file_that_goes_stale_while_it_is_read_spoils_no_other(top, dest):
+    write(top, a="a", b="b", c="c")
+    looks, fstat = iter([0, 0, 0, 1]), os.fstat
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "fstat", lambda fd: fstat(-next(looks, 0) or fd))
+        pieces = list(pack_directory(str(top), {}, NOTHING))
+    into = Unpacker(str(dest), COLLECTED, NOTHING)
+    into.take(pieces)
+    assert sorted(tree(dest)) == ["a", "c"] and len(into.missing) == 1

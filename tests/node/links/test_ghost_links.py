@@ -1,0 +1,97 @@
+"""Links between two ghosts, over real sockets on loopback."""
+
+import socket
+from contextlib import closing
+
+import pytest
+
+import net
+from node.futures import spawn
+from node.links import ghost_links
+from node.links.streams import Streams
+from node.loop import Loop
+from tests.support.helpers import COOKIE
+
+ADDRESS = "127.0.0.1"
+DATA = bytes(range(256)) * 4096
+
+
+class Ghost:
+    """Its ordinary streams lead straight to the other ghost."""
+
+    def __init__(self, loop, name, cookie):
+        self.name, self.other = name * 16, None
+        self.streams = Streams(self.name, loop, {}, self)
+        self.streams.verbs.update(content=self.serve, secret=self.serve)
+        self.detours = ghost_links.Detours(
+            self.streams,
+            net.PeerHello(self.name, self.name),
+            lambda me, is_client: net.Codec(cookie, me, is_client),
+            ADDRESS,
+            lambda: ADDRESS,
+        )
+
+    async def serve(self, stream):
+        stream.end(DATA)
+
+    def way_to(self, node):
+        return "" if node == self.name else "other"
+
+    def send(self, peer, kind, fields):
+        streams = self.other.streams
+        streams.loop.call_soon(lambda: streams.on_frame("other", kind, fields))
+
+
+def play(scene, other_cookie=COOKIE):
+    """Run a coroutine function with two ghosts, and return its result."""
+    loop, results = Loop(lambda: None, pytest.fail), []
+    a, b = (
+        Ghost(loop, name, cookie.strip().encode())
+        for name, cookie in (("a", COOKIE), ("b", other_cookie))
+    )
+    a.other, b.other = b, a
+
+    async def run():
+        try:
+            results.append(await scene(a, b))
+        except OSError as error:
+            results.append(error)
+        loop.is_over = True
+
+    spawn(run())
+    loop.run()
+    return results[0]
+
+
+def is_open(port):
+    with socket.socket() as sock:
+        return sock.connect_ex((ADDRESS, port)) == 0
+
+
+def test_a_detour_carries_contents_and_nothing_else():
+    async def scene(a, b):
+        with closing(await a.detours.open(b.name)) as detour:
+            a.other = b.other = None  # Nothing may take the ordinary way now.
+            data = await detour.streams.open(b.name, "content", 30).read_all()
+            other = detour.streams.open(b.name, "secret", 30)
+            return data, await other.read(), other.error
+
+    assert play(scene) == (DATA, b"", "'secret'")
+
+
+def test_a_ghost_with_another_cookie_gets_no_link():
+    async def scene(a, b):
+        await a.detours.open(b.name)
+
+    assert "no direct link" in str(play(scene, other_cookie="x" * 40))
+
+
+def test_a_port_that_nobody_uses_closes_and_a_stranger_keeps_it_no_longer(monkeypatch):
+    async def scene(a, b):
+        port = (await a.streams.ask(b.name, "detour", 30))["port"]
+        with socket.create_connection((ADDRESS, port)) as stranger:
+            await a.streams.loop.sleep(2 * ghost_links.OPEN_S)
+            return is_open(port), stranger.recv(1)
+
+    monkeypatch.setattr(ghost_links, "OPEN_S", 0.5)
+    assert play(scene) == (False, b"")

@@ -1,0 +1,460 @@
+"""The codec and links; and a real comrade amid strangers and a mad peer.
+
+A `Pair` of codecs delivers in slices; links are real sockets on 127.0.0.x, in a loop
+with a false clock.
+"""
+
+import os
+import random
+import re
+import resource
+import socket
+import time
+from contextlib import suppress
+
+import pytest
+
+import net
+from cluster.frames import TERM_MAX
+from net import Link
+from node import loop, wire
+from node.links.beacons import bound
+from node.links.discovery import STRANGERS_MAX
+from node.wire import KINDS, Closed, Codec, End, PeerHello
+from records.checks import canonical
+from records.encoding import encode_needs
+from records.keys import NUMBER_MAX
+from records.record import Needs
+from tests.cluster.replication.test_membership import facts
+from tests.records.test_taskqueue import MALFORMED
+from tests.support import figures
+from tests.support.figures import took
+from tests.support.helpers import COOKIE, PATIENCE_S, free_port, memory_of, until
+from tests.support.nodes import Member, await_component, await_equal
+from tests.support.offline_comrade import Desk
+
+SECRET = COOKIE.strip().encode("ascii")
+ALICE = PeerHello("00000000000000aa", "aaaaaaaaaaaaaaaa")
+BOB = PeerHello("00000000000000bb", "bbbbbbbbbbbbbbbb")
+GHOST = PeerHello("cccccccccccccccc", "cccccccccccccccc")
+ANSWER = wire.HELLO.size + wire.ACCEPTED_BYTES
+CHOICE = wire.FINGERPRINT_BYTES + wire.PROOF_BYTES
+HANDSHAKE = wire.HELLO.size + ANSWER + CHOICE + wire.PROOF_BYTES
+
+
+# --- the codec ------------------------------------------------------------------------
+
+
+class Pair:
+    """Two codecs; `change` gets each message of the handshake, and may spoil it."""
+
+    def __init__(self, client, server, change=bytes):
+        self.ends, self.said, self.closed = (client, server), [], {}
+        for n in range(4):
+            one, other = self.ends[n % 2], self.ends[1 - n % 2]
+            message, one.out = one.out, b""
+            self.said.append(message)
+            try:
+                for byte in change(message) if 1 - n % 2 not in self.closed else b"":
+                    assert other.peer is None
+                    other.feed(bytes([byte]))
+            except Closed as closed:
+                (self.closed[1 - n % 2],) = closed.args
+
+
+def feed(end, data):
+    for byte in data:
+        end.feed(bytes([byte]))
+
+
+def client(cookie=SECRET, me=ALICE):
+    return Codec(cookie, me, True)
+
+
+def server(cookie=SECRET, me=BOB):
+    return Codec(cookie, me, False)
+
+
+def test_frames_cut_anywhere_come_out_as_they_went_in():
+    luck = random.Random(1)
+    for _ in range(50):
+        alice, bob = Pair(client(), server()).ends
+        assert (alice.peer, bob.peer) == (BOB, ALICE)
+        frames = []
+        for n in range(luck.randrange(1, 9)):
+            said = {"n": n, "text": "é\0" * luck.randrange(900)}
+            frames.append((luck.choice(KINDS), said))
+        frames[0][1]["body"] = os.urandom(luck.randrange(70000))
+        data = b"".join(alice.seal(kind, wire.encode(said)) for kind, said in frames)
+        heard = []
+        while data:
+            size = luck.choice((1, 7, 1000, 100000))
+            heard += bob.feed(data[:size])
+            data = data[size:]
+        assert heard == frames
+
+
+@pytest.mark.parametrize("how", ["doubled", "swapped", "lost", "flipped", "foreign"])
+def test_frames_not_in_order_once_and_whole_end_the_link(how):
+    alice, bob = Pair(client(), server()).ends
+    one, two = (alice.seal("GOT", b'{"n":%d}' % n) for n in (1, 2))
+    other = Pair(client(), server()).ends[0].seal("GOT", b'{"n":1}')
+    sent = {"doubled": one + one, "swapped": two + one, "lost": two, "foreign": other}
+    with pytest.raises(Closed):
+        bob.feed(sent.get(how, one[:9] + b"7" + one[10:]))
+
+
+def test_what_is_too_long_or_no_object_is_refused_at_both_ends():
+    for length in (wire.FRAME_BYTES_MAX + 1, 0xFFFFFFFF):
+        with pytest.raises(Closed):
+            Pair(client(), server()).ends[1].feed(wire.HEAD.pack(length, 3))
+    with pytest.raises(ValueError):
+        wire.encode({"text": "x" * wire.FRAME_BYTES_MAX})
+    junk = [b"", b"[]", b"{", b"\xff", b'"x"', b"[" * 100000, b'{"a":' * 100000, b"1 2"]
+    for payload in junk:
+        alice, bob = Pair(client(), server()).ends
+        with pytest.raises(Closed):
+            bob.feed(alice.seal("GOT", payload))
+
+
+def test_only_equal_cookies_authenticate_and_both_ends_know_why_not():
+    flipped = bytes([SECRET[0] ^ 1]) + SECRET[1:]
+    for other in (b"x", SECRET[:-1], SECRET + b"0", flipped):
+        pair = Pair(client(other), server())
+        assert pair.closed == {0: End.WRONG_COOKIE, 1: End.WRONG_COOKIE}
+        assert not (pair.ends[0].peer or pair.ends[1].peer)
+        assert SECRET not in b"".join(pair.said)
+    impostor = client(b"another")  # has read the fingerprint on the LAN
+    impostor._cookies = {wire.fingerprint(SECRET): b"another"}
+    pair = Pair(impostor, server())
+    assert pair.closed[1] is End.WRONG_COOKIE and pair.said[3] == b""
+
+
+def test_whatever_is_changed_or_replayed_in_a_handshake_opens_nothing():
+    good = Pair(client(), server())
+    assert sum(map(len, good.said)) == HANDSHAKE
+    for at in range(HANDSHAKE):  # each byte of it
+        left = [at]
+
+        def change(message, left=left):
+            place, left[0] = left[0], left[0] - len(message)
+            if not 0 <= place < len(message):
+                return message
+            flipped = message[place] ^ 1 << at % 8  # noqa: B023
+            return message[:place] + bytes([flipped]) + message[place + 1 :]
+
+        one, other = Pair(client(), server(), change).ends
+        # At last only the server may know the client.
+        assert not one.peer and (at >= HANDSHAKE - wire.PROOF_BYTES or not other.peer)
+    for end, said in ((server(), good.said[::2]), (client(), good.said[1::2])):
+        with pytest.raises(Closed):  # overheard; and its own words, reflected
+            feed(end, b"".join(said))
+    mirrored = client()
+    with pytest.raises(Closed, match="WRONG_COOKIE"):
+        feed(mirrored, mirrored.out + good.said[1][wire.HELLO.size :])
+        feed(mirrored, mirrored.out[-wire.PROOF_BYTES :])
+
+
+def test_who_is_no_peer_is_told_apart():
+    later = server()
+    later._hello = later._hello[:8] + b"\0\x63" + later._hello[10:]
+    assert Pair(client(), later).closed[0] is End.WRONG_VERSION
+    copy = BOB._replace(node=ALICE.node)
+    assert Pair(client(), server(me=copy)).closed == {1: End.COPY, 0: End.COPY}
+    assert Pair(client(me=GHOST), server()).ends[1].peer == GHOST
+    for junk in (b"GET / HTTP/1.1\r\n", b"\0", b"leoronic\0\5"):
+        with pytest.raises(Closed, match="NOT_OURS"):
+            server().feed((junk * wire.HELLO.size)[: wire.HELLO.size])
+
+
+# --- links ----------------------------------------------------------------------------
+
+
+class Loop(loop.Loop):
+    """A loop with a clock that a test moves, or another; what fails in it raises."""
+
+    def __init__(self, clock=None):
+        super().__init__(lambda: None, print)
+        self.now, self.clock = 1000.0, clock or (lambda: self.now)
+
+    def _call(self, function):
+        self.is_busy = True
+        function()
+
+    def turn(self):
+        """Call what is ready; say whether anything was."""
+        self.is_busy = False
+        super().turn(self.clock() + 0.001)
+        return self.is_busy
+
+
+class Ends:
+    """A listener on 127.0.0.1 and links to it."""
+
+    def __init__(self):
+        self.loop, self.port = Loop(), free_port()
+        self.listener = bound(socket.SOCK_STREAM, "127.0.0.1", self.port)
+        self.listener.listen(5)
+        self.loop.watch(self.listener.fileno(), self.accept)
+        self.served, self.dialled, self.ended, self.heard = [], [], [], []
+        self.on_peer = lambda link: None
+        self.on_frame = lambda link, *frame: self.heard.append((link, *frame))
+        self.on_ended = self.ended.append
+
+    def accept(self):
+        sock, (address, _) = self.listener.accept()
+        self.served.append(Link(self.loop, self, sock, address, server()))
+
+    def dial(self, codec, address="127.0.0.1", own=""):
+        self.dialled += [net.dial(self.loop, self, address, self.port, codec, own)]
+        return self.dialled[-1]
+
+    def until(self, done):
+        deadline = time.monotonic() + 5
+        while not done():
+            assert time.monotonic() < deadline, "it did not happen"
+            self.loop.turn()
+
+    def joined(self, me=ALICE):
+        link = self.dial(client(me=me))
+        self.until(lambda: link.node and self.served and self.served[-1].node)
+        return link, self.served[-1]
+
+
+@pytest.fixture
+def ends():
+    made = Ends()
+    yield made
+    made.listener.close()
+    for link in made.served + made.dialled:
+        link.close()
+
+
+def test_a_dial_tells_why_it_came_to_nothing(ends):
+    wrong, refused = ends.dial(client(b"another")), ends.dial(client(), "127.0.0.9")
+    gone = ends.dial(client(), own="192.0.2.1")
+    ends.until(lambda: len(ends.ended) == 4)
+    assert (wrong.ended, refused.ended) == (End.WRONG_COOKIE, End.REFUSED)
+    assert gone.ended is End.SILENT
+    with socket.socket() as mute:
+        mute.bind(("127.0.0.3", ends.port))
+        mute.listen(5)
+        late = ends.dial(client(), "127.0.0.3")
+        ends.loop.now += net.DIAL_S - 0.01
+        ends.loop.turn()
+        assert late.ended is None
+        ends.loop.now += 0.01
+        ends.loop.turn()
+        assert late.ended is End.SILENT
+        busy = ends.dial(client(), "127.0.0.3")
+        mute.accept()[0].close(), mute.accept()[0].close()
+        ends.until(lambda: busy.ended)
+    assert busy.ended is End.EOF
+
+
+def test_heartbeats_pass_what_waits_and_bulk_comes_last_piece_by_piece(ends):
+    one, _ = ends.joined()
+    one.bulk.extend(
+        ("DATA", {"n": n, "body": bytes(net.PIECE_BYTES)}) for n in range(99)
+    )
+    for _ in range(99):  # the peer reads nothing until all buffers are full
+        one.flush()
+    left = len(one.bulk)
+    assert 0 < left and len(one._wire) <= net.PIECE_BYTES + 100
+    for n in range(20):
+        one.send("RECORDS", {"n": n, "text": "x" * net.PIECE_BYTES})
+    one.send("HEARTBEAT", {})
+    ends.until(lambda: len(ends.heard) == 99 + 21)
+    kinds = [kind for _, kind, _ in ends.heard]
+    assert kinds[99 - left :] == ["HEARTBEAT", *["RECORDS"] * 20, *["DATA"] * left]
+    numbers = [fields["n"] for _, kind, fields in ends.heard if kind == "RECORDS"]
+    assert numbers == list(range(20))
+
+
+def test_bye_says_why_even_to_a_peer_that_is_just_writing(ends):
+    one, other = ends.joined()
+    for _ in range(20):
+        other.send("RECORDS", {"text": "x" * 50000})
+    one.send("BYE", {"why": "stopping"})
+    ends.until(lambda: one.ended and other.ended)
+    assert (other.ended, other.how) == (End.STOPPING, "stopping")
+
+
+def test_a_peer_that_reads_nothing_costs_a_bounded_queue(ends):
+    one, _ = ends.joined()
+    for _ in range(100):
+        one.send("RECORDS", {"text": "x" * 100000})
+        one.flush()
+    assert one.ended is End.SILENT and ends.ended == [one]
+
+
+def heard_until_closed(sock):
+    """Give what the other end says until it closes."""
+    sock.settimeout(PATIENCE_S)
+    heard = b""
+    with suppress(ConnectionError):
+        for data in iter(lambda: sock.recv(4096), b""):
+            heard += data
+    sock.close()
+    return heard
+
+
+# --- a real comrade -------------------------------------------------------------------
+
+ONE, TWO, MAD = "127.13.0.1", "127.13.0.31", "127.13.0.32"
+W = "0123456789abcdef"
+CONTROLS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202e]")
+NASTY = "\x1b[2J\x07\u202e\x9b\r"
+
+
+@pytest.fixture(scope="module")
+def pair():
+    port = free_port([ONE, TWO])
+    with Member(ONE, port, [TWO]) as one, Member(TWO, port, [ONE]) as two:
+        await_component([one, two])
+        yield [one, two]
+        # Whatever was said to them: what is added at one side runs at the other.
+        assert one.run("echo on", "worker:is " + TWO) == b"on\n"
+        await_equal([one, two])
+        for node in (one, two):
+            text = node.told()
+            assert "Traceback" not in text and not CONTROLS.search(text), text
+            assert len(text) < 50000 and max(map(len, text.splitlines())) < 2000
+
+
+class Peer:
+    """One end of a link to a comrade, driven by `turn`; it may say what it likes."""
+
+    def __init__(self, port, own=MAD):
+        self.me = PeerHello(os.urandom(8).hex(), os.urandom(8).hex())
+        self.loop, self.began = Loop(time.monotonic), time.monotonic()
+        self.on_peer = self.on_frame = self.on_ended = lambda *_: None
+        self.dial = lambda: net.dial(
+            self.loop, self, ONE, port, client(me=self.me), own
+        )
+        self.link = self.dial()
+
+    def join(self, also=lambda: None):
+        """Become a peer, dialling again while it is busy; give the seconds it took."""
+        while not self.link.node:
+            self.turn()
+            also()
+            assert time.monotonic() < self.began + 20, self.link.ended
+            if self.link.ended is not None:
+                time.sleep(0.2)
+                self.link = self.dial()
+        return time.monotonic() - self.began
+
+    def turn(self):
+        """Read and write what can be."""
+        self.loop.turn()
+        net.flush([self.link])
+
+    def until(self, is_so):
+        """Turn until it is so."""
+        until("it is so", lambda: self.turn() or is_so())
+
+    def say(self, kind, fields):
+        """Send a frame, of fields or any bytes."""
+        self.link.send(kind, fields)
+        self.turn()
+
+
+def connect(port, own):
+    """Connect without waiting."""
+    sock = socket.socket()
+    sock.setblocking(False)
+    sock.bind((own, 0))
+    sock.connect_ex((ONE, port))
+    return sock
+
+
+@pytest.mark.parametrize("sources", [1, 250], ids=["of one", "of 250"])
+def test_silent_connections_and_drips_keep_no_good_peer_out(pair, sources):
+    port, pid = pair[0].port, pair[0].pid
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(limits[1], 2500), limits[1]))
+    open_files = lambda: len(os.listdir("/proc/%d/fd" % pid))  # noqa: E731
+    before, memory = open_files(), memory_of(pid, "VmRSS")
+    socks = [connect(port, "127.13.1.%d" % (1 + n % sources)) for n in range(1000)]
+
+    def drip():  # a byte of each, and one more
+        socks.append(connect(port, "127.13.1.1"))
+        for sock in socks:
+            with suppress(OSError):
+                sock.send(wire.MAGIC[:1])
+
+    try:
+        for n in range(3):
+            peer = Peer(port, "127.13.0.%d" % (2 + n))
+            case = "1,000 silent connections of %d: a good peer is in" % sources
+            figures.took(case, peer.join(drip), 2, slack_s=0)
+            # The peer, and what the node has open for a moment: its log, a probe.
+            assert open_files() - before <= STRANGERS_MAX + 5
+            peer.link.close()
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+        for sock in socks:
+            sock.close()
+    assert memory_of(pid, "VmRSS") - memory < 10
+
+
+def test_strangers_learn_nothing_and_are_let_go_in_three_seconds(pair):
+    began, hello = time.monotonic(), client().out
+    said = [b"", b"GET / HTTP/1.1\r\n\r\n", hello[:20], hello, hello + bytes(CHOICE)]
+    socks = [socket.create_connection((ONE, pair[0].port)) for _ in said]
+    for sock, data in zip(socks, said):
+        sock.sendall(data)
+    heard = [len(heard_until_closed(sock)) for sock in socks]
+    assert heard == [0, 0, 0, ANSWER, ANSWER]
+    took("strangers are let go", time.monotonic() - began, net.HANDSHAKE_S)
+
+
+@pytest.fixture
+def mad(pair):
+    peer = Peer(pair[0].port)
+    peer.join()
+    yield peer
+    peer.link.close()
+
+
+def task(**changed):
+    """Make a record that would be a task, but for what is changed."""
+    record = {"k": "1-" + os.urandom(8).hex(), "c": "true", "o": 1, "by": "mad"}
+    return canonical({**record, **changed})
+
+
+def test_poison_records_are_set_aside_and_the_others_of_their_frame_taken(pair, mad):
+    lost = {f"99.{TERM_MAX}.{W}.{NUMBER_MAX}": [W, NUMBER_MAX, 2, {"at": 1e12}]}
+    high = [task(o=NUMBER_MAX, c="echo high"), task(runs=lost, c="echo lost", at=-1e12)]
+    records = [task(c="echo sound"), *MALFORMED[:-6], *high]
+    mad.say("RECORDS", {"n": 1, "r": records})
+    mad.say("PURGED", {"n": 2, "w": {W: [[1, NUMBER_MAX]]}})
+
+    def are_done():
+        done = [row["command"] for row in pair[1].rows() if row["state"] == "done"]
+        return {"echo sound", "echo high", "echo lost"} <= set(done)
+
+    mad.until(are_done)
+
+
+def test_what_others_write_never_moves_a_terminal(pair, mad):
+    told = dict(writer=mad.me.writer, name="n" + NASTY, tags=["t" + NASTY], address="x")
+    mad.say("MEMBER", facts(mad.me.node, **told))
+    mad.until(lambda: b"x " in pair[1].ask("nodes")[1])
+    for node in pair:
+        code, out, err = node.ask("nodes")
+        assert code == 0 and not CONTROLS.search((out + err).decode())
+    desk = Desk()
+    detail = dict(exit=1, cause="c" + NASTY, at=1.5, end=2.0, took=0.5, node=NASTY)
+    needs = encode_needs(Needs(conditions=("worker:has_file " + NASTY,)))
+    records = [
+        task(k="1-" + W, c="echo\n" + NASTY, by=NASTY, gu=NASTY),
+        task(k="2-" + W, c="echo " + NASTY, n=needs),
+        task(k="3-" + W, runs={"1.1.%s.1" % W: [W, 0, 4, detail]}),
+    ]
+    desk.core.queue.merge(records)
+    assert len(desk.records()) == 3
+    for words in "get_queue", "get_queue all", "why 1-", "why 2-", "why 3-", "top":
+        code, out, err, progress = desk.ask(*words.split())
+        assert not CONTROLS.search(out.decode() + "".join(err + progress)), words

@@ -1,0 +1,608 @@
+"""Tasks on this machine: run by a real bash, and ended with all they started (D13).
+
+A Box is a Sandbox on a real event loop. It plays the executor and the node, and records
+what it is told. After each test no process may be left in its folders.
+"""
+
+import contextlib
+import errno
+import hashlib
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from types import SimpleNamespace
+
+import pytest
+
+import sandbox
+from node import futures
+from node.loop import Loop, clock
+from node.running import disks, output_capture, resources, slots
+from node.workspace.runs import RunFiles
+from records.encoding import COMMAND_BYTES_MAX
+from records.record import File, Needs, Record
+from tests.support.helpers import CHECKOUT, Told, is_alive
+
+PATIENCE_S = 30.0  # for what takes milliseconds on an idle machine
+MIB = 1 << 20
+
+
+class Box(Told):
+    """A Sandbox with what a node has around it; a list of what its core is told."""
+
+    def __init__(self, base, **more):
+        super().__init__()
+        self.base = base
+        self.work, self.home, self.store = base / "work", base / "home", base / "store"
+        for directory in (self.work, self.home, self.store):
+            directory.mkdir(exist_ok=True)
+        self.offer = {"name": "me", "address": "127.0.0.1", "tags": ["gpu"]}
+        self.ends, self.said, self.count, self.killed = {}, [], 0, {}
+        self.small, self.user_umask = {"": b""}, 0o022
+        self.on_disk = lambda why, disk: self.said.append(why)
+        self.shown_name = lambda: "me@here"
+        self.loop = Loop(lambda: None, self.said.append)
+        facts = dict(home=str(self.home), directory=str(self.work), nice=0, memory=None)
+        facts["program"] = str(CHECKOUT)
+        facts = SimpleNamespace(**{**facts, **more})
+        files = SimpleNamespace(path=lambda digest: str(self.store / digest))
+        files.adopt, self.contents = self.adopt, files
+        files.make_room = lambda size, age_s: None
+        files.reclaimable_bytes = lambda directory: 0
+        runs = facts.home + "/runs"
+        workspaces = RunFiles(self.loop, facts.directory, runs, files, chains=None)
+        self.box = sandbox.Sandbox(self.loop, facts, self, files, workspaces, self)
+
+    def close(self):
+        """End all; wait for the watcher, to which the next Box here looks the same."""
+        watcher = self.box.supervisor.watcher
+        self.box.close()
+        os.chdir(str(CHECKOUT))
+        with contextlib.suppress(ChildProcessError):
+            os.waitpid(watcher, 0)
+        signal.set_wakeup_fd(-1)  # Else a later test's file gets numbers of signals.
+
+    def adopt(self, path):
+        with open(path, "rb") as file:
+            self.small[path] = file.read()
+        return path
+
+    def on_run_ended(self, event, small):
+        self.ends[event.run] = event
+        self.small.update(small)
+
+    def until(self, happened):
+        give_up = time.monotonic() + PATIENCE_S
+        while not happened():
+            assert time.monotonic() < give_up, (self, self.ends, self.said)
+            self.loop.turn(clock() + 0.02)
+
+    def start(self, command, **needs):
+        self.count += 1
+        record = Record("1-00000000000000aa")
+        record.command, record.needs = command, Needs(**needs)
+        run = "1.1.%s.%d" % (self.base.name, self.count)
+        self.box.start(run, record, 1)
+        return run
+
+    def refusal(self, run):
+        return "".join(why for key, why in self.of("on_refused") if key == run)
+
+    def refused(self, command, **needs):
+        """Start a run; give why it was refused, '' if it has ended."""
+        run = self.start(command, **needs)
+        self.until(lambda: run in self.ends or self.refusal(run))
+        return self.refusal(run)
+
+    def run(self, command, **needs):
+        assert self.refused(command, **needs) == ""
+        return list(self.ends.values())[-1]
+
+    def out(self, command, **needs):
+        end = self.run(command, **needs)
+        assert end.err == (0, ""), end
+        return self.small[end.out[1]].decode()
+
+    def holds(self, *conditions):
+        self.clear()
+        futures.spawn(self.box.check(conditions))
+        self.until(lambda: self.of("on_found"))
+        return sorted(self.of("on_found")[0][0])
+
+    def wait_for(self, name):
+        """Wait until a task has written that file; give its text."""
+        path = self.work / name
+        self.until(lambda: path.exists() and path.read_text().endswith("\n"))
+        return path.read_text().strip()
+
+    def file(self, name, content, mode=0o644):
+        digest = hashlib.sha256(content).hexdigest()
+        (self.store / digest).write_bytes(content)
+        return File(name, digest, len(content), mode)
+
+    def files(self):
+        return sorted(os.listdir(self.work))
+
+
+@pytest.fixture
+def box(tmp_path, monkeypatch):
+    monkeypatch.setattr(disks, "ANSWER_S", PATIENCE_S)  # A busy disk is not hanging.
+    box = Box(tmp_path)
+    yield box
+    box.close()
+    assert gone(below(tmp_path), 5.0), "processes are left"
+
+
+def below(base):
+    """Give the living processes, but this one, that are or print below a folder."""
+    found = set()
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        for link in ("cwd", "fd/1", "fd/2"):
+            try:
+                target = os.readlink("/proc/%s/%s" % (pid, link))
+            except OSError:
+                continue
+            if target.startswith(str(base)) and int(pid) != os.getpid():
+                found.add(int(pid))
+    return sorted(filter(is_alive, found))
+
+
+def gone(pids, within):
+    give_up = time.monotonic() + within
+    while any(map(is_alive, pids)) and time.monotonic() < give_up:
+        time.sleep(0.01)
+    return not any(map(is_alive, pids))
+
+
+def test_a_task_has_its_nodes_environment_but_no_option_or_descriptor(
+    tmp_path, monkeypatch
+):
+    read, write = os.pipe()
+    os.set_inheritable(write, True)
+    monkeypatch.setenv("SHELLOPTS", "noglob")
+    monkeypatch.setenv("BASHOPTS", "extglob")
+    monkeypatch.setenv("ODD", "a\nb'c\udcff")
+    before = signal.signal(signal.SIGUSR2, signal.SIG_IGN)
+    box = Box(tmp_path)
+    try:
+        assert box.out("exec ls -m /proc/self/fd; trap") == "0, 1, 2, 3\n"
+        out = box.out('echo $-; shopt extglob; printf %q "$ODD"; trap').split()
+        assert out == ["hBc", "extglob", "off", "$'a\\nb\\'c\\377'"]
+    finally:
+        box.close()
+        signal.signal(signal.SIGUSR2, before)
+        os.close(read)
+        os.close(write)
+
+
+def test_what_the_system_cant_pass_to_a_program_is_refused(box):
+    assert box.run(": " + "x" * COMMAND_BYTES_MAX).exit == 0
+    assert box.out(": " + "x" * (128 << 10) + "; echo $#") == "0\n"  # in parts
+    assert "too long" in box.refused(": " + "x" * (16 << 20))
+    assert "null" in box.refused("echo \0")
+    assert box.refused("echo \ud800")
+    assert box.out("echo fine") == "fine\n"
+
+
+def test_tasks_yield_to_their_node_and_to_others(tmp_path, monkeypatch):
+    box = Box(tmp_path, nice=15)
+    own = os.getpriority(os.PRIO_PROCESS, 0)
+    try:
+        monkeypatch.setenv("PATH", "/gone")  # a folder there may hang: once is enough
+        script = "cat /proc/self/oom_score_adj; nice; setsid nice; true"
+        assert box.out(script).split() == ["500", "15", "15"]
+        assert os.getpriority(os.PRIO_PROCESS, 0) == own
+    finally:
+        box.close()
+
+
+def test_an_endless_output_leaves_room_on_the_disk(box, monkeypatch):
+    monkeypatch.setattr(output_capture, "KEPT_BYTES", 1000)
+    monkeypatch.setattr(output_capture, "free_bytes", lambda _: 5000)
+    end = box.run("echo first; head -c 20000000 /dev/zero; echo last; exit 3")
+    out = box.small[end.out[1]]
+    assert end.exit == 3 and len(out) == end.out[0] < 2 * MIB
+    assert out.startswith(b"first\n") and out.endswith(b"last\n")
+    dropped = int(out.split(b"[leoronic: ")[1].split()[0])
+    assert dropped + out.count(b"\0") == 20000000
+
+
+@pytest.mark.parametrize("size", [0, 65532, 65533, 5 * MIB])
+def test_an_output_is_whole_also_if_a_task_opens_it_again_by_name(box, size):
+    script = "echo a; head -c %d /dev/zero >/dev/stdout; sleep 0.1; echo z >/dev/fd/1"
+    assert box.out(script % size) == "a\n" + "\0" * size + "z\n"
+
+
+def test_a_task_that_prints_line_by_line_or_closes_its_outputs_seldom_wakes_us(box):
+    turns = []
+    box.loop.on_wake = lambda: turns.append(1)
+    lines = "for i in {1..2000}; do echo $i; for j in {1..100}; do :; done; done"
+    end = box.run(lines + "; exec >&- 2>&-; sleep 0.3")
+    assert len(box.small[end.out[1]].split()) == 2000
+    assert len(turns) < 10 + 3 * end.took / sandbox.GATHER_S
+
+
+def test_a_task_whose_output_cant_be_written_is_stopped_and_says_why(box, monkeypatch):
+    def full(_):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    for command in ("yes", "head -c 70000 /dev/zero"):
+        run = box.start("echo a | tee up; while [ -e up ]; do :; done; " + command)
+        box.wait_for("up")
+        monkeypatch.setattr(output_capture, "free_bytes", full)
+        (box.work / "up").unlink()
+        box.until(lambda run=run: run in box.ends)
+        assert box.ends[run].exit and "No space left" in box.ends[run].cause
+        assert box.small[box.ends[run].out[1]].startswith(b"a\n")
+        monkeypatch.undo()
+        box.box.disks.expire()
+    assert not box.killed and not os.listdir(str(box.home / "runs"))
+
+
+def test_a_task_prints_much_although_no_thread_can_be_started(box, monkeypatch):
+    box.run("true")
+    monkeypatch.setattr(threading.Thread, "start", None)
+    assert len(box.out("head -c 100000 /dev/zero")) == 100000
+
+
+def test_the_cause_of_an_end_is_told_in_words(box, monkeypatch):
+    causes = {
+        "exit 137": (137, ""),
+        "sh -c 'kill -9 $$'; exit": (137, "Killed                  sh -c 'kill -9 $$'"),
+        "kill -9 $$": (137, "signal KILL"),
+        "kill -SEGV $$": (139, "signal SEGV"),
+        "kill -40 $$": (168, "signal 40"),
+    }
+    ends = {command: box.run(command) for command in causes}
+    assert {c: (end.exit, end.cause) for c, end in ends.items()} == causes
+    monkeypatch.setattr(resources, "VMSTAT", str(box.base / "vmstat"))
+    (box.base / "vmstat").write_text("oom_kill 1\n")
+    box.box.disks.expire()
+    command = "echo oom_kill 2 >../vmstat; sh -c 'kill -9 $$'; exit $?"
+    assert box.run(command).cause == "out of memory"
+
+
+LASTING = [
+    "sleep 1000 & echo $! >pid; exit 3",
+    "nohup setsid sleep 1000 & echo $! >pid; exit 3",
+    "env -i setsid sh -c 'sleep 1000 & echo $! >pid' >/dev/null 2>&1; exit 3",
+    "(env -i setsid sh -c '(sleep 1000 & echo $! >pid) &' &) & sleep 0.3; exit 3",
+    "sleep 1000 & echo $! >pid; kill -STOP $!; exit 3",
+    "for i in {1..150}; do /bin/true; done; setsid sleep 1000 & echo $! >pid; exit 3",
+]
+
+
+@pytest.mark.parametrize("command", LASTING)
+def test_what_a_task_leaves_running_is_gone_when_it_has_ended(box, command):
+    other = box.start("sleep 1000")
+    end = box.run(command)
+    assert not is_alive(int((box.work / "pid").read_text()))
+    assert (end.exit, end.cause) == (3, "") and other not in box.ends
+
+
+KILLED = [
+    "trap '' TERM; echo $$ >pid; sleep 1000; sleep 1000",
+    "trap '' TERM; env -i setsid sh -c 'trap \"\" TERM; echo $$ >pid; sleep 999; :'; :",
+    "echo $$ >pid; kill -STOP $$",
+    "(for i in {1..50}; do sleep 1000 & done; wait) & echo $! >pid; wait",
+]
+
+
+@pytest.mark.parametrize("command", KILLED)
+def test_a_killed_run_is_gone_with_all_that_it_started(box, command):
+    run = box.start(command)
+    pid = int(box.wait_for("pid"))
+    box.box.kill(run, "deleted", 0.3)
+    box.until(lambda: run in box.ends)
+    assert box.ends[run].cause == "deleted" and box.ends[run].exit > 128
+    assert not is_alive(pid)
+
+
+def test_killing_what_is_unknown_over_or_not_begun_harms_nothing(box):
+    run = box.run("true").run
+    box.box.kill(run, "deleted", 0)
+    box.box.kill("unknown", "deleted", 0)
+    for keep_names in (False, True):
+        files = (box.file("large", b"\0" * 50 * MIB),)
+        run = box.start("touch started", files=files, keep_names=keep_names)
+        box.box.kill(run, "deleted", 5)
+        assert box.refusal(run) == "deleted"
+    box.run("true", files=(box.file("next", b""),))
+    assert box.files() == []
+
+
+OWNER = """
+import os, sys
+sys.path[:0] = [%r]
+from pathlib import Path
+from tests.node.test_sandbox import Box
+box = Box(Path(sys.argv[1]))
+box.start("cat in.txt; echo $$ >pid0; sleep 1000; :", files=(box.file("in.txt", b"x"),))
+box.start("env -i setsid sh -c 'trap \\"\\" TERM HUP; echo $$ >pid1; sleep 1000; :'; :")
+kept = tuple(box.file(name, b"y") for name in ("made/b.txt", "changed"))
+box.start("echo >changed; echo $$ >pid2; sleep 1000; :", files=kept, keep_names=True)
+for i in range(3):
+    box.wait_for("pid%%d" %% i)
+(Path(sys.argv[1]) / "home" / "control").write_text("1 2 %%d" %% os.getpid())
+print(box.box.supervisor.watcher, flush=True)
+box.until(lambda: False)
+""" % str(CHECKOUT)
+
+
+@pytest.mark.parametrize("has_watcher", [True, False])
+def test_a_killed_node_takes_its_tasks_with_it_and_the_next_start_tidies(
+    tmp_path, has_watcher
+):
+    words = [sys.executable, "-c", OWNER, str(tmp_path)]
+    process = subprocess.Popen(words, stdout=subprocess.PIPE)
+    watcher = int(process.stdout.readline())
+    pids = [pid for pid in below(tmp_path) if pid != process.pid]
+    assert len(pids) >= 3
+    if not has_watcher:
+        os.kill(process.pid, signal.SIGSTOP)  # or it starts another
+        os.kill(watcher, signal.SIGKILL)
+    process.kill()
+    process.communicate()
+    assert not has_watcher or gone(pids, 5.0)  # 1 s in D13, on an idle machine
+    (tmp_path / "work" / "changed").unlink()
+    (tmp_path / "work" / "changed").write_text("the user's")
+    box = Box(tmp_path)
+    box.run("true", files=(box.file("x", b""),))  # after the tidying
+    assert gone(pids, 5.0)
+    assert box.files() == ["changed", "pid0", "pid1", "pid2"]
+    box.close()
+
+
+def test_a_watcher_that_a_task_kills_is_replaced(box):
+    former = box.box.supervisor.watcher
+    box.run("kill -9 %d" % former)
+    box.until(lambda: box.box.supervisor.watcher != former)
+    assert is_alive(box.box.supervisor.watcher)
+
+
+def test_kept_names_keep_their_folders_and_leave_none(box):
+    (box.work / "there").mkdir()
+    names = ("there/a", "new/deep/b", "new/c", "/absolute/d", "../up/e", "./f")
+    files = tuple(box.file(name, name.encode()) for name in names)
+    script = "cat there/a new/deep/b new/c d e f"
+    assert box.out(script, files=files, keep_names=True) == "".join(names)
+    assert box.files() == ["there"] and os.listdir(str(box.work / "there")) == []
+    box.run("touch new/deep/mine", files=files, keep_names=True)
+    assert os.listdir(str(box.work / "new")) == ["deep"]
+
+
+def test_each_run_has_its_own_unchanged_file_under_a_kept_name(box):
+    file = box.file("data/in", b"content")
+    may = "worker:may_place %s data/in" % file.digest
+    assert box.holds(may) == [may]
+    script = "echo more >>data/in; echo >up; while [ ! -e go ]; do sleep 0.01; done"
+    first = box.start(script, files=(file,), keep_names=True)
+    box.wait_for("up")
+    assert box.holds(may) == []
+    assert "data/in" in box.refused("true", files=(file,), keep_names=True)
+    (box.work / "go").touch()
+    box.until(lambda: first in box.ends)
+    for _ in range(2):
+        assert box.out("cat data/in", files=(file,), keep_names=True) == "content"
+        box.run("sed -i s/o/x/ data/in", files=(file,), keep_names=True)
+    assert box.files() == ["go", "up"]
+
+
+def test_no_name_leads_out_of_the_working_directory(box):
+    outside = box.base / "outside"
+    outside.mkdir()
+    (outside / "f").write_bytes(b"x")
+    (box.work / "link").symlink_to(outside)
+    (box.work / "file").symlink_to(outside / "f")
+    for name in ("link/new", "link/f", "file"):
+        assert box.refused("true", files=(box.file(name, b"x"),), keep_names=True)
+        assert box.holds("worker:has_file " + name) == []
+    assert os.listdir(str(outside)) == ["f"]
+    for name in ("..", "/", "", "a/..", "a\0b", "x" * 300):
+        assert box.refused("true", files=(box.file(name, b"x"),), keep_names=True)
+    for name in ("-rf", "$(id)", "a\nb", "\udcff.bin", "a;b", "~", "*", "'", "a..."):
+        file = box.file(name, b"content")
+        assert box.out("cat -- [!fl]*", files=(file,), keep_names=True) == "content"
+        assert box.run("true", files=(file,)).exit == 0
+    assert box.files() == ["file", "link"]
+
+
+def test_a_file_that_is_missing_or_cut_short_refuses_the_run(box):
+    good, short = box.file("good", b"x"), box.file("short", b"x")
+    for file in (File("gone", "0" * 64, 1, 0o644), short._replace(size=2)):
+        assert box.refused("true", files=(good, file))
+    box.until(lambda: box.files() == [])
+
+
+def test_files_of_a_run_that_cant_be_kept_here_leave_no_trace(box, monkeypatch):
+    def full(*_):
+        yield b"x" * MIB
+        raise OSError(28, "No space left on device")
+
+    assert box.run("touch made", results="*").left[0] > 0
+    monkeypatch.setattr("node.workspace.result_capture.pieces_of", full)
+    before = len(os.listdir("/proc/self/fd"))
+    end = box.run("echo >made", results="*")
+    assert (end.exit, end.cause[-23:]) == (1, "No space left on device")
+    assert end.run in box.killed and box.files() == []
+    box.box.disks.expire()
+    box.run("true")
+    assert len(os.listdir("/proc/self/fd")) <= before
+    assert sum(path.stat().st_size for path in (box.home / "runs").iterdir()) < 5000
+
+
+def test_what_another_users_process_prints_later_is_in_no_other_output(
+    box, monkeypatch
+):
+    def kill(pid, number):
+        raise PermissionError
+
+    monkeypatch.setattr(os, "kill", kill)
+    monkeypatch.setattr(slots, "SOURCE", slots.SOURCE.replace(b"os.kill(", b"max("))
+    late = (
+        "(trap : PIPE; until [ -e go ]; do sleep 0.01; done; echo late; echo >gone) &"
+    )
+    assert box.out(late) == ""
+    monkeypatch.undo()
+    box.box.disks.expire()
+    assert box.out("touch go; until [ -e gone ]; do sleep 0.01; done") == ""
+
+
+def test_a_check_tells_what_holds_here_and_what_is_free(box):
+    (box.work / "d").mkdir()
+    (box.work / "d" / "f").touch()
+    true = ["worker:has_command bash", "worker:has_file d", "worker:has_file d/f"]
+    true += ["worker:is me", "worker:tag gpu"]
+    false = ["worker:has_command nosuch", "worker:has_file d/g", "worker:tag x"]
+    assert box.holds(*true, *false) == true
+    ((_, memory, disk),) = box.of("on_found")
+    assert 0 < memory <= resources.measure().memory and disk > 0
+    assert "no longer holds" in box.refused("true", conditions=("worker:has_file x",))
+    assert "free memory" in box.refused("true", memory=1 << 60)
+    assert "free disk" in box.refused("true", storage=1 << 60)
+
+
+def test_a_file_may_take_more_than_half_of_the_free_disk(box, monkeypatch):
+    taken = lambda: sum(path.stat().st_size for path in box.work.iterdir())  # noqa: E731
+    monkeypatch.setattr(disks, "free_bytes", lambda _: 1500 - taken())
+    assert box.out("wc -c <big", files=(box.file("big", bytes(1000)),)) == "1000\n"
+
+
+def test_stored_files_count_as_free_and_are_evicted_for_a_task(box, monkeypatch):
+    stored = [900 * MIB]
+    monkeypatch.setattr(disks, "free_bytes", lambda _: 1000 * MIB - sum(stored))
+    box.contents.reclaimable_bytes = lambda _: sum(stored)
+    box.contents.make_room = lambda size, age_s: size > 100 * MIB and stored.clear()
+    assert box.run("true", storage=1000).exit == 0 and stored
+    assert box.run("true", storage=500 * MIB).exit == 0 and not stored
+
+
+def test_a_disk_that_hangs_stops_no_turn_and_hands_runs_back(box, monkeypatch):
+    monkeypatch.setattr(disks, "ANSWER_S", 0.3)
+    box.run("true")
+    hangs, chdir, stat = threading.Event(), os.chdir, os.stat
+
+    def hanging(path, **more):
+        return (path == "." and hangs.wait()) or stat(path, **more)
+
+    monkeypatch.setattr(os, "stat", hanging)
+    monkeypatch.setattr(os, "chdir", lambda path: hangs.wait() and chdir(path))
+    box.box.disks.expire()
+    assert "doesn't answer" in box.refused("touch started")
+    assert box.holds("worker:tag gpu") == ["worker:tag gpu"]
+    assert box.of("on_found")[0][2] == 0  # no disk is free: nothing more is granted
+    assert "doesn't answer" in box.said[0]
+    monkeypatch.undo()
+    hangs.set()
+    box.until(lambda: not box.box.disks.trouble)
+    assert box.out("echo next; ls") == "next\n"
+
+
+def test_a_folder_of_path_that_hangs_holds_up_no_other_task(box, monkeypatch):
+    monkeypatch.setattr(sandbox, "ANSWER_S", 0.3)
+    hangs = threading.Event()
+    monkeypatch.setattr(sandbox, "which", lambda *_: hangs.wait())
+    both = ("worker:has_command x", "worker:tag gpu")
+    assert box.holds(*both) == ["worker:tag gpu"]
+    assert box.out("echo fine") == "fine\n"
+    hangs.set()
+
+
+def test_a_large_output_on_its_way_to_the_store_holds_up_no_other_task(
+    box, monkeypatch
+):
+    monkeypatch.setattr(sandbox, "ANSWER_S", 0.3)
+    hangs = threading.Event()
+    box.contents.adopt = lambda _: hangs.wait() and "digest"
+    large = box.start("head -c 100000 /dev/zero")
+    box.until(lambda: large not in box.box._runs)
+    for command in ("echo fine", "sleep 1.1; echo fine"):
+        box.box.disks.expire()
+        assert box.out(command) == "fine\n"
+    hangs.set()
+    box.until(lambda: large in box.ends)
+    assert box.ends[large].out == (100000, "digest")
+
+
+def test_as_many_tasks_as_there_are_cores_begin_at_once(box):
+    runs = {box.start("true") for _ in range(64)}
+    box.until(lambda: set(box.ends) == runs)
+
+
+def test_a_task_that_fills_its_users_quota_fails_and_goes_nowhere_else(
+    box, monkeypatch
+):
+    def see(*_):
+        raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
+
+    run = box.start("sleep 0.2; exit 1")
+    box.until(lambda: box.of("on_started"))
+    monkeypatch.setattr(box.box.disks, "_inspect", see)
+    box.until(lambda: run in box.ends)
+    assert not box.killed
+
+
+def test_a_broken_state_directory_hands_tasks_back_and_says_why(box):
+    box.run("true")
+    runs, away = box.home / "runs", box.home / "away"
+    runs.rename(away)
+    box.box.disks.expire()
+    for _ in range(2):
+        assert "No such file or directory" in box.refused("true")
+    assert len(box.said) == 1 and str(runs) in box.said[0]
+    away.rename(runs)
+    box.box.disks.expire()
+    assert box.run("true").exit == 0
+    end = box.run("mv %s %s; exit 1" % (runs, away))  # it isn't to blame
+    assert "No such file or directory" in box.killed[end.run]
+
+
+def test_a_replaced_working_directory_is_where_tasks_start(box):
+    box.run("true")
+    box.work.rmdir()
+    assert "No such file" in box.refused("true")  # and isn't lost there
+    box.work.mkdir()
+    box.box.disks.expire()
+    box.run("true")
+    box.work.rename(box.base / "old")
+    box.box.disks.expire()
+    assert str(box.work) in box.refused("true")
+    box.work.mkdir()
+    (box.work / "new").touch()
+    box.box.disks.expire()
+    assert box.out("ls") == "new\n"
+
+
+GROUPS = {
+    1: ("4:cpu,cpuacct:/a/b\n3:memory:/a/b\n1:name=systemd:/\n0::/\n", "cpu", "memory"),
+    2: ("0::/a/b\n", "", ""),
+}
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_the_limits_of_a_container_count(tmp_path, monkeypatch, version):
+    own, cpu, memory = GROUPS[version]
+    files = {cpu + "/a/cpu.max": "150000 100000", memory + "/a/memory.max": 256 * MIB}
+    files[memory + "/a/memory.current"] = 200 * MIB
+    if version == 1:
+        files = {cpu + "/a/cpu.cfs_quota_us": 150000, cpu + "/cpu.cfs_quota_us": -1}
+        files[memory + "/a/memory.limit_in_bytes"] = 256 * MIB
+        files[memory + "/memory.limit_in_bytes"] = (1 << 63) - 4096
+        files[memory + "/a/memory.usage_in_bytes"] = 200 * MIB
+        files[memory + "/memory.usage_in_bytes"] = 900 * MIB
+    files[memory + "/a/memory.stat"] = "active_file 9\ninactive_file %d\n" % (10 * MIB)
+    files[memory + "/a/b/memory.max"] = "max"
+    for name, text in files.items():
+        path = tmp_path / name.lstrip("/")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text("%s\n" % text)
+    read = resources.read_kernel_file
+    monkeypatch.setattr(resources, "CGROUPS", str(tmp_path))
+    monkeypatch.setattr(
+        *(resources, "read_kernel_file"),
+        lambda path: own.encode() if path == "/proc/self/cgroup" else read(path),
+    )
+    assert resources.measure() == (1, 256 * MIB, 66 * MIB)

@@ -1,0 +1,57 @@
+"""leoronic_clean frees the files of the cleaned tasks on every node, and no others."""
+
+import os
+import signal
+
+from node.contents.content_store import digest_of
+from tests.support.helpers import until
+from tests.support.nodes import await_equal
+from tests.support.real_ghosts import Haunted
+
+
+def test_clean_frees_inputs_outputs_and_results_on_comrades_and_ghosts():
+    with Haunted(2, 1) as cluster:
+        first, second = cluster.nodes
+        (ghost,) = cluster.ghosts
+        inputs = {name: os.urandom(400_000) for name in ("own", "shared")}
+        for name, data in inputs.items():
+            (first.directory / name).write_bytes(data)
+        waiting = first.add("cat shared", "worker:tag later", "shared")
+        printing = first.add("cat own shared", "worker:tag spooky", "own;shared")
+        assert second.wait(printing) == 0
+        assert second.output(printing) == inputs["own"] + inputs["shared"]
+        first.call("leoronic_run", "--on", "spooky", "tac own >result")
+
+        def stored():
+            folders = [node.home / "files" for node in (first, second, ghost)]
+            return {name for folder in folders for name in os.listdir(str(folder))}
+
+        assert len(stored()) >= 4
+        await_equal(cluster.nodes)  # Each node cleans what it knows to be finished.
+        second.call("leoronic_clean")
+        until(
+            "only the shared one is left",
+            lambda: stored() == {digest_of(inputs["shared"])},
+        )
+        second.call("leoronic_add_tag", "later")
+        assert second.wait(waiting) == 0 and second.output(waiting) == inputs["shared"]
+        await_equal(cluster.nodes)
+        first.call("leoronic_clean")
+        until("nothing is left", lambda: not stored())
+
+
+def test_clean_frees_an_output_whose_end_the_ghost_was_still_reporting():
+    with Haunted(2, 1) as cluster:
+        first, second = cluster.nodes
+        files = cluster.ghosts[0].home / "files"
+        command = cluster.ledger.task("loud", gated=True) + "; seq 99999"
+        task = first.add(command, "worker:tag spooky")
+        until("it runs", cluster.ledger.running)
+        second.process.send_signal(signal.SIGSTOP)  # It cannot confirm the end now.
+        try:
+            cluster.ledger.open_gate()
+            assert first.wait(task) == 0 and os.listdir(str(files))
+            first.call("leoronic_clean")
+            until("the ghost holds nothing", lambda: not os.listdir(str(files)))
+        finally:
+            second.process.send_signal(signal.SIGCONT)

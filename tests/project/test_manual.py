@@ -1,0 +1,137 @@
+"""The manual is true: its tables match the code, and its examples print what they show.
+
+The `console` blocks of each page are typed into one bash, in an empty directory, beside
+a node called old1. Line breaks, ids, times and sizes are ignored in the comparison.
+"""
+
+import os
+import re
+import socket
+import subprocess
+from shlex import quote
+
+import pytest
+
+import conditions
+from node import program, wire
+from node.config import node_settings
+from tests.support.helpers import CHECKOUT
+from tests.support.nodes import Member
+
+PATHS = [CHECKOUT / "README.md", CHECKOUT / "tests/README.md"]
+PATHS += sorted(CHECKOUT.glob("docs/*.md"))
+PAGES = {str(p.relative_to(CHECKOUT)): p.read_text(encoding="utf-8") for p in PATHS}
+README_LINES_MAX = 150
+
+
+def fenced(kind, text):
+    return re.findall(r"^```%s\n(.*?)^```$" % kind, text, re.MULTILINE | re.DOTALL)
+
+
+def first_cells(page):
+    return re.findall(r"^\| `?([^|`]+?)`? \|", PAGES[page], re.MULTILINE)
+
+
+def test_the_readme_is_short_and_lists_every_page():
+    readme = PAGES["README.md"]
+    assert readme.count("\n") <= README_LINES_MAX
+    assert [page for page in PAGES if "(%s)" % page not in readme] == ["README.md"]
+
+
+def test_the_protocol_table_has_all_kinds_of_frames():
+    (listing,) = fenced("protocol", PAGES["docs/internals.md"])
+    shown = re.findall(r"^ ?(\d+)  ([A-Z]+) ", listing, re.MULTILINE)
+    assert shown == [(str(n), kind) for n, kind in enumerate(wire.KINDS)]
+
+
+def test_the_settings_are_those_that_are_read(tmp_path):
+    bare = node_settings.read_settings({"HOME": str(tmp_path)}, "/nowhere")
+    names = re.findall(r"^  (LEORONIC_\w+)", node_settings.help_table(bare, 1, 1), re.M)
+    shown = [cell for cell in first_cells("docs/machines.md") if "LEORONIC_" in cell]
+    assert shown == [*names, "LEORONIC_PYTHON"]  # which the launcher reads
+    for name in ("PORT", "NICE"):
+        row = "| LEORONIC_%s | `%s` |" % (name, getattr(bare, name.lower()))
+        assert row in PAGES["docs/machines.md"]
+
+
+def test_the_conditions_are_the_grammar():
+    cells = first_cells("docs/tasks.md")
+    shown = [cell for cell in cells if cell.startswith(("queue:", "worker:"))]
+    assert sorted(shown) == sorted(conditions.HELP)
+
+
+def test_every_function_that_is_mentioned_exists():
+    source = (CHECKOUT / "leoronic_utilities").read_text()
+    real = set(re.findall(r"^(leoronic_[a-z]\w*)\(\)", source, re.MULTILINE))
+    text = "".join(PAGES.values())
+    mentioned = set(re.findall(r"(?<![.\w])leoronic_[a-z]\w*", text))
+    assert mentioned - real <= {"leoronic_utilities"}
+    assert real <= mentioned
+
+
+def test_links_lead_somewhere():
+    for page, text in PAGES.items():
+        for path, anchor in re.findall(r"\]\(([\w./-]*)(?:#([\w-]+))?\)", text):
+            target = (CHECKOUT / page).parent / path if path else CHECKOUT / page
+            assert target.exists(), (page, path)
+            if anchor:
+                headings = re.findall(r"^#+ (.*)$", target.read_text("utf-8"), re.M)
+                anchors = [re.sub(r"[^\w -]", "", text).lower() for text in headings]
+                assert anchor in [a.replace(" ", "-") for a in anchors], (page, anchor)
+
+
+def test_the_page_on_tests_names_real_files_and_options():
+    text = PAGES["tests/README.md"]
+    for name in re.findall(r"`(\w+(?:\.py|\.txt|/))`", text):
+        assert (CHECKOUT / "tests" / name).exists(), name
+    usage = subprocess.check_output(["bash", str(CHECKOUT / "tests/run"), "--help"])
+    for option in re.findall(r"bash tests/run (--\w+)", text):
+        assert option in usage.decode()
+
+
+def test_nothing_cites_a_document_that_readers_do_not_have():
+    cited = re.compile(r"\b(CONTRACT|DESIGN|STYLE|FIELD F\d+|(FAULTS|FILES)\.md)\b")
+    texts = [name for name in program.list_files() if not name.endswith(".png")]
+    assert not [n for n in texts if cited.search((CHECKOUT / n).read_text("utf-8"))]
+
+
+def examples(text):
+    """Return each command of a page with its output. `> ` continues a command."""
+    steps = []
+    for line in "".join(fenced("console", text)).splitlines():
+        if line.startswith("$ "):
+            steps.append([line[2:], ""])
+        elif line.startswith(">") and line[1:2] in ("", " "):
+            steps[-1][0] += "\n" + line[2:]
+        else:
+            steps[-1][1] += line + "\n"
+    return steps
+
+
+def normal(text):
+    """Remove what differs between runs and between machines."""
+    text = re.sub(r"\b(\d+)-[0-9a-f]{8}\b", r"\1-ID", text)
+    text = re.sub(r"\bleoronic-[0-9a-f]{12}-", "leoronic-HEX-", text)
+    text = re.sub(r"\b\d+ cores?\b", "N cores", text)
+    text = re.sub(r"\b[\d.]+[KMGT]\b", "SIZE", text)
+    text = re.sub(r"\b\d+s\b", "Ns", text)
+    # bash 5.1 counts from 1 or 0 here, and has one more line to say
+    text = re.sub(r"\bline [01]:", "line N:", text)
+    text = re.sub(r".*syntax error: unexpected end of file\n", "", text)
+    return " ".join(text.split())
+
+
+@pytest.mark.parametrize("page", [page for page in PAGES if examples(PAGES[page])])
+def test_the_examples_print_what_they_show(page, tmp_path):
+    steps = examples(PAGES[page])
+    lines = ["eval %s 2>&1; printf '\\n<>\\n'" % quote(command) for command, _ in steps]
+    path = os.path.dirname(os.environ["LEORONIC_PYTHON"]) + ":" + os.environ["PATH"]
+    env = {"PATH": path}
+    with Member() as node:
+        (node.top / "leoronic").symlink_to(CHECKOUT)  # The manual's ~/leoronic
+        _, out, _ = node.sh("\n".join(lines), cwd=tmp_path, env=env)
+    printed = re.sub(r"\b%s\b" % re.escape(socket.gethostname()), "old1", out.decode())
+    outputs = printed.split("\n<>\n")[:-1]
+    assert len(outputs) == len(steps)
+    for (command, shown), output in zip(steps, outputs):
+        assert normal(output) == normal(shown), command

@@ -1,0 +1,501 @@
+"""python/leoronic: the Executor interface, named pools, and failures."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support import releases
+from tests.support.helpers import CHECKOUT, PATIENCE_S, is_alive
+from tests.support.nodes import Cluster, until
+from tests.support.real_ghosts import Haunted
+
+VERSIONS = {}  # the oldest Python, the newest and one between, if they are here
+for version in "3.7", "3.11", "3.13":
+    for path in Path("~/.pyenv/versions").expanduser().glob(version + ".*/bin/python3"):
+        VERSIONS[version] = str(path)
+HERE = VERSIONS.get("3.11", sys.executable)
+NEWEST = VERSIONS.get("3.13", HERE)
+if sys.version_info >= (3, 14):  # The tests' own Python is the one that is meant.
+    VERSIONS.pop("3.13", None)
+    HERE = NEWEST = VERSIONS["%d.%d" % sys.version_info[:2]] = sys.executable
+
+SQUARES = """
+import time
+from pathlib import Path
+from leoronic import Cluster
+
+def square(x):
+    with open(LEDGER, "a") as file:
+        file.write("%d\\n" % x)
+    time.sleep(PAUSE)
+    return x * x
+
+def show(found):
+    print(found)
+
+if __name__ == "__main__":
+    with Cluster("squares") as pool:
+        show(list(pool.map(square, range(COUNT))))
+"""
+# Otherwise a named pool chooses by how long its imports happen to take.
+AS_TASKS = """
+from leoronic import router
+
+router.Router._prefers_workers = lambda *_: False
+"""
+
+
+def minor(version):
+    return int(version.partition(".")[2])
+
+
+def start(cluster):
+    """Start nodes, each with a python3 of another version."""
+    pythons = list(VERSIONS.values()) or [sys.executable]
+    for i, node in enumerate(cluster.nodes):
+        folder = os.path.dirname(pythons[i % len(pythons)])
+        node.env["PATH"] = folder + ":" + os.environ["PATH"]
+    cluster.start()
+    return cluster
+
+
+@pytest.fixture(scope="module")
+def three():
+    cluster = Cluster(3, first=81, env={"LEORONIC_CORES": "2"})
+    try:
+        yield start(cluster)
+    finally:
+        cluster.close()
+
+
+def begin(node, folder, text, python=HERE, program=CHECKOUT, **names):
+    """Start a script of a user of that node."""
+    for name, value in names.items():
+        text = text.replace(name, repr(value))
+    (folder / "script.py").write_text(text)
+    env = dict(node.env, PYTHONPATH=str(program / "python"))
+    env["PYTHONDONTWRITEBYTECODE"] = "1"
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    words = [python, "script.py"]
+    return subprocess.Popen(words, cwd=str(folder), env=env, text=True, **pipes)
+
+
+def run(node, folder, text, seconds=50, **more):
+    """Run a script, and give what it prints; it must succeed."""
+    script = begin(node, folder, text, **more)
+    try:
+        out, err = script.communicate(timeout=seconds)
+    finally:
+        script.kill()
+    assert script.returncode == 0, err
+    return out
+
+
+@pytest.fixture
+def script(three, tmp_path):
+    return lambda text, **more: run(three.nodes[0], tmp_path, text, **more)
+
+
+@pytest.mark.timeout(200)
+@pytest.mark.parametrize("version", ["3.7", max([*VERSIONS, "3.13"], key=minor)])
+def test_it_passes_the_tests_of_the_standard_library(version):
+    python = VERSIONS.get(version)
+    probe = "import pkgutil, test; [m[1] for m in pkgutil.iter_modules(test.__path__)]"
+    probe += ".index('test_concurrent_futures')"
+    if not python or subprocess.call([python, "-c", probe]):
+        pytest.skip("this machine has no Python %s with its tests" % version)
+    path = os.path.dirname(python) + ":" + os.environ["PATH"]
+    with Cluster(1, first=85, env={"PATH": path}) as cluster:
+        (node,) = cluster.nodes
+        env = dict(node.env, PYTHONPATH=str(CHECKOUT / "python"))
+        words = [python, str(CHECKOUT / "tests/support/stdlib_executor_cases.py")]
+        done = subprocess.run(words, env=env, stderr=subprocess.PIPE, timeout=190)
+        assert done.returncode == 0, done.stderr.decode()
+
+
+@pytest.mark.parametrize("python", VERSIONS.values(), ids=list(VERSIONS))
+def test_any_python_calls_any_other(three, script, tmp_path, python):
+    text = """
+import sys
+from leoronic import Cluster
+import beside
+
+def version(item):
+    return "%d.%d" % sys.version_info[:2], beside.double(item)
+
+if __name__ == "__main__":
+    for address in ADDRESSES:
+        with Cluster(on=address, python="python3") as pool:
+            found = list(pool.map(version, ["é", [1.5]]))
+            print(found[0][0])
+            assert [item for _, item in found] == ["éé", [1.5, 1.5]]
+"""
+    (tmp_path / "beside.py").write_text("def double(item):\n    return item * 2\n")
+    found = script(text, python=python, ADDRESSES=three.addresses).split()
+    assert found == (list(VERSIONS) or ["%d.%d" % sys.version_info[:2]] * 3)
+
+
+def test_what_is_done_comes_back_and_the_rest_is_joined(three, tmp_path):
+    node, ledger = three.nodes[0], tmp_path / "ledger"
+    text = AS_TASKS + SQUARES
+    names = {"LEDGER": str(ledger), "PAUSE": 0.7, "COUNT": 12}
+    first, other = (begin(node, tmp_path, text, **names) for _ in range(2))
+    until(
+        "some are done", lambda: ledger.exists() and len(ledger.read_text().split()) > 6
+    )
+    until(
+        "all are tasks", lambda: node.call("leoronic_get_queue").count(" square ") == 12
+    )
+    first.kill()
+    first.communicate()
+    expected = "%s\n" % [x * x for x in range(12)]
+    assert other.communicate(timeout=PATIENCE_S)[0] == expected
+    assert run(node, tmp_path, text, **names) == expected
+    for python in VERSIONS.values():
+        again = run(three.nodes[1], tmp_path, text, python=python, **names)
+        assert again == expected
+    changed = text.replace("print(found)", "print(found)  # a better picture")
+    assert run(node, tmp_path, changed, **names) == expected
+    assert sorted(map(int, ledger.read_text().split())) == list(range(12))
+    changed = text.replace("x * x", "x * x + 1")
+    assert run(node, tmp_path, changed, **names) == "%s\n" % [
+        x * x + 1 for x in range(12)
+    ]
+    assert len(ledger.read_text().split()) == 24
+
+
+def test_the_package_of_the_previous_release_still_works(script, tmp_path):
+    text = """
+from leoronic import Cluster
+
+def copy(x):
+    with open("in") as file, open("out%d" % x, "w") as made:
+        return made.write(file.read() * x)
+
+if __name__ == "__main__":
+    with Cluster("released", send=["in"]) as pool:
+        print(list(pool.map(copy, [1, 2])), type(pool.submit(copy, None).exception()))
+"""
+    (tmp_path / "in").write_text("ab")
+    found = script(text, program=releases.checkout("da2bdfe"))
+    assert found == "[2, 4] <class 'TypeError'>\n"
+    assert (tmp_path / "out2").read_text() == "abab"
+
+
+def test_a_comrade_dies_amid_a_map(tmp_path):
+    text = """
+import os, time
+from leoronic import Cluster
+
+def large(x):
+    time.sleep(0.4)
+    return os.environ["LEORONIC_NODE"], bytes([x]) * 300000
+
+if __name__ == "__main__":
+    with Cluster("large") as pool:
+        for x, (node, data) in enumerate(pool.map(large, range(40))):
+            assert data == bytes([x]) * 300000
+            print(node, flush=True)
+"""
+    with Cluster(3, first=91, env={"LEORONIC_CORES": "2"}) as cluster:
+        script = begin(cluster.nodes[0], tmp_path, text)
+        node = cluster.nodes[0]
+        until("some are done", lambda: list(node.states().values()).count("done") > 2)
+        cluster.nodes[2].kill9()
+        cluster.nodes[0].restart()  # that of the script itself
+        out, err = script.communicate(timeout=PATIENCE_S)
+        assert script.returncode == 0, err
+        assert len(out.split()) == 40
+
+
+def test_it_ends_as_it_should_when_nobody_waits(three, tmp_path):
+    text = """
+import os, sys, time
+from leoronic import Cluster
+
+def write(name):
+    while os.path.exists(os.path.dirname(name) + "/hold"):
+        time.sleep(0.02)
+    time.sleep(0.5)
+    open(name, "w").close()
+
+if __name__ == "__main__":
+    pool = Cluster(*sys.argv[1:])
+    if WHAT == "leave":
+        pool.submit(write, FILE)
+    elif WHAT == "interrupt":
+        with pool:
+            future = pool.submit(write, FILE)
+            while not future.running():
+                time.sleep(0.01)
+            raise KeyboardInterrupt
+"""
+    node, file = three.nodes[0], tmp_path / "made"
+    run(node, tmp_path, text, WHAT="leave", FILE=str(file))
+    assert file.exists()  # A pool without a name has waited, as one of processes does.
+    file.unlink()
+    named = text.replace("*sys.argv[1:]", '"named"')
+    hold = tmp_path / "hold"
+    hold.touch()
+    run(node, tmp_path, named, WHAT="leave", FILE=str(file))
+    hold.unlink()
+    until("it went on", file.exists)
+    file.unlink()
+    hold.touch()
+    script = begin(node, tmp_path, text, WHAT="interrupt", FILE=str(file))
+    assert "KeyboardInterrupt" in script.communicate(timeout=PATIENCE_S)[1]
+    script = begin(node, tmp_path, text, WHAT="leave", FILE=str(file))
+    until("it runs", lambda: "running" in node.states().values())
+    script.kill()
+    script.communicate()
+    until("its call is stopped", lambda: "running" not in node.states().values())
+    file = tmp_path / "other"
+    script = begin(node, tmp_path, named, WHAT="interrupt", FILE=str(file))
+    assert "KeyboardInterrupt" in script.communicate(timeout=PATIENCE_S)[1]
+    hold.unlink()
+    until("it went on", file.exists)
+    assert not (tmp_path / "made").exists()
+
+
+def test_a_call_that_kills_its_task_fails_alone(script):
+    text = """
+import os
+from leoronic import Cluster, TaskDied
+
+def fragile(x):
+    return os._exit(7) if x == 5 else x
+
+if __name__ == "__main__":
+    with Cluster() as pool:
+        futures = [pool.submit(fragile, x) for x in range(8)]
+        print([type(future.exception()) is TaskDied for future in futures])
+        print(futures[5].exception())
+        print(list(pool.map(fragile, [1, 2, 3, 4, 6, 7], chunksize=6)))
+        found = pool.map(fragile, [1, 2, 5, 3], chunksize=4)
+        print(next(found), next(found))
+"""
+    flags, why, *rest = script(text).splitlines()
+    assert flags == str([x == 5 for x in range(8)])
+    assert "failed on" in why and "(exit 7)" in why
+    assert rest == ["[1, 2, 3, 4, 6, 7]", "1 2"]
+
+
+def test_what_has_failed_is_tried_again(script, tmp_path):
+    text = """
+import os
+from leoronic import Cluster
+
+def attempt(x):
+    if x and not os.path.exists(GATE):
+        raise KeyError(x)
+    return x
+
+if __name__ == "__main__":
+    with Cluster("failing") as pool:
+        calls = [pool.submit(attempt, x) for x in range(3)]
+        print([call.exception() or call.result() for call in calls])
+"""
+    gate = tmp_path / "gate"
+    for _ in range(2):
+        assert script(text, GATE=str(gate)) == "[0, KeyError(1), KeyError(2)]\n"
+    gate.write_text("")
+    assert script(text, GATE=str(gate)) == "[0, 1, 2]\n"
+
+
+def test_cancelling_stops_what_runs(script, tmp_path):
+    text = """
+import time
+from leoronic import Cluster
+
+def write(name):
+    with open(name + " new", "w") as file:
+        file.write(str(os.getpid()))
+    os.rename(name + " new", name)
+    time.sleep(600)
+
+if __name__ == "__main__":
+    pool = Cluster()
+    future = pool.submit(write, FILE)
+    while not glob.glob(FILE):
+        time.sleep(0.02)
+    assert future.running() and future.cancel() and future.cancelled()
+    while os.path.exists("/proc/" + open(FILE).read()):
+        time.sleep(0.02)
+    pool.shutdown()
+"""
+    text = text.replace("import time", "import glob, os, time")
+    script(text, FILE=str(tmp_path / "file"))
+    assert not is_alive(int((tmp_path / "file").read_text()))
+
+
+def test_a_command_and_its_files(script, tmp_path):
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in" / "a b").write_text("pear\napple\n")
+    text = """
+import subprocess
+from leoronic import Cluster
+
+def first(path):
+    with open(path) as file, open("first of it", "w") as made:
+        made.write(file.readline())
+
+if __name__ == "__main__":
+    with Cluster("shell", send=["in"]) as pool:
+        done = pool.shell("sort 'in/a b' | tee sorted; echo {} >&2")
+        print(done.result().stdout, done.result().stderr)
+        failed = pool.shell("echo no; exit 3").exception()
+        print(type(failed).__name__, failed.returncode, failed.stdout)
+        pool.submit(first, "in/a b").result()
+"""
+    said = r"b'apple\npear\n' b'{}\n'" + "\n" + r"CalledProcessError 3 b'no\n'" + "\n"
+    assert script(text) == said
+    assert (tmp_path / "sorted").read_text() == "apple\npear\n"
+    assert (tmp_path / "first of it").read_text() == "pear\n"
+    assert script(text) == said
+    assert sorted(os.listdir(str(tmp_path))) == [
+        "first of it",
+        "in",
+        "script.py",
+        "sorted",
+    ]
+
+
+def test_functions_without_a_file_are_sent(script):
+    cells = [
+        "import math, collections\nfrom math import sqrt\nfrom leoronic import Cluster",
+        "factor = 2\nPoint = dict\n%magic",
+        "class Shape:\n    sides = 4\n    def area(self, x): return x * self.sides",
+        "shape = Shape()\ndef helper(x, n=factor):\n    return sqrt(x) * n",
+        "def f(x):\n    return helper(x) + shape.area(math.floor(1.5))",
+        "pool = Cluster('notebook')\nprint(list(pool.map(f, [4, 9])))",
+        "factor = 3\ndef helper(x, n=factor):\n    return x * n",
+        "print(list(pool.map(f, [4, 9])))",
+        "rows = (x for x in 'ab')\ndef g(x):\n    return next(rows)",
+        "try: pool.submit(g, 1)\nexcept Exception as problem: print(problem)",
+        "print(pool.submit(lambda: 1).result())",
+    ]
+    program = """
+In = []
+for cell in %r:
+    In.append(cell)
+    try:
+        exec(cell.replace("%%magic", ""), globals())
+    except Exception as problem:
+        print(problem)
+"""
+    text = "import subprocess, sys\nsubprocess.check_call([sys.executable, '-c', CODE])"
+    first, second, refused, unnamed = script(text, CODE=program % cells).splitlines()
+    assert (first, second) == ("[8.0, 10.0]", "[16, 31]")
+    assert "the value of rows can't be sent" in refused and "initializer" in refused
+    assert unnamed == "1"
+
+
+def test_what_is_wrong_is_said_where_it_is(three, script, tmp_path):
+    text = """
+from leoronic import Cluster
+import threading
+
+class Odd(Exception):
+    def __init__(self, one, two):
+        super().__init__("odd")
+
+def fail(x):
+    raise Odd(1, 2) if x else KeyError("x")
+
+def attempt(what, *args):
+    try:
+        print(what(*args))
+    except Exception as problem:
+        print("%s: %s" % (type(problem).__name__, problem))
+
+if __name__ == "__main__":
+    attempt(Cluster, "a b")
+    pool = Cluster("wrong")
+    attempt(pool.submit, list, (x for x in "ab"))
+    attempt(pool.submit, fail, threading.Lock())
+    attempt(pool.submit(fail, 0).result)
+    attempt(pool.submit(fail, 1).result)
+    future = Cluster(on="nowhere").submit(fail, 0)
+    attempt(future.result, 0.5)
+    future.cancel()
+    attempt(lambda: Cluster(colour="red"))
+    attempt(lambda: Cluster(memory="much"))
+    attempt(lambda: Cluster(max_workers=0))
+    attempt(lambda: Cluster(alone=True).submit(abs, -1).result())
+    attempt(Cluster(initializer=fail, initargs=[0]).submit(abs, 1).result)
+"""
+    lines = script(text).splitlines()
+    assert lines[0].startswith("ValueError: name can't be 'a b'")
+    assert lines[1].startswith("PicklingError: this can't be sent: ")
+    assert "lock" in lines[2]
+    assert lines[3] == "KeyError: 'x'"
+    assert lines[4] == "RuntimeError: Odd: odd"
+    assert lines[5] == "TimeoutError: "
+    assert lines[6].startswith("TypeError: Cluster has no option 'colour'")
+    assert lines[7].startswith("ValueError: ") and "much" in lines[7]
+    assert lines[8:10] == ["ValueError: max_workers must be greater than 0", "1"]
+    assert lines[10] == "TaskDied: the initializer failed: KeyError: 'x'"
+    # A global that cannot be pickled makes a node run the script's top level.
+    bare = "from leoronic import Cluster\nrows = (x for x in 'ab')\n"
+    bare += "Cluster('bare').submit(lambda: next(rows)).result()"
+    failed = begin(three.nodes[0], tmp_path, bare).communicate(timeout=PATIENCE_S)[1]
+    assert 'if __name__ == "__main__"' in failed.splitlines()[-1]
+
+
+@pytest.mark.timeout(200)
+def test_short_calls_are_put_together_and_found_again(three, script, tmp_path):
+    text = """
+from leoronic import Cluster
+
+def count(x):
+    with open(LEDGER, "a") as file:
+        file.write("%d\\n" % x)
+    return x
+
+if __name__ == "__main__":
+    with Cluster("short") as pool:
+        calls = [pool.submit(count, x) for x in range(SIZE)] if SIZE % 1000 else []
+        print(sum(call.result() for call in calls) or sum(pool.map(count, range(SIZE))))
+"""
+    ledger, tasks = tmp_path / "ledger", three.nodes[0].states
+    for size, most in (2000, 2000), (2500, 2500), (2000, 2500), (2500, 2500), (9, 2500):
+        assert script(text, LEDGER=str(ledger), SIZE=size) == "%d\n" % sum(range(size))
+        assert len(ledger.read_text().split()) == most
+    assert len([name for name in tasks() if name.startswith("short-")]) < 40
+
+
+def test_calls_from_a_ghosts_machine_and_from_tasks(tmp_path):
+    text = """
+import sys
+from leoronic import Cluster
+
+def double(x):
+    return x * 2
+
+def outer(size):
+    with Cluster() as pool:
+        return len(b"".join(pool.map(double, [bytes(size)] * 3)))
+
+if __name__ == "__main__":
+    with Cluster("ghostly") as pool:
+        print(*pool.map(outer, [10, 100000]))
+        print(len(pool.submit(double, bytes(200000)).result()))
+        print(sorted({node["role"] for node in pool.nodes()}))
+        print(pool.queue()._repr_html_().count("<tr>") > 3)
+"""
+    with Haunted(1, 1, env={"LEORONIC_CORES": "2"}) as haunted:
+        found = run(haunted.ghosts[0], tmp_path, text).splitlines()
+    assert found == ["60 600000", "400000", "['comrade', 'ghost']", "True"]
+
+
+def test_a_pool_goes_on_where_a_ghost_has_lost_its_comrade(tmp_path):
+    names = dict(LEDGER=str(tmp_path / "ledger"), PAUSE=1.0, COUNT=8)
+    with Haunted(2, 1, env={"LEORONIC_CORES": "2"}) as haunted:
+        script = begin(haunted.ghosts[0], tmp_path, SQUARES, **names)
+        until("it has begun", (tmp_path / "ledger").exists)
+        haunted.nodes[0].kill9()
+        out, err = script.communicate(timeout=PATIENCE_S)
+    assert out == "[0, 1, 4, 9, 16, 25, 36, 49]\n", err

@@ -1,0 +1,69 @@
+"""The fields of a record belong to the protocol, and an unknown one is reported."""
+
+from node import wire
+from node.state.state_directory import FORMAT
+from records import encoding, record
+from records.submitter import Submitter
+from tests.support.helpers import copy_program, until
+from tests.support.nodes import Cluster
+from tests.support.updates import Ghost, edit
+
+# Older nodes set aside a record with any other field or phase. So if this changes after
+# a release, raise wire.VERSION and directory.FORMAT too.
+PROTOCOL_AND_FORMAT = 11, 4
+FIELDS = {
+    "Record": "k o by at id label re home c n del gu up got fail val runs",
+    "Needs": "mem cores sto con if files keep time try pri res ws own by",
+    "Submitter": "id os use one req far size exe ln var rep",
+    "Detail": "node at why exit cause end took out err left large borrowed cpu "
+    "peak lack sign blame",
+    # These are encoded by position or number.
+    "Workspace": "layers stdin env named withheld mirror recipe umask",
+    "Layer": "manifest only",
+    "File": "name digest size mode",
+    "Content": "size digest",
+    "Run": "worker inc phase detail",
+    "Phase": "GRANTED STARTED LOST RETURNED ENDED UNDONE",
+}
+
+
+def test_the_fields_of_a_record_change_only_with_the_protocol_and_the_format():
+    tuples = "Workspace Layer File Content Run".split()
+    found = {
+        "Record": encoding.FIELDS,
+        "Needs": encoding.NEEDS,
+        "Submitter": encoding.SUBMITTER,
+        "Detail": encoding.DETAIL,
+        "Phase": [record.Phase(number).name for number in range(len(record.Phase))],
+        **{name: getattr(record, name)._fields for name in tuples},
+    }
+    assert {name: " ".join(fields) for name, fields in found.items()} == FIELDS
+    assert (wire.VERSION, FORMAT) == PROTOCOL_AND_FORMAT
+
+
+def test_every_field_of_a_record_is_encoded_or_known_to_be_local():
+    encoded = {attribute for attribute, _ in encoding.FIELDS.values()}
+    local = {"state", "digest", "text", "same", "line"}
+    assert set(record.Record.__slots__) == encoded | local
+    assert len(record.Needs._fields) == len(encoding.NEEDS)
+    assert len(Submitter._fields) == len(encoding.SUBMITTER)
+    assert list(record.Detail.__annotations__) == list(encoding.DETAIL)
+
+
+def test_a_comrade_and_a_ghost_report_a_field_that_they_do_not_know():
+    cluster = Cluster(2)
+    newer, older = cluster.nodes
+    ghost = cluster.node("127.0.0.31", kind=Ghost, env={"LEORONIC_TAGS": "far"})
+    newer.program = copy_program(newer.top / "program")
+    edit(newer.program / "records/encoding.py", '"pri": ', '"rank": ')
+    with cluster:
+        ghost.start()
+        older.stop()  # A leader that does not know the task could not grant it.
+        newer.add("true", "worker:tag far", options="--priority 1")
+        problem = "this version knows no field 'rank'"
+        until("it is logged", lambda: problem in ghost.told())
+        older.start()
+        until("it is logged", lambda: problem in older.told())
+        until("all have met", lambda: len(newer.ready()) == 3)
+        code, out, _ = newer.ask("doctor")
+        assert (code, out.decode().count(problem)) == (1, 2), out

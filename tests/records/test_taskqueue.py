@@ -1,0 +1,429 @@
+"""The queue: its lifecycle, what a record must be, merging, ids, packing, purging.
+
+The merge laws (D7) are tested against a slow, obvious oracle: it keeps every copy of a
+record that a queue ever saw, as JSON, and folds them all at once by the rules at the
+top of records/merging.py.
+"""
+
+import json
+import random
+import re
+
+import pytest
+
+from records import table
+from records.checks import canonical
+from records.encoding import decode, text_of
+from records.keys import NUMBER_MAX, is_name
+from records.merging import absorb, birth
+from records.record import FINAL, Needs, NewTask, Phase, State
+from taskqueue import Queue
+from tests.support.helpers import CHECKOUT
+
+W, V = "0123456789abcdef", "fedcba9876543210"
+KEY = "1-" + W
+RUN_KEY = f"1.1.{W}.1"
+
+
+def make():
+    return Queue(lambda record, old, new: None)
+
+
+def add(queue, n, writer=W, name="", label="", origin="", **needs):
+    task = NewTask("true", Needs(**needs), name, label, origin)
+    key = f"{n}-{writer}"
+    if name:
+        key = queue.named_key(task)
+    queue.join(queue.new(key, task, "old1", 5.0))
+    return queue.records[key]
+
+
+def finish(queue, key, run_key=RUN_KEY):
+    queue.grant(key, run_key, W, "old1")
+    queue.advance(key, run_key, Phase.ENDED, exit=0)
+
+
+def sent(record, **changed):
+    """Give a record as a peer gets it, or something like it."""
+    wire = json.loads(text_of(record))
+    return canonical({**wire, **changed})
+
+
+def tell(queue, other):
+    """Let another hear all that a queue has."""
+    other.merge([queue.records.text(key) for key in queue.records])
+
+
+def drawn_arrows(drawing):
+    """Read the lifecycle: an arrow in each row, from `o` to its tip."""
+    heads, *rows = drawing.splitlines()
+    for row in rows:
+        arrow = re.search(r"o-*>\||\|<-*o", row[30:])
+        ends = [heads.split()[end // 10] for end in (arrow.start(), arrow.end() - 1)]
+        source, target = ends if arrow.group()[0] == "o" else ends[::-1]
+        yield source, row[:30].strip(), target
+
+
+STEPS = {  # of a run
+    Phase.GRANTED: [Phase.STARTED, Phase.LOST, Phase.RETURNED],
+    Phase.STARTED: [Phase.LOST, Phase.RETURNED, Phase.ENDED],
+    Phase.LOST: [Phase.STARTED, Phase.RETURNED, Phase.ENDED],
+    Phase.ENDED: [Phase.UNDONE],
+}
+WORDS = {Phase.LOST: "lost", Phase.RETURNED: "handed back", Phase.UNDONE: "files lost"}
+
+
+def walk(rng):
+    """Take random steps with one task; give the changes of its state."""
+    queue = make()
+    add(queue, 1, retries=rng.randrange(3))
+    for n in range(rng.randrange(2, 14)):
+        record = queue.records[KEY]
+        old, roll = record.state, rng.random()
+        if roll < 0.03:
+            what = "deleted"
+            queue.change(KEY, "deleted", True)
+        elif roll < 0.06:
+            what = "given up"
+            queue.change(KEY, "given_up", "lost 5 times")
+        elif roll < 0.4 or not record.runs:  # also beside another, as in a split
+            what = "granted"
+            queue.grant(KEY, f"{record.next_attempt()}.1.{W}.{n}", W)
+        else:
+            run_key, code = rng.choice(sorted(record.runs)), rng.choice([0, 1])
+            before = record.runs[run_key].phase
+            phase = rng.choice(STEPS.get(before, [before]))
+            queue.advance(KEY, run_key, phase, exit=code)
+            what = WORDS.get(phase, "ended badly" if code else "ended well")
+            what = "refuted" if phase is Phase.STARTED else what
+            if what == "ended badly" and queue.records[KEY].state is State.WAITING:
+                what += ", retries left"
+        new = queue.records[KEY].state
+        if new is not old:
+            yield old.value, what, new.value
+
+
+def test_what_can_happen_to_a_task_is_drawn_as_it_is():
+    text = (CHECKOUT / "docs" / "internals.md").read_text("utf-8")
+    (drawing,) = re.findall(r"^```lifecycle\n(.*?)^```$", text, re.M | re.S)
+    observed = {step for seed in range(1500) for step in walk(random.Random(seed))}
+    assert observed == set(drawn_arrows(drawing))
+
+
+def test_a_run_that_is_over_stays_so_d7():
+    queue = make()
+    add(queue, 1)
+    finish(queue, KEY)
+    version = queue.version
+    for phase in (Phase.GRANTED, Phase.STARTED, Phase.LOST, Phase.RETURNED):
+        queue.advance(KEY, RUN_KEY, phase, why="it came late")
+    assert queue.version == version
+
+
+# --- merging, against the oracle (D7, D11) --------------------------------------------
+
+
+def some_copy(rng, n=1):
+    """Make a copy of one of some tasks; copies contradict each other in every way."""
+    wire = {"k": f"{n}-{W}", "c": rng.choice(["true", "a", "\udcff"])}
+    wire.update(o=rng.randrange(3), by=rng.choice("ab"), at=rng.choice([0.0, -0.0, 1]))
+    wire["n"] = rng.choice(["{}", '{"time":90.0}', '{"res":""}', '{"res":"a"}'])
+    if n == 0:  # one ID and one task, added in several places
+        wire.update(
+            id="a", c="true", n="{}", k=make().named_key(NewTask("true", Needs(), "a"))
+        )
+    for field, values in (
+        ("del", [True, False]),
+        ("gu", ["lost 5 times", "why", ""]),
+        ("label", ["night/1-" + W, "day/1-" + V]),
+        ("re", ["1-" + W, "1-" + V]),
+    ):
+        if rng.random() < 0.3 and (n or field != "re"):  # it is in the key
+            wire[field] = rng.choice(values)
+    wire["runs"] = {}
+    for run_key in rng.sample([f"{i}.1.{w}.1" for i in range(3) for w in (W, V)], 3):
+        phase, detail = rng.randrange(5), {"node": rng.choice(["old1", "old2"])}
+        detail.update({"at": rng.choice([0, -0.0, 1.5])} if phase else {})
+        detail.update({"exit": rng.choice([0, 1])} if phase == Phase.ENDED else {})
+        wire["runs"][run_key] = [rng.choice([W, V]), rng.randrange(2), phase, detail]
+    return text_of(decode(canonical(wire)))
+
+
+def rank(run):
+    worker, inc, phase, detail = run
+    is_final = phase >= FINAL
+    return phase * is_final, inc, phase, worker, sorted(detail.items())
+
+
+def fold(copies):
+    """Join all copies of one task at once."""
+    wire = json.loads(min(copies, key=lambda copy: birth(decode(copy))))
+    wires = [json.loads(copy) for copy in copies]
+    runs = [item for one in wires for item in one.get("runs", {}).items()]
+    wire["del"] = any("del" in one for one in wires)
+    wire["gu"] = max(one.get("gu", "") for one in wires)
+    # Of those with one key the last stays: that of the highest rank.
+    wire["runs"] = dict(sorted(runs, key=lambda item: rank(item[1])))
+    found = {f: v for f, v in wire.items() if v or f not in ("del", "gu", "runs")}
+    return canonical(found)
+
+
+def test_the_join_is_commutative_associative_and_idempotent_d7():
+    """Any order, any nesting and any doubles give what the oracle folds at once."""
+    for seed in range(4000):
+        rng = random.Random(seed)
+        n = rng.randrange(4)
+        copies = [some_copy(rng, n) for _ in range(rng.randrange(1, 5))]
+        left = copies + rng.choices(copies, k=3)
+        while len(left) > 1:
+            rng.shuffle(left)
+            one, other = decode(left.pop()), decode(left.pop())
+            left.append(text_of(absorb(one, other)))
+        assert left[0] == fold(copies), f"seed {seed}"
+
+
+def test_queues_hold_what_the_oracle_folds_and_end_equal_d7_d11():
+    contents = {}
+    for seed in range(300):
+        rng, queues = random.Random(seed), [make(), make(), make()]
+        seen = [{}, {}, {}]  # of each queue: task -> copies
+        for _ in range(rng.randrange(10, 60)):
+            queue, copies = rng.choice(list(zip(queues, seen)))
+            copy = some_copy(rng, rng.randrange(6))
+            queue.merge([copy])
+            copies.setdefault(json.loads(copy)["k"], []).append(copy)
+            if rng.random() < 0.05:
+                queue.purge([json.loads(copy)["k"]])
+        for queue, copies in zip(queues, seen):
+            held = {key: queue.records.text(key) for key in queue.records}
+            covers = queue.purged.covers
+            assert held == {k: fold(c) for k, c in copies.items() if not covers(k)}
+            fresh = make()  # All sums are those of a queue that is made anew.
+            fresh.merge(list(held.values())), fresh.cover(queue.purged.intervals)
+            leaves = {i: b for i, b in queue.hashes.branches.items() if any(b)}
+            sums = fresh.root, fresh.hashes.branches, fresh.counts
+            assert sums == (queue.root, leaves, queue.counts), f"seed {seed}"
+            assert contents.setdefault(queue.root, held) == held, f"seed {seed}"
+        for _ in range(2):
+            for queue, other in zip(queues, queues[1:] + queues):
+                tell(queue, other), other.cover(queue.purged.intervals)
+        assert len({queue.root for queue in queues}) == 1, f"seed {seed}"
+
+
+# --- what a record must be ------------------------------------------------------------
+
+NEEDS = {"con": False, "cores": 2, "keep": True, "mem": 1024, "pri": -1, "sto": 9}
+NEEDS.update({"if": ["queue:done " + KEY, "worker:tag gpu"], "try": 2, "time": 9.0})
+NEEDS["files"] = [["in.csv", "ab" * 32, 10, 420]]
+DETAIL = {"exit": 0, "cause": "", "at": 1.5, "node": "old1", "out": [3, "ab" * 32]}
+GOOD = {"k": KEY, "o": 7, "by": "old1", "at": 5.0, "c": "echo \udcff", "del": True}
+GOOD.update({"label": "night/" + KEY, "re": "2-" + V, "gu": "lost 5 times"})
+GOOD.update(n=canonical(NEEDS), runs={RUN_KEY: [W, 0, 4, DETAIL]})
+# Places, and JSON that is wrong there. W: a writer, D: a digest, _: a blank.
+WRONG = r"""
+k       null 1 "" "1" "x-W" "01-W" "\u00b2-W" "\u0663-W" "1-W0" [] "-1-W"
+k       "1-0123456789ABCDEF" "99999999999999999-W"
+o       null -1 1.0 true "1" 99999999999999999
+c       null "" 5 "a\u0000b"
+by      "é"
+at      null "1" true NaN 1e13 1e999
+id      null "all" ""
+label   null "night" "night/x" "a_b/1-W"
+re      null "x"
+del     null 1
+new     1
+n       null 5 {} "" "[]" "null" "{\"new\":1}"
+n.cores 0 null true 1.0
+n.con   null 0
+n.time  "1" NaN
+n.if    null "queue:is_first" [5] ["nonsense"] ["queue:done_x"] ["queue:after_a/x"]
+n.if    ["worker:has_file_../x"]
+n.files null {} [5] [["in"]] [["in","",1,1]] [["","D",1,1]]
+runs    null [] {"01.1.W.1":["W",0,0,{}]} {"-1.1.W.1":["W",0,0,{}]}
+runs    {"1\u005f0.1.W.1":["W",0,0,{}]} {"_1.1.W.1":["W",0,0,{}]}
+runs    {"1.1.x.1":["W",0,0,{}]}
+run.0   "w" null
+run.1   -1 1.0
+run.2   6
+run.3   []
+exit    256 true
+at_     "now"
+out     [1] [-1,""] [1,"../x"] [1,"Ab"]
+"""
+
+
+def broken(place, wrong):
+    """Give a good record's text with something wrong in it."""
+    wire, (part, _, field) = json.loads(json.dumps(GOOD)), place.partition(".")
+    run = wire["runs"][RUN_KEY]
+    if part == "n" and field:
+        needs = canonical({**NEEDS, field: "?"})
+        wrong = json.dumps(needs.replace('"?"', wrong))
+    at, name = (run, int(field)) if part == "run" else (wire, part)
+    if part in ("exit", "at_", "out"):
+        at, name = run[3], part.strip("_")
+    at[name] = "?"
+    return canonical(wire).replace('"?"', wrong)
+
+
+MALFORMED = [
+    broken(place, re.sub("W", W, one).replace("_", " ").replace("D", "ab" * 32))
+    for place, *wrong in map(str.split, WRONG.strip().splitlines())
+    for one in wrong
+]
+MANY = {f"1.1.{W}.{n}": [W, 0, 0, {}] for n in range(1001)}
+MALFORMED += [
+    broken("runs", json.dumps(MANY)),
+    broken("c", json.dumps("x" * 120001)),
+    broken("c", json.dumps("\u00e9" * 60001)),
+    broken("n", json.dumps("[" * 100000)),
+    broken("n.if", json.dumps(["queue:is_first"] * 11001)),
+    broken("n.if", '["queue:is_first "]'),
+    broken("n.if", '["queue:done x/1-%s"]' % ("a" * 16)),
+    broken("runs", '{"%s.1.%s.1":[]}' % ("9" * 100000, W)),
+]
+
+
+def test_a_malformed_record_is_refused_as_such_and_set_aside_d9():
+    good = canonical(GOOD)
+    assert text_of(decode(good)) == good
+    for text in MALFORMED:
+        with pytest.raises(ValueError) as problem:
+            decode(text), print("taken:", text[:1000])
+        assert len(str(problem.value)) < 300
+        queue = make()
+        assert queue.merge([text, text, None]) == []
+        assert len(queue.malformed) == 2 and not queue.records and queue.root == 0
+
+
+def test_what_a_peer_sends_is_neither_kept_nor_read_without_bound_d9():
+    queue = make()
+    queue.merge([sent(add(make(), 1), **{str(n): 1}) for n in range(1500)])
+    assert len(queue.malformed) == 1000
+    for texts in ("x" * 50000, [None] * 5001):
+        with pytest.raises(ValueError, match="records in a frame"):
+            queue.merge(texts)
+
+
+JUNK = (
+    r'null true -1 0 -0.0 1 1.0 8 1e18 NaN "" "x" "\0" "\ud800" "é" [] {} [1]'.split()
+)
+TOKEN = re.compile(r'"[^"\\]*"|-?[\d.]+|true')
+
+
+def mangled(rng, text):
+    """Put something else in a place of a JSON text, perhaps what stands elsewhere."""
+    one, other = rng.choices(list(TOKEN.finditer(text)), k=2)
+    return text[: one.start()] + rng.choice([*JUNK, other.group()]) + text[one.end() :]
+
+
+def test_whatever_a_peer_sends_only_makes_copies_that_end_equal_d9():
+    """In any order and words: 1 is no True, 1.0 no 1, and -0.0 is 0.0."""
+    accepted = 0
+    for seed in range(1500):
+        rng, texts = random.Random(seed), []
+        for _ in range(rng.randrange(1, 4)):
+            words = {"sort_keys": rng.random() < 0.5, "indent": rng.choice([None, 1])}
+            texts.append(json.dumps(GOOD, **words))
+            for _ in range(rng.randrange(4)):
+                texts[-1] = mangled(rng, texts[-1])
+        one, other, third = copies = make(), make(), make()
+        one.merge(texts), other.merge(texts[::-1])
+        for _ in range(3):  # all speak at once
+            said = [[*map(queue.records.text, queue.records)] for queue in copies]
+            for queue, a, b in zip(copies, said[1:] + said, said[2:] + said):
+                queue.merge(a), queue.merge(b)
+        assert one.root == other.root == third.root, f"seed {seed}"
+        found = [sorted(map(text_of, queue.records.values())) for queue in copies]
+        assert found[0] == found[1] == found[2] and not third.malformed, f"seed {seed}"
+        accepted += len(one.records)
+    assert 500 < accepted < 2500
+
+
+def test_a_task_at_the_limit_of_what_is_taken_stops_nobody_d9():
+    queue, other = make(), make()
+    lost = [W, NUMBER_MAX, 2, {}]
+    high = {f"{NUMBER_MAX}.1.{W}.1": lost}
+    many = [{f"1.1.{writer}.{n}": lost for n in range(600)} for writer in (V, W)]
+    for n, runs in (1, high), (2, many[0]), (2, many[1]):  # sound, but too many as one
+        wire = dict(GOOD, k=f"{n}-{V}", o=NUMBER_MAX, runs=runs)
+        queue.merge([canonical(wire)])
+    for record in (queue.records["1-" + V], add(queue, 1)):
+        finish(queue, record.key, run_key=f"{record.next_attempt()}.2.{W}.1")
+    tell(queue, other)
+    assert (other.root, other.malformed) == (queue.root, [])
+
+
+def test_a_users_own_id_is_validated_and_makes_the_key_with_its_task():
+    assert all(map(is_name, ("a", "A.b_c-9", "x" * 64)))
+    for name in ("", "x" * 65, "-a", "all", "last", "a b", "a/b", "\u00e9", "a\n"):
+        assert not is_name(name)
+    mine = add(make(), 0, name="a")
+    assert decode(sent(mine)).shown == "a"
+
+
+def test_find_takes_ids_names_and_their_beginnings():
+    queue = make()
+    one, eleven, other = add(queue, 1), add(queue, 11), add(queue, 1, V)
+    long = add(queue, 12345678)
+    named, longer = add(queue, 0, name="job"), add(queue, 0, name="job2")
+    for text, *found in (
+        ("1-" + W[:8], one),
+        (KEY, one),
+        ("1-f", other),
+        ("1-", one, other),
+        ("11", eleven),
+        ("1", one, eleven, other, long),
+        ("job", named),
+        ("jo", named, longer),
+        ("12345678-0123456", long),
+        *((text,) for text in ("nobody", "2-", "1-x", "\u00b2-0", "-", "0-")),
+        ("0" * 50 + "-0",),
+    ):
+        assert queue.find(text) == found, text
+    assert [r.shown for r in (one, long)] == ["1-01234567", "12345678-0123456"]
+
+
+def test_tasks_of_one_id_are_shown_with_suffixes_that_find_each():
+    one, two = make(), make()
+    a, b = add(one, 0, name="job"), add(two, 0, name="job", retries=1)
+    assert (a.shown, b.shown) == ("job", "job")
+    tell(one, two), tell(two, one)
+    for queue in (one, two):
+        for _ in ("waiting", "packed"):
+            for key in (a.key, b.key):
+                shown = queue.records[key].shown
+                assert shown == "job-" + key[-8:]
+                assert [record.key for record in queue.find(shown)] == [key]
+                queue.change(key, "deleted", True)
+        queue.purge([a.key])
+        assert queue.records[b.key].shown == "job"
+
+
+def test_a_name_means_the_last_tasks_under_it_however_many_are_over(monkeypatch):
+    queue = make()
+    for n in range(1, 1001):
+        add(queue, n, label="night/%s-%s" % (1 if n < 1000 else 1000, W))
+        queue.change(f"{n}-{W}", "deleted", True)
+    looks = []
+    monkeypatch.setattr(table, "decode", lambda t: looks.append(1) or decode(t))
+    assert queue.last_under("night") == "night/1000-" + W
+    assert queue.last_under("day") == "" and len(looks) <= 2
+
+
+def test_cover_drops_what_it_covers_and_what_is_no_interval_changes_nothing_d9():
+    queue = make()
+    for n in range(1, 8):
+        add(queue, n)
+    add(queue, 2, V)
+    queue.cover({W: [[1, 2], [5, 1 << 50]]})
+    assert sorted(queue.records) == ["2-" + V, "3-" + W, "4-" + W]
+    known = queue.purged.changes
+    odd = ([2, 1], [-1, 2], [1, 1 << 60], [True, 2], ["1", "2"], [1.0, 2.0])
+    for wrong in (*({W: [one]} for one in odd), {"x": [[1, 2]]}):
+        with pytest.raises(ValueError):
+            queue.cover({V: [[2, 2]], **wrong})
+    assert queue.purged.changes == known
+    queue.cover({W: [[3, 4]]})
+    assert queue.purged.intervals == {W: [[1, 1 << 50]]}
+    assert list(queue.records) == ["2-" + V]

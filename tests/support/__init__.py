@@ -1,0 +1,1 @@
+"""What the tests share: real and simulated nodes, shells, releases and laboratories."""

@@ -1,0 +1,107 @@
+"""Debian's chromium, driven over WebDriver. It can look up no host name."""
+
+import base64
+import json
+import os
+import signal
+import subprocess
+import urllib.error
+import urllib.request
+from contextlib import suppress
+from pathlib import Path
+
+from tests.support.helpers import children_of, free_port, until
+
+FLAGS = """--headless=new --no-sandbox --disable-gpu --disable-background-networking
+--disable-component-update --no-first-run --window-size=1200,900""".split()
+FLAGS.append("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+
+
+def request(url, body=None, **headers):
+    """Ask a server; give the code and what it said."""
+    data = (
+        body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+    )
+    named = {name.replace("_", "-"): value for name, value in headers.items()}
+    asked = urllib.request.Request(url, data, named)
+    try:
+        with urllib.request.urlopen(asked, timeout=60) as answer:
+            return answer.status, answer.read().decode()
+    except urllib.error.HTTPError as refused:
+        return refused.code, refused.read().decode()
+
+
+class Browser:
+    """A browser without a window."""
+
+    def __init__(self, folder: Path) -> None:
+        port = free_port()
+        self.driver = subprocess.Popen(
+            ["chromedriver", "--port=%d" % port],
+            stdout=subprocess.DEVNULL,
+            env={"HOME": str(folder), "PATH": "/usr/bin:/bin", "TMPDIR": str(folder)},
+        )
+        self.url = "http://127.0.0.1:%d" % port
+        until("a driver", self._is_ready)
+        options = {"goog:chromeOptions": {"args": FLAGS}}
+        made = self._call("/session", {"capabilities": {"alwaysMatch": options}})
+        self.url += "/session/" + made["sessionId"]
+
+    def _is_ready(self):
+        try:
+            return request(self.url + "/status")[0] == 200
+        except OSError:
+            return False
+
+    def _call(self, path, body):
+        code, text = request(self.url + path, body)
+        assert code == 200, text
+        return json.loads(text)["value"]
+
+    def open(self, url):
+        """Go to an address."""
+        self._call("/url", {"url": url})
+
+    def run(self, script, *args):
+        """Give what a script returns."""
+        return self._call("/execute/sync", {"script": script, "args": args})
+
+    def text(self):
+        """Give what can be read on the page."""
+        return self.run("return document.body.innerText")
+
+    def show(self, view, *texts):
+        """Go to a view; wait until it has these texts."""
+        self.run("location.hash = arguments[0]", view)
+        until("%s in %s" % (texts, view), lambda: all(t in self.text() for t in texts))
+
+    def click(self, text):
+        """Click the first button that says so."""
+        script = "return Array.from(document.querySelectorAll('button')).filter("
+        script += "b => b.textContent === arguments[0]).slice(0, 1)"
+        script += ".map(b => setTimeout(() => b.click()))"
+        assert self.run(script, text), "there is no button " + text
+
+    def close(self):
+        """End it."""
+        for pid in children_of(self.driver.pid):
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+        self.driver.kill()
+        self.driver.wait()
+
+    def set_viewport(self, width, height=900):
+        """Lay the page out for a screen of this size."""
+        size = dict(width=width, height=height, deviceScaleFactor=1, mobile=False)
+        command = {"cmd": "Emulation.setDeviceMetricsOverride", "params": size}
+        self._call("/goog/cdp/execute", command)
+
+    def answer(self, is_yes):
+        """Answer the open question; return its text."""
+        text = json.loads(request(self.url + "/alert/text")[1])["value"]
+        self._call("/alert/" + ("accept" if is_yes else "dismiss"), {})
+        return text
+
+    def screenshot(self, path):
+        data = json.loads(request(self.url + "/screenshot")[1])["value"]
+        Path(path).write_bytes(base64.b64decode(data))

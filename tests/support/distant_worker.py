@@ -1,0 +1,54 @@
+"""A cluster whose only working node cannot see the user's directories.
+
+Without that, a test of sending files can pass by accident. The worker runs in a mount
+namespace in which an empty file system covers those directories. The user sits at a
+second comrade or at a ghost of the worker; both are drained.
+"""
+
+import shlex
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from tests.support.nodes import until
+from tests.support.real_ghosts import Haunted
+
+
+class Faraway(Haunted):
+    """`top` holds the user's directories."""
+
+    def __init__(self, top, first):
+        super().__init__(2, 1, first)
+        self.top = top
+        self.worker, self.home = self.nodes
+        cover = f'mount -t tmpfs none {shlex.quote(str(top))} && exec "$@"'
+        self.worker.prefix = [*unshare_command(), "sh", "-c", cover, "sh"]
+        self.at_ghost = {"LEORONIC_HOME": str(self.ghosts[0].home)}
+
+    def start(self):
+        super().start()
+        self.await_attached(self.ghosts[0], self.worker, seen_by=self.home)
+        self.home.call("leoronic_drain")
+        self.home.call("leoronic_drain", env=self.at_ghost)
+        for node in self.nodes:
+            until("drained", lambda node=node: node.ready() == [self.worker.address])
+
+    def sh(self, script, cwd, from_ghost=False, **more):
+        """Run a script as the user; return its exit code, stdout and stderr."""
+        env = self.at_ghost if from_ghost else {}
+        code, out, err = self.home.sh(script, cwd=cwd, env=env, **more)
+        return code, out.decode(errors="surrogateescape"), err.decode(errors="replace")
+
+
+def unshare_command():
+    for command in (["unshare", "-m"], ["unshare", "-rm"]):
+        if not subprocess.call([*command, "true"], stderr=subprocess.DEVNULL):
+            return command
+    raise pytest.skip.Exception("mount namespaces are not available")
+
+
+@contextmanager
+def faraway(tmp_path_factory, first):
+    with Faraway(tmp_path_factory.mktemp("user"), first) as cluster:
+        yield cluster

@@ -1,0 +1,147 @@
+"""Many ghosts in one process: real cores, real frames, no tasks.
+
+    with Phantoms(200, addresses, port) as many:
+        many.until(lambda: many.at(address) == 200, 20)
+
+Each phantom is a GhostCore with a link of its own (net.Link) over loopback,
+so a comrade and its relay can't tell it from a ghost; but what it is told to start has
+ended at once, and its disk is memory: the machine's two cores go to what is measured.
+"""
+
+import os
+import random
+import time
+from typing import Any, Callable, List, Optional
+
+import net
+from cluster import effects
+from cluster.effects import Dial
+from cluster.ghostcore import Attachment, GhostCore
+from cluster.working import worker
+from node.loop import Loop, clock
+from records.ended import Ended
+from tests.support.helpers import COOKIE
+
+TICK_S = 0.05  # the loop looks at all deadlines so often
+
+
+class Phantom:
+    """One ghost."""
+
+    def __init__(self, many: "Phantoms", number: int, writer: str = "") -> None:
+        self.many = many
+        self.writer = writer or os.urandom(8).hex()
+        who = (self.writer, self.writer, "phantom%d" % number, "127.0.1.1")
+        me = worker.Identity(*who, cores=1, memory=1 << 30, tags=["phantom"])
+        self.core = GhostCore(me, Attachment("", random.Random(number).random))
+        self.link: Optional[net.Link] = None
+        self.peer = ""
+        self.due: Optional[float] = 0.0  # 0: at once, for the core was told something
+
+    def tick(self, now: float) -> None:
+        self.core.wake(now)
+        if self.due is not None and now >= self.due:
+            made, self.due = self.core.tick(now)
+            for effect in made:
+                self.due = 0.0
+                self.perform(effect)
+        if self.link is not None:
+            net.flush([self.link])
+
+    def perform(self, effect: Any) -> None:
+        executor = self.core.executor
+        if isinstance(effect, effects.Check):
+            executor.on_found((), None, 1 << 34)
+        elif isinstance(effect, effects.Want):
+            self.core.stock.on_stored(effect.digest, effect.size)
+        elif isinstance(effect, Dial):
+            self.dial(effect.address)
+        elif isinstance(effect, effects.Persist):
+            self.core.on_written(effect.number, "")
+        elif isinstance(effect, effects.Send) and self.link and self.peer:
+            if effect.kind == "BYE":
+                self.link.bye()
+            else:
+                self.link.send(effect.kind, effect.fields)
+        elif isinstance(effect, effects.Start):
+            self.many.started.append(effect.run)
+            executor.on_started(effect.run, 1.0)
+            nothing = [0, ""]
+            ended = Ended(effect.run, 0, "", 1.0, 2.0, 1.0, nothing, nothing)
+            executor.on_ended(ended)
+
+    def dial(self, address: str) -> None:
+        hello = net.PeerHello(self.writer, self.writer)
+        codec = net.Codec(self.many.cookie, hello, True)
+        former, self.link, self.peer = self.link, None, ""
+        if former is not None:
+            former.close()
+        self.link = net.dial(self.many.loop, self, address, self.many.port, codec)
+
+    def on_peer(self, link: net.Link) -> None:
+        self.peer, self.due = link.name, 0.0
+        self.core.wake(clock())
+        self.core.on_link(self.peer, link.writer)
+
+    def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> None:
+        self.due = 0.0
+        self.core.wake(clock())
+        self.core.on_frame(self.peer, kind, fields)
+
+    def on_ended(self, link: net.Link) -> None:
+        if link is self.link:
+            self.link, self.due, peer, self.peer = None, 0.0, self.peer, ""
+            if peer:
+                self.core.on_lost(peer, link.how)
+            else:
+                self.core.choice.on_failed(clock())
+
+
+class Phantoms:
+    """All of them, in one loop."""
+
+    cookie = COOKIE.strip().encode("ascii")
+
+    def __init__(self, count: int, addresses: List[str], port: int) -> None:
+        self.port = port
+        self.started: List[str] = []
+        self.loop = Loop(self.tick, print)
+        self.all = [self.make(n) for n in range(count)]
+        for phantom in self.all:
+            phantom.core.begin(addresses, clock())
+            any(map(phantom.core.choice.find, addresses))
+
+    def make(self, number: int) -> Phantom:
+        return Phantom(self, number)
+
+    def tick(self) -> float:
+        now = clock()
+        for phantom in self.all:
+            phantom.tick(now)
+        return now if any(phantom.due == 0.0 for phantom in self.all) else now + TICK_S
+
+    def at(self, address: str) -> int:
+        """Count those that are attached there."""
+        cores = [phantom.core for phantom in self.all]
+        return sum(bool(c.clairvoyant) and c.choice.at == address for c in cores)
+
+    def until(self, holds: Callable[[], bool], seconds: float) -> float:
+        """Go on until something holds; give the seconds that it took."""
+        began = time.monotonic()
+        while not holds():
+            assert time.monotonic() - began < seconds, "not within %g s" % seconds
+            self.loop.turn()
+        return time.monotonic() - began
+
+    def go_on(self, seconds: float) -> None:
+        """Go on for some time."""
+        over = time.monotonic() + seconds
+        self.until(lambda: time.monotonic() > over, 2 * seconds)
+
+    def __enter__(self) -> "Phantoms":
+        return self
+
+    def __exit__(self, *_: Any) -> None:
+        for phantom in self.all:
+            if phantom.link is not None:
+                phantom.link.close()

@@ -1,0 +1,141 @@
+"""What tests of all kinds use: the program's folder, free ports, looks at processes."""
+
+import gc
+import os
+import random
+import shutil
+import socket
+import time
+from contextlib import suppress
+from pathlib import Path
+
+CHECKOUT = Path(__file__).resolve().parents[2]
+COOKIE = "00112233445566778899aabbccddeeff" * 2 + "\n"
+PATIENCE_S = 60.0  # until a test concludes that something hangs; not a measure
+
+
+def until(what, holds, seconds=PATIENCE_S):
+    """Wait until `holds` gives something true, and give it; fail with `what`.
+
+    A look often starts a shell. The pauses grow, so that a long wait leaves the
+    processor to the nodes that it waits for.
+    """
+    began = time.monotonic()
+    while True:
+        found = holds()
+        if found:
+            return found
+        waited = time.monotonic() - began
+        assert waited < seconds, "not within %g s: %s" % (seconds, what)
+        time.sleep(min(0.02 + waited / 10, 0.25))
+
+
+class Told(list):
+    """Plays a core: a list of what it was told, each a method and its arguments."""
+
+    def __getattr__(self, name):
+        return lambda *args: self.append((name, args))
+
+    def of(self, name):
+        """Give what one method was told."""
+        return [args for method, args in self if method == name]
+
+
+def copy_program(to):
+    """Copy the program, as a user does, to a folder that isn't there yet; give that."""
+    skip = shutil.ignore_patterns(".*", "tests", "__pycache__")
+    shutil.copytree(str(CHECKOUT), str(to), ignore=skip)
+    return to
+
+
+def free_port(addresses=("127.0.0.1",)):
+    """Give a port that is free, for TCP and UDP, at all of these addresses.
+
+    It lies below the ports that the kernel gives to outgoing connections, one of which
+    could take it, or the page's port after it, while a node restarts.
+    """
+    for _ in range(100):
+        port = random.SystemRandom().randrange(10000, 32000, 3)
+        if all(is_free(address, port) for address in addresses):
+            return port
+    raise AssertionError("no port is free at all of %s" % (addresses,))
+
+
+def is_free(address, port):
+    for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
+        with socket.socket(socket.AF_INET, kind) as probe:
+            try:
+                probe.bind((address, port))
+            except OSError:
+                return False
+    return True
+
+
+# --- processes ------------------------------------------------------------------------
+
+
+def cpu_s(work):
+    """Call it three times; give the least seconds of the processor that it took.
+
+    Without what Python takes to look for garbage among all that the tests hold (0.1 s).
+    """
+    gc.collect()
+    gc.freeze()
+    taken = []
+    for _ in range(3):
+        began = time.process_time()
+        work()
+        taken.append(time.process_time() - began)
+    gc.unfreeze()
+    return min(taken)
+
+
+def environ_of(pid):
+    """Give a process' environment, as bytes; {} if it is gone, or another user's."""
+    try:
+        items = Path("/proc", str(pid), "environ").read_bytes().split(b"\0")
+    except OSError:
+        return {}
+    return dict(item.partition(b"=")[::2] for item in items)
+
+
+def processes_of(home, name=b"LEORONIC_HOME"):
+    """Give the living processes that have this LEORONIC_HOME in their environment."""
+    pids, home = map(int, filter(str.isdigit, os.listdir("/proc"))), os.fsencode(home)
+    return sorted(pid for pid in pids if environ_of(pid).get(name) == home)
+
+
+def stat_of(pid):
+    """Give the fields of /proc/PID/stat from the state on; ["Z"] if it is gone."""
+    try:
+        text = Path("/proc", str(pid), "stat").read_text()
+    except OSError:
+        return ["Z"]
+    return text.rpartition(")")[2].split()
+
+
+def is_alive(pid):
+    return stat_of(pid)[0] not in "ZX"
+
+
+def children_of(parent, word=b""):
+    """Give the children of a process whose command line contains a word."""
+    children = []
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with suppress(OSError):  # It has ended.
+            is_child = stat_of(pid)[1:2] == [str(parent)]
+            if is_child and word in Path("/proc", str(pid), "cmdline").read_bytes():
+                children.append(pid)
+    return sorted(children)
+
+
+def cpu_of(*pids):
+    """Give the seconds of the processor that processes have had."""
+    ticks = sum(int(field) for pid in pids for field in stat_of(pid)[11:13])
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def memory_of(pid, what="VmHWM"):
+    """Give the most memory that a process has had, in MiB; VmRSS: what it has now."""
+    rows = Path("/proc", str(pid), "status").read_text().splitlines()
+    return next(int(r.split()[1]) / 1024 for r in rows if r.startswith(what + ":"))

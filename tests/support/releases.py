@@ -1,0 +1,47 @@
+"""The released versions of Leoronic, checked out of the git history.
+
+    with Member(program=checkout("aaea8d9")) as old:
+        old.add("echo hi")
+
+A new release is one more row of RELEASES.
+"""
+
+import atexit
+import functools
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.support import requires
+from tests.support.helpers import CHECKOUT
+
+
+class Release(NamedTuple):
+    commit: str
+    format: int  # of the state directory that it writes
+
+
+RELEASES = (Release("aaea8d9", 1), Release("da2bdfe", 2), Release("8dca517", 3))
+LATEST = RELEASES[-1]
+
+
+@functools.lru_cache(maxsize=None)
+def checkout(commit):
+    """Return a folder with that release, without its tests. Do not write to it.
+
+    The folder is shared by all tests of this process and removed when it exits.
+    """
+    requires.history()
+    git = ["git", "-c", "safe.directory=*", "-C", str(CHECKOUT)]
+    archive = subprocess.run([*git, "archive", commit], capture_output=True)
+    assert archive.returncode == 0, (
+        "the upgrade tests need the whole git history (git fetch --unshallow): %s"
+        % archive.stderr.decode(errors="replace")
+    )
+    folder = Path(tempfile.mkdtemp(prefix="leoronic %s " % commit))
+    atexit.register(shutil.rmtree, str(folder), ignore_errors=True)
+    extract = ["tar", "-x", "--exclude=tests", "-C", str(folder)]
+    subprocess.run(extract, input=archive.stdout, check=True)
+    return folder

@@ -1,0 +1,358 @@
+"""Small clusters of real comrades on loopback, from end to end."""
+
+import hashlib
+import os
+import shutil
+import subprocess
+import time
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.support.figures import took, within
+from tests.support.helpers import PATIENCE_S, is_alive, until
+from tests.support.nodes import Cluster, at_once, await_component, await_equal, others
+
+PYTHONS = ("3.7", "3.13", "3.11")
+MIB = 1 << 20
+
+
+@pytest.fixture(scope="module")
+def three():
+    """Three comrades; each test leaves them without unfinished tasks."""
+    with Cluster(3) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster():
+    """Three comrades for one test, which may do to them what it likes."""
+    with Cluster(3, first=21) as cluster:
+        yield cluster
+
+
+def begin(cluster, by, count=6):
+    """Add gated tasks at a node and wait until all run; give their names."""
+    tasks = ["t%d" % i for i in range(count)]
+    by.add_all([cluster.ledger.task(name, gated=True) for name in tasks])
+    until("all run", lambda: len(cluster.ledger.running()) == count)
+    return tasks
+
+
+def test_three_form_a_cluster_within_three_seconds_and_say_whom_they_joined(three):
+    took("3 on loopback form a cluster", three.joined_s, 3, slack_s=0)
+    first, second, third = (node.printed() for node in three.nodes)
+    # All have this host's name, so each is told by its address as well.
+    assert "no other comrade was found yet" in first
+    assert "joined" in second and "@127.0.0.11" in second
+    assert "@127.0.0.11" in third and "@127.0.0.12" in third
+    for node in three.nodes:
+        rows = node.members()
+        assert sorted(rows) == three.addresses
+        for address, row in rows.items():
+            assert (row["state"], row["role"], row["cores"]) == ("ready", "comrade", 4)
+            assert row["name"].endswith("@" + address)
+
+
+def test_python_versions_started_at_once_form_one_cluster():
+    pythons = [python for python in map(find_python, PYTHONS) if python]
+    count = len(pythons)
+    if count < 2:
+        pytest.skip("fewer than two of the versions %s are here" % (PYTHONS,))
+    some = Cluster(count, 41, pythons, env={"LEORONIC_CORES": "1"})
+    try:
+        some.start_at_once()
+        took("%d started at once" % count, some.joined_s, 3)
+        tasks = ["t%d" % i for i in range(12)]
+        commands = [some.ledger.task(name, 0.1) for name in tasks]
+        adds = [
+            partial(n.add_all, commands[i::count]) for i, n in enumerate(some.nodes)
+        ]
+        ids = sum(at_once(adds), [])
+        tell = "echo $LEORONIC_TASK_ID"
+        told = [some.nodes[0].add(tell, "worker:is " + at) for at in some.addresses]
+        assert some.nodes[0].wait(*ids, *told) == 0
+        some.ledger.check(tasks)
+        assert len({row["node"] for row in await_equal(some.nodes)}) == count
+        for task in told:
+            assert {n.output(task) for n in some.nodes} == {task.encode() + b"\n"}
+    finally:
+        some.close()
+
+
+def find_python(version):
+    """Give an interpreter of that version with sqlite3; '' if there is none."""
+    root = os.environ.get("PYENV_ROOT") or os.path.expanduser("~/.pyenv")
+    found = Path(root, "versions").glob(version + ".*/bin/python")
+    script = (
+        "import sys, sqlite3; print(sys.executable, '%d.%d' % sys.version_info[:2])"
+    )
+    for python in [shutil.which("python" + version), *map(str, found)]:
+        if python:
+            out = subprocess.run([python, "-c", script], stdout=-1, stderr=-3).stdout
+            path, _, its = out.decode().strip().rpartition(" ")
+            if its == version:
+                return path
+    return ""
+
+
+def test_queue_ends_and_outputs_are_the_same_everywhere_whoever_added(three):
+    first, second, third = three.nodes
+    small = first.add("printf 'a\\0b'; echo oops >&2; exit 3", "worker:is 127.0.0.12")
+    large = second.add("head -c %d /dev/zero" % MIB, "worker:is 127.0.0.13")
+    good = third.add("sleep 0.3")
+    for node in three.nodes:
+        assert (node.wait(small, large), node.wait(large, good)) == (1, 0)
+        assert node.output(small) == b"a\0b"
+        assert node.output(small, "--stderr") == b"oops\n"
+        assert node.output(large) == bytes(MIB)
+    assert {"done", "failed"} <= {row["state"] for row in await_equal(three.nodes)}
+    assert len({node.call("leoronic_get_queue", "--csv") for node in three.nodes}) == 1
+
+
+def test_a_task_that_runs_elsewhere_is_really_stopped_when_deleted(three, tmp_path):
+    pids = tmp_path / "pids"
+    command = "sleep 300 & echo $$ $! >'%s'; trap '' TERM; sleep 300" % pids
+    task = three.nodes[1].add(command, "worker:is 127.0.0.13")
+    until("the task runs", lambda: pids.exists() and pids.read_text().endswith("\n"))
+    with within(7, "del_task elsewhere, a task that ignores TERM", 1):
+        three.nodes[0].call("leoronic_del_task", task)
+        running = pids.read_text().split()
+        until("its processes are gone", lambda: not any(map(is_alive, running)))
+    assert [node.state(task) for node in three.nodes] == ["deleted"] * 3
+    code, _, err = three.nodes[2].ask("del_task", task)
+    assert code == 1 and b"already deleted" in err
+
+
+def test_why_has_a_line_for_each_node_wherever_it_is_asked(three):
+    task = three.nodes[0].add("true", "worker:tag nowhere-at-all")
+    for node in three.nodes:
+        until("it is known here", lambda node=node: node.state(task) == "waiting")
+        lines = node.call("leoronic_why", task).splitlines()
+        assert lines[0] == task + " is waiting"
+        for address in three.addresses:
+            about = [line for line in lines if "@" + address in line]
+            assert about and "worker:tag nowhere-at-all" in about[0], lines
+    three.nodes[2].call("leoronic_del_task", task)
+
+
+def test_a_node_is_drained_and_undrained_from_another(three):
+    first, second, third = three.nodes
+    first.call("leoronic_drain", "127.0.0.12")
+    state = lambda node: node.members()["127.0.0.12"]["state"]  # noqa: E731
+    until("all know", lambda: {*map(state, three.nodes)} == {"draining"})
+    held = third.add("true", "worker:is 127.0.0.12")
+    free = third.add_all(["echo $LEORONIC_NODE"] * 6)
+    assert third.wait(*free) == 0
+    assert not [t for t in free if b"127.0.0.12" in third.output(t)]
+    assert third.state(held) == "waiting"
+    assert "drain" in third.call("leoronic_why", held)
+    third.call("leoronic_undrain", "127.0.0.12")
+    assert second.wait(held) == 0
+
+
+def test_tasks_go_where_their_conditions_hold(three):
+    first, second, third = three.nodes
+    (third.directory / "data").mkdir()
+    (third.directory / "data" / "x.bin").write_text("")
+    conditions = ["tag has_gpu", "has_file data/x.bin", "is 127.0.0.11"]
+    ids = [first.add("echo $LEORONIC_NODE", "worker:" + text) for text in conditions]
+    assert first.wait(*ids[1:]) == 0 and first.state(ids[0]) == "waiting"
+    second.call("leoronic_add_tag", "has_gpu")
+    assert first.wait(*ids) == 0
+    ran = [first.output(task).strip().rpartition(b"@")[2] for task in ids]
+    assert ran == [b"127.0.0.12", b"127.0.0.13", b"127.0.0.11"]
+
+
+def test_an_id_of_the_users_own_is_one_task_wherever_it_is_added_51(three):
+    command = three.ledger.task("named")
+    for node in three.nodes:
+        assert node.add(command, name="named") == "named"
+        assert node.wait("named") == 0
+    assert three.ledger.starts()["named"] == 1
+    words = ["1K", "1", "1K", "true", "", "", "echo other", "named"]
+    code, _, err = three.nodes[2].ask("add_task", *words)
+    assert code != 0 and b"named" in err
+
+
+def test_a_file_of_20_mb_reaches_its_task_and_no_heartbeat_waits_for_it(three):
+    data = os.urandom(MIB) * 20
+    source = three.nodes[0].directory / "big file.bin"
+    source.write_bytes(data)
+    command, where = "sha256sum <'big file.bin'; sleep 0.5", "worker:is 127.0.0.13"
+    with within(30, "a 20 MB file, at its task's node"):
+        task = three.nodes[0].add(command, where, "big file.bin")
+        while three.nodes[1].state(task) in ("waiting", "running"):
+            for node in three.nodes:
+                assert sorted(node.ready()) == three.addresses, node.told()
+    printed = three.nodes[1].output(task).split()[0].decode()
+    assert printed == hashlib.sha256(data).hexdigest()
+    source.unlink()
+    folder = three.nodes[2].directory
+    until("the copy is removed", lambda: not list(folder.glob("*.bin")))
+
+
+def test_a_wrong_cookie_is_told_in_words_and_nothing_is_said_to_it_42(three):
+    stranger = three.node("127.0.0.19")
+    Path(stranger.env["LEORONIC_COOKIE_FILE"]).write_text("a cookie of others\n")
+    stranger.start()
+    try:
+        assert stranger.states() == {}
+        task = stranger.add("echo mine")
+        assert stranger.wait(task) == 0
+        until("it is told there", lambda: "cookie" in stranger.printed())
+        until("it is told here", lambda: "127.0.0.19: " in three.nodes[0].printed())
+        time.sleep(2.5)  # neither side goes on about it
+        assert stranger.ready() == ["127.0.0.19"] and set(stranger.states()) == {task}
+        for node in three.nodes:
+            assert task not in node.states()
+            assert sorted(node.members()) == three.addresses
+            assert node.printed().count("127.0.0.19") <= 1
+        assert 1 <= stranger.printed().count("another cookie") <= 3
+    finally:
+        stranger.close()
+        three.all.remove(stranger)
+
+
+def test_who_knows_no_other_says_nothing_and_who_is_left_alone_says_so_at_once():
+    cluster = Cluster(2, first=51)
+    first, second = cluster.nodes
+    words = "leoronic_add_task 1K 1 1K true '' '' true"
+    try:
+        first.start()
+        assert first.sh(words)[::2] == (0, b"")
+        second.start()
+        await_component(cluster.nodes)
+        assert second.sh(words)[::2] == (0, b"")
+        first.kill9()
+        until("it is missed", lambda: second.ready() == [second.address])
+        with within(0, "add, known members away"):
+            code, _, err = second.sh(words)
+        assert code == 0 and err.startswith(b"leoronic: ") and b"only" in err
+    finally:
+        cluster.close()
+
+
+def test_a_deletion_that_was_acknowledged_survives_its_node_and_disk(cluster):
+    for node in cluster.nodes:
+        task = node.add("echo", "worker:tag never")
+        script = "leoronic_del_task %s && kill -9 %d" % (task, node.pid)
+        assert node.sh(script) == (0, b"", b"") and node.process.wait(PATIENCE_S) == -9
+        shutil.rmtree(str(node.home))
+        assert others(cluster.nodes, node)[0].state(task) == "deleted"
+        node.start()
+        await_component(cluster.nodes)
+
+
+def test_after_all_were_killed_the_queue_goes_on_from_the_disks(cluster):
+    first, second, third = cluster.nodes
+    gated = begin(cluster, first, 4)
+    task = second.add("echo kept", "worker:tag later")
+    at_once([node.kill9 for node in cluster.nodes])
+    cluster.start_at_once()
+    took("3 restarted at once", cluster.joined_s, 3)
+    assert task in third.states()
+    until("they run again", lambda: set(cluster.ledger.running()) == set(gated))
+    cluster.ledger.open_gate()
+    third.call("leoronic_add_tag", "later")
+    assert second.wait() == 0
+    cluster.ledger.check(gated, extra=gated)
+    assert set(cluster.ledger.extra().values()) == {1}
+
+
+@pytest.mark.parametrize("which, disk", [(0, "old"), (1, "empty"), (2, "old")])
+def test_tasks_of_a_killed_node_run_again_elsewhere_and_it_comes_back(
+    cluster, which, disk
+):
+    ledger, victim = cluster.ledger, cluster.nodes[which]
+    tasks = begin(cluster, victim)
+    doomed, at = ledger.running_on(victim), time.time()
+    assert doomed
+    victim.kill9()
+    until("they run again", lambda: set(ledger.extra()) == set(doomed))
+    again = [line.at - at for line in ledger.lines("start") if line.at > at]
+    took("kill -9 of node %d: its tasks start elsewhere" % which, max(again), 3)
+    assert min(again) >= 1.0  # once its watcher has ended them for sure
+    if disk == "empty":
+        shutil.rmtree(str(victim.home))
+    with within(3, "restart with %s disk: joined" % disk):
+        victim.start()
+        await_component(cluster.nodes)
+    ledger.open_gate()
+    assert victim.wait() == 0
+    ledger.check(tasks, extra=doomed)
+    assert [line.attempt for line in ledger.lines("end", doomed[0])] == [2]
+    assert len(await_equal(cluster.nodes)) == 6
+
+
+def test_waiting_tasks_start_once_though_one_joins_and_one_is_killed(cluster):
+    ledger, victim = cluster.ledger, cluster.nodes[0]
+    tasks = ["t%d" % i for i in range(100)]
+    victim.add_all([ledger.task(name, 0.4) for name in tasks])
+    until("some are over", lambda: len(ledger.lines("end")) > 12)
+    fourth = cluster.node("127.0.0.29")
+    fourth.start()
+    until("it takes some", lambda: ledger.running_on(fourth))
+    assert not ledger.extra()
+    at = time.time()
+    victim.kill9()
+    assert fourth.wait() == 0
+    # What ran there, and those whose end may not have left the node before.
+    late = {line.run for line in ledger.lines("end") if line.at < at - 0.5}
+    there = [x for x in ledger.lines("start") if x.node.endswith(victim.address)]
+    ledger.check(tasks, extra=[line.task for line in there if line.run not in late])
+    await_equal(others([*cluster.nodes, fourth], victim))
+
+
+def test_a_planned_stop_hands_its_tasks_back_at_once(cluster):
+    ledger, leaver = cluster.ledger, cluster.nodes[0]
+    tasks = begin(cluster, leaver)
+    handed, at = ledger.running_on(leaver), time.time()
+    with within(2, "planned stop", 0.5):
+        assert leaver.stop() == 0
+    until("they run elsewhere", lambda: set(ledger.extra()) == set(handed))
+    last = max(line.at for line in ledger.lines("start")) - at
+    took("planned stop: tasks run elsewhere", last, 2, 0.5)
+    ledger.open_gate()
+    assert cluster.nodes[1].wait() == 0
+    ledger.check(tasks, extra=handed)
+    # What was handed back doesn't count as an attempt.
+    assert {line.attempt for line in ledger.lines("end")} == {1}
+
+
+def test_a_cloned_state_directory_becomes_a_node_of_its_own(cluster):
+    ledger, origin = cluster.ledger, cluster.nodes[0]
+    begin(cluster, origin, 3)
+    origin.stop()
+    clone = cluster.node("127.0.0.29")
+    shutil.copytree(str(origin.home), str(clone.home))
+    origin.start()
+    await_component(cluster.nodes)
+    until("all run", lambda: len(ledger.running()) == 3)
+    before = ledger.starts()
+    time.sleep(5.5)  # who is up for 5 s is the original, whoever dials whom
+    clone.start()
+    until("it is told", lambda: "copy of another node" in clone.printed())
+    until("it is up again", lambda: clone.ask("nodes")[0] == 0)
+    await_component([*cluster.nodes, clone])
+    time.sleep(2)  # no ping-pong
+    await_component([*cluster.nodes, clone])
+    assert "copy of another node" not in origin.printed()
+    ledger.open_gate()
+    assert clone.wait() == 0
+    assert ledger.starts() == before
+    assert len(await_equal([*cluster.nodes, clone])) == 3
+
+
+def test_a_node_that_fails_all_it_gets_doesnt_eat_the_queue():
+    with Cluster(2) as cluster:
+        good, bad = cluster.nodes
+        command = "case $LEORONIC_NODE in *%s) exit 3; esac; sleep 0.1" % bad.address
+        assert good.wait(*good.add_all([command] * 60)) == 1
+        failed = [row["node"] for row in good.rows() if row["state"] == "failed"]
+        assert all(name.endswith("@" + bad.address) for name in failed)
+        # In doubt after the fourth; some more may be with it then.
+        assert 4 <= len(failed) <= 14
+        code, out, _ = good.ask("doctor")
+        assert code == 1 and b"its recent runs failed while other nodes' succeed" in out

@@ -1,0 +1,72 @@
+"""A home or a worker on a real exFAT disk."""
+
+import os
+
+import pytest
+
+from tests.support.exfat import on_exfat
+from tests.support.round_trips import Trips, tree, write
+
+
+def at_home(tmp_path, line, mirror=True, **files):
+    """Return the files at home after a line, and the notes."""
+
+    def trip(disk):
+        trips = Trips(tmp_path)
+        trips.directory = disk
+        write(disk, **files)
+        ended = trips.run(trips.add(*tree(disk), mirror=mirror), line)
+        placed = trips.deliver(ended)
+        found = tree(disk)
+        assert not placed.problems and not trips.deliver(ended).problems
+        assert tree(disk) == found, "a repeated delivery changed something"
+        return found, placed.notes
+
+    return on_exfat(trip)
+
+
+@pytest.mark.parametrize(
+    "name, line, renamed",
+    [
+        ("a.JPG", "mv a.JPG a.jpg", "a.jpg"),
+        ("a.jpg", "mv a.jpg A.JPG", "A.JPG"),
+        ("\u00c9.jpg", "mv \u00c9.jpg \u00e9.jpg", "\u00e9.jpg"),
+        ("Trip__a.jpg", "mv Trip trip", "trip/a.jpg"),
+        ("TRIP__A.JPG", "mv TRIP trip; mv trip/A.JPG trip/a.jpg", "trip/a.jpg"),
+    ],
+)
+def test_changing_the_case_of_a_name_renames_the_file(tmp_path, name, line, renamed):
+    assert at_home(tmp_path, line, **{name: "photo"}) == ({renamed: "photo"}, [])
+
+
+def test_without_mirror_the_old_spelling_stays(tmp_path):
+    assert at_home(tmp_path, "mv A a", mirror=False, A="1") == ({"A": "1"}, [])
+
+
+def test_a_conversion_to_another_spelling_keeps_the_original(tmp_path):
+    found, notes = at_home(tmp_path, "printf new >a; rm A", A="old")
+    assert found == {"a": "new", "a.~1~": "old"} and "a.~1~" in notes[0]
+
+
+def test_results_that_differ_only_in_case_are_all_kept(tmp_path):
+    found, notes = at_home(
+        tmp_path, "cp x X; printf 2 >x; printf 3 >y; printf 4 >Y", x="1"
+    )
+    assert sorted(found.values()) == list("1234") and len(notes) == 2
+
+
+def test_a_worker_whose_disk_has_no_modes_opens_no_result_to_others(tmp_path):
+    trips = Trips(tmp_path)
+    write(trips.directory, secret="1", public="1")
+    (trips.directory / "secret").chmod(0o600)
+    (trips.directory / "public").chmod(0o644)
+    line = "echo | tee -a secret public; mkdir -m700 d; cp secret d/c; cp /bin/true ."
+
+    def trip(disk):
+        trips.work = disk
+        trips.trip(line, "secret", "public")
+
+    on_exfat(trip)
+    names = "secret", "public", "d", "d/c", "true"
+    modes = [os.stat(str(trips.directory / name)).st_mode & 0o777 for name in names]
+    assert modes == [0o600, 0o644, 0o700, 0o600, 0o700]

@@ -1,0 +1,157 @@
+"""Real comrades that find each other by broadcast; the quick cases of the laboratory.
+
+All cases: bash tests/run --lab (tests/lab). They need root, for network namespaces, and
+are skipped without it. No packet leaves this machine: see tests/support/netlab.py.
+"""
+
+import re
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.support import netlab
+from tests.support.figures import within
+from tests.support.helpers import PATIENCE_S
+from tests.support.netlab import lab
+from tests.support.nodes import await_component, until
+
+__all__ = ["lab"]
+
+
+def test_three_that_know_nothing_but_the_cookie_form_a_cluster_71(lab):
+    lan = lab(3, is_up=False)
+    lan.start(lan.nodes[:2])
+    with within(3, "the third finds two by broadcast"):
+        lan.nodes[2].start()
+        await_component(lan.nodes)
+    joined = lan.nodes[2].printed().rpartition("joined ")[2].strip()
+    assert sorted(joined.split(", ")) == ["old1", "old2"]
+    lan.finish(lan.add(30, 0.1, by=1), at=2)
+    assert len(lan.leaders()) == 1
+
+
+def test_a_start_without_a_cookie_says_where_to_copy_it_from_or_makes_one(lab):
+    lan = lab(1, is_up=False)
+    (first,) = lan.nodes
+    cookie = first.program / ".leoronic_cookie"
+    cookie.unlink()
+    first.start()  # it hears nobody
+    assert cookie.stat().st_mode & 0o777 == 0o600
+    assert len(cookie.read_text().strip()) == 64
+    newcomer = lan.machine("")
+    with within(3, "a start without a cookie: exit 100"):
+        newcomer.launch()
+        assert newcomer.process.wait(PATIENCE_S) == 100, newcomer.printed()
+    place = newcomer.program / cookie.name
+    assert "scp 10.77.0.11:" in newcomer.printed() and str(place) in newcomer.printed()
+    assert not place.exists()
+    newcomer.give_cookie(cookie.read_text())
+    newcomer.start()
+    await_component([first, newcomer])
+
+
+def test_a_node_that_is_up_before_its_network_joins_once_that_comes(lab):
+    lan = lab(2, is_up=False)
+    first, late = lan.nodes
+    first.start()
+    lease = ("addr", "add", late.address + "/24", "brd", "+", "dev", "eth0")
+    late.ip("addr", "flush", "dev", "eth0")
+    late.launch()
+    until("it is up", lambda: " is ready at " in late.printed())
+    time.sleep(1)
+    late.ip(*lease)
+    with within(20, "a network that comes late: joined"):
+        await_component(lan.nodes)
+
+
+def test_with_two_cards_they_meet_on_their_common_network_and_say_so(lab, monkeypatch):
+    monkeypatch.setattr(netlab, "SECOND", ("en0", "en1"))  # as good a name as eth0
+    lan = lab(2, is_up=False)
+    for node in lan.nodes:
+        node.add_card("10.0.2.15")  # as virtual machines have it, each the same
+    for node in lan.nodes:
+        node.launch()
+        until("it is up", lambda node=node: " is ready at " in node.printed())
+    assert lan.nodes[1].is_ready()  # It names its address on the LAN.
+    await_component(lan.nodes)
+    lan.finish(lan.add(4))
+
+
+@pytest.mark.parametrize("routes", ["default", "0.0.0.0/1 128.0.0.0/1 10.9.0.0/16"])
+def test_a_vpn_that_has_the_way_out_hides_nobody_on_the_lan(lab, routes):
+    lan = lab(2, is_up=False)
+    for node in lan.nodes:
+        node.add_card("10.8.0.2")
+        for route in routes.split():
+            node.ip("route", "add", route, "dev", netlab.SECOND[0])
+    lan.start()  # Each names its address on the LAN.
+    lan.finish(lan.add(4))
+
+
+def test_behind_a_firewall_a_node_says_why_it_is_alone_and_what_it_says_helps(lab):
+    lan = lab(2, is_up=False)
+    shut, other = lan.nodes
+    shut.shut_port()
+    for node in lan.nodes:
+        node.change_program("node/discovery", "ALONE_S = 5.0")
+        node.start()
+    for node in lan.nodes:
+        until("it says why", lambda node=node: "7117 through" in node.printed())
+    assert shut.address + ": it doesn't answer: is it on, and" in other.printed()
+    code, out, _ = other.ask("doctor")
+    assert code == 1 and shut.address.encode() in out
+    assert b"check that port 7117 is open" in shut.ask("doctor")[1]
+    shut.env["LEORONIC_PEERS"] = other.address
+    shut.restart()
+    await_component(lan.nodes)
+    lan.finish(lan.add(4, by=1))
+
+
+def test_a_switch_that_drops_large_packets_harms_nothing(lab):
+    lan = lab(2, is_up=False)
+    for node in lan.nodes:
+        node.ip("link", "set", "eth0", "mtu", "9000")  # the switch has 1500
+    lan.start()
+    big = lan.nodes[0].directory / "big"
+    big.write_bytes(bytes(range(256)) * 4000)
+    task = lan.nodes[0].add("wc -c < big", "worker:is old2", "big")
+    assert lan.nodes[0].wait(task) == 0
+    assert lan.nodes[0].output(task) == b"1024000\n"
+
+
+def test_tasks_of_a_machine_that_loses_its_power_run_again_elsewhere_15(lab):
+    lan = lab(3)
+    tasks = lan.begin(6)
+    doomed, at = lan.ledger.running_on(lan.nodes[0]), time.time()
+    lan.nodes[0].power_off()
+    assert 1.0 < lan.again(doomed, at) < 3.0 + 1.5
+    lan.finish(tasks, doomed, at=1)
+
+
+def test_halves_of_a_parted_network_go_on_and_are_equal_soon_after_it_heals_20(lab):
+    lan = lab(3)
+    lan.part(lan.nodes[2:])
+    await_component(lan.nodes[:2])
+    await_component(lan.nodes[2:])
+    tasks = lan.add(4, name="l", gated=True) + lan.add(2, by=2, name="r", gated=True)
+    until("both go on", lambda: len(lan.ledger.running()) == 6)
+    lan.heal()
+    with within(5, "2|1 parted, healed: equal"):
+        assert len(lan.settle()) == 6
+    lan.finish(tasks)
+
+
+# Numbered fault cases without a test of that number. The simulator shows those of the
+# first row; test_comrade, test_crash, test_store, test_net and test_sandbox the others;
+# 32 and 55 are void, 58 (a million tasks) isn't promised.
+ELSEWHERE = {10, 13, 18, 19, 22, 23, 28, 29, 36, 75}
+ELSEWHERE |= {32, 39, 40, 45, *range(47, 51), 52, 53, 55, 58, *range(61, 68)}
+
+
+def test_each_case_of_faults_is_in_the_name_of_a_test():
+    shown = set()
+    for path in Path(__file__).parents[1].rglob("test_*.py"):
+        for name in re.findall(r"\ndef test_(\w+)\(", path.read_text()):
+            shown |= set(map(int, filter(str.isdigit, name.split("_"))))
+    assert set(range(1, 76)) - shown - ELSEWHERE == set()

@@ -1,0 +1,124 @@
+"""Lines that meet links out of the directory, on a node that lacks their targets."""
+
+import os
+import shlex
+import subprocess
+
+import pytest
+
+from tests.support.distant_worker import faraway
+from tests.support.round_trips import tree, write
+
+AS_LOCAL = [
+    "rm -r data",
+    "rm -r sub",
+    "rm in",
+    "rm data/a",
+    "rm -r data/deep",
+    "rm data/*.tmp",
+    "cd data && find . -name '*.tmp' -delete",
+    "find data/ -name '*.tmp' -delete",
+    "sed -i s/1/2/ in",
+    "sed -i s/nothing/2/ in",
+    "sed -i s/1/2/ data/a",
+    "echo 2 >>in",
+    "echo 2 >in",
+    "echo 2 >data/new",
+    "rm in; echo 2 >in",
+    "echo 2 >new; mv new in",
+    "ln -sf own in",
+    "rm -r data; ln -s sub data",
+    "rm -r data; echo 2 >data",
+    "chmod 600 in",
+]
+# A local command passes the link by, or replaces it. The task sees a directory.
+LEAVING_THE_TARGETS = [
+    "find . -name '*.tmp' -delete",
+    "find data -type f -delete",
+    "find . -type f -exec sed -i s/1/2/ {} +",
+    "find . -type f -exec truncate -s 0 {} +",
+    "chmod -R a+rwx .",
+    "rm -r data; mkdir data; echo 2 >data/a",
+    "mv data old; mkdir data; mv old/a data",
+    "bash clean.sh",
+    "ls data/ >list; find . -name '*.tmp' -delete",
+    "du -s data/; chmod -R a+w .",
+]
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with faraway(tmp_path_factory, first=141) as started:
+        yield started
+
+
+def directory(top):
+    """Make `home`, with links into `raw` beside it."""
+    home = top / "home"
+    write(top, raw__a="1", raw__b__tmp="1", raw__deep__c="1", raw__g="1", home__own="1")
+    write(top, **{"raw/x.tmp": "1", "home/clean.sh": "find . -name '*.tmp' -delete"})
+    (home / "sub").mkdir()
+    for name, target in ("data", "../raw"), ("in", "../raw/g"), ("sub/l", "../../raw"):
+        (home / name).symlink_to(target)
+    return home
+
+
+def described(top):
+    return {
+        name: (text, os.lstat(str(top / name)).st_mode)
+        for name, text in tree(top).items()
+    }
+
+
+def both_ways(cluster, line, name):
+    here, there = cluster.top / f"here {name}", cluster.top / f"there {name}"
+    subprocess.run(["bash", "-c", line], cwd=str(directory(here)), check=True)
+    code, _, err = cluster.sh(
+        f"leoronic_run --mirror {shlex.quote(line)}", directory(there)
+    )
+    assert code == 0, err
+    return here, there, err
+
+
+@pytest.mark.parametrize("line", AS_LOCAL)
+def test_links_and_their_targets_end_up_as_after_a_local_bash(cluster, line):
+    here, there, err = both_ways(cluster, line, AS_LOCAL.index(line))
+    assert described(there) == described(here), err
+
+
+@pytest.mark.parametrize("line", LEAVING_THE_TARGETS)
+def test_what_a_local_bash_would_not_reach_stays_and_the_user_is_told(cluster, line):
+    here, there, err = both_ways(cluster, line, f"-{LEAVING_THE_TARGETS.index(line)}")
+    assert described(here / "raw").items() <= described(there / "raw").items(), err
+    assert "behind a link" in err or "data was replaced" in err
+
+
+def test_a_script_writes_through_a_link_and_the_previous_version_is_kept(cluster):
+    home = directory(cluster.top / "script")
+    write(home, w="echo 2 >data/a; echo 2 >in")
+    code, _, err = cluster.sh("leoronic_run bash w", home)
+    raw = tree(home.parent / "raw")
+    assert (code, raw["a"], raw["g"]) == (0, "2\n", "2\n"), err
+    assert raw["a.~1~"] == raw["g.~1~"] == "1" and f"{home.parent}/raw/a.~1~" in err
+
+
+def test_a_chain_writes_through_a_link_or_replaces_it(cluster):
+    home = directory(cluster.top / "chain")
+    script = """
+        leoronic_add --name first 'echo 2 >>in'
+        leoronic_add --name second --after first 'echo 3 >>in'
+        leoronic_run --after second 'sed -i s/3/4/ in'
+    """
+    code, _, err = cluster.sh(script, home)
+    found = tree(home.parent)
+    assert (code, found["raw/g"], found["home/in"]) == (0, "12\n3\n", "12\n4\n"), err
+    assert not [name for name in found if "~" in name or name.endswith(".1")]
+
+
+def test_a_task_writes_through_hundreds_of_links(cluster):
+    top = cluster.top / "many"
+    write(top, home__own="", **{f"raw/f{number}": "1" for number in range(200)})
+    for path in (top / "raw").iterdir():
+        (top / "home" / path.name).symlink_to(path)
+    code, _, err = cluster.sh("leoronic_run 'echo 2 | tee -a f*'", top / "home")
+    assert (code, list(tree(top / "raw").values())) == (0, ["12\n"] * 200), err

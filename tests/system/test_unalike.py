@@ -1,0 +1,458 @@
+"""Jobs on real nodes that are not alike: a quick version of lab/test_unalike.py.
+
+The old machines, a comrade and a ghost, see neither the user's directories nor the
+folder with the program `figures`. They claim another release, and the ghost another
+architecture too. The user sits at `laptop`.
+"""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import sys
+import zlib
+from itertools import count
+
+import pytest
+
+from tests.support import requires
+from tests.support.distant_worker import unshare_command
+from tests.support.helpers import until
+from tests.support.nodes import Cluster, Member
+from tests.support.releases import LATEST, checkout
+from tests.support.unalike_cases import CASES, check_case
+
+PATH = os.path.dirname(os.path.realpath(sys.executable)) + ":/usr/bin:/bin"
+OLD = {"old1", "old2"}
+# It fails on the old machines, as a script for a newer Python does.
+PICKY = (
+    'if grep -q ID=old /etc/os-release; then echo "too old" >&2; exit 1; fi; echo {}'
+)
+
+
+class Ghost(Member):
+    def command(self):
+        return [*super().command(), "--ghost"]
+
+    def is_ready(self):
+        return " is ready" in self.printed()
+
+
+class Unalike(Cluster):
+    def __init__(self, top):
+        requires.programs("setarch", "rev", "awk")
+        super().__init__(2, 141, env={"LEORONIC_CORES": "2", "PATH": PATH})
+        self.env["LEORONIC_RELAY_CORE"] = "off"
+        self.top, self._numbers = top, count()
+        (top / "bin").mkdir()
+        shutil.copy(shutil.which("cat"), str(top / "bin/figures"))
+        self.laptop, self.old1 = self.nodes
+        self.old2 = self.node("127.0.0.143", Ghost)
+        self.laptop.env.update(PATH=f"{top}/bin:{PATH}", LEORONIC_RELAY_CORE="off")
+        self._name(self.laptop, "laptop", "")
+        for name, node in ("old1", self.old1), ("old2", self.old2):
+            node.env["LEORONIC_TAGS"] = "old"
+            release = node.top / "os-release"
+            release.write_text("ID=old\nVERSION_ID=1\n")
+            hide = f"mount -t tmpfs none {shlex.quote(str(top))} && "
+            fake = f"mount --bind {shlex.quote(str(release))} /etc/os-release && "
+            self._name(node, name, hide + fake)
+        self.old2.prefix += ["setarch", "linux32"]
+
+    def _name(self, node, name, setup):
+        script = f'hostname {name} && {setup}exec "$@"'
+        node.prefix = [*unshare_command(), "-u", "sh", "-c", script, "sh"]
+
+    def start(self):
+        super().start()
+        self.old2.start()
+        until("all are there", lambda: len(self.laptop.ready()) == 3)
+
+    def directory(self):
+        path = self.top / f"case{next(self._numbers)}"
+        path.mkdir()
+        return path
+
+    def sh(self, script, **more):
+        """Run a script in a new directory; return its exit code, stdout and stderr."""
+        self.laptop.call("leoronic_clean")
+        self.ledger.path.write_text("")
+        env = {"LEDGER": str(self.ledger.path), **more.pop("env", {})}
+        code, out, err = self.laptop.sh(script, cwd=self.directory(), env=env, **more)
+        return code, out.decode(), err.decode()
+
+    def starts(self):
+        """Return the nodes of the runs that began with STARTED."""
+        return sorted(
+            name.partition("@")[0] for name in self.ledger.path.read_text().splitlines()
+        )
+
+
+STARTED = 'echo $LEORONIC_NODE >>"$LEDGER"; '
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Unalike(tmp_path_factory.mktemp("user")) as started:
+        yield started
+
+
+def messages(err):
+    """Return the lines of stderr without ids, and without those about files."""
+    lines = re.sub(r" \(\d+-[0-9a-f]{8}\)", "", err).splitlines()
+    return [
+        line for line in lines if " sends " not in line and "leoronic test" not in line
+    ]
+
+
+@pytest.mark.parametrize(
+    "name", [n for n, case in CASES.items() if not case.is_for_lab]
+)
+def test_a_job_gives_what_a_local_loop_gives(cluster, name):
+    rows = check_case(CASES[name], cluster.laptop, cluster.directory())
+    machines = {row["node"] for row in rows}
+    assert machines == {"laptop"} if CASES[name].told else machines & OLD
+
+
+# --- programs -------------------------------------------------------------------------
+
+
+def test_one_line_says_who_lacks_what_and_no_run_is_wasted(cluster):
+    code, out, err = cluster.sh(
+        f"echo x >x; leoronic_map '{STARTED}figures x; : {{}}' -- {{1..9}}"
+    )
+    assert (code, out, cluster.starts()) == (0, "x\n" * 9, ["laptop"] * 9)
+    assert messages(err) == ["leoronic: old1, old2 lack figures; laptop does the work"]
+
+
+@pytest.mark.parametrize(
+    "line, expected",
+    [
+        ("leoronic_run figurse x", 127),
+        ("leoronic_map 'figurse {} | wc -w >{}' -- x y", 1),
+        ("leoronic_map 'mkdir -p out && timeout 5 figurse {}' -- x y", 1),
+        ("leoronic_add 'cat x | figurse'", 1),
+    ],
+)
+def test_a_program_that_no_machine_has_is_one_error_and_no_task(
+    cluster, line, expected
+):
+    code, out, err = cluster.sh(f"echo good >x; {line}; code=$?; cat x; exit $code")
+    assert (code, out, cluster.laptop.rows()) == (expected, "good\n", [])
+    assert err == (
+        "leoronic: figurse: command not found on any machine. "
+        "Check the spelling, or install it\n"
+    )
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "command -v nosuch >/dev/null && nosuch; echo ok",
+        "nosuch 2>/dev/null || echo ok",
+        "nosuch 2>/dev/null; echo ok",
+        "if [ -e nothing ]; then nosuch; fi; echo ok",
+        "nosuch() { echo ok; }; nosuch",
+        "echo 'nosuch() { echo ok; }' >lib; . ./lib; nosuch",
+        "mkdir b; echo echo ok >b/nosuch; chmod +x b/nosuch; PATH=$PATH:b nosuch",
+        "mkdir b; echo echo ok >b/figures; chmod +x b/*; PATH=$PATH:$PWD/b; figures",
+    ],
+)
+def test_a_line_that_does_without_a_missing_program_runs_as_before(cluster, line):
+    assert cluster.sh("leoronic_run --on old " + shlex.quote(line)) == (0, "ok\n", "")
+
+
+def test_a_program_that_only_another_machine_has_runs_there(tmp_path):
+    (tmp_path / "special").write_text('#!/bin/sh\necho "special $1"\n')
+    (tmp_path / "special").chmod(0o755)
+    pair = Cluster(2, 145)
+    here, there = pair.nodes
+    there.env["PATH"] = f"{tmp_path}:{PATH}"
+    with pair:
+        code, out, err = here.ask("map", "special {} | cut -c9-", "--", *"123456")
+        assert (code, out.split()) == (0, [b"%d" % n for n in range(1, 7)]), err
+        assert b"145 lacks special; " in err
+        code, _, err = here.ask("run", "--programs", "mine", "special 1")
+        assert code == 127 and b"special: command not found on " in err
+
+
+def test_a_sent_executable_runs_only_on_its_architecture(cluster):
+    setup = "cp \"$(type -P echo)\" say; echo './s?y $1 2>&- | wc -c' >hide.sh; "
+    for line, expected in ("./say {}", "1\n"), ("sh hide.sh {}", "2\n"):
+        code, out, err = cluster.sh(setup + f"leoronic_map '{line}' -- 1 1 1 1 1 1")
+        assert (code, out) == (0, expected * 6), err
+        assert "old2 lacks the architecture" in err
+        assert {row["node"] for row in cluster.laptop.rows()} == {"laptop", "old1"}
+    code, _, err = cluster.sh(setup + "leoronic_run --on old2 cksum say")
+    assert code == 0, err  # As data, it goes anywhere.
+
+
+def test_an_executable_that_an_earlier_task_has_made_is_noticed_too(cluster):
+    code, out, err = cluster.sh(
+        "leoronic_add --name build --on laptop 'cp $(type -P echo) say' >/dev/null; "
+        "leoronic_map --after build './say {} 2>&- | wc -c' -- 1 1 1 1 1 1"
+    )
+    assert (code, out) == (0, "2\n" * 6), err
+    assert "old2" not in {row["node"] for row in cluster.laptop.rows()}
+
+
+def test_nodes_report_their_architecture_and_have_it_as_a_tag(cluster):
+    rows = json.loads(cluster.laptop.call("leoronic_nodes", "--json"))
+    by_name = {row["name"]: row["architecture"] for row in rows}
+    assert all(row["architecture"] in row["tags"] for row in rows)
+    assert by_name["laptop"] == os.uname().machine != by_name["old2"]
+    line = f"leoronic_run --on {by_name['old2']} hostname"
+    assert cluster.sh(line) == (0, "old2\n", "")
+
+
+@pytest.mark.parametrize("option", ["--on old1", "--if 'worker:is old1'"])
+def test_a_named_machine_is_seen_as_it_is_and_a_missing_program_is_told(
+    cluster, option
+):
+    line = f"leoronic_run {option} 'type -p figures; figures </dev/null | wc -l'"
+    code, out, err = cluster.sh(line)
+    assert (code, out) == (0, "0\n")
+    assert "the result may be wrong: old1 lacks figures, which this machine has" in err
+
+
+@pytest.mark.parametrize("option", ["--everywhere", "--no-send --on old"])
+def test_everywhere_and_no_send_use_the_nodes_as_they_are(cluster, option):
+    line = f"export N=1; leoronic_run {option} 'type -p figures; echo \"[$N]\"'"
+    code, out, err = cluster.sh(line)
+    assert code == 0 and "[]" in out and "[1]" not in out and "stubs" not in out
+    assert "$N is set here, but is not sent" in err
+
+
+def test_programs_mine_uses_no_other_machine(cluster):
+    code, out, _ = cluster.sh("leoronic_map --programs mine 'hostname; : {}' -- {1..8}")
+    assert (code, out) == (0, "laptop\n" * 8)
+    code, _, err = cluster.sh("leoronic_run --programs yours true")
+    assert code == 2 and "Write mine or node" in err
+    assert cluster.sh("leoronic_run --p 1 --pr 2 --pri 3 true")[0] == 0
+
+
+# --- void and checked runs ------------------------------------------------------------
+
+
+def test_a_void_run_stops_before_it_acts_on_the_error_and_why_shows_it(cluster):
+    script = f'trap "" TERM; figures </dev/null 2>&-; {STARTED}'
+    code, out, err = cluster.sh(
+        f"echo '{script}' >s.sh; leoronic_map --name job 'sh s.sh {{}}' -- {{1..6}}; "
+        "leoronic_why job"
+    )
+    assert (code, cluster.starts()) == (0, ["laptop"] * 6), err
+    assert "a run on old1 was void: that machine lacks figures" in out
+
+
+def test_a_script_that_resets_its_path_is_noticed_by_its_error_message(cluster):
+    code, out, err = cluster.sh(
+        'echo "PATH=$PATH; echo x | figures | wc -l" >s.sh; '
+        "leoronic_map 'sh s.sh {}' -- {1..6}"
+    )
+    assert (code, out) == (0, "1\n" * 6), err
+
+
+def test_output_that_cannot_be_taken_back_fails_the_call(cluster):
+    # The laptop drains until the caller has seen the output of the first run.
+    script = (
+        'hostname; until [ -e "$LEDGER.go" ]; do sleep 0.05; done; figures </dev/null'
+    )
+    code, out, err = cluster.sh(
+        f"echo '{script}' >s.sh; leoronic_drain; "
+        "leoronic_run --name job sh s.sh >out & "
+        'until [ -s out ]; do sleep 0.05; done; leoronic_undrain; touch "$LEDGER.go"; '
+        "wait $!; code=$?; cat out; leoronic_get_output job; exit $code"
+    )
+    assert code == 1 and out.split()[1:] == ["laptop", "laptop"], err
+    assert "the output is wrong" in err and "leoronic_get_output job" in err
+
+
+def test_with_retries_0_nothing_runs_twice_and_the_cause_is_told(cluster):
+    code, _, err = cluster.sh(
+        f"echo '{STARTED}figures </dev/null | wc -l >$1.n' >s.sh; "
+        "leoronic_map --retries 0 'sh s.sh {}' -- {1..6}; code=$?; cat *.n; exit $code"
+    )
+    assert code == 1 and len(cluster.starts()) == 6
+    (cause,) = [line for line in messages(err) if "(exit 127)" in line]
+    assert "the machine lacks figures. Install it there, or drop --retries 0" in cause
+    failed = [row for row in cluster.laptop.rows() if row["state"] == "failed"]
+    assert {row["node"] for row in failed} <= OLD
+
+
+def test_a_failure_that_the_system_causes_is_checked_and_costs_only_a_message(cluster):
+    code, out, err = cluster.sh(f"leoronic_map {shlex.quote(PICKY)} -- {{1..12}}")
+    assert (code, out.split()) == (0, [str(n) for n in range(1, 13)]), err
+    assert all("the job works on laptop but fails on old" in m for m in messages(err))
+    assert "(Old 1 on " in err and err.endswith("too old\n")
+    assert "all is well" in cluster.laptop.ask("doctor")[1].decode()
+
+
+def test_a_failure_of_the_tasks_own_is_checked_once_and_told_once(cluster):
+    line = STARTED + "echo no such sensor >&2; : {}; exit 3"
+    code, _, err = cluster.sh(f"leoronic_map --name job '{line}' -- {{1..10}}")
+    assert code == 1 and len(cluster.starts()) == 11
+    told = [line for line in messages(err) if "no such sensor" in line]
+    assert told[0] == "no such sensor" and len(told) == 2
+    assert told[1].startswith("leoronic: job[1] and 9 more failed on laptop, old")
+
+
+def test_each_cause_has_a_line_whatever_the_values_are(cluster):
+    code, _, err = cluster.sh(
+        "leoronic_map --name job --timeout 2 --on laptop "
+        "'case {} in *.x) cat {};; slow) sleep 60;; *) exit 9;; esac' "
+        "-- a.x 1 b.x 2 slow c.x"
+    )
+    *causes, last = [line for line in messages(err) if line.startswith("leoronic: ")]
+    assert code == 1 and "6 of 6 tasks failed" in last
+    assert causes == [
+        "leoronic: job[a.x] and 2 more failed on laptop (exit 1): "
+        "cat: a.x: No such file or directory",
+        "leoronic: job[1] and 1 more failed on laptop (exit 9)",
+        "leoronic: job[slow] failed on laptop (exit 143): time-out after 2s. "
+        "Allow more with --timeout",
+    ]
+
+
+def test_a_job_that_its_machines_cannot_run_fails_with_the_cause(cluster):
+    code, _, err = cluster.sh(
+        "echo 'figures </dev/null | wc -l' >s.sh; "
+        "leoronic_map --on old 'sh s.sh {}' -- {1..9}"
+    )
+    assert code == 1 and "old1: it lacks figures; old2: it lacks figures" in err
+    assert "9 of 9 tasks failed" in err
+
+
+def test_a_retry_knows_a_program_that_was_installed_since(cluster):
+    code, out, err = cluster.sh(
+        "mkdir ../late; PATH=${PWD%/*}/late:$PATH; "
+        "echo 'late $1 2>&- | grep . || exit' >s.sh; "
+        "leoronic_map --name job 'sh s.sh {}' -- {1..6} 2>/dev/null; "
+        "cp \"$(type -P echo)\" ../late/late; echo 'late $1 2>&- | wc -c' >s.sh; "
+        "leoronic_retry job >/dev/null; leoronic_wait job && leoronic_get_output job"
+    )
+    assert (code, out) == (0, "2\n" * 6), err
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "gzip -c {} >~/gz/{}.gz",
+        "gzip -c {} >>/tmp/leoronic-test-{}.gz",
+        "cp {} $HOME/gz",
+        "sort -o ~/gz/{} {}",
+        "dd if={} of=/var/tmp/leoronic-test-{}",
+        "mkdir -p ~/gz/new/er; tee ~/gz/new/er/{} <{}",
+    ],
+)
+def test_a_message_says_that_results_outside_the_directory_stay_away(cluster, line):
+    setup = "mkdir -p ~/gz; touch a b; "
+    code, _, err = cluster.sh(setup + f"leoronic_map --dry-run '{line}' -- a b")
+    (told,) = [m for m in err.splitlines() if "will not come back" in m]
+    assert code == 0 and told.endswith("add: --on laptop")
+    _, _, err = cluster.sh(setup + f"leoronic_map --dry-run --on laptop '{line}' -- a")
+    assert "will not come back" not in err
+
+
+def test_devices_and_installed_files_are_not_taken_for_results(cluster):
+    line = "cat /etc/passwd /proc/version 2>/dev/null | sed /daemon/d >/dev/stdout"
+    assert cluster.sh(f"leoronic_run '{line}' >/dev/null") == (0, "", "")
+
+
+# --- variables ------------------------------------------------------------------------
+
+SHOW = 'echo "$A|$B|$OMP_NUM_THREADS|$HOME|$DISPLAY|$MY_TOKEN|$URL|$LD_X"'
+EXPORTS = (
+    "export A=$'one\\n \"two\" \\xff' B=b OMP_NUM_THREADS=9 HOME=/home/ann DISPLAY=:9 "
+    "MY_TOKEN=hush URL=db://ann:hush@host LD_X=x; "
+)
+
+
+@pytest.mark.parametrize("node", ["laptop", "old1", "old2"])
+def test_exported_variables_go_along_unless_they_are_secret_or_local(cluster, node):
+    line = f"leoronic_run --on {node} --env B=given '{SHOW}' | tr '\\377' F"
+    code, out, err = cluster.sh(EXPORTS + line)
+    is_home = node == "laptop"
+    home = "/home/ann" if is_home else getattr(cluster, node).top
+    assert (code, out) == (0, f'one\n "two" F|given|1|{home}||||{"x" * is_home}\n')
+    assert [m.split()[1] for m in messages(err)] == ["$MY_TOKEN", "$URL"]
+
+
+@pytest.mark.parametrize(
+    "begin",
+    [
+        ":",
+        "set -a",
+        "set -euo posix",
+        "trap 'echo pipe' PIPE",
+        "trap '' PIPE",
+        "IFS=0; set -C",
+    ],
+)
+def test_every_change_of_a_variable_is_seen_whatever_the_shells_options(cluster, begin):
+    code, out, err = cluster.sh(
+        f"{begin}; before=$(trap -p PIPE); "
+        "show() { leoronic_run -n 'echo ${A-none}; f'; }; "
+        "f() { :; }; export -f f; show; export A=1; show; show; A=2; show; A=3 show; "
+        'f() { echo f; }; unset A; show; [[ $before == "$(trap -p PIPE)" ]]'
+    )
+    assert (code, out.split()) == (0, "none 1 1 2 3 none f".split()), err
+
+
+def test_the_functions_of_the_latest_release_still_get_their_programs_checked(cluster):
+    utilities = checkout(LATEST.commit) / "leoronic_utilities"
+    code, out, err = cluster.sh(
+        f"source {shlex.quote(str(utilities))}; export A=1; "
+        "leoronic_map 'echo x$A | figures | wc -c; : {}' -- {1..6}"
+    )
+    assert (code, out) == (0, "2\n" * 6) and "$A is set here, but is not sent" in err
+
+
+def test_a_line_that_makes_its_venv_anew_works_in_its_workspace(cluster):
+    make = "python3 -m venv --without-pip .venv"
+    code, out, err = cluster.sh(
+        f"{make}; truncate -s 200M .venv/large; "
+        f"leoronic_run --on laptop --no-results '{make} && "
+        '.venv/bin/python -c "print(1)"\''
+    )
+    assert (code, out) == (0, "1\n"), err
+
+
+def test_variables_are_stored_once_and_shown_nowhere(cluster):
+    before = set(os.listdir(str(cluster.old1.home / "files")))
+    code, out, _ = cluster.sh(
+        "export COLOUR=mauve MY_TOKEN=hush; leoronic_map --name job : -- {1..20}; "
+        "leoronic_get_queue --json; leoronic_jobs --json; leoronic_why job; "
+        "leoronic_top"
+    )
+    assert code == 0 and "mauve" not in out
+    added = set(os.listdir(str(cluster.old1.home / "files"))) - before
+    texts = [
+        zlib.decompress((cluster.old1.home / "files" / n).read_bytes()) for n in added
+    ]
+    assert sum(b"mauve" in text for text in texts) == 1
+    assert not any(b"hush" in text for text in texts)
+
+
+def test_resume_compares_only_the_variables_that_the_job_refers_to(cluster):
+    line = "leoronic_map --resume 'sh s.sh {}; echo $A' -- 1; "
+    _, out, err = cluster.sh(
+        f"echo 'echo $B' >s.sh; export A=1 B=2 C=3; {line} C=4 PATH=$PATH:/x; {line}"
+        f"A=5; {line} B=6; {line}"
+    )
+    assert out.split() == ["2", "1", "2", "5", "6", "5"], err
+
+
+def test_a_ghost_is_the_last_resort_of_the_tasks_added_there_also_after_a_restart(
+    cluster,
+):
+    ghost, tools = cluster.old2, cluster.old2.top / "tools"
+    tools.mkdir()
+    shutil.copy(shutil.which("echo"), str(tools / "own"))
+    cluster.laptop.call("leoronic_drain", "old2")
+    until("it drains", lambda: len(cluster.laptop.ready()) == 2)
+    code, task, err = ghost.sh("PATH=$HOME/tools:$PATH; leoronic_add own hello")
+    assert code == 0 and b"laptop, old1 lack own" in err
+    ghost.restart()
+    assert cluster.laptop.wait(task.decode().strip()) == 0
+    assert cluster.laptop.output(task.decode().strip()) == b"hello\n"
