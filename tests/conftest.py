@@ -32,6 +32,13 @@ if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)  # Handlers are not inherited.
 
 
+def pytest_configure(config):
+    """Keep the tests' bytecode in pytest's cache: each worker imports them all."""
+    if sys.version_info >= (3, 8) and hasattr(config, "cache"):
+        sys.pycache_prefix = str(config.cache.mkdir("bytecode"))
+        sys.dont_write_bytecode = False
+
+
 @pytest.fixture(autouse=True)
 def _no_leak():
     yield

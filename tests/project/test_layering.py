@@ -1,40 +1,107 @@
-"""How the house is built: who may import whom, and what is pure (D6).
+"""The structure of the source: the order of imports, unique names, and purity (D6).
 
 Reads the sources with `ast`; nothing is imported. Each test names all offenders.
 """
 
 import ast
 import re
+from collections import defaultdict
+from functools import lru_cache
 
 import pytest
 
 from tests.support.helpers import CHECKOUT
 
-# What can neither do I/O, nor read a clock, nor draw at random (hashlib: only hashes).
+# The parts of each folder, lowest first. A part is a subfolder or a module, and may
+# import only its own modules and the parts on earlier lines of its folder. Parts on one
+# line may import each other, as long as no cycle results.
+LAYERS = {
+    "": """records conditions
+        taskqueue
+        cluster python
+        node net
+        sandbox
+        commands
+        roles
+        comrade ghost""",
+    "cluster": """effects owner frames
+        contents awaited_outputs
+        replication
+        scheduling
+        working
+        base attachment clairvoyance
+        core ghostcore""",
+    "node": """__init__ disk errors futures log loop patterns program terminal text
+        units version wire
+        config
+        links
+        contents
+        state
+        legacy
+        store running
+        software transfer update
+        workspace
+        delivery
+        relay""",
+    "commands": """port ignore tree
+        bash machines
+        following software
+        inputs
+        adding tasks
+        submit
+        seven_fields pool web
+        verbs old_shells attaching completion control
+        programs
+        borrow""",
+    "roles": """deliveries output_readers machine_sharing shared_inputs starting
+        updating node_requests
+        machine
+        pilot""",
+    "python": """leoronic snakemake_executor_plugin_leoronic""",
+    "python.leoronic": """classes control messages modules restore settings source
+        pickling
+        inputs
+        calls
+        pool
+        on_node
+        executor joblib __init__""",
+}
+# net.py is at the top by name, and lies between these two parts of node/.
+BELOW_NET, ABOVE_NET = "node.wire", "node.links"
+# Files that share a name, because they are the same thing for two owners.
+SAME_THING = {
+    "control": "the control port: its server, and the pool's client of it",
+    "errors": "the errors that end a program, and those that end a verb",
+    "ignore": "one module, copied",
+}
+# These parts of the core work only through core.py, which decides their order.
+MIDDLE = {
+    *("cluster.replication.membership", "cluster.replication.replication"),
+    *("cluster.scheduling.scheduler", "cluster.working.worker"),
+}
+
+# Modules that do no I/O, read no clock and draw no random numbers.
 PURE_LIBRARY = set(
     "__future__ hashlib sys dataclasses heapq math "
     "array bisect collections enum fnmatch functools itertools "
     "json operator re struct typing zlib".split()
 )
 IMPURE_CALLS = {"open", "print", "input", "exec", "eval", "compile", "__import__"}
-MIDDLE = {"cluster." + x for x in "membership replication scheduling worker".split()}
 
-# Costly for a process that stays on an old machine; inside a rare function they may be.
+# Too costly for a long-lived process, except inside a function that is rarely called.
 HEAVY = set(
     "argparse asyncio inspect logging shutil subprocess "
     "tempfile traceback multiprocessing unittest urllib http xml".split()
 )
 SHORT_LIVED = re.compile(  # modules that no lasting node loads
-    r"commands\.borrow(\..*)?|roles\.(pilot|shared_inputs)|"
-    r"commands\.(client|join.*|ssh|update|web.*)|node\.update\.(?!receiving).*"
+    r"commands\.(borrow|programs|web)\..*|roles\.(pilot|shared_inputs)|"
+    r"node\.update\.(?!receiving).*|python\..*"
 )
 # What only a comrade has: 0.6 MiB that others don't load.
 NOT_LOADED = {
     "ghost": {
-        "cluster.core",
-        "cluster.scheduling.scheduler",
-        "commands.adding",
-        "comrade",
+        *("cluster.core", "cluster.scheduling.scheduler"),
+        *("commands.adding.enqueue", "comrade"),
     },
     "node.relay": {"cluster.core", "cluster.ghostcore", "taskqueue", "comrade"},
 }
@@ -42,7 +109,7 @@ FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 FUNCTION_LINES_MAX = 60
 ARGUMENTS_MAX = 6
 
-FOLDERS = ("cluster", "commands", "node", "records", "roles")
+FOLDERS = ("cluster", "commands", "node", "python", "records", "roles")
 SOURCES = {
     ".".join(path.relative_to(CHECKOUT).with_suffix("").parts): ast.parse(
         path.read_text()
@@ -50,7 +117,7 @@ SOURCES = {
     for path in sorted(
         [
             *CHECKOUT.glob("*.py"),
-            *(p for f in FOLDERS for p in (CHECKOUT / f).rglob("[a-z]*.py")),
+            *(p for f in FOLDERS for p in (CHECKOUT / f).rglob("*.py")),
         ]
     )
 }
@@ -61,33 +128,112 @@ PURE = [
 ]
 
 
-def imported(tree, at_start=False):
-    """Give the modules that a source imports; or only those that its start loads."""
+@lru_cache(maxsize=None)
+def imported(name, at_start=False):
+    """Return the modules that a module imports, or only those that its start loads."""
+    return frozenset(_imported(name, SOURCES[name], at_start))
+
+
+def _imported(name, tree, at_start):
     for node in ast.iter_child_nodes(tree):
         is_for_types = getattr(getattr(node, "test", None), "id", "") == "TYPE_CHECKING"
         if isinstance(node, ast.Import):
-            yield from (name.name for name in node.names)
+            yield from (_source_of(alias.name) for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
-            inner = {"%s.%s" % (node.module, name.name) for name in node.names}
-            yield from (inner & set(SOURCES)) or {str(node.module)}
+            above = name.split(".")[: -node.level] if node.level else []
+            module = ".".join(filter(None, [*above, node.module]))
+            for alias in node.names:
+                inner = _source_of(f"{module}.{alias.name}")
+                yield inner if inner in SOURCES else _source_of(module)
+        elif isinstance(node, ast.expr):
+            continue
         elif not (at_start and (is_for_types or isinstance(node, FUNCTIONS))):
-            yield from imported(node, at_start)
+            yield from _imported(name, node, at_start)
+
+
+def _source_of(module):
+    """Return the key of a module in SOURCES, or its own name if it is not ours."""
+    names = (p + module + s for p in ("", "python.") for s in ("", ".__init__"))
+    return next((name for name in names if name in SOURCES), module)
+
+
+def line_of(folder, part):
+    """Return the number of a part's line in LAYERS, or None."""
+    lines = [line.split() for line in LAYERS[folder].splitlines()]
+    return next((n for n, line in enumerate(lines) if part in line), None)
+
+
+def points_upwards(importer, module):
+    """Compare the two parts of the innermost folder that holds both modules."""
+    if "net" in (importer, module) and "node." in importer + module:
+        importer = ABOVE_NET if importer == "net" else importer
+        module = BELOW_NET if module == "net" else module
+        if importer == ABOVE_NET and module.startswith(ABOVE_NET):
+            return True
+    ours, theirs = importer.split("."), module.split(".")
+    depth = next((n for n, (a, b) in enumerate(zip(ours, theirs)) if a != b), 0)
+    folder = ".".join(ours[:depth])
+    if folder not in LAYERS:
+        return False
+    return line_of(folder, theirs[depth]) > line_of(folder, ours[depth])
+
+
+def test_every_part_has_its_line():
+    for folder, lines in LAYERS.items():
+        prefix = folder + "." if folder else ""
+        inside = [name[len(prefix) :] for name in SOURCES if name.startswith(prefix)]
+        parts = {name.partition(".")[0] for name in inside}
+        assert parts - {"__init__"} == set(lines.split()) - {"__init__"}, folder
+
+
+def test_imports_follow_the_order_of_the_parts():
+    pairs = [(a, b) for a in SOURCES for b in imported(a) & set(SOURCES)]
+    # It is also the script that starts every process, and prepares trial nodes.
+    pairs.remove(("node.__init__", "node.update.candidate"))
+    pairs.remove(("roles.pilot", "ghost"))  # A pilot is a kind of ghost.
+    assert not [pair for pair in pairs if points_upwards(*pair)]
+
+
+def test_node_and_cluster_do_not_know_each_other_and_the_clients_know_neither():
+    def tops(*prefixes):
+        names = [name for name in SOURCES if name.startswith(prefixes)]
+        ours = [x for name in names for x in imported(name) & set(SOURCES)]
+        return {name.partition(".")[0] for name in ours}
+
+    assert not tops("node.", "net", "sandbox") & {"cluster", "python"}
+    assert tops("python.") == {"python"}
+
+
+def test_no_two_files_share_a_name_unless_they_are_the_same_thing():
+    paths = defaultdict(list)
+    for name in SOURCES:
+        paths[name.rpartition(".")[2]].append(name)
+    shared = {name: found for name, found in paths.items() if len(found) > 1}
+    assert set(shared) == {"__init__", *SAME_THING}, shared
+
+
+def test_no_two_classes_share_a_name():
+    modules = defaultdict(list)
+    for name, tree in SOURCES.items():
+        for node in ast.walk(tree):
+            if isinstance(node, ast.ClassDef) and name != "commands.ignore":
+                modules[node.name].append(name)
+    assert not {name: found for name, found in modules.items() if len(found) > 1}
 
 
 def test_the_core_can_do_no_io_and_read_no_clock_d6():
     found = []
     for name in PURE:
-        found += [
-            (name, x) for x in {*imported(SOURCES[name])} - PURE_LIBRARY - {*PURE}
-        ]
+        found += [(name, x) for x in imported(name) - PURE_LIBRARY - {*PURE}]
         calls = [getattr(node, "func", None) for node in ast.walk(SOURCES[name])]
         found += [(name, x.id) for x in calls if getattr(x, "id", "") in IMPURE_CALLS]
     assert not found
 
 
-def test_imports_only_go_downwards_and_the_middle_files_do_not_know_each_other():
-    assert not any(MIDDLE & {*imported(SOURCES[name])} for name in MIDDLE)
-    left = {name: {*imported(tree)} & set(SOURCES) for name, tree in SOURCES.items()}
+def test_there_is_no_cycle_and_the_middle_files_do_not_know_each_other():
+    assert not any(MIDDLE & imported(name) for name in MIDDLE)
+    left = {name: imported(name) - {name} for name in SOURCES}
+    left["node.__init__"] = set()  # It imports others only when it runs as a script.
     while left:
         lowest = [name for name, others in left.items() if not others & set(left)]
         assert lowest, {name: others & set(left) for name, others in left.items()}
@@ -95,8 +241,8 @@ def test_imports_only_go_downwards_and_the_middle_files_do_not_know_each_other()
             del left[name]
 
 
-def test_what_a_process_rarely_needs_is_not_imported_at_its_start():
-    found = [(n, HEAVY & {*imported(tree, True)}) for n, tree in SOURCES.items()]
+def test_a_long_lived_process_imports_no_heavy_module_at_its_start():
+    found = [(name, HEAVY & imported(name, at_start=True)) for name in SOURCES]
     found = [each for each in found if not SHORT_LIVED.fullmatch(each[0])]
     assert not [each for each in found if each[1]]
 
@@ -105,9 +251,10 @@ def test_what_a_process_rarely_needs_is_not_imported_at_its_start():
 def test_a_light_process_loads_nothing_of_a_comrade(role):
     ways, left = {role: role}, [role]
     for by in left:
-        new = set(imported(SOURCES[by], at_start=True)) & set(SOURCES) - set(ways)
+        new = imported(by, at_start=True) & set(SOURCES) - set(ways)
         ways.update({name: f"{ways[by]}, {name}" for name in new})
         left += new
+    assert NOT_LOADED[role] <= set(SOURCES)
     assert not [ways[name] for name in sorted(NOT_LOADED[role] & set(ways))]
 
 
@@ -122,20 +269,15 @@ def test_every_module_has_its_docstring_and_no_function_outgrows_its_size():
                 count = len(names - {"self", "cls"})
                 if node.name == "__init__":  # It connects many parts, once.
                     count = 0
+                if module == "python.leoronic.classes":  # Stored pickles call these.
+                    count = 0
                 if last - node.lineno >= FUNCTION_LINES_MAX or count > ARGUMENTS_MAX:
                     found.append((module, node.name, last - node.lineno + 1, count))
     assert not found
 
 
-def test_node_and_the_sandbox_know_nothing_of_the_layers_above_them():
-    above = ("cluster", "commands", "roles", "comrade", "ghost", "sandbox")
-    lower = [name for name in SOURCES if name.startswith(("node.", "net", "sandbox"))]
-    found = [(name, module) for name in lower for module in imported(SOURCES[name])]
-    assert not [pair for pair in found if pair[1].partition(".")[0] in above]
-
-
 def test_only_public_modules_are_imported():
-    found = [(name, x) for name, tree in SOURCES.items() for x in imported(tree)]
+    found = [(name, x) for name in SOURCES for x in imported(name)]
     assert not [(name, x) for name, x in found if x[0] == "_" and x != "__future__"]
 
 
