@@ -41,7 +41,7 @@ from commands.port.connection import Connection
 from commands.port.errors import NO_COMRADE, Unreachable, UsageError
 from commands.port.role import Role
 from commands.port.wording import quoted
-from node.futures import NEVER, Future, spawn
+from node.futures import NEVER, LoopFuture, spawn
 from node.links.streams import UNREACHABLE, Stream
 from node.update import is_trial
 
@@ -265,7 +265,7 @@ class GhostClient:
         self.connection.inbox.on_room = self._resume
         self.connection.feed(control.token + b"\0")  # The link has proved the cookie.
         self._control, self._stream = control, stream
-        self._room: Future[None] = Future()
+        self._room: LoopFuture[None] = LoopFuture()
         self._is_sending = self._is_sent = False
         stream.patience = NEVER
         control.clients[self] = None
@@ -279,7 +279,7 @@ class GhostClient:
             if not self.connection.outbox.is_ended:
                 self.connection.feed(data)
             if self.connection.inbox.is_full and not self.connection.outbox.is_ended:
-                self._room = Future()
+                self._room = LoopFuture()
                 await self._room
 
     def _resume(self) -> None:
@@ -337,7 +337,7 @@ async def _upload(connection: Connection, request: bytes, stream: Stream) -> Non
     """Send the request to the clairvoyant, and then the caller's replies."""
     data = request
     while True:
-        sent: Future[None] = Future()
+        sent: LoopFuture[None] = LoopFuture()
         stream.write(data, sent.settle)
         await sent
         data = await connection.inbox.read()

@@ -1,11 +1,11 @@
 """Waiting without blocking: what `async def` and `await` need on our event loop.
 
-    result = await loop.in_thread(job)      a Future: a result that comes later
+    result = await loop.in_thread(job)      a LoopFuture: a later result
     activity = spawn(serve(client))         an Activity: a coroutine in progress
     activity.cancel()                       raises Cancelled where it is waiting
 
 This module has no loop of its own and does no I/O, and only the event loop's thread may
-use it. A coroutine resumes inside the call that resolves its Future, so it sees the
+use it. A coroutine resumes inside the call that resolves its LoopFuture, so it sees the
 state that woke it and costs no extra turn of the loop.
 """
 
@@ -26,7 +26,7 @@ class Cancelled(BaseException):
     """
 
 
-class Future(Generic[T]):
+class LoopFuture(Generic[T]):
     """A result or an error that arrives later. The first outcome is final."""
 
     __slots__ = ("is_done", "_result", "_error", "_callbacks")
@@ -64,20 +64,20 @@ class Future(Generic[T]):
             self._callbacks.append(callback)
 
     def result(self) -> T:
-        """Return the result of a finished Future, or raise its error."""
+        """Return the result of a finished LoopFuture, or raise its error."""
         if self._error is not None:
             raise self._error
         return cast(T, self._result)
 
-    def __await__(self) -> Generator[Future[T], None, T]:
+    def __await__(self) -> Generator[LoopFuture[T], None, T]:
         if not self.is_done:
             yield self
         return self.result()
 
 
-def from_callback(start: Callable[[Callable[[T], None]], object]) -> Future[T]:
-    """Start an operation that reports to a callback, and return its result's Future."""
-    future: Future[T] = Future()
+def from_callback(start: Callable[[Callable[[T], None]], object]) -> LoopFuture[T]:
+    """Start an operation that reports to a callback, and return its future result."""
+    future: LoopFuture[T] = LoopFuture()
     start(future.resolve)
     return future
 
@@ -92,7 +92,7 @@ class Activity:
     def __init__(self, coroutine: Coroutine[object, None, object]) -> None:
         self.is_done = False
         self._coroutine = coroutine
-        self._awaited: Future[object] | None = None  # None while it is executing
+        self._awaited: LoopFuture[object] | None = None  # None while it is executing
         self._interruption: BaseException | None = None
 
     def cancel(self, error: BaseException | None = None) -> None:
@@ -107,7 +107,7 @@ class Activity:
             self._advance()
 
     def _on_outcome(self) -> None:
-        # After a cancellation, a Future that it no longer awaits may still finish.
+        # After a cancellation, a LoopFuture that it no longer awaits may still finish.
         if self._awaited is not None and self._awaited.is_done:
             self._advance()
 
@@ -128,7 +128,7 @@ class Activity:
                 raise
             if self._interruption is None:
                 break
-        self._awaited = cast("Future[object]", awaited)
+        self._awaited = cast("LoopFuture[object]", awaited)
         self._awaited.when_done(self._on_outcome)
 
 
@@ -147,11 +147,11 @@ class Event:
 
     def __init__(self, timers: dict[Callback, float]) -> None:
         self._timers = timers
-        self._waiters: dict[Future[None], None] = {}  # an ordered set
+        self._waiters: dict[LoopFuture[None], None] = {}  # an ordered set
 
     async def wait(self, until: float = NEVER) -> None:
         """Wait for the next `set`, or until a deadline."""
-        woken: Future[None] = Future()
+        woken: LoopFuture[None] = LoopFuture()
         self._waiters[woken] = None
         if until != NEVER:
             self._timers[woken.settle] = until

@@ -28,7 +28,7 @@ from queue import SimpleQueue
 from typing import Callable, Iterable, TypeVar, cast
 
 from node.errors import traced
-from node.futures import NEVER, Future
+from node.futures import NEVER, LoopFuture
 
 SELECT_S_MAX = 1e6  # select() rejects much longer timeouts
 RETRY_S = 0.1  # after a turn failed halfway, or a thread could not be started
@@ -62,9 +62,9 @@ class Thread:
             thread.start()  # If the process limit is reached, the next job tries again.
             self._thread = thread
 
-    def submit(self, job: Callable[..., T], *args: object) -> Future[T]:
+    def submit(self, job: Callable[..., T], *args: object) -> LoopFuture[T]:
         """Queue a job: `result = await thread.submit(job)`."""
-        future: Future[T] = Future()
+        future: LoopFuture[T] = LoopFuture()
         self.do(partial(job, *args), future.settle)
         return future
 
@@ -176,9 +176,9 @@ class Loop:
         """Return a new thread whose results are delivered in this loop."""
         return Thread(self.call_soon)
 
-    def in_thread(self, job: Callable[..., T], *args: object) -> Future[T]:
+    def in_thread(self, job: Callable[..., T], *args: object) -> LoopFuture[T]:
         """Run a job in a thread of its own, so that a hang holds up no other job."""
-        future: Future[T] = Future()
+        future: LoopFuture[T] = LoopFuture()
 
         def start() -> None:
             thread = self.thread()
@@ -191,9 +191,9 @@ class Loop:
         start()
         return future
 
-    def sleep(self, seconds: float) -> Future[None]:
+    def sleep(self, seconds: float) -> LoopFuture[None]:
         """Wait for some time: `await loop.sleep(2)`."""
-        future: Future[None] = Future()
+        future: LoopFuture[None] = LoopFuture()
         self.timers[future.settle] = self.clock() + seconds
         return future
 

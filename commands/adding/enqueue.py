@@ -11,7 +11,7 @@ from commands.following import lookup, reasons
 from commands.port.call import Call
 from commands.port.errors import CommandError, IdTaken, Refused, UsageError
 from commands.port.wording import amount
-from node.futures import Future, spawn
+from node.futures import LoopFuture, spawn
 from records.keys import is_name
 from records.record import NewTask, Record
 
@@ -80,7 +80,7 @@ async def add_to_queue(
     if not tasks:
         call.err("there is nothing to add")
         return []
-    outcome: Future[Acked] = Future()
+    outcome: LoopFuture[Acked] = LoopFuture()
 
     def on_added(acked: Acked) -> None:
         if is_tied and call.is_over:

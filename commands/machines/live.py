@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Iterable, Mapping
 
 from commands.port.call import Call
-from node.futures import Future, spawn
+from node.futures import LoopFuture, spawn
 
 NODES_ASKED_MAX = 64
 ANSWER_S = 1.0  # A slower node is shown without its load.
@@ -19,7 +19,7 @@ async def ask_nodes(
     """Ask nodes side by side, and return the answers that came in time."""
     answers: dict[str, Answer] = {}
 
-    async def ask(node_id: str, done: Future[None]) -> None:
+    async def ask(node_id: str, done: LoopFuture[None]) -> None:
         try:
             answer = await call.role.streams.ask(node_id, verb, ANSWER_S, **args)
             if answer:
@@ -28,7 +28,7 @@ async def ask_nodes(
             done.settle()
 
     asked = list(node_ids)[:NODES_ASKED_MAX]
-    pending: list[Future[None]] = [Future() for _ in asked]
+    pending: list[LoopFuture[None]] = [LoopFuture() for _ in asked]
     for node_id, done in zip(asked, pending):
         spawn(ask(node_id, done))
     for done in pending:

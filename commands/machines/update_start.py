@@ -13,7 +13,7 @@ from typing import Awaitable, Callable, Mapping, TypeVar
 from commands.machines.nodes import node_rows
 from commands.port.call import Call
 from node import wire
-from node.futures import Future, spawn
+from node.futures import LoopFuture, spawn
 from records.lease import is_borrowed
 
 T = TypeVar("T")
@@ -77,7 +77,7 @@ async def _on_each(
     nodes: list[str], work: Callable[[str], Awaitable[T]]
 ) -> dict[str, T]:
     """Do some work for all nodes at the same time, and return each result."""
-    results: dict[str, Future[T]] = {node_id: Future() for node_id in nodes}
+    results: dict[str, LoopFuture[T]] = {node_id: LoopFuture() for node_id in nodes}
 
     async def run(node_id: str) -> None:
         try:

@@ -13,7 +13,7 @@ import socket
 from typing import TYPE_CHECKING
 
 from commands.port.call import Call
-from node.futures import NEVER, Future
+from node.futures import NEVER, LoopFuture
 
 if TYPE_CHECKING:
     from node.links.streams import Stream
@@ -35,7 +35,7 @@ async def pool_accept(call: Call) -> None:
     """
     _, (task,) = call.parse(1, 1)
     verbs = call.role.streams.verbs
-    arrival: Future[Stream] = Future()
+    arrival: LoopFuture[Stream] = LoopFuture()
 
     async def on_worker(stream: Stream) -> None:
         arrival.resolve(stream)

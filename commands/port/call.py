@@ -23,7 +23,7 @@ from commands.port.columns import cut
 from commands.port.errors import UsageError
 from commands.port.role import Role
 from commands.port.wording import quoted
-from node.futures import NEVER, Event, Future, from_callback
+from node.futures import NEVER, Event, LoopFuture, from_callback
 from node.terminal import printable
 
 if TYPE_CHECKING:
@@ -203,7 +203,7 @@ class Call:
 
     # --- waiting ----------------------------------------------------------------------
 
-    def wait_for_room(self) -> Future[None]:
+    def wait_for_room(self) -> LoopFuture[None]:
         """Wait for the event loop's next turn, and for the client to keep up."""
         return self._outbox.room()
 
@@ -221,7 +221,7 @@ class Call:
         """Wait for a fixed time."""
         await Event(self.role.loop.timers).wait(self.core.now + seconds)
 
-    def sync(self) -> Future[Acked]:
+    def sync(self) -> LoopFuture[Acked]:
         """Wait until everything that this node knows now is on its disk."""
         return from_callback(self.core.sync)
 

@@ -12,7 +12,7 @@ import re
 import socket
 from typing import Callable
 
-from node.futures import Callback, Future
+from node.futures import Callback, LoopFuture
 
 BUFFER_BYTES = 1 << 20  # in either direction; then the writer waits
 # Bash reads a line from a socket byte by byte, and forks to copy raw bytes. Lines are
@@ -35,7 +35,7 @@ class UnsentAnswer:
         # Consecutive raw output is sent as one block, which costs the client one fork.
         self._block = bytearray()
         self._block_kind = "O"
-        self._writers: list[Future[None]] = []
+        self._writers: list[LoopFuture[None]] = []
 
     def __len__(self) -> int:
         return len(self._encoded) + len(self._block)
@@ -94,9 +94,9 @@ class UnsentAnswer:
         self.consume(len(data))
         return data
 
-    def room(self) -> Future[None]:
+    def room(self) -> LoopFuture[None]:
         """Wait for the event loop's next turn, and until there is room for more."""
-        future: Future[None] = Future()
+        future: LoopFuture[None] = LoopFuture()
         if not self.is_full():
             self._call_soon(future.settle)
         else:
@@ -142,7 +142,7 @@ class Inbox:
     def __init__(self) -> None:
         self.on_room: Callback = lambda: None  # called when it stops being full
         self._data = bytearray()
-        self._reader: Future[None] = Future()
+        self._reader: LoopFuture[None] = LoopFuture()
 
     @property
     def is_full(self) -> bool:
@@ -157,7 +157,7 @@ class Inbox:
     async def read(self) -> bytes:
         """Wait for bytes, and return all that have arrived."""
         while not self._data:
-            self._reader = Future()
+            self._reader = LoopFuture()
             await self._reader
         was_full, data = self.is_full, bytes(self._data)
         self._data.clear()

@@ -18,7 +18,7 @@ from commands.port.errors import Refused, UsageError
 from commands.port.wording import amount, quoted
 from node.config.cookie import cookie_places
 from node.contents.protected import Protected
-from node.futures import NEVER, Future, spawn
+from node.futures import NEVER, LoopFuture, spawn
 from node.running.environment import task_environ
 from node.workspace.snapshot import InputError
 from records.record import File
@@ -129,7 +129,7 @@ class Replies:
 
     def __init__(self, call: Call, node: str, job: LongJob, request: Json) -> None:
         self._call, self._received = call, bytearray()
-        self._arrival: Future[None] = Future()
+        self._arrival: LoopFuture[None] = LoopFuture()
         self._end: Exception | None = None  # why nothing more will arrive
         self._is_closed = False
         data = json.dumps(request).encode("ascii")
@@ -145,7 +145,7 @@ class Replies:
         while not self.has_next:
             if self._end is not None:
                 raise self._end
-            self._arrival = Future()
+            self._arrival = LoopFuture()
             await self._arrival
         line, _, self._received = self._received.partition(b"\n")
         return _decode(bytes(line))

@@ -22,7 +22,7 @@ from typing import Callable
 
 import net
 from node import wire
-from node.futures import Future
+from node.futures import LoopFuture
 from node.links.beacons import bound
 from node.links.streams import Stream, Streams
 from node.loop import Loop
@@ -39,7 +39,7 @@ class Detour:
     def __init__(self, loop: Loop, me: str) -> None:
         self.links: dict[str, net.Link] = {}  # at most one is authenticated
         self.streams = Streams(me, loop, self.links, self)
-        self.is_up: Future[bool] = Future()
+        self.is_up: LoopFuture[bool] = LoopFuture()
         self._loop, self._me = loop, me
         self._link: net.Link | None = None
 

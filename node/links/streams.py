@@ -34,7 +34,7 @@ import net
 from net import Fields
 from node import wire
 from node.errors import words
-from node.futures import NEVER, Future, from_callback, spawn
+from node.futures import NEVER, LoopFuture, from_callback, spawn
 from node.loop import Loop, clock
 from records.compat import Protocol
 
@@ -100,7 +100,7 @@ class Stream:
 
     # --- reading ----------------------------------------------------------------------
 
-    def read(self) -> Future[bytes]:
+    def read(self) -> LoopFuture[bytes]:
         """Wait for the next bytes; b'' at the end, when `error` says how it ended."""
         return from_callback(self.read_to)
 

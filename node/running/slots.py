@@ -9,7 +9,7 @@ import struct
 import sys
 from typing import Callable, Mapping, NamedTuple, Sequence
 
-from node.futures import Future
+from node.futures import LoopFuture
 from node.loop import Loop
 from node.running import processes
 from node.running.interfaces import Prepared
@@ -42,7 +42,7 @@ class Slot:
     def __init__(self, loop: Loop, inherited: Inherited, mark: int) -> None:
         """Start the process; raise OSError if that is impossible."""
         self.mark = mark
-        self.ready: Future[None] = Future()
+        self.ready: LoopFuture[None] = LoopFuture()
         self.is_reaper = False  # it reports when a task's last process is gone
         self.is_open = True
         self.is_killed = False  # It may die at any moment, so it gets no more tasks.

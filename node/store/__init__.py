@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Callable, Iterator, Sequence, TypeVar
 from node.contents.content_store import DIGEST, FREE_BYTES, ContentStore, digest_of
 from node.disk import write_atomically
 from node.errors import Quit
-from node.futures import Event, Future
+from node.futures import Event, LoopFuture
 from node.loop import Loop, clock
 from node.state import database, state_directory, writer
 from node.state.state_directory import InUse as InUse
@@ -225,9 +225,9 @@ class Store:
         self.printed[digest] = data
         return digest
 
-    def output(self, digest: str) -> Future[bytes | None]:
+    def output(self, digest: str) -> LoopFuture[bytes | None]:
         """Look up a small output."""
-        found: Future[bytes | None] = Future()
+        found: LoopFuture[bytes | None] = LoopFuture()
         if self._lock < 0:  # The relay has no access to the database.
             found.resolve(None)
             return found

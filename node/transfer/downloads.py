@@ -10,7 +10,7 @@ import time
 from typing import Callable, Iterator
 
 from node.contents.content_store import PIECE_BYTES, ContentStore, PartialContent
-from node.futures import Future
+from node.futures import LoopFuture
 from node.links.streams import Stream, Streams
 
 YIELD_S = 0.5  # a spare copy's pause after each piece, while other transfers run
@@ -41,7 +41,9 @@ class Download:
         self.is_awaited = False  # by a user or a delivery, so it cannot be abandoned
         self.streams: Streams | None = None  # a detour's, in place of the node's own
         self.stream: Stream | None = None
-        self.outcome: Future[str] = Future()  # '' once it is stored, or why it failed
+        self.outcome: LoopFuture[str] = (
+            LoopFuture()
+        )  # '' once it is stored, or why it failed
         self.began, self.ended = time.time(), 0.0  # wall clock, for display
         self._part: PartialContent | None = None
         self._has_ended = False

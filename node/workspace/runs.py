@@ -16,7 +16,7 @@ import conditions
 from node.contents.content_store import ContentStore
 from node.contents.manifest import BadManifest, Manifest, Source
 from node.errors import words
-from node.futures import Future
+from node.futures import LoopFuture
 from node.legacy.format2 import load_manifest
 from node.loop import Loop
 from node.running.interfaces import Collected, Prepared
@@ -141,7 +141,7 @@ class RunFiles:
         for slot in list(self._idle):
             slot.retire()
 
-    def remove_idle_copies(self) -> Future[None]:
+    def remove_idle_copies(self) -> LoopFuture[None]:
         """Remove the copies of FILES that were kept for a next run."""
         self.loop.timers.pop(self.remove_idle_copies, None)
         return self.copier.submit(self.copies.remove_idle)

@@ -14,7 +14,7 @@ from commands.port.channel import BUFFER_BYTES, UnsentAnswer
 from commands.port.columns import TextTable, cut, width_of
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import quoted
-from node.futures import Future, spawn
+from node.futures import LoopFuture, spawn
 from node.loop import Loop
 from node.terminal import printable
 from tests.support.helpers import PATIENCE_S
@@ -190,12 +190,12 @@ class Port:
         async def verb(call):
             call.raw(b"x" * int(call.args[0]))
             if len(call.args) > 1:
-                self.waits.append(Future())
+                self.waits.append(LoopFuture())
             await (self.waits[-1] if len(call.args) > 1 else call.wait_for_room())
 
         async def count(call):
             reply = call.caller.stdin()
-            self.waits.append(Future())
+            self.waits.append(LoopFuture())
             await self.waits[-1]
             call.line(str(len(await reply.read_all(1 << 30))))
 

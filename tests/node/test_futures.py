@@ -2,11 +2,11 @@
 
 import pytest
 
-from node.futures import Cancelled, Event, Future, from_callback, spawn
+from node.futures import Cancelled, Event, LoopFuture, from_callback, spawn
 
 
 def test_a_coroutine_receives_results_and_errors_in_the_call_that_supplies_them():
-    first, second, seen = Future(), Future(), []
+    first, second, seen = LoopFuture(), LoopFuture(), []
 
     async def work():
         seen.append(await first)
@@ -23,7 +23,7 @@ def test_a_coroutine_receives_results_and_errors_in_the_call_that_supplies_them(
 
 
 def test_a_future_that_was_abandoned_does_not_resume_the_coroutine():
-    abandoned, later, seen = Future(), Future(), []
+    abandoned, later, seen = LoopFuture(), LoopFuture(), []
 
     async def work():
         try:
@@ -39,14 +39,14 @@ def test_a_future_that_was_abandoned_does_not_resume_the_coroutine():
 
 
 def test_a_coroutine_that_cancels_itself_ends_at_its_next_wait():
-    started, seen = Future(), []
+    started, seen = LoopFuture(), []
 
     async def work():
         await started
         activity.cancel()
         seen.append("still running")
         try:
-            await Future()
+            await LoopFuture()
         except Cancelled:
             seen.append("cancelled")
             raise

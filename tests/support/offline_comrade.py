@@ -20,7 +20,7 @@ from cluster.working.worker import Identity
 from commands.control import Control
 from commands.verbs import of_comrade
 from node.contents.content_store import ContentStore
-from node.futures import Future
+from node.futures import LoopFuture
 from records.ended import Ended
 
 GIB = 1 << 30
@@ -137,7 +137,7 @@ class Desk:
             else:  # As in the real loop, this follows what the job has queued.
                 self.call_soon(partial(future.resolve, result))
 
-        future = Future()
+        future = LoopFuture()
         self.call_soon(work)
         return future
 
