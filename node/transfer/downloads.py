@@ -41,9 +41,8 @@ class Download:
         self.is_awaited = False  # by a user or a delivery, so it cannot be abandoned
         self.streams: Streams | None = None  # a detour's, in place of the node's own
         self.stream: Stream | None = None
-        self.outcome: LoopFuture[str] = (
-            LoopFuture()
-        )  # '' once it is stored, or why it failed
+        # '' once it is stored, or why it failed
+        self.outcome: LoopFuture[str] = LoopFuture()
         self.began, self.ended = time.time(), 0.0  # wall clock, for display
         self._part: PartialContent | None = None
         self._has_ended = False

@@ -31,7 +31,7 @@ from tests.bench import pools, work
 from tests.support import releases
 from tests.support.helpers import CHECKOUT, free_port, processes_of, stat_of
 from tests.support.nodes import Member
-from tests.support.real_ghosts import Haunted
+from tests.support.real_ghosts import GhostCluster
 
 ADDRESSES = ["127.14.0.%d" % n for n in range(31, 39)]
 MANY = 100000
@@ -389,7 +389,7 @@ def idle():
     """Memory, processor time and traffic of comrades and a ghost that do nothing."""
     memory, lows, ghosts, busy, traffic = [], [], [], [], []
     for _ in range(options.rounds):
-        haunted = Haunted(1, 1, 61)
+        haunted = GhostCluster(1, 1, 61)
         haunted.ghosts[0].env["LEORONIC_PYTHON"] = PYTHON  # its own: they share nothing
         bare = [PYTHON, "-S", "-c", "import time; time.sleep(9)"]
         with ExitStack() as stack:  # alone: no other Python pays half of its pages

@@ -18,21 +18,15 @@ from node.futures import LoopFuture, spawn
 from node.loop import Loop
 from node.terminal import printable
 from tests.support.helpers import PATIENCE_S
-from tests.support.offline_comrade import Desk, parse, request
+from tests.support.offline_comrade import OfflineComrade, parse, request
+from tests.support.slicing import slices
 
 WORDS = ["", "a", "two words", "x\ny", "\t", "é", "\udcff\udc80", "'\"\\$", "\r", "-n"]
 
 
-def slices(data, dice):
-    while data:
-        size = dice.choice([1, 2, 3, 10, 50, len(data)])
-        yield data[:size]
-        data = data[size:]
-
-
 def served(verb, **head):
     """Return a desk with this one verb, and a client that has called it."""
-    desk = Desk(verb=verb)
+    desk = OfflineComrade(verb=verb)
     client = desk.client("verb", **head)
     desk.settle()
     return desk, client
@@ -46,7 +40,7 @@ def test_a_request_is_the_same_in_any_slices():
         terminals = [caller.is_terminal(descriptor) for descriptor in range(3)]
         seen.append((call.args, call.cwd, caller.columns, terminals, caller.shell))
 
-    desk = Desk(verb=verb)
+    desk = OfflineComrade(verb=verb)
     token = desk.control.token
     for seed in range(30):
         dice, connection = random.Random(seed), desk.control.connect()
@@ -59,7 +53,7 @@ def test_a_request_is_the_same_in_any_slices():
 
 
 def test_a_wrong_token_is_refused_in_any_slices_and_only_as_a_whole():
-    desk = Desk()
+    desk = OfflineComrade()
     desk.control.connect().feed(b"x" * len(desk.control.token))
     for place in range(len(desk.control.token) + 1):
         token = bytearray(desk.control.token + b"\0")
@@ -72,14 +66,14 @@ def test_a_wrong_token_is_refused_in_any_slices_and_only_as_a_whole():
 
 @pytest.mark.parametrize("argc", [b"0", b"-1", b"x", b""])
 def test_a_request_without_a_verb_is_refused(argc):
-    desk = Desk()
+    desk = OfflineComrade()
     with pytest.raises(ValueError):
         desk.control.connect().feed(desk.control.token + b"\0" + argc + b"\0/\0")
 
 
 @pytest.mark.parametrize("option", ["--help", "-h"])
 def test_each_verb_has_its_help_and_does_nothing_else(option):
-    desk = Desk()
+    desk = OfflineComrade()
     for name in desk.control.verbs:
         answer = desk.ask(name, option)
         assert (answer.code, answer.err) == (0, [])
@@ -98,7 +92,7 @@ def test_each_verb_has_its_help_and_does_nothing_else(option):
     ],
 )
 def test_wrong_arguments_show_the_usage(words, problem):
-    answer = Desk().ask("why", *filter(None, words.split(" ")))
+    answer = OfflineComrade().ask("why", *filter(None, words.split(" ")))
     message = f"leoronic: {problem}. Usage: leoronic_why ID|NAME"
     assert answer == (2, b"", [message], [])
 
@@ -122,7 +116,7 @@ def test_a_client_that_does_not_read_holds_up_a_bounded_buffer():
     async def verb(call):
         await call.print_all("x" * 999 + "\n" for _ in range(20000))
 
-    desk = Desk(verb=verb)
+    desk = OfflineComrade(verb=verb)
     client = desk.client("verb")
     client.reads = False
     desk.settle()
@@ -142,7 +136,7 @@ def test_a_client_that_goes_away_cancels_its_verb():
         finally:
             events.append("cancelled")
 
-    desk = Desk(verb=verb)
+    desk = OfflineComrade(verb=verb)
     desk.disk = "later"
     client = desk.client("verb")
     client.close()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.compatibility import test_released_face as face
+from tests.support import released_sessions
 from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import Member
 from tests.support.releases import LATEST, RELEASES, checkout
@@ -46,14 +46,16 @@ def test_a_node_at_its_default_place_is_found_used_and_stopped(release):
 
 
 def test_a_node_of_the_latest_release_serves_the_same_sessions_as_it_did(tmp_path):
-    sessions = [each for each in face.CURRENT if LATEST.commit in each.releases]
+    sessions = [
+        each for each in released_sessions.CURRENT if LATEST.commit in each.releases
+    ]
     short_way = [s for s in sessions if s.title.startswith(("run ", "map ", "a pool "))]
     assert len(short_way) >= 5
     env = {"LEORONIC_HOME": "", "LEORONIC_CORES": "4"}
     with Member(program=checkout(LATEST.commit), env=env) as node:
         for number, session in enumerate(short_way):
             (tmp_path / str(number)).mkdir()
-            face.play(session, node, CHECKOUT, tmp_path / str(number))
+            released_sessions.play(session, node, CHECKOUT, tmp_path / str(number))
         node.program = CHECKOUT
         assert node.sh(SESSION)[1].split()[-1] == "é".encode()
         assert node.sh("leoronic_stop")[0] == 0

@@ -14,13 +14,13 @@ from shlex import quote
 
 import pytest
 
-from tests.compatibility import test_released_face
-from tests.project.test_manual import examples, normal
+from tests.support import released_sessions
 from tests.support.helpers import CHECKOUT, PATIENCE_S
+from tests.support.manual_examples import examples, normal
 from tests.support.nodes import Member, at_once
 from tests.support.releases import RELEASES, checkout
 
-node_of = test_released_face.node_of
+node_of = released_sessions.node_of
 OPTION = re.compile(r"(?<![\w-])--?[a-z0-9][a-z-]*")
 # da2bdfe added the short way, the page and the Python package; 8dca517 a manual.
 each_release, since_the_short_way, since_the_manual = (

@@ -5,7 +5,6 @@ migration, damage and large queues are in test_migrations.py; maps, chains and n
 pools in test_upgraded_jobs.py.
 """
 
-import random
 import signal
 import subprocess
 
@@ -14,9 +13,9 @@ import pytest
 from node.state.state_directory import FORMAT
 from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import Cluster, Member, await_component, await_equal
+from tests.support.released_state import INPUT, fill, upgrade
 from tests.support.releases import RELEASES, checkout
 
-INPUT = random.Random(1).getrandbits(8 * 300_000).to_bytes(300_000, "big")
 LONG_LIST = 1200  # format 1 wrote a list of over 1,000 tasks in several parts
 DEFAULT_HOME = {"LEORONIC_HOME": ""}
 
@@ -37,13 +36,6 @@ class Ghost(Member):
         return " is ready" in self.printed()
 
 
-def upgrade(node, number=signal.SIGTERM):
-    """Stop a node, and start today's version in its place."""
-    node.end(number)
-    node.program = CHECKOUT
-    node.start()
-
-
 def refusal(node, program):
     """Start a version that must refuse to run; return its exit code and message."""
     done = subprocess.run(
@@ -59,32 +51,6 @@ def refusal(node, program):
 def snapshot(folder, ignored=()):
     files = (path for path in folder.rglob("*") if path.is_file())
     return {path: path.read_bytes() for path in files if path.name not in ignored}
-
-
-def fill(node):
-    """Add a task of every kind; return the ids of those that wait for the tag `go`."""
-    (node.top / "in.bin").write_bytes(INPUT)
-    (node.top / "kept.txt").write_text("under its own name\n")
-    node.add("echo small; echo aside >&2")
-    node.add("seq 40000", name="large")
-    node.add("printf '\\377\\000é'", name="binary")
-    failing = [node.add("test -e fixed", name="flaky"), node.add("echo no >&2; exit 3")]
-    assert node.wait() in (0, 1)
-    node.call("leoronic_retry", failing[1])
-    (node.directory / "fixed").touch()
-    assert node.wait(node.call("leoronic_retry", "flaky").strip()) == 0
-    until("all ended", lambda: set(node.states().values()) == {"done", "failed"})
-    node.call("leoronic_del_task", node.add("echo never", "worker:tag never"))
-    options = "--priority 5 --timeout 10m --retries 2"
-    waiting = [
-        node.add(
-            "cat in.bin", "worker:tag go", "in.bin", options, "copy", cwd=node.top
-        ),
-        node.add(
-            "cat kept.txt", "worker:tag go", "kept.txt", "--keep-names", cwd=node.top
-        ),
-    ]
-    return [*waiting, node.add("echo last", "queue:done copy")]
 
 
 def everything(node):

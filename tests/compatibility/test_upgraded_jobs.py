@@ -5,10 +5,10 @@ import subprocess
 
 import pytest
 
-from tests.compatibility.test_upgrade import INPUT, upgrade
-from tests.python import test_executor
+from tests.support import pool_scripts
 from tests.support.helpers import CHECKOUT, PATIENCE_S, until
 from tests.support.nodes import Member
+from tests.support.released_state import INPUT, upgrade
 from tests.support.releases import RELEASES, checkout
 
 since_the_short_way = pytest.mark.parametrize(
@@ -178,7 +178,7 @@ def squares(node):
 
     def begin(program, count):
         names = {"LEDGER": str(ledger), "COUNT": count}
-        return test_executor.begin(node, node.here, SQUARES, program=program, **names)
+        return pool_scripts.begin(node, node.here, SQUARES, program=program, **names)
 
     return begin, lambda: sorted(map(int, ledger.read_text().split()))
 
@@ -238,7 +238,7 @@ with Cluster("listings") as pool:
 
         def run():
             out, err = finish(
-                test_executor.begin(node, tmp_path, text, FOLDERS=str(folders))
+                pool_scripts.begin(node, tmp_path, text, FOLDERS=str(folders))
             )
             assert out == "[[], [], []]\n"
             return err

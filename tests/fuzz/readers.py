@@ -46,11 +46,11 @@ from node.links import beacons
 from node.software import probing
 from node.text import TextError
 from records.checks import canonical
-from tests.cluster.replication.test_membership import GHOST, A, B, facts, process
-from tests.cluster.test_core import SOUND, Lan, M
 from tests.fuzz.mutations import changed, mangled, words
-from tests.node.links.test_streams import Net
-from tests.support.offline_comrade import Desk, request
+from tests.support.core_network import SOUND, Lan, M
+from tests.support.offline_comrade import OfflineComrade, request
+from tests.support.sample_members import GHOST, A, B, facts, process
+from tests.support.stream_network import Net
 
 
 class Reader(NamedTuple):
@@ -86,7 +86,7 @@ def uncounted(step):
     return marked
 
 
-DESK = Desk()
+DESK = OfflineComrade()
 W, V = process(A), process(M)
 DIGEST = "ab" * 32
 KEYS = ["1-" + W, "2-" + V, "3-" + GHOST]
@@ -424,7 +424,7 @@ def requests(dice):
 
 def utilities(dice):
     """Each utility's arguments: an answer and an exit code, never a bug of ours."""
-    desk = Desk()
+    desk = OfflineComrade()
     desk.add()
     name, *args = dice.choice(CALLS)
     client = desk.client(name.decode(), *words(dice, args))
@@ -453,7 +453,7 @@ def environment(dice):
 
 def rows(dice):
     """What a state directory gives back at the start of a comrade."""
-    one = Desk().core
+    one = OfflineComrade().core
     one.load([canonical(changed(_record(dice), dice)) for _ in KEYS], {})
     one.begin([W], [V], 1001.0)
     one.tick(1002.0)

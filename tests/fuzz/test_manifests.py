@@ -18,7 +18,7 @@ from node.delivery.staging import ContentUnavailable
 from node.legacy.format2 import load_manifest
 from node.workspace.layout import Layout
 from tests.fuzz.mutations import changed, mangled
-from tests.support.round_trips import Ended, Trips, write
+from tests.support.round_trips import Ended, RoundTrips, write
 
 INPUTS = int(os.environ.get("LEORONIC_FUZZ_INPUTS", "1000"))
 PATHS = ["a", "d", "d/x", "link", "link/x", "d/../../x", "../x", "d//x", "\udcc3\udca9"]
@@ -63,7 +63,7 @@ def made_up_archive(dice):
 @pytest.mark.timeout(max(180, INPUTS // 50))
 def test_no_manifest_crashes_the_reader_or_leads_outside(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda fd: None)
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     write(trips.directory, a="old", gone="x")
     task = trips.add("a", "gone", mirror=True)
     line = "echo new >a; mkdir d; echo x >d/x; ln -s .. link; rm gone"

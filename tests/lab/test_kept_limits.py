@@ -9,11 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.python.test_executor import run
-from tests.support.fake_ghosts import Phantoms
+from tests.support.fake_ghosts import FakeGhosts
 from tests.support.figures import note
 from tests.support.helpers import memory_of
 from tests.support.limits import MIB, capped_node
+from tests.support.pool_scripts import run
 
 pytestmark = pytest.mark.timeout(1800)
 USUAL_OPEN_FILES = 1024  # Debian's soft limit
@@ -121,7 +121,7 @@ def many_open_files():
 def test_a_thousand_nodes_run_each_task_once(many_open_files):
     node = capped_node(600, 300)
     node.prefix.append(f"--nofile={USUAL_OPEN_FILES}:")
-    with node, Phantoms(999, [node.address], node.port) as many:
+    with node, FakeGhosts(999, [node.address], node.port) as many:
         seconds = many.until(lambda: many.at(node.address) == 999, 240)
         note("999 ghosts attach", "", f"{seconds:.1f} s")
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 import psutil
 import pytest
 
-from tests.support.fake_pilots import PhantomPilots
+from tests.support.fake_pilots import FakePilots
 from tests.support.figures import note
 from tests.support.real_ghosts import relays_of
 from tests.support.slurmlab import Borrowing, SlurmLab
@@ -51,7 +51,7 @@ def test_ghosts_behind_one_tunnel_run_each_task_once(count):
     job = "seq %d | leoronic_map -n --no-wait --name job --on borrowed true" % TASKS
     job += " && leoronic_wait job"
     with SlurmLab() as lab, lab.comrade() as home, Borrowing(home, *options) as borrow:
-        with lab.network_of("n1"), PhantomPilots(lab, count) as many:
+        with lab.network_of("n1"), FakePilots(lab, count) as many:
             many.await_attached()
             parts = parts_of(lab, home, borrow)
             many.go_on(2)

@@ -2,8 +2,8 @@
 
 import os
 
-from tests.project.test_packaging import first_session, install, run
 from tests.support.helpers import copy_program
+from tests.support.package_builds import first_session, install, run
 
 
 def test_pipx_gives_the_command_and_a_node_that_finds_psutil(tmp_path):

@@ -17,9 +17,9 @@ import pytest
 
 from tests.support.figures import note, took, within
 from tests.support.helpers import until
+from tests.support.interpreters import find_python
 from tests.support.netlab import long, meanwhile
 from tests.support.nodes import at_once, await_component, await_equal, others
-from tests.system.test_cluster import find_python
 
 YEAR_S = 365 * 86400
 

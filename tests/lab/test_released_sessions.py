@@ -2,16 +2,20 @@
 
 import pytest
 
-from tests.compatibility import test_released_face as face
+from tests.support import released_sessions
 from tests.support.helpers import CHECKOUT
 from tests.support.releases import checkout
 
-node_of = face.node_of
+node_of = released_sessions.node_of
 
 
-@pytest.mark.parametrize("release, session", face.on_releases(face.SESSIONS))
+@pytest.mark.parametrize(
+    "release, session", released_sessions.on_releases(released_sessions.SESSIONS)
+)
 def test_released(release, session, node_of, tmp_path):
-    face.play(session, node_of(checkout(release)), checkout(release), tmp_path)
+    released_sessions.play(
+        session, node_of(checkout(release)), checkout(release), tmp_path
+    )
 
 
 def test_an_endless_input_is_refused_with_the_option_that_ignores_it(node_of):

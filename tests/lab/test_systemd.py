@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tests.lab.test_debian import Debian
+from tests.support.debian_container import Debian
 from tests.support.helpers import CHECKOUT
 
 pytestmark = pytest.mark.timeout(1800)

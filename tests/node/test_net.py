@@ -17,25 +17,23 @@ import pytest
 import net
 from cluster.frames import TERM_MAX
 from net import Link
-from node import loop, wire
+from node import wire
 from node.links.beacons import bound
 from node.links.discovery import STRANGERS_MAX
-from node.wire import KINDS, Closed, Codec, End, PeerHello
+from node.wire import KINDS, Closed, End, PeerHello
 from records.checks import canonical
 from records.encoding import encode_needs
 from records.keys import NUMBER_MAX
 from records.record import Needs
-from tests.cluster.replication.test_membership import facts
-from tests.records.test_taskqueue import MALFORMED
 from tests.support import figures
 from tests.support.figures import took
-from tests.support.helpers import COOKIE, PATIENCE_S, free_port, memory_of, until
+from tests.support.helpers import PATIENCE_S, free_port, memory_of, until
+from tests.support.link_pairs import ALICE, BOB, SECRET, Loop, Pair, client, server
 from tests.support.nodes import Member, await_component, await_equal
-from tests.support.offline_comrade import Desk
+from tests.support.offline_comrade import OfflineComrade
+from tests.support.sample_members import facts
+from tests.support.sample_records import MALFORMED
 
-SECRET = COOKIE.strip().encode("ascii")
-ALICE = PeerHello("00000000000000aa", "aaaaaaaaaaaaaaaa")
-BOB = PeerHello("00000000000000bb", "bbbbbbbbbbbbbbbb")
 GHOST = PeerHello("cccccccccccccccc", "cccccccccccccccc")
 ANSWER = wire.HELLO.size + wire.ACCEPTED_BYTES
 CHOICE = wire.FINGERPRINT_BYTES + wire.PROOF_BYTES
@@ -45,34 +43,9 @@ HANDSHAKE = wire.HELLO.size + ANSWER + CHOICE + wire.PROOF_BYTES
 # --- the codec ------------------------------------------------------------------------
 
 
-class Pair:
-    """Two codecs; `change` gets each message of the handshake, and may spoil it."""
-
-    def __init__(self, client, server, change=bytes):
-        self.ends, self.said, self.closed = (client, server), [], {}
-        for n in range(4):
-            one, other = self.ends[n % 2], self.ends[1 - n % 2]
-            message, one.out = one.out, b""
-            self.said.append(message)
-            try:
-                for byte in change(message) if 1 - n % 2 not in self.closed else b"":
-                    assert other.peer is None
-                    other.feed(bytes([byte]))
-            except Closed as closed:
-                (self.closed[1 - n % 2],) = closed.args
-
-
 def feed(end, data):
     for byte in data:
         end.feed(bytes([byte]))
-
-
-def client(cookie=SECRET, me=ALICE):
-    return Codec(cookie, me, True)
-
-
-def server(cookie=SECRET, me=BOB):
-    return Codec(cookie, me, False)
 
 
 def test_frames_cut_anywhere_come_out_as_they_went_in():
@@ -168,24 +141,6 @@ def test_who_is_no_peer_is_told_apart():
 
 
 # --- links ----------------------------------------------------------------------------
-
-
-class Loop(loop.Loop):
-    """A loop with a clock that a test moves, or another; what fails in it raises."""
-
-    def __init__(self, clock=None):
-        super().__init__(lambda: None, print)
-        self.now, self.clock = 1000.0, clock or (lambda: self.now)
-
-    def _call(self, function):
-        self.is_busy = True
-        function()
-
-    def turn(self):
-        """Call what is ready; say whether anything was."""
-        self.is_busy = False
-        super().turn(self.clock() + 0.001)
-        return self.is_busy
 
 
 class Ends:
@@ -445,7 +400,7 @@ def test_what_others_write_never_moves_a_terminal(pair, mad):
     for node in pair:
         code, out, err = node.ask("nodes")
         assert code == 0 and not CONTROLS.search((out + err).decode())
-    desk = Desk()
+    desk = OfflineComrade()
     detail = dict(exit=1, cause="c" + NASTY, at=1.5, end=2.0, took=0.5, node=NASTY)
     needs = encode_needs(Needs(conditions=("worker:has_file " + NASTY,)))
     records = [

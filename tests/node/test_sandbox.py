@@ -4,157 +4,21 @@ A Box is a Sandbox on a real event loop. It plays the executor and the node, and
 what it is told. After each test no process may be left in its folders.
 """
 
-import contextlib
 import errno
-import hashlib
 import os
 import signal
 import subprocess
 import sys
 import threading
-import time
-from types import SimpleNamespace
 
 import pytest
 
 import sandbox
-from node import futures
-from node.loop import Loop, clock
 from node.running import disks, output_capture, resources, slots
-from node.workspace.runs import RunFiles
 from records.encoding import COMMAND_BYTES_MAX
-from records.record import File, Needs, Record
-from tests.support.helpers import CHECKOUT, Told, is_alive
-
-PATIENCE_S = 30.0  # for what takes milliseconds on an idle machine
-MIB = 1 << 20
-
-
-class Box(Told):
-    """A Sandbox with what a node has around it; a list of what its core is told."""
-
-    def __init__(self, base, **more):
-        super().__init__()
-        self.base = base
-        self.work, self.home, self.store = base / "work", base / "home", base / "store"
-        for directory in (self.work, self.home, self.store):
-            directory.mkdir(exist_ok=True)
-        self.offer = {"name": "me", "address": "127.0.0.1", "tags": ["gpu"]}
-        self.ends, self.said, self.count, self.killed = {}, [], 0, {}
-        self.small, self.user_umask = {"": b""}, 0o022
-        self.on_disk = lambda why, disk: self.said.append(why)
-        self.shown_name = lambda: "me@here"
-        self.loop = Loop(lambda: None, self.said.append)
-        facts = dict(home=str(self.home), directory=str(self.work), nice=0, memory=None)
-        facts["program"] = str(CHECKOUT)
-        facts = SimpleNamespace(**{**facts, **more})
-        files = SimpleNamespace(path=lambda digest: str(self.store / digest))
-        files.adopt, self.contents = self.adopt, files
-        files.make_room = lambda size, age_s: None
-        files.reclaimable_bytes = lambda directory: 0
-        runs = facts.home + "/runs"
-        workspaces = RunFiles(self.loop, facts.directory, runs, files, chains=None)
-        self.box = sandbox.Sandbox(self.loop, facts, self, files, workspaces, self)
-
-    def close(self):
-        """End all; wait for the watcher, to which the next Box here looks the same."""
-        watcher = self.box.supervisor.watcher
-        self.box.close()
-        os.chdir(str(CHECKOUT))
-        with contextlib.suppress(ChildProcessError):
-            os.waitpid(watcher, 0)
-        signal.set_wakeup_fd(-1)  # Else a later test's file gets numbers of signals.
-
-    def adopt(self, path):
-        with open(path, "rb") as file:
-            self.small[path] = file.read()
-        return path
-
-    def on_run_ended(self, event, small):
-        self.ends[event.run] = event
-        self.small.update(small)
-
-    def until(self, happened):
-        give_up = time.monotonic() + PATIENCE_S
-        while not happened():
-            assert time.monotonic() < give_up, (self, self.ends, self.said)
-            self.loop.turn(clock() + 0.02)
-
-    def start(self, command, **needs):
-        self.count += 1
-        record = Record("1-00000000000000aa")
-        record.command, record.needs = command, Needs(**needs)
-        run = "1.1.%s.%d" % (self.base.name, self.count)
-        self.box.start(run, record, 1)
-        return run
-
-    def refusal(self, run):
-        return "".join(why for key, why in self.of("on_refused") if key == run)
-
-    def refused(self, command, **needs):
-        """Start a run; give why it was refused, '' if it has ended."""
-        run = self.start(command, **needs)
-        self.until(lambda: run in self.ends or self.refusal(run))
-        return self.refusal(run)
-
-    def run(self, command, **needs):
-        assert self.refused(command, **needs) == ""
-        return list(self.ends.values())[-1]
-
-    def out(self, command, **needs):
-        end = self.run(command, **needs)
-        assert end.err == (0, ""), end
-        return self.small[end.out[1]].decode()
-
-    def holds(self, *conditions):
-        self.clear()
-        futures.spawn(self.box.check(conditions))
-        self.until(lambda: self.of("on_found"))
-        return sorted(self.of("on_found")[0][0])
-
-    def wait_for(self, name):
-        """Wait until a task has written that file; give its text."""
-        path = self.work / name
-        self.until(lambda: path.exists() and path.read_text().endswith("\n"))
-        return path.read_text().strip()
-
-    def file(self, name, content, mode=0o644):
-        digest = hashlib.sha256(content).hexdigest()
-        (self.store / digest).write_bytes(content)
-        return File(name, digest, len(content), mode)
-
-    def files(self):
-        return sorted(os.listdir(self.work))
-
-
-@pytest.fixture
-def box(tmp_path, monkeypatch):
-    monkeypatch.setattr(disks, "ANSWER_S", PATIENCE_S)  # A busy disk is not hanging.
-    box = Box(tmp_path)
-    yield box
-    box.close()
-    assert gone(below(tmp_path), 5.0), "processes are left"
-
-
-def below(base):
-    """Give the living processes, but this one, that are or print below a folder."""
-    found = set()
-    for pid in filter(str.isdigit, os.listdir("/proc")):
-        for link in ("cwd", "fd/1", "fd/2"):
-            try:
-                target = os.readlink("/proc/%s/%s" % (pid, link))
-            except OSError:
-                continue
-            if target.startswith(str(base)) and int(pid) != os.getpid():
-                found.add(int(pid))
-    return sorted(filter(is_alive, found))
-
-
-def gone(pids, within):
-    give_up = time.monotonic() + within
-    while any(map(is_alive, pids)) and time.monotonic() < give_up:
-        time.sleep(0.01)
-    return not any(map(is_alive, pids))
+from records.record import File
+from tests.support.helpers import CHECKOUT, is_alive
+from tests.support.sandbox_box import LASTING, MIB, Box, below, gone
 
 
 def test_a_task_has_its_nodes_environment_but_no_option_or_descriptor(
@@ -265,16 +129,6 @@ def test_the_cause_of_an_end_is_told_in_words(box, monkeypatch):
     assert box.run(command).cause == "out of memory"
 
 
-LASTING = [
-    "sleep 1000 & echo $! >pid; exit 3",
-    "nohup setsid sleep 1000 & echo $! >pid; exit 3",
-    "env -i setsid sh -c 'sleep 1000 & echo $! >pid' >/dev/null 2>&1; exit 3",
-    "(env -i setsid sh -c '(sleep 1000 & echo $! >pid) &' &) & sleep 0.3; exit 3",
-    "sleep 1000 & echo $! >pid; kill -STOP $!; exit 3",
-    "for i in {1..150}; do /bin/true; done; setsid sleep 1000 & echo $! >pid; exit 3",
-]
-
-
 @pytest.mark.parametrize("command", LASTING)
 def test_what_a_task_leaves_running_is_gone_when_it_has_ended(box, command):
     other = box.start("sleep 1000")
@@ -318,7 +172,7 @@ OWNER = """
 import os, sys
 sys.path[:0] = [%r]
 from pathlib import Path
-from tests.node.test_sandbox import Box
+from tests.support.sandbox_box import Box
 box = Box(Path(sys.argv[1]))
 box.start("cat in.txt; echo $$ >pid0; sleep 1000; :", files=(box.file("in.txt", b"x"),))
 box.start("env -i setsid sh -c 'trap \\"\\" TERM HUP; echo $$ >pid1; sleep 1000; :'; :")

@@ -16,16 +16,13 @@ import conditions
 from node import program, wire
 from node.config import node_settings
 from tests.support.helpers import CHECKOUT
+from tests.support.manual_examples import examples, fenced, normal
 from tests.support.nodes import Member
 
 PATHS = [CHECKOUT / "README.md", CHECKOUT / "tests/README.md"]
 PATHS += sorted(CHECKOUT.glob("docs/*.md"))
 PAGES = {str(p.relative_to(CHECKOUT)): p.read_text(encoding="utf-8") for p in PATHS}
 README_LINES_MAX = 150
-
-
-def fenced(kind, text):
-    return re.findall(r"^```%s\n(.*?)^```$" % kind, text, re.MULTILINE | re.DOTALL)
 
 
 def first_cells(page):
@@ -93,32 +90,6 @@ def test_nothing_cites_a_document_that_readers_do_not_have():
     cited = re.compile(r"\b(CONTRACT|DESIGN|STYLE|FIELD F\d+|(FAULTS|FILES)\.md)\b")
     texts = [name for name in program.list_files() if not name.endswith(".png")]
     assert not [n for n in texts if cited.search((CHECKOUT / n).read_text("utf-8"))]
-
-
-def examples(text):
-    """Return each command of a page with its output. `> ` continues a command."""
-    steps = []
-    for line in "".join(fenced("console", text)).splitlines():
-        if line.startswith("$ "):
-            steps.append([line[2:], ""])
-        elif line.startswith(">") and line[1:2] in ("", " "):
-            steps[-1][0] += "\n" + line[2:]
-        else:
-            steps[-1][1] += line + "\n"
-    return steps
-
-
-def normal(text):
-    """Remove what differs between runs and between machines."""
-    text = re.sub(r"\b(\d+)-[0-9a-f]{8}\b", r"\1-ID", text)
-    text = re.sub(r"\bleoronic-[0-9a-f]{12}-", "leoronic-HEX-", text)
-    text = re.sub(r"\b\d+ cores?\b", "N cores", text)
-    text = re.sub(r"\b[\d.]+[KMGT]\b", "SIZE", text)
-    text = re.sub(r"\b\d+s\b", "Ns", text)
-    # bash 5.1 counts from 1 or 0 here, and has one more line to say
-    text = re.sub(r"\bline [01]:", "line N:", text)
-    text = re.sub(r".*syntax error: unexpected end of file\n", "", text)
-    return " ".join(text.split())
 
 
 @pytest.mark.parametrize("page", [page for page in PAGES if examples(PAGES[page])])

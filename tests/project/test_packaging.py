@@ -16,20 +16,11 @@ import pytest
 from node import program
 from node.version import VERSION
 from tests.support import requires
-from tests.support.helpers import CHECKOUT, copy_program, free_port
-from tests.support.installs import PRINTED, SESSION
+from tests.support.helpers import CHECKOUT, copy_program
+from tests.support.package_builds import PIP, first_session, install, run
 
 pytestmark = pytest.mark.timeout(300)
 SECRET = "the cookie of whoever builds a package"
-PIP = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
-
-
-def run(*command, **options):
-    done = subprocess.run(
-        [*map(str, command)], capture_output=True, text=True, **options
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
 
 
 @pytest.fixture(scope="module")
@@ -45,29 +36,6 @@ def source(tmp_path_factory):
 def wheel(source):
     run(*PIP, "wheel", "--no-deps", "-w", source.parent, source)
     return source.parent / f"leoronic-{VERSION}-py3-none-any.whl"
-
-
-def install(venv, what, *options):
-    if not venv.exists():
-        run(sys.executable, "-m", "venv", "--without-pip", venv)
-    run(*PIP, "--python", venv / "bin/python", "install", *options, what)
-
-
-def first_session(top, bin_, python, **more):
-    """Run the session as a new user; return that user's environment."""
-    for name in ("home", "work"):
-        (top / name).mkdir()
-    env = {
-        "PATH": f"{bin_}:/usr/bin:/bin",
-        "HOME": str(top / "home"),
-        "PYTHON": str(python),
-        "LEORONIC_ADDRESS": "127.0.0.1",
-        "LEORONIC_PORT": str(free_port()),
-        "LEORONIC_DISCOVERY": "off",
-        **more,
-    }
-    assert run("bash", "-c", SESSION, cwd=str(top / "work"), env=env) == PRINTED
-    return env
 
 
 def test_the_list_of_program_files_covers_the_repository():

@@ -10,14 +10,12 @@ import pytest
 from tests.support import releases
 from tests.support.helpers import CHECKOUT, PATIENCE_S, is_alive
 from tests.support.nodes import Cluster, until
-from tests.support.real_ghosts import Haunted
+from tests.support.pool_scripts import HERE, NEWEST, VERSIONS, begin, run
+from tests.support.real_ghosts import GhostCluster
 
-VERSIONS = {}  # the oldest Python, the newest and one between, if they are here
 for version in "3.7", "3.11", "3.13":
     for path in Path("~/.pyenv/versions").expanduser().glob(version + ".*/bin/python3"):
         VERSIONS[version] = str(path)
-HERE = VERSIONS.get("3.11", sys.executable)
-NEWEST = VERSIONS.get("3.13", HERE)
 if sys.version_info >= (3, 14):  # The tests' own Python is the one that is meant.
     VERSIONS.pop("3.13", None)
     HERE = NEWEST = VERSIONS["%d.%d" % sys.version_info[:2]] = sys.executable
@@ -50,53 +48,6 @@ router.Router._prefers_workers = lambda *_: False
 
 def minor(version):
     return int(version.partition(".")[2])
-
-
-def start(cluster):
-    """Start nodes, each with a python3 of another version."""
-    pythons = list(VERSIONS.values()) or [sys.executable]
-    for i, node in enumerate(cluster.nodes):
-        folder = os.path.dirname(pythons[i % len(pythons)])
-        node.env["PATH"] = folder + ":" + os.environ["PATH"]
-    cluster.start()
-    return cluster
-
-
-@pytest.fixture(scope="module")
-def three():
-    cluster = Cluster(3, first=81, env={"LEORONIC_CORES": "2"})
-    try:
-        yield start(cluster)
-    finally:
-        cluster.close()
-
-
-def begin(node, folder, text, python=HERE, program=CHECKOUT, **names):
-    """Start a script of a user of that node."""
-    for name, value in names.items():
-        text = text.replace(name, repr(value))
-    (folder / "script.py").write_text(text)
-    env = dict(node.env, PYTHONPATH=str(program / "python"))
-    env["PYTHONDONTWRITEBYTECODE"] = "1"
-    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    words = [python, "script.py"]
-    return subprocess.Popen(words, cwd=str(folder), env=env, text=True, **pipes)
-
-
-def run(node, folder, text, seconds=50, **more):
-    """Run a script, and give what it prints; it must succeed."""
-    script = begin(node, folder, text, **more)
-    try:
-        out, err = script.communicate(timeout=seconds)
-    finally:
-        script.kill()
-    assert script.returncode == 0, err
-    return out
-
-
-@pytest.fixture
-def script(three, tmp_path):
-    return lambda text, **more: run(three.nodes[0], tmp_path, text, **more)
 
 
 @pytest.mark.timeout(200)
@@ -486,14 +437,14 @@ if __name__ == "__main__":
         print(sorted({node["role"] for node in pool.nodes()}))
         print(pool.queue()._repr_html_().count("<tr>") > 3)
 """
-    with Haunted(1, 1, env={"LEORONIC_CORES": "2"}) as haunted:
+    with GhostCluster(1, 1, env={"LEORONIC_CORES": "2"}) as haunted:
         found = run(haunted.ghosts[0], tmp_path, text).splitlines()
     assert found == ["60 600000", "400000", "['comrade', 'ghost']", "True"]
 
 
 def test_a_pool_goes_on_where_a_ghost_has_lost_its_comrade(tmp_path):
     names = dict(LEDGER=str(tmp_path / "ledger"), PAUSE=1.0, COUNT=8)
-    with Haunted(2, 1, env={"LEORONIC_CORES": "2"}) as haunted:
+    with GhostCluster(2, 1, env={"LEORONIC_CORES": "2"}) as haunted:
         script = begin(haunted.ghosts[0], tmp_path, SQUARES, **names)
         until("it has begun", (tmp_path / "ledger").exists)
         haunted.nodes[0].kill9()

@@ -8,9 +8,9 @@ import zipfile
 
 import pytest
 
-from tests.python.test_executor import HERE, NEWEST, VERSIONS, run
 from tests.support.helpers import CHECKOUT
 from tests.support.nodes import Cluster
+from tests.support.pool_scripts import HERE, NEWEST, VERSIONS, run
 
 HELPER = """
 def triple(x):

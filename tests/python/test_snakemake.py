@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.distant_worker import faraway
+from tests.support.distant_worker import distant_cluster
 from tests.support.helpers import CHECKOUT
 from tests.support.nodes import until
 
@@ -160,7 +160,7 @@ def cluster(tmp_path_factory, snakemake):
         links = tmp_path_factory.mktemp("bin")
         (links / "snakemake").symlink_to(snakemake)
         patch.setenv("PATH", f"{links}:{os.environ['PATH']}")
-        with faraway(tmp_path_factory, first=181) as started:
+        with distant_cluster(tmp_path_factory, first=181) as started:
             yield started
 
 

@@ -13,7 +13,7 @@ from node.config.hours import parse_hours
 from node.running.processes import read_process
 from tests.support.helpers import CHECKOUT, free_port, is_alive, until
 from tests.support.nodes import Member
-from tests.support.real_ghosts import Haunted
+from tests.support.real_ghosts import GhostCluster
 
 HAS_PSUTIL = importlib.util.find_spec("psutil") is not None
 ADDRESS = "127.0.0.131"
@@ -38,7 +38,7 @@ def start_task(node, folder, tag):
 
 
 def test_pause_freezes_tasks_on_a_comrade_and_a_ghost(tmp_path):
-    with Haunted(1, 2) as haunted:
+    with GhostCluster(1, 2) as haunted:
         (node,), (ghost, doomed) = haunted.nodes, haunted.ghosts
         node.call("leoronic_add_tag", "own")
         started = [start_task(node, tmp_path, t) for t in ("own", "ghost1", "ghost2")]

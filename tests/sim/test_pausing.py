@@ -5,7 +5,7 @@ import pytest
 from cluster.working import pausing
 from cluster.working.pausing import SensorReading
 from records.record import Phase
-from tests.sim.test_histories import added, begun, cluster
+from tests.sim.scenes import added, begun, cluster
 
 LONG = "100000 0"
 

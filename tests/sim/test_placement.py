@@ -9,7 +9,7 @@ import pytest
 
 from records.record import File, Needs, NewTask, Phase, State, Workspace
 from tests.sim.contents import RATE
-from tests.sim.test_histories import begun, cluster, finish, healthy
+from tests.sim.scenes import begun, cluster, finish, healthy
 
 pytestmark = pytest.mark.timeout(300)  # Some simulate eight nodes, or ten minutes.
 

@@ -12,10 +12,10 @@ from contextlib import contextmanager
 import pytest
 
 from tests.support.nodes import until
-from tests.support.real_ghosts import Haunted
+from tests.support.real_ghosts import GhostCluster
 
 
-class Faraway(Haunted):
+class DistantCluster(GhostCluster):
     """`top` holds the user's directories."""
 
     def __init__(self, top, first):
@@ -49,6 +49,6 @@ def unshare_command():
 
 
 @contextmanager
-def faraway(tmp_path_factory, first):
-    with Faraway(tmp_path_factory.mktemp("user"), first) as cluster:
+def distant_cluster(tmp_path_factory, first):
+    with DistantCluster(tmp_path_factory.mktemp("user"), first) as cluster:
         yield cluster

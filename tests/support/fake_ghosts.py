@@ -1,6 +1,6 @@
 """Many ghosts in one process: real cores, real frames, no tasks.
 
-    with Phantoms(200, addresses, port) as many:
+    with FakeGhosts(200, addresses, port) as many:
         many.until(lambda: many.at(address) == 200, 20)
 
 Each phantom is a GhostCore with a link of its own (net.Link) over loopback,
@@ -25,10 +25,10 @@ from tests.support.helpers import COOKIE
 TICK_S = 0.05  # the loop looks at all deadlines so often
 
 
-class Phantom:
+class FakeGhost:
     """One ghost."""
 
-    def __init__(self, many: "Phantoms", number: int, writer: str = "") -> None:
+    def __init__(self, many: "FakeGhosts", number: int, writer: str = "") -> None:
         self.many = many
         self.writer = writer or os.urandom(8).hex()
         who = (self.writer, self.writer, "phantom%d" % number, "127.0.1.1")
@@ -97,7 +97,7 @@ class Phantom:
                 self.core.choice.on_failed(clock())
 
 
-class Phantoms:
+class FakeGhosts:
     """All of them, in one loop."""
 
     cookie = COOKIE.strip().encode("ascii")
@@ -111,8 +111,8 @@ class Phantoms:
             phantom.core.begin(addresses, clock())
             any(map(phantom.core.choice.find, addresses))
 
-    def make(self, number: int) -> Phantom:
-        return Phantom(self, number)
+    def make(self, number: int) -> FakeGhost:
+        return FakeGhost(self, number)
 
     def tick(self) -> float:
         now = clock()
@@ -138,7 +138,7 @@ class Phantoms:
         over = time.monotonic() + seconds
         self.until(lambda: time.monotonic() > over, 2 * seconds)
 
-    def __enter__(self) -> "Phantoms":
+    def __enter__(self) -> "FakeGhosts":
         return self
 
     def __exit__(self, *_: Any) -> None:

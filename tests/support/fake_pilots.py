@@ -7,14 +7,14 @@ from node import wire
 from node.futures import NEVER, spawn
 from node.links.streams import CUT, UNREACHABLE, Streams
 from records.lease import BORROWED, JOB_TAG
-from tests.support.fake_ghosts import Phantom, Phantoms
+from tests.support.fake_ghosts import FakeGhost, FakeGhosts
 from tests.support.helpers import until
 from tests.support.slurmlab import MACHINES, PATIENCE_S
 
 LOGIN = MACHINES["login"]
 
 
-class PhantomPilot(Phantom):
+class FakePilot(FakeGhost):
     """One pilot. It can also open streams, and keeps the records of its tasks."""
 
     def __init__(self, many, number):
@@ -75,7 +75,7 @@ class PhantomPilot(Phantom):
         return answers[0]
 
 
-class PhantomPilots(Phantoms):
+class FakePilots(FakeGhosts):
     """They have what a pilot has: the files in borrow's directory on the cluster."""
 
     def __init__(self, lab, count, cookie=b""):
@@ -88,7 +88,7 @@ class PhantomPilots(Phantoms):
         super().__init__(count, [LOGIN], int(address.read_text().split()[1]))
 
     def make(self, number):
-        return PhantomPilot(self, number)
+        return FakePilot(self, number)
 
     def await_attached(self):
         self.until(lambda: self.at(LOGIN) == len(self.all), PATIENCE_S)

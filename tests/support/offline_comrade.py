@@ -1,8 +1,8 @@
 """A comrade without sockets, disk or processes, for the tests of the utilities.
 
-`Desk` drives a real Control and a real Core: what the core wants written is answered at
-once, with an error, or when the test says so; what it wants run ends when the test says
-so. The clock is a number. `Client` is what leoronic_utilities would see.
+`OfflineComrade` drives a real Control and a real Core: what the core wants written is
+answered at once, with an error, or when the test says so; what it wants run ends when
+the test says so. The clock is a number. `Client` is what leoronic_utilities would see.
 """
 
 import os
@@ -87,7 +87,7 @@ class Client:
         return parse(bytes(self.got))
 
 
-class Desk:
+class OfflineComrade:
     """Plays comrade.py, its loop, its log, its store and its post."""
 
     def __init__(self, cores=4, memory=4 * GIB, **verbs):

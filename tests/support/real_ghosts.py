@@ -1,6 +1,6 @@
 """Real ghosts for tests, each with its own folders, address and environment.
 
-    with Haunted(2, 2) as haunted:            # two comrades, two ghosts
+    with GhostCluster(2, 2) as haunted:            # two comrades, two ghosts
         haunted.nodes[0].add("echo hi", "worker:tag ghost1")
 
 On loopback, with discovery off, as helpers.Node; ghost i has the tag `ghosti`.
@@ -66,7 +66,7 @@ class Ghost:
             until("nothing is left", lambda: not processes_of(self.home))
 
 
-class Haunted(Cluster):
+class GhostCluster(Cluster):
     """Comrades and ghosts, all started."""
 
     def __init__(self, count: int, ghosts: int, first: int = 11, **more: Any) -> None:

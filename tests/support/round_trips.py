@@ -69,7 +69,7 @@ def next_tick(directory):
         os.utime(str(directory))
 
 
-class Trips:
+class RoundTrips:
     """One machine that adds tasks in `directory`, runs them and takes their results."""
 
     def __init__(self, top):

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import requires
-from tests.support.distant_worker import faraway
+from tests.support.distant_worker import distant_cluster
 
 LINES = Path(__file__).with_name("as_local.txt").read_text("utf-8").splitlines()
 CASES = [line for line in LINES if line and not line.startswith("#")]
@@ -73,7 +73,7 @@ FILES = {
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with faraway(tmp_path_factory, first=101) as started:
+    with distant_cluster(tmp_path_factory, first=101) as started:
         yield started
 
 

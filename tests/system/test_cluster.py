@@ -3,7 +3,6 @@
 import hashlib
 import os
 import shutil
-import subprocess
 import time
 from functools import partial
 from pathlib import Path
@@ -12,6 +11,7 @@ import pytest
 
 from tests.support.figures import took, within
 from tests.support.helpers import PATIENCE_S, is_alive, until
+from tests.support.interpreters import find_python
 from tests.support.nodes import Cluster, at_once, await_component, await_equal, others
 
 PYTHONS = ("3.7", "3.13", "3.11")
@@ -79,22 +79,6 @@ def test_python_versions_started_at_once_form_one_cluster():
             assert {n.output(task) for n in some.nodes} == {task.encode() + b"\n"}
     finally:
         some.close()
-
-
-def find_python(version):
-    """Give an interpreter of that version with sqlite3; '' if there is none."""
-    root = os.environ.get("PYENV_ROOT") or os.path.expanduser("~/.pyenv")
-    found = Path(root, "versions").glob(version + ".*/bin/python")
-    script = (
-        "import sys, sqlite3; print(sys.executable, '%d.%d' % sys.version_info[:2])"
-    )
-    for python in [shutil.which("python" + version), *map(str, found)]:
-        if python:
-            out = subprocess.run([python, "-c", script], stdout=-1, stderr=-3).stdout
-            path, _, its = out.decode().strip().rpartition(" ")
-            if its == version:
-                return path
-    return ""
 
 
 def test_queue_ends_and_outputs_are_the_same_everywhere_whoever_added(three):

@@ -5,14 +5,14 @@ import os
 import pytest
 
 from tests.support.exfat import on_exfat
-from tests.support.round_trips import Trips, tree, write
+from tests.support.round_trips import RoundTrips, tree, write
 
 
 def at_home(tmp_path, line, mirror=True, **files):
     """Return the files at home after a line, and the notes."""
 
     def trip(disk):
-        trips = Trips(tmp_path)
+        trips = RoundTrips(tmp_path)
         trips.directory = disk
         write(disk, **files)
         ended = trips.run(trips.add(*tree(disk), mirror=mirror), line)
@@ -56,7 +56,7 @@ def test_results_that_differ_only_in_case_are_all_kept(tmp_path):
 
 
 def test_a_worker_whose_disk_has_no_modes_opens_no_result_to_others(tmp_path):
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     write(trips.directory, secret="1", public="1")
     (trips.directory / "secret").chmod(0o600)
     (trips.directory / "public").chmod(0o644)

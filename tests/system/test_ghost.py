@@ -11,11 +11,11 @@ from node.config.homes import machine_id
 from tests.support.figures import took, within
 from tests.support.helpers import CHECKOUT, PATIENCE_S, until
 from tests.support.nodes import Cluster
-from tests.support.real_ghosts import Ghost, Haunted, relays_of
+from tests.support.real_ghosts import Ghost, GhostCluster, relays_of
 
 
 def test_a_ghost_takes_tasks_with_files_and_gives_their_outputs_back():
-    with Haunted(2, 1) as haunted:
+    with GhostCluster(2, 1) as haunted:
         first, second = haunted.nodes
         (ghost,) = haunted.ghosts
         row = second.members()[ghost.address]
@@ -51,7 +51,7 @@ def test_which_comrade_a_ghost_goes_to():
             for ghost, argument in zip(ghosts, wanted):
                 ghost.start(*filter(None, [argument]))
             for ghost, last in zip(ghosts, wanted.values()):
-                Haunted.await_attached(ghost, cluster.nodes[last - 8])
+                GhostCluster.await_attached(ghost, cluster.nodes[last - 8])
         finally:
             for ghost in ghosts:
                 ghost.close()
@@ -91,7 +91,7 @@ GOES = {signal.SIGKILL: 5, signal.SIGTERM: 5, signal.SIGSTOP: 10}
 
 @pytest.mark.parametrize("number", list(GOES))
 def test_its_tasks_go_on_when_its_clairvoyant_is_killed_stopped_or_stuck_17(number):
-    with Haunted(2, 1) as haunted:
+    with GhostCluster(2, 1) as haunted:
         first, second = haunted.nodes
         tasks = haunted.begin(2)
         with within(GOES[number], "%s: its ghost is elsewhere" % number.name):
@@ -103,7 +103,7 @@ def test_its_tasks_go_on_when_its_clairvoyant_is_killed_stopped_or_stuck_17(numb
 
 
 def test_what_ended_while_all_comrades_were_gone_is_told_to_the_first_that_is_back():
-    with Haunted(2, 1) as haunted:
+    with GhostCluster(2, 1) as haunted:
         first, second = haunted.nodes
         (ghost,) = haunted.ghosts
         tasks = haunted.begin(1)
@@ -123,7 +123,7 @@ def test_what_ended_while_all_comrades_were_gone_is_told_to_the_first_that_is_ba
 
 
 def test_a_large_output_is_found_at_its_ghost_when_its_clairvoyant_is_gone():
-    with Haunted(3, 1) as haunted:
+    with GhostCluster(3, 1) as haunted:
         first, second, third = haunted.nodes
         task = second.add("head -c 200000 /dev/zero", "worker:tag ghost1")
         assert second.wait(task) == 0
@@ -133,7 +133,7 @@ def test_a_large_output_is_found_at_its_ghost_when_its_clairvoyant_is_gone():
 
 
 def test_a_relay_that_is_killed_alone_costs_nothing():
-    with Haunted(2, 2) as haunted:
+    with GhostCluster(2, 2) as haunted:
         first = haunted.nodes[0]
         tasks = haunted.begin(4)
         (relay,), files = relays_of(first), "/proc/%d/fd" % first.pid
@@ -150,7 +150,7 @@ def test_a_relay_that_is_killed_alone_costs_nothing():
 
 
 def test_tasks_of_a_killed_ghost_and_of_a_stopped_one_run_elsewhere_14_70():
-    with Haunted(2, 2) as haunted:
+    with GhostCluster(2, 2) as haunted:
         second, ledger = haunted.nodes[1], haunted.ledger
         tasks = haunted.begin(4)
         victim, other = haunted.ghosts
@@ -170,7 +170,7 @@ def test_tasks_of_a_killed_ghost_and_of_a_stopped_one_run_elsewhere_14_70():
 
 
 def test_a_ghost_can_be_drained_and_its_task_deleted_from_anywhere():
-    with Haunted(2, 1) as haunted:
+    with GhostCluster(2, 1) as haunted:
         second, address = haunted.nodes[1], haunted.ghosts[0].address
         name = second.members()[address]["name"]
         task = second.add("sleep 60", "worker:tag ghost1")
@@ -191,7 +191,7 @@ def test_a_ghost_can_be_drained_and_its_task_deleted_from_anywhere():
 
 @pytest.mark.parametrize("setting", ["auto", "off"])
 def test_a_core_is_the_relays_while_there_are_ghosts_if_the_user_lets_it(setting):
-    with Haunted(1, 1, env={"LEORONIC_RELAY_CORE": setting}) as haunted:
+    with GhostCluster(1, 1, env={"LEORONIC_RELAY_CORE": setting}) as haunted:
         (node,) = haunted.nodes
         assert len(relays_of(node)) == 1
         assert node.members()[node.address]["cores"] == 4 - (setting == "auto")
@@ -223,7 +223,7 @@ def test_ghosts_of_one_machine_take_a_home_each_whatever_their_stdin_and_stdout_
 
 
 def test_a_wait_ends_when_the_ghost_that_the_files_belong_to_is_lost():
-    with Haunted(1, 1) as haunted:
+    with GhostCluster(1, 1) as haunted:
         (node,), (ghost,) = haunted.nodes, haunted.ghosts
         env = {"LEORONIC_HOME": str(ghost.home)}
         words = ["--on", node.address, "sleep 1; head -c 20000000 /dev/zero >big"]

@@ -8,7 +8,7 @@ from commands.port.errors import UsageError
 from commands.seven_fields import task_files
 from tests.support.limits import LARGE, SMALL, check_beyond, check_growth, documented
 from tests.support.nodes import Member
-from tests.support.offline_comrade import Desk, task
+from tests.support.offline_comrade import OfflineComrade, task
 
 
 @pytest.mark.parametrize("name", SMALL)
@@ -43,7 +43,7 @@ def test_too_many_tasks_are_refused_before_the_first_is_parsed(monkeypatch):
     ],
 )
 def test_a_long_command_is_never_parsed_on_the_event_loop(words, monkeypatch):
-    threads, parsed, in_thread, parse = [], [], Desk.in_thread, syntax.parse
+    threads, parsed, in_thread, parse = [], [], OfflineComrade.in_thread, syntax.parse
 
     def noting_thread(desk, job, *args):
         def noted():
@@ -59,9 +59,9 @@ def test_a_long_command_is_never_parsed_on_the_event_loop(words, monkeypatch):
         parsed.append((len(text) > 1000, bool(threads)))
         return parse(text, *args)
 
-    monkeypatch.setattr(Desk, "in_thread", noting_thread)
+    monkeypatch.setattr(OfflineComrade, "in_thread", noting_thread)
     monkeypatch.setattr(syntax, "parse", noting_parse)
-    desk, command = Desk(), "echo " + "\\;" * 1000
+    desk, command = OfflineComrade(), "echo " + "\\;" * 1000
     words = [word.replace("%s", command) for word in words]
     assert desk.ask(*words, cwd=str(desk.directory)).code == 0
     assert (True, True) in parsed and (True, False) not in parsed

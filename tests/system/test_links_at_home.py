@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.support.distant_worker import faraway
+from tests.support.distant_worker import distant_cluster
 from tests.support.round_trips import tree, write
 
 AS_LOCAL = [
@@ -48,7 +48,7 @@ LEAVING_THE_TARGETS = [
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with faraway(tmp_path_factory, first=141) as started:
+    with distant_cluster(tmp_path_factory, first=141) as started:
         yield started
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.fake_ghosts import Phantoms
+from tests.support.fake_ghosts import FakeGhosts
 from tests.support.figures import note, took
 from tests.support.helpers import cpu_of
 from tests.support.nodes import Cluster
@@ -22,7 +22,7 @@ def test_two_hundred_ghosts_run_each_task_once_and_move_when_their_clairvoyant_d
     with Cluster(2) as cluster:
         first, second = cluster.nodes
         # Told of the first alone: on a busy machine some would try the next one.
-        with Phantoms(GHOSTS, [first.address], cluster.port) as many:
+        with FakeGhosts(GHOSTS, [first.address], cluster.port) as many:
             many.until(lambda: many.at(first.address) == GHOSTS, 60)
             pids = [first.pid, *relays_of(first)]
             before = [cpu_of(pid) for pid in pids]

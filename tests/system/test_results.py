@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.helpers import copy_program, until
 from tests.support.nodes import Cluster, Member
-from tests.support.real_ghosts import Haunted
+from tests.support.real_ghosts import GhostCluster
 from tests.support.round_trips import tree, write
 
 GATE = 'until test -e "%s"; do sleep 0.05; done'
@@ -15,7 +15,7 @@ GATE = 'until test -e "%s"; do sleep 0.05; done'
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Haunted(2, 1) as haunted:
+    with GhostCluster(2, 1) as haunted:
         yield haunted
 
 

@@ -10,8 +10,8 @@ from contextlib import closing
 import pytest
 
 from node.contents import sqlite_files
-from tests.support.distant_worker import faraway
-from tests.support.round_trips import Trips
+from tests.support.distant_worker import distant_cluster
+from tests.support.round_trips import RoundTrips
 
 SQL = """
 import os, sqlite3, sys
@@ -29,7 +29,7 @@ INSERT = "insert into t values (2)"
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with faraway(tmp_path_factory, first=145) as started:
+    with distant_cluster(tmp_path_factory, first=145) as started:
         yield started
 
 
@@ -101,7 +101,7 @@ def test_a_transaction_that_was_never_committed_does_not_travel(cluster, home):
 
 
 def test_rows_that_were_added_at_home_meanwhile_stay(tmp_path):
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     home = trips.directory
     locally(home, *CREATE, "crash")
     ended = trips.run(trips.add("t.db"), line(INSERT))
@@ -111,7 +111,7 @@ def test_rows_that_were_added_at_home_meanwhile_stay(tmp_path):
 
 
 def test_a_locked_database_stays_and_the_result_is_beside_it(tmp_path, monkeypatch):
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     home = trips.directory
     monkeypatch.setattr(sqlite_files, "LOCK_S", 0.0)
     locally(home, *CREATE, "crash")
@@ -128,14 +128,14 @@ def test_a_locked_database_stays_and_the_result_is_beside_it(tmp_path, monkeypat
 
 
 def test_a_database_that_was_not_sent_is_backed_up_with_its_log(tmp_path):
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     locally(trips.directory, *CREATE, "crash")
     assert "t.db.~1~" in trips.trip(line(*CREATE[:2], INSERT)).notes[0]
     assert rows(trips.directory) == ["2"] and rows(trips.directory, "t.db.~1~") == ["1"]
 
 
 def test_the_log_of_a_removed_database_does_not_damage_a_new_one(tmp_path):
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     locally(trips.directory, *CREATE, "crash")
     trips.trip("rm t.db", "t.db", mirror=True)
     assert "t.db-wal.~1~" in trips.trip(line(*CREATE[:2], INSERT)).notes[0]
@@ -143,7 +143,7 @@ def test_the_log_of_a_removed_database_does_not_damage_a_new_one(tmp_path):
 
 
 def test_mirror_removes_a_database_together_with_its_log(tmp_path):
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     locally(trips.directory, *CREATE, "crash")
     names = os.listdir(str(trips.directory))
     assert not trips.trip("rm t.db*", *names, mirror=True).notes
@@ -152,7 +152,7 @@ def test_mirror_removes_a_database_together_with_its_log(tmp_path):
 
 @pytest.mark.parametrize("first", ["true", line(INSERT)], ids=["read", "written"])
 def test_a_database_and_its_log_get_the_mode_that_the_task_set(tmp_path, first):
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     locally(trips.directory, *CREATE, "crash")
     trips.trip(f"{first}; chmod 600 t.db", "t.db")
     assert {p.stat().st_mode & 0o777 for p in trips.directory.glob("t.db*[bl]")} <= {
@@ -162,7 +162,7 @@ def test_a_database_and_its_log_get_the_mode_that_the_task_set(tmp_path, first):
 
 
 def test_a_database_that_replaces_a_link_leaves_the_target_alone(tmp_path):
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     home = trips.directory
     locally(tmp_path, *CREATE)
     locally(home, *CREATE[:2], INSERT, name="new.db")

@@ -7,10 +7,10 @@ from cluster.effects import Bring
 from records.checks import canonical
 from records.keys import format_1_mark
 from records.record import File, Needs, NewTask, Phase, State, Workspace
-from tests.cluster.replication.test_membership import A, process
-from tests.cluster.scheduling.test_scheduler import Bench
-from tests.cluster.test_core import Lan
-from tests.records.test_taskqueue import V, W, add, make
+from tests.support.core_network import Lan
+from tests.support.sample_members import A, process
+from tests.support.sample_records import V, W, add, make
+from tests.support.scheduler_bench import Bench
 
 # --- jobs and names -------------------------------------------------------------------
 
@@ -69,7 +69,7 @@ def test_a_tasks_own_failure_does_not_count_against_its_node():
 # --- chains and deliveries ------------------------------------------------------------
 
 
-class Desk:
+class OfflineComrade:
     """A comrade that runs nothing, and tasks that end as the test says."""
 
     def __init__(self):
@@ -104,7 +104,7 @@ def result(key):
 
 
 def test_a_task_receives_the_newest_results_of_all_before_it_oldest_first():
-    desk, label = Desk(), "mid/2-" + W
+    desk, label = OfflineComrade(), "mid/2-" + W
     first = desk.add()
     one, two = desk.add(first, label=label), desk.add(first, label=label)
     last = desk.add(label)
@@ -116,7 +116,7 @@ def test_a_task_receives_the_newest_results_of_all_before_it_oldest_first():
 
 
 def test_a_chain_may_be_very_long_or_a_cycle():
-    desk = Desk()
+    desk = OfflineComrade()
     keys = [desk.add(f"1500-{W}")]
     keys += [desk.add(f"{n}-{W}") for n in range(1, 1500)]
     assert set(desk.core.chains.ancestors()) == set(keys)
@@ -124,7 +124,7 @@ def test_a_chain_may_be_very_long_or_a_cycle():
 
 
 def test_results_are_kept_while_a_later_task_waits_for_them():
-    desk = Desk()
+    desk = OfflineComrade()
     first = desk.add()
     second = desk.add(first)
     last = desk.add(second, f"99-{W}")
@@ -137,7 +137,7 @@ def test_results_are_kept_while_a_later_task_waits_for_them():
 
 
 def test_an_undelivered_result_is_kept_and_its_task_does_not_run_again():
-    desk = Desk()
+    desk = OfflineComrade()
     key, core = desk.add(), desk.core
     run = desk.end(key)
     assert desk.brought() == [key] and core.is_coming(core.queue.records[key])
@@ -151,7 +151,7 @@ def test_an_undelivered_result_is_kept_and_its_task_does_not_run_again():
 
 
 def test_a_lost_result_makes_its_task_and_those_after_its_job_wait_again():
-    desk, label = Desk(), "job/1-" + W
+    desk, label = OfflineComrade(), "job/1-" + W
     key = desk.add(label=label)
     later, run = desk.core.queue.records[desk.add(label)], desk.end(key)
     desk.brought()
@@ -162,7 +162,7 @@ def test_a_lost_result_makes_its_task_and_those_after_its_job_wait_again():
 
 
 def test_a_chain_is_delivered_in_order_and_one_home_holds_up_no_other():
-    desk = Desk()
+    desk = OfflineComrade()
     hanging = [desk.add(home=A + ":/nfs") for _ in range(AT_ONCE + 1)]
     first = desk.add()
     second = desk.add(first)

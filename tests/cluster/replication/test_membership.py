@@ -5,25 +5,11 @@ import pytest
 from cluster.frames import MEMBERS_MAX, TERM_MAX, first_facts
 from cluster.replication import membership
 from cluster.replication.membership import PROMISE_S, Membership
+from tests.support.sample_members import GHOST, OFFER, A, B, C, D, F, facts, process
 
-A, B, C, D = (letter * 16 for letter in "abcd")
-GHOST, F = "e" * 16, "f" * 16
-OFFER = dict(
-    name="old9", address="10.0.0.9", cores=2, memory=1 << 30, tags=[], holds=[]
-)
 OFFER.update(free_memory=None, free_disk=1 << 30, draining=False, stuck="", whole=False)
 OFFER.update(awaits=[], paused="", lease=0, version="1.2")
 OFFER.update(meets={}, lasting_id="", architecture="x86_64", system="")
-
-
-def process(node, n=1):
-    """Give the writer of a node's nth process."""
-    return (node[0] + str(n)) * 8
-
-
-def facts(node, **more):
-    """Make what a comrade tells of itself."""
-    return {**first_facts(OFFER, node, process(node), 1), **more}
 
 
 def led(term, node):

@@ -15,7 +15,7 @@ from commands.borrow.guard import NOT_ALLOWED
 from node.transfer.serving import RELAY
 from node.wire import End
 from records.record import Needs, NewTask
-from tests.support.fake_pilots import PhantomPilots
+from tests.support.fake_pilots import FakePilots
 from tests.support.helpers import COOKIE, until
 from tests.support.offline_comrade import request
 from tests.support.slurmlab import PATIENCE_S, Borrowing, SlurmLab
@@ -187,7 +187,7 @@ def test_the_credential_reads_its_inputs_but_cannot_add_call_or_read_more(lab, h
     add(home, "job", "-n", "cat", "--", "input")
     tasks = home.states().keys()
     with Borrowing(home, *NEVER_STARTING), lab.network_of("n1"):
-        with PhantomPilots(lab, 1) as many:
+        with FakePilots(lab, 1) as many:
             (pilot,), refused = many.all, (b"", NOT_ALLOWED)
             queue = pilot.core.queue
             many.until(lambda: queue.records, PATIENCE_S)
@@ -220,16 +220,16 @@ def test_the_credential_opens_nothing_but_the_borrow_that_made_it(lab, home):
         many.until(lambda: end in many.all[0].refusals, PATIENCE_S)
         assert not many.all[0].core.clairvoyant
 
-    with Borrowing(home) as borrow, lab.network_of("n1"), PhantomPilots(lab, 1) as old:
+    with Borrowing(home) as borrow, lab.network_of("n1"), FakePilots(lab, 1) as old:
         old.await_attached()
         borrow.interrupt()
         await_refusal(old, End.REFUSED)
     lab.await_clean()
 
     with Borrowing(home), lab.network_of("n1"):
-        with PhantomPilots(lab, 1, old.cookie) as at_the_next:
+        with FakePilots(lab, 1, old.cookie) as at_the_next:
             await_refusal(at_the_next, End.WRONG_COOKIE)
-        with lab.network_of("home"), PhantomPilots(lab, 1) as at_the_comrade:
+        with lab.network_of("home"), FakePilots(lab, 1) as at_the_comrade:
             at_the_comrade.port = home.port
             at_the_comrade.all[0].core.choice.known = {home.address}
             await_refusal(at_the_comrade, End.WRONG_COOKIE)

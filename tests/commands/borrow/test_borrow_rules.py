@@ -15,7 +15,7 @@ from records.lease import parse_time_left
 from records.record import File, Needs, NewTask, Phase
 from records.submitter import CATALOG_NAME, VARIABLES_NAME
 from taskqueue import Queue
-from tests.cluster.scheduling.test_scheduler import Bench, W
+from tests.support.scheduler_bench import Bench, W
 
 PILOT, COMRADE = "a" * 16, "b" * 16
 INPUT, SECRET = "1" * 64, "2" * 64

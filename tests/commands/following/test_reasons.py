@@ -7,13 +7,13 @@ from commands.following.reasons import reason
 from commands.machines.nodes import node_rows
 from records.record import File, Needs, NewTask, Phase
 from records.submitter import CATALOG_NAME
-from tests.cluster.replication.test_membership import B, facts, process
-from tests.support.offline_comrade import GIB, Desk, task
+from tests.support.offline_comrade import GIB, OfflineComrade, task
+from tests.support.sample_members import B, facts, process
 
 
 @pytest.fixture
 def desk():
-    desk = Desk(cores=2)
+    desk = OfflineComrade(cores=2)
     desk.core.refresh()
     desk.settle()
     return desk

@@ -13,8 +13,8 @@ from records.record import Needs, NewTask, Phase
 from tests.support.distant_worker import unshare_command
 from tests.support.helpers import PATIENCE_S, until
 from tests.support.nodes import Cluster, Member
-from tests.support.offline_comrade import Desk
-from tests.support.real_ghosts import Haunted
+from tests.support.offline_comrade import OfflineComrade
+from tests.support.real_ghosts import GhostCluster
 
 CORES = {"LEORONIC_CORES": "4"}
 
@@ -97,7 +97,7 @@ def test_a_map_whose_first_task_is_slow_prints_everything():
 
 @pytest.mark.parametrize("size", [100, 300_000])
 def test_a_map_prints_the_output_of_a_ghost_that_has_left_and_of_cleaned_tasks(size):
-    with Haunted(2, 1) as haunted:
+    with GhostCluster(2, 1) as haunted:
         (first, second), (ghost,) = haunted.nodes, haunted.ghosts
         with mapping(second, 20, size, "--on", "spooky") as finish:
             await_done(first, 19)
@@ -166,7 +166,7 @@ def test_a_map_names_the_tasks_whose_output_is_gone_and_can_be_repeated():
 
 
 def test_get_output_prints_the_rest_and_names_each_task_with_a_gap():
-    desk = Desk(cores=9)
+    desk = OfflineComrade(cores=9)
     tasks = [NewTask("x", Needs(), f"t{n}", "job") for n in range(1, 10)]
     desk.core.add(bool, tasks, 0.0)
     desk.settle()
@@ -187,7 +187,7 @@ def test_get_output_prints_the_rest_and_names_each_task_with_a_gap():
 
 
 def test_get_output_waits_for_an_end_that_another_comrade_knows_of():
-    desk = Desk()
+    desk = OfflineComrade()
     task = desk.add()
     key, ask_node = desk.records()[0].key, desk.streams.ask
 
@@ -206,7 +206,7 @@ def test_get_output_waits_for_an_end_that_another_comrade_knows_of():
 
 
 def test_a_task_that_is_removed_before_its_end_arrives_is_not_taken_for_silent():
-    desk = Desk()
+    desk = OfflineComrade()
     task = desk.add(CONDITIONS="worker:tag nobody")
     client = desk.client("get_output", "--follow", task)
     desk.settle()
@@ -216,7 +216,7 @@ def test_a_task_that_is_removed_before_its_end_arrives_is_not_taken_for_silent()
 
 
 def test_the_output_of_the_run_that_wins_is_printed_while_another_still_runs():
-    desk = Desk()
+    desk = OfflineComrade()
     task = desk.add()
     desk.begin(task)
     client = desk.client("get_output", "--follow", task)

@@ -11,8 +11,8 @@ from node import wire
 from node.config import cookie
 from node.errors import Misuse
 from node.links.keyring import Keyring, rank
-from tests.node.test_net import ALICE, BOB, SECRET, Loop, Pair
 from tests.support.helpers import free_port, until
+from tests.support.link_pairs import ALICE, BOB, SECRET, Loop, Pair
 from tests.support.nodes import Member
 from tests.support.real_ghosts import Ghost
 

@@ -10,13 +10,13 @@ from commands.port.columns import width_of
 from commands.tasks.doctor import findings
 from tests.support.helpers import PATIENCE_S, until
 from tests.support.nodes import Cluster
-from tests.support.offline_comrade import Desk
-from tests.support.real_ghosts import Haunted
+from tests.support.offline_comrade import OfflineComrade
+from tests.support.real_ghosts import GhostCluster
 
 
 @pytest.fixture
 def desk():
-    return Desk()
+    return OfflineComrade()
 
 
 def test_nodes_are_a_table_or_json(desk):
@@ -161,7 +161,7 @@ def test_the_one_wrong_clock_is_told_of_whoever_asks_and_of_two_neither():
 
 
 def test_a_real_cluster_is_well_until_one_is_killed_and_can_be_stopped_at_once():
-    with Haunted(2, 1, first=61) as haunted:
+    with GhostCluster(2, 1, first=61) as haunted:
         first, second = haunted.nodes
         (ghost,) = haunted.ghosts
         for env in ({}, {"LEORONIC_HOME": str(ghost.home)}):

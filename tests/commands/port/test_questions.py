@@ -10,11 +10,11 @@ from hashlib import md5
 
 import pytest
 
-from tests.commands.test_control import slices
 from tests.support.helpers import CHECKOUT, copy_program, until
-from tests.support.offline_comrade import Desk
-from tests.support.real_ghosts import Haunted
+from tests.support.offline_comrade import OfflineComrade
+from tests.support.real_ghosts import GhostCluster
 from tests.support.releases import checkout
+from tests.support.slicing import slices
 
 
 def asking(question, **head):
@@ -24,7 +24,7 @@ def asking(question, **head):
     async def verb(call):
         results.append(await question(call.caller))
 
-    client = Desk(verb=verb).client("verb", **head)
+    client = OfflineComrade(verb=verb).client("verb", **head)
     return client, client.connection.outbox.take().decode().rstrip("\n"), results
 
 
@@ -109,7 +109,7 @@ def haunted(tmp_path_factory):
     program = copy_program(tmp_path_factory.mktemp("questions") / "program")
     with open(str(program / "commands" / "jobs.py"), "a") as module:
         module.write(PROBE_VERB)
-    cluster = Haunted(1, 1, first=161)
+    cluster = GhostCluster(1, 1, first=161)
     cluster.nodes[0].program = program
     with cluster:
         yield cluster

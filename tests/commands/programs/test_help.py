@@ -10,7 +10,7 @@ from commands.port import usage
 from commands.programs import help as manual
 from node import command
 from tests.support.helpers import CHECKOUT
-from tests.support.offline_comrade import Desk
+from tests.support.offline_comrade import OfflineComrade
 
 
 def offline(*args):
@@ -30,7 +30,7 @@ def test_the_overview_lists_every_function_and_fits_a_terminal():
 
 
 def test_help_is_the_same_with_and_without_a_node():
-    expected = (0, Desk().ask("wait", "--help").out.decode(), "")
+    expected = (0, OfflineComrade().ask("wait", "--help").out.decode(), "")
     assert offline("wait") == offline("leoronic_wait") == expected
 
 
@@ -85,7 +85,7 @@ def test_the_man_page_renders_without_warnings_and_loses_no_word():
 
 @pytest.fixture(scope="module")
 def desk():
-    desk = Desk(cores=1)
+    desk = OfflineComrade(cores=1)
     desk.end(desk.add(ID="finished"))
     desk.add(ID="busy")
     desk.ask("add", "--no-send", "--name", "bulk", "true")

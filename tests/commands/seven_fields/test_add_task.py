@@ -13,12 +13,12 @@ from commands.seven_fields import task_files
 from node.workspace.copy_names import renames
 from records.record import Needs
 from tests.support.helpers import cpu_s
-from tests.support.offline_comrade import Desk, task
+from tests.support.offline_comrade import OfflineComrade, task
 
 
 @pytest.fixture
 def desk():
-    return Desk()
+    return OfflineComrade()
 
 
 def refused(desk, *args, code=2, **head):
@@ -103,7 +103,7 @@ def test_forgotten_quotes_are_noticed(desk, tmp_path):
     assert refused(desk, "add_task", *args, "--lr").endswith("and COMMANDS in quotes")
     two_words = task(COMMANDS="python3 train.py", ID="train.py")
     assert desk.ask("add_task", *two_words, cwd=str(tmp_path)).code == 0
-    assert Desk().ask("add_task", *args, cwd="/").code == 0
+    assert OfflineComrade().ask("add_task", *args, cwd="/").code == 0
 
 
 def test_the_format_shows_examples_that_are_taken(desk):
@@ -211,7 +211,7 @@ def test_a_list_gives_the_tasks_that_its_lines_give_one_by_one():
     for n in range(400):
         words = [*map(dice.choice, choices), dice.choice(["", f"n{n}"])]
         lines.append(dice.choice([" ", "\t "]).join(words))
-    together, alone = Desk(), Desk()
+    together, alone = OfflineComrade(), OfflineComrade()
     text = "# c\n\n\t\r\n" + "\n".join(lines)
     assert len(together.ask("add_tasks", text).lines) == len(lines)
     for one in lines:
@@ -299,7 +299,7 @@ def test_a_line_past_the_limit_is_refused_and_not_cut(desk):
 def test_the_time_for_a_line_grows_no_faster_than_its_length(piece):
     def cost(count):
         text = "1K 1 1K true '' '' " + piece * count
-        return cpu_s(lambda: Desk().ask("add_tasks", text))
+        return cpu_s(lambda: OfflineComrade().ask("add_tasks", text))
 
     assert cost(30_000) < 30 * cost(3000)
 
@@ -429,7 +429,7 @@ def test_ids_are_all_run_again_and_of_a_job_or_of_all_those_that_failed(desk):
     assert desk.ask("retry", "all") == nothing
     assert "there is no task" in refused(desk, "retry", "bad", "no", code=1)
 
-    desk = Desk()
+    desk = OfflineComrade()
     desk.ask("map", "--no-wait", "--no-send", "--name", "job", "x", "--", "a", "b")
     desk.end("1-"), desk.end("2-", 1)
     assert desk.ask("retry", "job").lines == ["2-aaaaaaaa.r1"]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.offline_comrade import Desk
+from tests.support.offline_comrade import OfflineComrade
 
 FIELDS = "Memory|Cores|Storage|Concurrency|Conditions|Files|Commands"
 ROW = "1K|1|0|true|||date"
@@ -13,7 +13,7 @@ def add(request):
     """Add a sheet; return the exit code, the messages and the tasks."""
 
     def add(*lines):
-        desk = Desk()
+        desk = OfflineComrade()
         answer = desk.ask("add_tasks", "\n".join(lines).replace("|", request.param))
         return answer.code, "\n".join(answer.err), desk.records()
 
@@ -40,7 +40,7 @@ def test_an_eighth_column_is_an_id_only_if_the_header_says_so(add, row):
 
 
 def test_a_header_with_blanks_between_its_names_may_have_options_too():
-    desk = Desk()
+    desk = OfflineComrade()
     desk.ask("add_tasks", FIELDS.replace("|", " ") + " timeout\n0 1 0 true '' '' ls 9")
     assert [(task.name, task.needs.timeout) for task in desk.records()] == [("", 9)]
 
@@ -90,7 +90,7 @@ def test_a_cell_that_the_spreadsheet_could_not_compute_is_refused(add, value):
 @pytest.mark.parametrize("separator", ",;\t")
 def test_an_error_value_is_refused_without_a_header_too(separator):
     rows = f"{ROW.replace('1K', '#N/A')}\n{ROW}".replace("|", separator)
-    answer = Desk().ask("add_tasks", rows)
+    answer = OfflineComrade().ask("add_tasks", rows)
     assert answer.code == 2 and "line 1: MEMORY is the error value" in answer.err[0]
 
 
@@ -128,7 +128,7 @@ def test_a_command_keeps_its_own_quotes(add, row, command):
 
 
 def test_the_second_word_of_a_command_between_tabs_is_not_an_id():
-    desk = Desk()
+    desk = OfflineComrade()
     (desk.directory / "a").write_text("")
     row = "1K\t1\t0\ttrue\tqueue:is_first\ta\techo hello"
     quoted = "1K\t1\t0\ttrue\t''\t''\tdate today"

@@ -12,7 +12,7 @@ from commands.port.errors import UsageError
 from commands.submit.braces import check_keys
 from commands.submit.csv_table import NO_SEPARATOR, TableSpec, read_table
 from node.text import TextError
-from tests.support.distant_worker import faraway
+from tests.support.distant_worker import distant_cluster
 
 
 def read(saved, keys="", encoding="utf-8", **options):
@@ -254,7 +254,7 @@ def test_braces_that_could_be_either_pass_with_a_warning(command):
 
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory):
-    with faraway(tmp_path_factory, first=121) as cluster:
+    with distant_cluster(tmp_path_factory, first=121) as cluster:
         yield lambda table, words: cluster.sh(
             f"printf '{table}' >t; leoronic_map --csv t {words}", cluster.top
         )

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.helpers import PATIENCE_S, copy_program
 from tests.support.nodes import Cluster, await_component, until
-from tests.support.real_ghosts import Haunted
+from tests.support.real_ghosts import GhostCluster
 
 
 @pytest.fixture(scope="module")
@@ -301,7 +301,7 @@ def test_results_wait_for_a_home_that_is_off_and_lost_ones_are_made_again(tmp_pa
 
 
 def test_a_ghosts_machine_is_a_home_too(tmp_path):
-    with Haunted(2, 1) as haunted:
+    with GhostCluster(2, 1) as haunted:
         (ghost,), (first, _) = haunted.ghosts, haunted.nodes
         (tmp_path / "in").write_text("a\nb\n")
         there = {"LEORONIC_HOME": str(ghost.home)}

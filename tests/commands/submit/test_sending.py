@@ -9,13 +9,13 @@ import subprocess
 
 import pytest
 
-from tests.support.distant_worker import faraway
+from tests.support.distant_worker import distant_cluster
 from tests.support.nodes import until
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with faraway(tmp_path_factory, first=111) as started:
+    with distant_cluster(tmp_path_factory, first=111) as started:
         yield started
 
 

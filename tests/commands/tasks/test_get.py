@@ -10,9 +10,10 @@ import pytest
 from node.links import streams
 from node.transfer.fetching import COMING_MAX, STALL_S
 from node.workspace.copy_names import renames, unique_name
-from tests.node.delivery.test_tar_streams import fill, tree
 from tests.support.helpers import PATIENCE_S, until
-from tests.support.nodes import Cluster, Member
+from tests.support.nodes import Cluster
+from tests.support.offline_ghost import Ghost
+from tests.support.sample_trees import fill, tree
 
 MIB = 1 << 20
 
@@ -46,16 +47,6 @@ def test_unique_names_keep_the_extension():
 
 
 # --- utilities, among two comrades and a ghost ----------------------------------------
-
-
-class Ghost(Member):
-    """A ghost in a folder of its own; its utilities ask its control port."""
-
-    def command(self):
-        return [self.env["LEORONIC_PYTHON"], str(self.program / "ghost.py")]
-
-    def is_ready(self):
-        return " is ready, of " in self.printed()
 
 
 @pytest.fixture(scope="module")

@@ -12,12 +12,12 @@ from commands.tasks.get_queue import FIELDS, HEADINGS
 from records.checks import canonical
 from records.record import Phase
 from tests.support.helpers import cpu_s
-from tests.support.offline_comrade import Desk, task
+from tests.support.offline_comrade import OfflineComrade, task
 
 
 @pytest.fixture
 def desk():
-    return Desk(cores=1)
+    return OfflineComrade(cores=1)
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from commands.port.columns import width_of
 from commands.tasks.doctor import health_of_core
 from records.checks import canonical
 from records.record import Phase
-from tests.support.offline_comrade import Desk
+from tests.support.offline_comrade import OfflineComrade
 
 WRITER = "b" * 16
 DIGEST = "d" * 64
@@ -18,7 +18,7 @@ DIGEST = "d" * 64
 
 @pytest.fixture
 def desk():
-    return Desk(cores=2)
+    return OfflineComrade(cores=2)
 
 
 def merge(desk, number, job="resize", value="", end=None, took=5.0, **fields):

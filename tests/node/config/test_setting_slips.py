@@ -8,7 +8,7 @@ from node import program
 from node.config import setting_slips
 from node.config.setting_slips import NAMES, NOT_SETTINGS
 from tests.support.helpers import CHECKOUT
-from tests.support.real_ghosts import Haunted
+from tests.support.real_ghosts import GhostCluster
 
 
 def notices(home="", **given):
@@ -83,7 +83,9 @@ def test_a_line_of_the_settings_file_that_systemd_skipped_is_named(
 
 
 def test_nodes_start_in_spite_of_slips_and_report_them_wherever_settings_show():
-    with Haunted(1, 1, env={"LEORONIC_CORE": "1", "LEORONIC_TAGS": "a,b"}) as haunted:
+    with GhostCluster(
+        1, 1, env={"LEORONIC_CORE": "1", "LEORONIC_TAGS": "a,b"}
+    ) as haunted:
         (node,), (ghost,) = haunted.nodes, haunted.ghosts
         assert node.call("leoronic_get_tags").split()[0] == "a,b"
         helped = node.sh('bash "%s/leoronic" --help' % CHECKOUT)

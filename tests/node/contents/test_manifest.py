@@ -17,7 +17,7 @@ from node.contents.manifest import (
 from node.legacy.format2 import load_manifest
 from node.workspace.layout import Layout
 from tests.support.releases import checkout
-from tests.support.round_trips import Ended, Trips, tree, write
+from tests.support.round_trips import Ended, RoundTrips, tree, write
 
 DIGEST = "0" * 64
 
@@ -93,7 +93,7 @@ def packed_by_format_2(top, start, known):
 
 
 def test_inputs_of_format_2_make_a_workspace(tmp_path):
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     write(trips.directory, d__a="a" * 512, d__e__b="", c="c" * 300001)
     layout, workspace = Layout(), trips.workspace()
     for name in ("d", "c"):
@@ -106,7 +106,7 @@ def test_inputs_of_format_2_make_a_workspace(tmp_path):
 
 
 def test_a_result_of_format_2_replaces_its_input_unless_that_has_changed(tmp_path):
-    trips, folder = Trips(tmp_path), tmp_path / "folder"
+    trips, folder = RoundTrips(tmp_path), tmp_path / "folder"
     write(trips.directory, same="old", edited="old")
     statuses = {name: (trips.directory / name).stat() for name in ("same", "edited")}
     known = {name: [it.st_size, it.st_mtime_ns] for name, it in statuses.items()}

@@ -7,7 +7,7 @@ import pytest
 
 from node.delivery import staging
 from tests.support import requires
-from tests.support.round_trips import Trips, write
+from tests.support.round_trips import RoundTrips, write
 
 PRIVATE_GROUP, STRANGER = 54321, 54322
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for other groups")
@@ -16,7 +16,7 @@ as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for other gr
 @pytest.fixture
 def trips(tmp_path):
     umask = os.umask(0o022)
-    yield Trips(tmp_path)
+    yield RoundTrips(tmp_path)
     os.umask(umask)
 
 

@@ -42,7 +42,7 @@ from node.contents.manifest import (
 from node.delivery import staging
 from node.delivery.journal import Journal
 from tests.support.exfat import ignoring_case
-from tests.support.round_trips import Ended, Trips, tree, write
+from tests.support.round_trips import Ended, RoundTrips, tree, write
 
 SEEDS = int(os.environ.get("LEORONIC_SIM_SEEDS", "60"))
 STEPS = 60
@@ -232,7 +232,7 @@ def each_seed(play, seeds=SEEDS):
     seen = set()
     for seed in [int(one)] if one else range(seeds):
         with tempfile.TemporaryDirectory(dir="/dev/shm") as top:  # Syncs cost nothing.
-            trips = Trips(Path(top))
+            trips = RoundTrips(Path(top))
             try:
                 seen |= play(seed, trips)
             except AssertionError as error:
@@ -404,7 +404,7 @@ def test_no_series_of_forged_results_reaches_outside_or_opens_a_file(monkeypatch
 
 
 def test_an_endless_chain_of_links_is_a_problem_and_not_a_crash(tmp_path):
-    trips = Trips(tmp_path)
+    trips = RoundTrips(tmp_path)
     links = [Entry(f"l{n}", Kind.LINK, target=f"l{n + 1}") for n in range(1200)]
     for entries in (
         links,

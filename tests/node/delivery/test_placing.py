@@ -12,12 +12,12 @@ import pytest
 from node.contents.delivery_notes import DELIVERED, make_report, split_report
 from node.delivery import staging
 from node.delivery.staging import ContentUnavailable
-from tests.support.round_trips import Trips, next_tick, tree, write
+from tests.support.round_trips import RoundTrips, next_tick, tree, write
 
 
 @pytest.fixture
 def trips(tmp_path):
-    return Trips(tmp_path)
+    return RoundTrips(tmp_path)
 
 
 @pytest.fixture

@@ -15,14 +15,9 @@ from node.delivery.tar_writer import COLLECTED, pack_directory, pack_file
 from tests.support import requires
 from tests.support.helpers import CHECKOUT
 from tests.support.round_trips import write
+from tests.support.sample_trees import fill, tree
 
 NOTHING = Protected("/no/program", "/no/state", [])
-
-
-@pytest.fixture
-def top(tmp_path):
-    (tmp_path / "top").mkdir()
-    return tmp_path / "top"
 
 
 @pytest.fixture
@@ -36,29 +31,6 @@ def copy(top, dest, protected=NOTHING):
     data = b"".join(pack_directory(str(top), json.loads(into.known()), protected))
     into.take(data[at : at + 777] for at in range(0, len(data), 777))
     return into
-
-
-def tree(top):
-    """Return the mode of all below a directory, and the time and bytes of each file."""
-    found = {}
-    for path in sorted(top.rglob("*")):
-        status, name = path.lstat(), str(path.relative_to(top))
-        if path.name not in (COLLECTED, SENT):
-            found[name] = (oct(status.st_mode),)
-            if stat.S_ISREG(status.st_mode):
-                found[name] += (status.st_mtime_ns, path.read_bytes())
-    return found
-
-
-def fill(top):
-    """Put nine files of all sorts into a directory."""
-    write(top, **{"sub dir__deeper__x.txt": "hello", ".hidden": "h", "nothing": ""})
-    (top / "empty").mkdir(mode=0o700, exist_ok=True)
-    for name in ("-rf", "$(id)", "new\nline", "\u00e9", os.fsdecode(b"bytes \xff")):
-        (top / name).write_text("odd")
-    (top / "large").write_bytes(os.urandom(300_001))
-    os.chmod(str(top / "large"), 0o640)
-    os.utime(str(top / "large"), ns=(1, 1234567890123456789))
 
 
 def test_a_copy_is_equal_and_only_what_has_changed_comes_again(top, dest):

@@ -18,8 +18,8 @@ from node.links import beacons, discovery, peers
 from node.links.beacons import ALSO_HERE, HERE, WHO, Beacons, bound
 from node.links.discovery import Links
 from node.links.keyring import Keyring
-from tests.node.test_net import SECRET, Loop
 from tests.support.helpers import Told, free_port
+from tests.support.link_pairs import SECRET, Loop
 
 PORT = 7117
 REAL_S = 20.0  # for a test to come to its end

@@ -10,8 +10,8 @@ import pytest
 
 from node.loop import clock
 from node.running import processes, slots, supervisor
-from tests.node.test_sandbox import LASTING, MIB, Box, box, gone  # noqa: F401 (a fixture)
 from tests.support.helpers import CHECKOUT, is_alive
+from tests.support.sandbox_box import LASTING, MIB, Box, box, gone  # noqa: F401 (a fixture)
 
 # ruff: noqa: F811
 
@@ -74,7 +74,7 @@ NODE = """
 import sys
 sys.path[:0] = [%r]
 from pathlib import Path
-from tests.node.test_sandbox import Box
+from tests.support.sandbox_box import Box
 box = Box(Path(sys.argv[1]))
 box.start("echo $PPID >parent; %s; sleep 1000")
 print(box.wait_for("pid"), box.wait_for("parent"), flush=True)
@@ -151,7 +151,7 @@ def test_every_task_is_niced_for_processor_and_disk_without_privileges(tmp_path)
 import sys
 sys.path[:0] = [%r]
 from pathlib import Path
-from tests.node.test_sandbox import Box
+from tests.support.sandbox_box import Box
 box = Box(Path(sys.argv[1]), nice=19)
 command = "nice; ionice; cut -d' ' -f3 /proc/self/autogroup || echo 19"
 runs = [box.start(command) for _ in range(4)]

@@ -22,9 +22,9 @@ from node.loop import Loop
 from node.state import database
 from node.store import Store
 from records.encoding import decode, text_of
-from tests.compatibility.test_upgrade import INPUT, fill
 from tests.support.helpers import until
 from tests.support.nodes import Member
+from tests.support.released_state import INPUT, fill
 from tests.support.releases import checkout
 
 MIGRATING = ("migrations.py", "importing.py", "disk.py")

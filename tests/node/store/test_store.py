@@ -37,7 +37,7 @@ LARGE = b"y" * 70_000
 IN_TOP = {"cwd": TOP, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
 
 
-class Desk:
+class OfflineComrade:
     """An open store, and the loop that it answers in."""
 
     def __init__(self, home, on_trouble=bool):
@@ -88,13 +88,13 @@ def home():
 
 @pytest.fixture
 def desk(home):
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     yield desk
     desk.close()
 
 
 def opened(home):
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     desk.close()
     return desk
 
@@ -107,7 +107,7 @@ def rows_in(home):
 
 
 def test_what_was_written_is_there_after_a_restart(home):
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     desk.store.remember(node_id="me")
     assert desk.write({"1-a": b"1", "2-a": b"2", "0-x": b"3"}) == ""
     assert desk.write({"1-a": None, "2-a": b"new"}) == ""
@@ -122,14 +122,14 @@ def test_a_first_start_that_was_cut_short_isnt_called_damage(home):
     child = os.fork()
     if not child:
         database.SCHEMA = map(os._exit, [0])
-        Desk(home)
+        OfflineComrade(home)
         os._exit(1)
     assert os.waitpid(child, 0)[1] == 0
     assert opened(home).notices == []
 
 
 def test_outputs_are_found_by_their_digests_also_after_a_restart(home):
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     (home / "out").write_bytes(LARGE)
     digests = [
         desk.store.keep_output(b"hello\n"),
@@ -138,7 +138,7 @@ def test_outputs_are_found_by_their_digests_also_after_a_restart(home):
     assert digests == [digest_of(b"hello\n"), digest_of(LARGE)]
     desk.write({})
     desk.close()
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     assert desk.output(digests[0]) == b"hello\n"
     assert Path(desk.store.contents.path(digests[1])).read_bytes() == LARGE
     assert desk.output("0" * 64) is None
@@ -156,20 +156,20 @@ def archive_some(desk):
 
 
 def test_older_outputs_move_to_the_archive_and_are_found_there(home):
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     digests, outputs = archive_some(desk)
     desk.close()
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     assert list(map(desk.output, digests)) == outputs
     desk.close()
 
 
 def test_a_damaged_archive_costs_only_its_own_outputs(home):
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     digests, outputs = archive_some(desk)
     desk.close()
     (home / "outputs.db").write_bytes(b"no database" * 1000)
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     assert (desk.output(digests[0]), desk.output(digests[-1])) == (None, outputs[-1])
     digests, outputs = archive_some(desk)
     assert list(map(desk.output, digests)) == outputs
@@ -221,12 +221,12 @@ def test_what_unfinished_tasks_need_stays_whatever_has_the_same_content(
 
 
 def test_a_start_drops_what_no_task_names(home):
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     kept = [put(desk.store, text) for text in (b"named", b"stray")]
     desk.write({"1-a": b'{"n":"[\\"%s\\"]"}' % kept[0].encode()})
     (home / "files" / "part-1-2").write_text("half a file")
     desk.close()
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     desk.store.tidy()
     assert set(desk.store.contents.held) == {kept[0]}
     desk.close()
@@ -250,15 +250,15 @@ def test_a_file_that_was_cut_off_is_whole_once_it_comes_again(desk):
 
 def test_the_directory_is_private_and_one_process_has_it(home):
     home.mkdir(mode=0o775)  # as with Ubuntu's umask; nothing is in it yet
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     assert stat.S_IMODE(home.stat().st_mode) == 0o700
     with pytest.raises(InUse, match="in use by process %d;" % os.getpid()):
-        Desk(home)
+        OfflineComrade(home)
     assert desk.write({"1-a": b"1"}) == ""
     desk.close()
     home.chmod(0o777)
     with pytest.raises(Quit, match="others could write to it; set LEORONIC_HOME"):
-        Desk(home)
+        OfflineComrade(home)
     home.chmod(0o700)
     other = sqlite3.connect(str(home / "queue" / "db"), isolation_level=None)
     other.execute("BEGIN EXCLUSIVE")
@@ -271,7 +271,7 @@ def test_the_directory_is_private_and_one_process_has_it(home):
 
 
 def filled(home, count=2000):
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     rows = {"%d-w" % n: b"%06d" % n * 50 for n in range(1, count + 1)}
     desk.store.keep_output(b"hello, world")
     assert desk.write(rows) == ""
@@ -307,7 +307,7 @@ def test_a_damaged_database_is_kept_and_said_and_what_can_be_read_lives_on(home,
     harm, most = DAMAGE[how]
     path.write_bytes(harm(path.read_bytes()))
     before = path.read_bytes()
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     assert desk.rows.items() <= rows.items() and len(desk.rows) >= len(rows) - most
     (kept,) = home.glob("damaged-*")
     assert "was damaged" in desk.notices[0] and str(kept) in desk.notices[0]
@@ -375,7 +375,7 @@ def work(home, told, **fault):
     for name, value in fault.items():
         ctypes.c_int.in_dll(ctypes.CDLL(None), name).value = value
     try:
-        desk = Desk(home)
+        desk = OfflineComrade(home)
     except Quit as problem:
         assert str(problem).startswith("can't write to ")
         return
@@ -438,7 +438,7 @@ def test_a_full_disk_takes_changes_and_deletions_and_with_room_all_again(
         pytest.skip("mounting a tmpfs needs root and permission")
     request.addfinalizer(lambda: subprocess.call(["umount", "-l", str(tmp_path)]))
     told = []
-    desk = Desk(tmp_path / "home", told.append)
+    desk = OfflineComrade(tmp_path / "home", told.append)
     assert desk.write({"%d-old" % n: b"waiting" * 20 for n in range(500)}) == ""
     hog = tmp_path / "hog"
     with open(str(hog), "wb", 0) as file:
@@ -462,7 +462,7 @@ def test_a_full_disk_takes_changes_and_deletions_and_with_room_all_again(
 
 
 def test_a_directory_that_was_tidied_away_is_said(home):
-    desk = Desk(home)
+    desk = OfflineComrade(home)
     home.rename(home.with_name("away"))
     assert "No such file" in desk.write({"1-a": b"1"})
     home.with_name("away").rename(home)

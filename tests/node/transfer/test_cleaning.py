@@ -6,11 +6,11 @@ import signal
 from node.contents.content_store import digest_of
 from tests.support.helpers import until
 from tests.support.nodes import await_equal
-from tests.support.real_ghosts import Haunted
+from tests.support.real_ghosts import GhostCluster
 
 
 def test_clean_frees_inputs_outputs_and_results_on_comrades_and_ghosts():
-    with Haunted(2, 1) as cluster:
+    with GhostCluster(2, 1) as cluster:
         first, second = cluster.nodes
         (ghost,) = cluster.ghosts
         inputs = {name: os.urandom(400_000) for name in ("own", "shared")}
@@ -41,7 +41,7 @@ def test_clean_frees_inputs_outputs_and_results_on_comrades_and_ghosts():
 
 
 def test_clean_frees_an_output_whose_end_the_ghost_was_still_reporting():
-    with Haunted(2, 1) as cluster:
+    with GhostCluster(2, 1) as cluster:
         first, second = cluster.nodes
         files = cluster.ghosts[0].home / "files"
         command = cluster.ledger.task("loud", gated=True) + "; seq 99999"

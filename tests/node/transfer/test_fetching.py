@@ -11,7 +11,7 @@ from node.futures import spawn
 from node.store import Store
 from node.transfer import serving
 from node.transfer.fetching import AGAIN_S, BATCH_MAX, Transfers
-from tests.node.links.test_streams import Net, Node
+from tests.support.stream_network import Net, Node
 
 MIB = 1 << 20
 

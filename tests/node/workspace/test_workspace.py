@@ -15,14 +15,14 @@ from node.workspace.layout import EarlierResult
 from node.workspace.result_capture import OVERFLOW_PREFIX
 from node.workspace.snapshot import InputError, Snapshot, store_file, stored_versions
 from records.record import Needs, Workspace
-from tests.support.round_trips import Trips, tree, write
+from tests.support.round_trips import RoundTrips, tree, write
 
 LARGE = "x" * LARGE_BYTES
 
 
 @pytest.fixture
 def trips(tmp_path):
-    return Trips(tmp_path)
+    return RoundTrips(tmp_path)
 
 
 @pytest.fixture

@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from tests.python.test_executor import begin, run
 from tests.support.helpers import CHECKOUT, COOKIE
 from tests.support.nodes import Cluster, until
+from tests.support.pool_scripts import begin, run
 
 PILOT = "import sys; from roles import pilot; sys.exit(pilot.main(sys.argv[1:]))"
 

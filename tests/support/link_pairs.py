@@ -1,0 +1,52 @@
+"""Two ends of a real link, on an event loop that a test turns."""
+
+from node import loop
+from node.wire import Closed, Codec, PeerHello
+from tests.support.helpers import COOKIE
+
+SECRET = COOKIE.strip().encode("ascii")
+ALICE = PeerHello("00000000000000aa", "aaaaaaaaaaaaaaaa")
+BOB = PeerHello("00000000000000bb", "bbbbbbbbbbbbbbbb")
+
+
+class Pair:
+    """Two codecs; `change` gets each message of the handshake, and may spoil it."""
+
+    def __init__(self, client, server, change=bytes):
+        self.ends, self.said, self.closed = (client, server), [], {}
+        for n in range(4):
+            one, other = self.ends[n % 2], self.ends[1 - n % 2]
+            message, one.out = one.out, b""
+            self.said.append(message)
+            try:
+                for byte in change(message) if 1 - n % 2 not in self.closed else b"":
+                    assert other.peer is None
+                    other.feed(bytes([byte]))
+            except Closed as closed:
+                (self.closed[1 - n % 2],) = closed.args
+
+
+def client(cookie=SECRET, me=ALICE):
+    return Codec(cookie, me, True)
+
+
+def server(cookie=SECRET, me=BOB):
+    return Codec(cookie, me, False)
+
+
+class Loop(loop.Loop):
+    """A loop with a clock that a test moves, or another; what fails in it raises."""
+
+    def __init__(self, clock=None):
+        super().__init__(lambda: None, print)
+        self.now, self.clock = 1000.0, clock or (lambda: self.now)
+
+    def _call(self, function):
+        self.is_busy = True
+        function()
+
+    def turn(self):
+        """Call what is ready; say whether anything was."""
+        self.is_busy = False
+        super().turn(self.clock() + 0.001)
+        return self.is_busy

@@ -1,0 +1,33 @@
+"""Reading the console examples of the manual."""
+
+import re
+
+
+def fenced(kind, text):
+    return re.findall(r"^```%s\n(.*?)^```$" % kind, text, re.MULTILINE | re.DOTALL)
+
+
+def examples(text):
+    """Return each command of a page with its output. `> ` continues a command."""
+    steps = []
+    for line in "".join(fenced("console", text)).splitlines():
+        if line.startswith("$ "):
+            steps.append([line[2:], ""])
+        elif line.startswith(">") and line[1:2] in ("", " "):
+            steps[-1][0] += "\n" + line[2:]
+        else:
+            steps[-1][1] += line + "\n"
+    return steps
+
+
+def normal(text):
+    """Remove what differs between runs and between machines."""
+    text = re.sub(r"\b(\d+)-[0-9a-f]{8}\b", r"\1-ID", text)
+    text = re.sub(r"\bleoronic-[0-9a-f]{12}-", "leoronic-HEX-", text)
+    text = re.sub(r"\b\d+ cores?\b", "N cores", text)
+    text = re.sub(r"\b[\d.]+[KMGT]\b", "SIZE", text)
+    text = re.sub(r"\b\d+s\b", "Ns", text)
+    # bash 5.1 counts from 1 or 0 here, and has one more line to say
+    text = re.sub(r"\bline [01]:", "line N:", text)
+    text = re.sub(r".*syntax error: unexpected end of file\n", "", text)
+    return " ".join(text.split())

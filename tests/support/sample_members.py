@@ -1,0 +1,19 @@
+"""Sample processes, offers and membership facts."""
+
+from cluster.frames import first_facts
+
+A, B, C, D = (letter * 16 for letter in "abcd")
+GHOST, F = "e" * 16, "f" * 16
+OFFER = dict(
+    name="old9", address="10.0.0.9", cores=2, memory=1 << 30, tags=[], holds=[]
+)
+
+
+def process(node, n=1):
+    """Give the writer of a node's nth process."""
+    return (node[0] + str(n)) * 8
+
+
+def facts(node, **more):
+    """Make what a comrade tells of itself."""
+    return {**first_facts(OFFER, node, process(node), 1), **more}
