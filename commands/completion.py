@@ -1,8 +1,9 @@
 """What Tab offers: verbs, options, ids, jobs, states, tags and nodes.
 
-The candidates follow from each verb's help: its options, and placeholders such as ID or
-NODE. A new verb therefore needs nothing here. When there is no candidate, bash falls
-back on file names. Only plain words are offered, because bash inserts them unquoted.
+The candidates follow from each verb's help (its options, and placeholders such as ID or
+NODE) and from its row in verbs.py, so a new verb needs nothing here. When there is no
+candidate, bash falls back on file names. Only plain words are offered, because bash
+inserts them unquoted.
 """
 
 from __future__ import annotations
@@ -10,26 +11,18 @@ from __future__ import annotations
 import re
 from typing import Iterable, Mapping, NamedTuple
 
+from leoronic.task_options import options_of
+
 from commands.following import lookup
 from commands.machines import nodes
 from commands.port import usage
 from commands.port.call import Call
-from commands.port.usage import INTERNAL, PREFIX
-from commands.verbs import PROGRAMS
-from records.record import UNFINISHED, State
+from commands.port.usage import PREFIX
+from commands.verbs import VERBS
+from records.record import State
 
 CANDIDATES_MAX = 500
 PLAIN_WORD = re.compile(r"[A-Za-z0-9@%_+=:,./-]+")
-SHARES_OPTIONS_WITH = re.compile(r"\boptions\b[^.]* leoronic_(\w+)")
-FINISHED = tuple(state for state in State if state not in UNFINISHED)
-USEFUL_STATES = {  # for other verbs, tasks in any state are offered
-    "clean": FINISHED,
-    "del_task": UNFINISHED,
-    "get": FINISHED,
-    "get_output": (State.RUNNING, *FINISHED),
-    "retry": FINISHED,
-    "wait": UNFINISHED,
-}
 
 
 class Expectation(NamedTuple):
@@ -71,8 +64,8 @@ def expectation(verbs: Mapping[str, object], args: list[str]) -> Expectation:
         function, typed = (PREFIX + typed[0], typed[1:]) if typed[1:] else ("", typed)
     verb, start = function[len(PREFIX) :], typed[-1]
     if verb in ("", "help"):
-        names = [name for name in verbs if not INTERNAL.fullmatch(name)]
-        return Expectation(verb, start, [*names, *PROGRAMS], set())
+        names = [name for name, entry in VERBS.items() if entry.section]
+        return Expectation(verb, start, names, set())
     if verb not in verbs:
         return Expectation(verb, start, [], set())
     options = _options(verbs, verb)
@@ -85,13 +78,9 @@ def expectation(verbs: Mapping[str, object], args: list[str]) -> Expectation:
 
 
 def _options(verbs: Mapping[str, object], verb: str) -> dict[str, str]:
-    """Return a verb's options, including those of a verb that its help refers to."""
-    text = " ".join(usage.text_of(verbs[verb]).split())
-    others = [name for name in SHARES_OPTIONS_WITH.findall(text) if name in verbs]
-    options: dict[str, str] = {}
-    for name in (*others, verb):
-        options.update(usage.parse(verbs[name]).options())
-    return options
+    """Return a verb's options, each with the placeholder for its value."""
+    terms = " ".join(option.term for option in options_of(verb) if option.help)
+    return {**usage.parse(verbs[verb]).options(), **dict(usage.OPTION.findall(terms))}
 
 
 def _argument(verb: str, start: str, synopsis: str) -> Expectation:
@@ -109,7 +98,7 @@ def _argument(verb: str, start: str, synopsis: str) -> Expectation:
 async def _tasks_and_jobs(call: Call, expected: Expectation) -> list[str]:
     """Return the names of jobs, and the newest ids, that are useful for a verb."""
     queue, start = call.core.queue, expected.start
-    useful = USEFUL_STATES.get(expected.verb, tuple(State))
+    useful = VERBS[expected.verb].tab_states
     ages = {key: age for age, key, state in queue.records.heads() if state in useful}
     await call.checkpoint()
     words = [

@@ -1,102 +1,166 @@
-"""Where the verbs are, and which node answers them.
+"""The one table of verbs: where each is, where help lists it, and who answers it.
 
-To add a verb, such as leoronic_count:
-
-1. Write it in one of the COMRADE_MODULES below, or of the GHOST_MODULES if a ghost must
-   answer it itself. The docstring is its help (usage.py). call.py shows what a verb can
-   do, errors.py how it refuses, and lookup.py how it finds tasks.
-
-       async def count(call: Call) -> None:
-           '''leoronic_count: print the number of tasks in the queue.'''
-           call.parse(0, 0)
-           call.line(str(len(call.core.queue.records)))
-
-2. Add its function to leoronic_utilities:
-
-       leoronic_count() { leoronic__ask count "$@"; }
-
-3. Name it in a section of help.py, and update the manual:
-
-       bash leoronic help --markdown >docs/commands.md
-
-Its --help, Tab completion and man page entry follow, and it works through a ghost.
+A verb is a coroutine function of the same name, and its docstring is its help
+(port/usage.py). docs/contributing.md shows how to add one.
 """
 
 from __future__ import annotations
 
+from enum import Enum
 from importlib import import_module
-from typing import Iterable
+from typing import Callable, NamedTuple, Sequence, cast
 
 from commands.port.call import Verb
-from commands.port.usage import PREFIX
+from records.record import UNFINISHED, State
 
-# Modules in commands/. A ghost loads only the first group, to save memory.
-GHOST_MODULES = (
-    *("machines.nodes", "machines.pause", "pool.pool_join"),
-    *("tasks.doctor", "tasks.get", "web.web"),
-)
-COMRADE_MODULES = (
-    *("attaching", "completion", "following.reasons"),
-    *("machines.borrowable", "machines.new_cookie", "machines.update_start"),
-    *("pool.pool_add", "pool.pool_status"),
-    *("seven_fields.add_sweep", "seven_fields.add_task", "submit.retry", "submit.run"),
-    *("tasks.del_task", "tasks.get_queue", "tasks.jobs", "tasks.top", "tasks.wait"),
-    "web.views",
-)
-# Verbs that run as programs of their own, with the module that has their help.
-PROGRAMS = {
-    "borrow": "borrow.borrow",
-    "help": "programs.help",
-    "join": "programs.join",
-    "update": "programs.update",
-}
+FINISHED = tuple(state for state in State if state not in UNFINISHED)
 
-# A ghost answers these itself, because they concern its machine or start from there.
-LOCAL = {
-    "add_tag",
-    "config",
-    "del_tag",
-    "doctor",
-    "get_all_files",
-    "get_tags",
-    "pool_accept",
-    "pool_join",
-    "send_file",
-    "web",
-}
-LOCAL_UNLESS_NODE_IS_NAMED = {"drain", "undrain", "stop"}
+
+class HelpSection(Enum):
+    """The headings of help, in order."""
+
+    RUNNING = "Running commands"
+    WATCHING = "Watching the queue"
+    REMOVING = "Removing tasks"
+    FIELDS = "Tasks with seven fields"
+    MACHINES = "Machines"
+    OTHER = "Other commands"
+
+
+def _always(args: Sequence[str]) -> bool:
+    return True
+
+
+def _without_option_node(args: Sequence[str]) -> bool:
+    return not any(word.startswith("--node") for word in args)
+
+
+def _without_argument(args: Sequence[str]) -> bool:
+    pairs = zip(["", *args], args)
+    return all(word.startswith("-") or before == "--timeout" for before, word in pairs)
+
+
+class VerbEntry(NamedTuple):
+    """One verb."""
+
+    name: str
+    module: str
+    section: HelpSection | None = None  # None: only programs call it
+    # With which arguments a ghost answers it itself, because it concerns that machine.
+    # A ghost passes all other calls to its comrade, and does not load their modules.
+    local: Callable[[Sequence[str]], bool] | None = None
+    is_program: bool = False  # The launcher starts it; the control port lacks it.
+    synonyms: str = ""  # what users of other tools type, for "did you mean"
+    tab_states: tuple[State, ...] = tuple(State)  # of the tasks that Tab offers
+    function: str = ""  # if it is not called like the verb
+
+    def load(self) -> object:
+        """Import its function."""
+        return getattr(import_module(self.module), self.function or self.name)
+
+
+RUNNING, WATCHING, REMOVING, FIELDS, MACHINES, OTHER = HelpSection
+_ENTRIES = (
+    VerbEntry("run", "commands.submit.run", RUNNING),
+    VerbEntry("map", "commands.submit.run", RUNNING, function="map_"),
+    VerbEntry("add", "commands.submit.run", RUNNING),
+    VerbEntry("get", "commands.tasks.get", RUNNING, tab_states=FINISHED),
+    VerbEntry("retry", "commands.submit.retry", RUNNING, tab_states=FINISHED),
+    VerbEntry("jobs", "commands.tasks.jobs", WATCHING),
+    VerbEntry(
+        "get_queue",
+        "commands.tasks.get_queue",
+        WATCHING,
+        synonyms="ls list ps queue squeue status",
+    ),
+    VerbEntry("wait", "commands.tasks.wait", WATCHING, tab_states=UNFINISHED),
+    VerbEntry(
+        "get_output",
+        "commands.tasks.wait",
+        WATCHING,
+        synonyms="cat log logs output",
+        tab_states=(State.RUNNING, *FINISHED),
+    ),
+    VerbEntry("why", "commands.following.reasons", WATCHING),
+    VerbEntry("top", "commands.tasks.top", WATCHING),
+    VerbEntry("web", "commands.web.web", WATCHING, local=_always),
+    VerbEntry(
+        "del_task",
+        "commands.tasks.del_task",
+        REMOVING,
+        synonyms="cancel del delete kill rm scancel",
+        tab_states=UNFINISHED,
+    ),
+    VerbEntry("clean", "commands.tasks.del_task", REMOVING, tab_states=FINISHED),
+    VerbEntry("add_task", "commands.seven_fields.add_task", FIELDS),
+    VerbEntry("add_tasks_from_file", "commands.seven_fields.add_task", FIELDS),
+    VerbEntry("add_tasks_from_str", "commands.seven_fields.add_task", FIELDS),
+    VerbEntry("add_sweep", "commands.seven_fields.add_sweep", FIELDS),
+    VerbEntry("task_format", "commands.seven_fields.add_task", FIELDS),
+    VerbEntry("send_file", "commands.tasks.get", FIELDS, local=_always),
+    VerbEntry("get_all_files", "commands.tasks.get", FIELDS, local=_always),
+    VerbEntry("nodes", "commands.machines.nodes", MACHINES),
+    VerbEntry("doctor", "commands.tasks.doctor", MACHINES, local=_always),
+    VerbEntry("config", "commands.machines.nodes", MACHINES, local=_always),
+    VerbEntry("pause", "commands.machines.pause", MACHINES, local=_without_option_node),
+    VerbEntry(
+        "resume", "commands.machines.pause", MACHINES, local=_without_option_node
+    ),
+    VerbEntry("drain", "commands.machines.nodes", MACHINES, local=_without_argument),
+    VerbEntry("undrain", "commands.machines.nodes", MACHINES, local=_without_argument),
+    VerbEntry("add_tag", "commands.machines.nodes", MACHINES, local=_always),
+    VerbEntry("del_tag", "commands.machines.nodes", MACHINES, local=_always),
+    VerbEntry("get_tags", "commands.machines.nodes", MACHINES, local=_always),
+    VerbEntry("stop", "commands.machines.nodes", MACHINES, local=_without_argument),
+    VerbEntry("join", "commands.programs.join", MACHINES, is_program=True),
+    VerbEntry("update", "commands.programs.update", MACHINES, is_program=True),
+    VerbEntry("borrow", "commands.borrow.borrow", MACHINES, is_program=True),
+    VerbEntry("new_cookie", "commands.machines.new_cookie", MACHINES),
+    VerbEntry(
+        "help", "commands.programs.help", OTHER, is_program=True, function="help_"
+    ),
+    # For the functions, the page, borrow and update.
+    VerbEntry("complete", "commands.completion"),
+    VerbEntry("view", "commands.web.views"),
+    VerbEntry("borrowable", "commands.machines.borrowable"),
+    VerbEntry("update_start", "commands.machines.update_start"),
+    VerbEntry("update_status", "commands.machines.update_start"),
+    VerbEntry("update_attach", "commands.attaching"),
+    # For the Python pool.
+    VerbEntry("submit", "commands.pool.pool_add"),
+    VerbEntry("pool_add", "commands.pool.pool_add"),
+    VerbEntry("pool_follow", "commands.pool.pool_add"),
+    VerbEntry("pool_seconds", "commands.pool.pool_add"),
+    VerbEntry("pool_move", "commands.pool.pool_add"),
+    VerbEntry("results", "commands.pool.pool_add"),
+    VerbEntry("pool_status", "commands.pool.pool_status"),
+    VerbEntry("pool_accept", "commands.pool.pool_join", local=_always),
+    VerbEntry("pool_join", "commands.pool.pool_join", local=_always),
+    # For shells that still have the functions of an earlier release.
+    VerbEntry(
+        "add_tasks", "commands.seven_fields.add_task", function="add_tasks_from_str"
+    ),
+    VerbEntry("count_all", "commands.tasks.del_task"),
+    VerbEntry("top_frame", "commands.tasks.top"),
+)
+VERBS = {entry.name: entry for entry in _ENTRIES}
 
 
 def of_ghost() -> dict[str, Verb]:
     """Return the verbs that a ghost loads."""
-    return verbs_in(GHOST_MODULES)
+    return _loaded([entry for entry in _ENTRIES if entry.local])
 
 
 def of_comrade() -> dict[str, Verb]:
     """Return all verbs of the control port."""
-    return verbs_in(GHOST_MODULES + COMRADE_MODULES)
+    return _loaded([entry for entry in _ENTRIES if not entry.is_program])
 
 
-def verbs_in(modules: Iterable[str]) -> dict[str, Verb]:
-    """Return the functions whose docstring starts with "leoronic_", by name.
-
-    A trailing underscore is dropped, so that `map_` can be the verb `map`.
-    """
-    return {
-        name.rstrip("_"): function
-        for module in modules
-        for name, function in vars(import_module("commands." + module)).items()
-        if callable(function) and str(function.__doc__).startswith(PREFIX)
-    }
+def _loaded(entries: list[VerbEntry]) -> dict[str, Verb]:
+    return {entry.name: cast("Verb", entry.load()) for entry in entries}
 
 
-def is_local(verb: str, args: list[str]) -> bool:
-    """Say whether a ghost answers a call itself."""
-    if verb in ("pause", "resume"):
-        return not any(word.startswith("--node") for word in args)
-    if verb in LOCAL_UNLESS_NODE_IS_NAMED:
-        return all(
-            word.startswith("-") or previous == "--timeout"
-            for previous, word in zip(["", *args], args)
-        )
-    return verb in LOCAL
+def is_local(verb: str, args: Sequence[str]) -> bool:
+    """Return whether a ghost answers a call itself."""
+    local = VERBS[verb].local if verb in VERBS else None
+    return local is not None and local(args)

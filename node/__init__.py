@@ -102,7 +102,7 @@ def _is_on_trial() -> bool:
 def _start(module: str, arguments: "list[str]") -> int:
     # The standard library comes first: a task may write `re.py` into our folder.
     program = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-    sys.path[:] = [*sys.path[1:], program]  # the first entry was this file's folder
+    sys.path[:] = [*sys.path[1:], program + "/python", program]
     import signal
 
     # Exit quietly until the module installs its own handlers.

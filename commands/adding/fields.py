@@ -5,50 +5,38 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from functools import lru_cache, partial
-from getopt import GetoptError, getopt
-from typing import Sequence, Tuple
+from functools import lru_cache
+from getopt import GetoptError
+from typing import Sequence
 
 import conditions
-from commands.port.errors import (
-    UsageError,
-    invalid_argument,
-    parse_argument,
-    parse_seconds,
-)
+from commands.adding import option_parser
+from commands.adding.option_parser import BY_FIELD, Given, with_options
+from commands.port.errors import UsageError, invalid_argument, parse_argument
 from node import text
 from node.patterns import time_limit
-from node.units import parse_size
 from records import encoding
 from records.keys import is_name
-from records.record import File, Needs, NewTask
+from records.record import NO_NEEDS, File, Needs, NewTask
 
-OPTIONS = ("keep-names", "timeout=", "retries=", "priority=")
-OPTION_WORDS_MAX = 4000  # getopt copies its words for each option that it finds
 TASKS_MAX = 1_000_000  # in one call
 LINES_PER_TASK_MAX = 3  # on average, with blank lines and comments
-CORES_MAX = 100_000
-PRIORITY_MAX = 1_000_000
-
-Options = Tuple[Tuple[str, str], ...]  # as getopt returns them
 
 
 def parse_task(words: Sequence[str]) -> NewTask:
     """Read a task. Its FILES have only names, and its conditions still hold ids."""
-    options, fields = split_task(words, OPTIONS)
+    options, fields = split_task("add_task", words)
     needs = parse_needs(tuple(fields[:6]), options)
     return NewTask(fields[6], needs, checked_name("ID", "".join(fields[7:])))
 
 
-def split_task(
-    words: Sequence[str], known: Sequence[str]
-) -> tuple[Options, Sequence[str]]:
+def split_task(verb: str, words: Sequence[str]) -> tuple[Given, Sequence[str]]:
     """Separate a task's options from its 7 or 8 fields."""
-    options: Options = ()
+    options: Given = ()
     fields = words
     if words and words[0].startswith("--"):  # -5 is a wrong MEMORY, not an option
         try:
-            options, fields = split_options(words, "", known)
+            options, fields = option_parser.split(verb, words)
         except GetoptError as error:
             message = f"{error.msg} before MEMORY. See: leoronic_task_format"
             raise UsageError(message) from None
@@ -63,16 +51,6 @@ def split_task(
     raise UsageError(f"{problem}. Type: leoronic_add {command}")
 
 
-def split_options(
-    words: Sequence[str], short: str, long: Sequence[str]
-) -> tuple[Options, list[str]]:
-    """Return the leading options and the other words. Raises GetoptError."""
-    options, rest = getopt(list(words[:OPTION_WORDS_MAX]), short, list(long))
-    if not rest and len(words) > OPTION_WORDS_MAX:
-        raise GetoptError("there are too many options")
-    return tuple(options), [*rest, *words[OPTION_WORDS_MAX:]]
-
-
 def checked_name(argument: str, name: str) -> str:
     """Return an id or a job's name if it is valid or empty."""
     if name and not is_name(name):
@@ -82,62 +60,34 @@ def checked_name(argument: str, name: str) -> str:
 
 
 @lru_cache(maxsize=64)
-def parse_needs(fields: tuple[str, ...], options: Options) -> Needs:
+def parse_needs(fields: tuple[str, ...], options: Given) -> Needs:
     """Read the first six fields and the options, which a list's tasks mostly share."""
     memory, cores, storage, concurrency, condition_list, file_list = fields
-    given = dict(options)
+    needs = NO_NEEDS._replace(conditions=parse_conditions(condition_list))
+    sizes = (BY_FIELD[field] for field in ("memory", "cores", "storage"))
+    needs = with_options(needs, tuple(zip(sizes, (memory, cores, storage))))
+    paths = dict.fromkeys(conditions.split_list(file_list))
+    needs = needs._replace(
+        concurrency=parse_truth("CONCURRENCY", concurrency),
+        files=tuple(File(path, "", 0, 0) for path in paths),
+    )
+    return with_options(needs, options)
+
+
+def parse_conditions(condition_list: str) -> tuple[str, ...]:
+    """Read conditions that are separated by semicolons."""
     try:
         with time_limit():  # for a regular expression that is slow to compile
-            parsed_conditions = conditions.parse(condition_list)
+            return tuple(conditions.parse(condition_list))
     except conditions.WrongCondition as error:
         raise UsageError(str(error)) from None
     except TimeoutError:
         raise UsageError("CONDITIONS takes too long to read. Shorten it") from None
-    paths = dict.fromkeys(conditions.split_list(file_list))
-    return Needs(
-        memory=_size("MEMORY", memory),
-        cores=_integer("CORES", cores, 1, CORES_MAX),
-        storage=_size("STORAGE", storage),
-        concurrency=parse_truth("CONCURRENCY", concurrency),
-        conditions=tuple(parsed_conditions),
-        files=tuple(File(path, "", 0, 0) for path in paths),
-        keep_names="--keep-names" in given,
-        timeout=parse_seconds("--timeout", given.get("--timeout", "0")),
-        retries=_integer(
-            "--retries", given.get("--retries", "0"), 0, encoding.RETRIES_MAX
-        ),
-        priority=_integer(
-            "--priority", given.get("--priority", "0"), -PRIORITY_MAX, PRIORITY_MAX
-        ),
-    )
 
 
 def parse_truth(name: str, word: str) -> bool:
     """Read a field that is true or false."""
     return parse_argument(name, word, text.parse_bool, "Write true or false")
-
-
-def _size(name: str, word: str) -> int:
-    remedy = "Write bytes, or 64K, 512M, 2G"
-    return parse_argument(name, word, lambda size: parse_size(_whole(size)), remedy)
-
-
-def _integer(name: str, word: str, low: int, high: int) -> int:
-    parser = partial(_parse_int, low=low, high=high)
-    remedy = f"Write a whole number from {low} to {high}"
-    return parse_argument(name, word, parser, remedy)
-
-
-def _whole(word: str) -> str:
-    # Spreadsheets write 2.0. But 2.000 may mean two thousand, so it is refused.
-    return re.sub(r"(?<=\d)[.,]00?$", "", text.plain(word))
-
-
-def _parse_int(word: str, low: int, high: int) -> int:
-    number = int(_whole(word[:100]))
-    if not low <= number <= high:
-        raise ValueError(word)
-    return number
 
 
 def check_count(count: int, what: str) -> None:

@@ -1,55 +1,41 @@
-"""The options of leoronic_run, leoronic_map and leoronic_add."""
+"""The options of one call of leoronic_run, leoronic_map or leoronic_add.
+
+task_options.py defines them. Those without a field of Needs are interpreted here, or by
+the verb that asks for them.
+"""
 
 from __future__ import annotations
 
 import os
 import re
 from getopt import GetoptError
-from typing import Sequence
 
 import conditions
-from commands.adding import enqueue, fields
+from commands.adding import enqueue, fields, option_parser
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument
-from records.record import Needs
-from records.submitter import MINE, NODE
-
-SHORT = "c:m:d:in"
-LONG = (
-    "alone on= if= after= name= timeout= retries= priority= send= no-send results= "
-    "no-results home= env= dry-run mirror programs= "
-    "p= pr="  # These were abbreviations of --priority before --programs existed.
-).split()
-MAP_LONG = (
-    "csv= separator= header no-header null resume no-wait "
-    # These were abbreviations of --results, --send and --home before longer options
-    # began with the same letters.
-    "res= resu= s= se= h="
-).split()
-_ALIASES = {"--res": "--results", "--resu": "--results", "-0": "--null"}
-_ALIASES.update({"--p": "--priority", "--pr": "--priority"})
-_ALIASES.update({"--s": "--send", "--se": "--send", "--h": "--home"})
+from records.record import NO_NEEDS, Needs
 
 
 class Options:
     """The options of a call, and the words that follow them."""
 
-    def __init__(self, call: Call, extra: Sequence[str] = ()) -> None:
-        short = SHORT + "0" if "null" in extra else SHORT
+    def __init__(self, call: Call, verb: str) -> None:
         try:
-            given, self.words = fields.split_options(call.args, short, [*LONG, *extra])
+            self._given, self.words = option_parser.split(verb, call.args)
         except GetoptError as error:
-            verb = "map" if "null" in extra else "run"
-            raise UsageError(f"{error.msg}. See: leoronic_{verb} --help") from None
-        self._given = tuple((_ALIASES.get(name, name), value) for name, value in given)
-        self._last = dict(self._given)
+            explained_by = "map" if verb == "map" else "run"
+            raise UsageError(
+                f"{error.msg}. See: leoronic_{explained_by} --help"
+            ) from None
+        self._last = {option.spelling: word for option, word in self._given}
         if not "".join(self.words[:1]).strip() or self.words[0] in ("--", ":::"):
             raise call.usage_error("the command is missing")
         if "-i" in self and "-n" in self:
             raise UsageError("-i sends standard input and -n does not. Give only one")
-        if self.get("--programs", NODE) not in (MINE, NODE):
-            remedy = f"Write {MINE} or {NODE}"
-            raise invalid_argument("--programs", self.get("--programs"), remedy)
+        for option, word in dict(self._given).items():
+            if not option.field:  # `needs` checks the others.
+                option_parser.value_of(option, word)
         self.name = fields.checked_name("--name", self.get("--name"))
 
     def __contains__(self, option: str) -> bool:
@@ -61,7 +47,7 @@ class Options:
 
     def all(self, option: str) -> list[str]:
         """Return every value of an option that may be repeated."""
-        return [value for name, value in self._given if name == option]
+        return [word for each, word in self._given if each.spelling == option]
 
     @property
     def uses_nodes_as_they_are(self) -> bool:
@@ -73,11 +59,8 @@ class Options:
     def needs(self, call: Call) -> Needs:
         """Return what the options ask of a node, without any files."""
         texts = [*self.all("--if"), *(f"queue:after {n}" for n in self.all("--after"))]
-        sizes = self.get("-m", "0"), self.get("-c", "1"), self.get("-d", "0")
-        concurrency = "false" if "--alone" in self else "true"
-        needs = fields.parse_needs(
-            (*sizes, concurrency, ";".join(texts), ""), self._given
-        )
+        needs = NO_NEEDS._replace(conditions=fields.parse_conditions(";".join(texts)))
+        needs = option_parser.with_options(needs, self._given)
         resolved = [
             enqueue.resolve_condition(call.core, condition, {})
             for condition in needs.conditions

@@ -17,10 +17,6 @@ import re
 from typing import NamedTuple
 
 PREFIX = "leoronic_"
-# Verbs that only programs call. Help and completion do not list them.
-INTERNAL = re.compile(
-    "add_tasks|borrowable|complete|count_all|pool_.*|results|submit|top_frame|update_.*|view"
-)
 END_OF_USAGE = re.compile(r"(?<!:):\s")  # not the ::: of leoronic_map
 OPTION = re.compile(r"(?<![\w-])(--?[a-z0-9][a-z-]*)(?: ([A-Z][A-Z|]*))?")
 

@@ -17,11 +17,12 @@ import re
 import textwrap
 from typing import Iterator, Mapping, Sequence
 
-from commands import completion, verbs
+from commands import completion
 from commands.port import usage
 from commands.port.errors import UsageError
-from commands.port.usage import INTERNAL, PREFIX
+from commands.port.usage import PREFIX
 from commands.port.wording import quoted
+from commands.verbs import VERBS, HelpSection
 from node.terminal import say, show
 from node.version import VERSION
 
@@ -29,21 +30,6 @@ Verbs = Mapping[str, object]
 
 COLUMNS = 79
 NAME_COLUMNS = 23
-SECTIONS = {
-    "Running commands": "run map add get retry",
-    "Watching the queue": "jobs get_queue wait get_output why top web",
-    "Removing tasks": "del_task clean",
-    "Tasks with seven fields": """add_task add_tasks_from_file add_tasks_from_str
-        add_sweep task_format send_file get_all_files""",
-    "Machines": """nodes doctor config pause resume drain undrain add_tag del_tag
-        get_tags stop join update borrow new_cookie""",
-    "Other commands": "help",  # and any verb that is not named above
-}
-SYNONYMS = {  # what users of other tools type
-    "get_queue": "ls list ps queue squeue status",
-    "get_output": "cat log logs output",
-    "del_task": "cancel del delete kill rm scancel",
-}
 INTRODUCTION = """\
 Each command is both `leoronic VERB` and, after `source leoronic_utilities`, the bash
 function `leoronic_VERB`. The functions are faster and set `LEORONIC_ID`; in zsh, fish,
@@ -84,14 +70,13 @@ def help_(verbs: Verbs, verb: str = "") -> str:
 
 def public_verbs() -> dict[str, object]:
     """Return everything that has help, by the name that users type."""
-    found = {**verbs.of_comrade(), **verbs.verbs_in(verbs.PROGRAMS.values())}
-    return {name: verb for name, verb in found.items() if not INTERNAL.fullmatch(name)}
+    return {name: entry.load() for name, entry in VERBS.items() if entry.section}
 
 
 def nearest(word: str, names: list[str]) -> str:
     """Guess which command a word was meant to be, or return ""."""
-    for name, synonyms in SYNONYMS.items():
-        if word in synonyms.split():
+    for name, entry in VERBS.items():
+        if word in entry.synonyms.split():
             return name
     if not word.startswith("sto"):  # Nobody should stop a node because of a guess.
         names = [name for name in names if name != "stop"]
@@ -99,11 +84,9 @@ def nearest(word: str, names: list[str]) -> str:
 
 
 def _sections(verbs: Verbs) -> Iterator[tuple[str, dict[str, usage.Help]]]:
-    groups = {heading: names.split() for heading, names in SECTIONS.items()}
-    placed = {name for names in groups.values() for name in names}
-    groups["Other commands"] += sorted(verbs.keys() - placed)
-    for heading, names in groups.items():
-        yield heading, {n: usage.parse(verbs[n]) for n in names if n in verbs}
+    for section in HelpSection:
+        names = [name for name, entry in VERBS.items() if entry.section is section]
+        yield section.value, {name: usage.parse(verbs[name]) for name in names}
 
 
 def _overview(verbs: Verbs) -> Iterator[str]:

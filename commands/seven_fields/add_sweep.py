@@ -6,6 +6,7 @@ import re
 from typing import Iterator
 
 from commands.adding import fields
+from commands.adding.option_help import lists_options
 from commands.bash.placeholders import (
     SIMPLE,
     Fields,
@@ -30,6 +31,7 @@ _STAND_IN = "leoronic-0123456789ab"  # like a unique name, it needs no quotes
 _FIELDS = Fields(stem=lambda value: re.sub(r"\.[^/.]*\Z", "", value))
 
 
+@lists_options("add_sweep", besides="add_task")
 async def add_sweep(call: Call) -> None:
     """leoronic_add_sweep [--send] [OPTION...] MEMORY CORES STORAGE CONCURRENCY
     CONDITIONS FILES COMMAND [ID] [-- VALUE...]: add one task for each value.
@@ -39,16 +41,17 @@ async def add_sweep(call: Call) -> None:
     any gets {} appended. Without --, the values are the lines of standard input.
     Prints the ids and does not wait.
 
-    --send   each value names a file, which is sent along; {} is its copy
+    OPTIONS
     """
     words = call.args
     has_values = "--" in words
     end = words.index("--") if has_values else len(words)
-    options, task = fields.split_task(words[:end], (*fields.OPTIONS, "send"))
+    options, task = fields.split_task("add_sweep", words[:end])
     needs, command = fields.parse_needs(tuple(task[:6]), options), task[6]
     fields.check_command(command)
     template = await values.parse_aside(call, command, lambda: _template(command))
-    sweep = _Sweep(template, needs, "".join(task[7:]), "--send" in dict(options))
+    sends = any(option.spelling == "--send" for option, _ in options)
+    sweep = _Sweep(template, needs, "".join(task[7:]), sends)
     found = words[end + 1 :] if has_values else (await values.from_stdin(call))[0]
     if len(found) > 1 and sweep.name and not SIMPLE.search(sweep.name):
         raise UsageError(

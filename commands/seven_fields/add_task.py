@@ -7,6 +7,7 @@ from typing import Iterator
 
 import conditions
 from commands.adding import fields
+from commands.adding.option_help import lists_options
 from commands.port import usage as verb_help
 from commands.port.call import Call
 from commands.port.errors import UsageError
@@ -16,6 +17,7 @@ from commands.seven_fields.batch import Draft, DraftBatch
 LIST_BYTES_MAX = 128 << 20  # a million tasks of ordinary length
 
 
+@lists_options("add_task")
 async def add_task(call: Call) -> None:
     """leoronic_add_task [OPTION...] MEMORY CORES STORAGE CONCURRENCY CONDITIONS
     FILES COMMANDS [ID]: add a task, print its id and store it in LEORONIC_ID.
@@ -29,11 +31,7 @@ async def add_task(call: Call) -> None:
     COMMANDS     what bash runs there, in the node's working directory
     ID           your own id, to refer to the task and to add it only once
 
-    --keep-names   keep the names of FILES; otherwise each gets a unique name,
-                   which replaces the original in COMMANDS
-    --timeout T    stop it after T: seconds, or 90s, 10m, 1h30m
-    --retries N    run it again, up to N times, if it fails
-    --priority N   tasks with a higher N start first (default 0)
+    OPTIONS
 
     leoronic_add_task 1024 1 1024 true "" "" "echo hello world"
     leoronic_add_task 1G 2 1G true "queue:is_first; worker:tag x" a.csv "wc a.csv"
@@ -74,9 +72,6 @@ async def add_tasks_from_str(call: Call) -> None:
     if len(call.args) != 1:  # What looks like an option belongs to the first task.
         raise call.usage_error("this takes one text in quotes")
     await _add_list(call, os.fsencode(call.args[0]))
-
-
-add_tasks = add_tasks_from_str  # the name that the released shell functions send
 
 
 async def _add_list(call: Call, data: bytes) -> None:

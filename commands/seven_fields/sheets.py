@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from typing import Sequence
 
+from leoronic.task_options import options_of
+
 from commands.adding import delimited, fields
 from commands.port.errors import UsageError
 from commands.port.wording import quoted
@@ -16,7 +18,7 @@ from node import text
 
 HEADER_CHARS_MAX = 1000
 FIELDS = "MEMORY CORES STORAGE CONCURRENCY CONDITIONS FILES COMMANDS ID".split()
-OPTIONS = [option.rstrip("=").upper() for option in fields.OPTIONS]
+OPTIONS = {option.name.upper(): option for option in options_of("add_task")}
 _OTHER_NAMES = {"mem": "MEMORY", "cpu": "CORES", "disk": "STORAGE", "retry": "RETRIES"}
 _LOOSE_HEADER = re.compile(
     r"\W*mem(?:ory)?\W+(?:cores?|cpus?)\W+(?:storage|disk)\b", re.IGNORECASE
@@ -27,7 +29,7 @@ def _key(name: str) -> str:
     return re.sub("[ -]", "", delimited.column_key(name)).strip("[]").rstrip("s")
 
 
-_COLUMNS = {_key(name): name for name in FIELDS + OPTIONS}
+_COLUMNS = {_key(name): name for name in (*FIELDS, *OPTIONS)}
 
 
 class Header:
@@ -72,7 +74,7 @@ class Header:
 
     def _meant(self, name: str) -> str:
         """Return the missing column that a name is probably meant for, or ''."""
-        missing = [each for each in FIELDS + OPTIONS if each not in self.columns]
+        missing = [each for each in (*FIELDS, *OPTIONS) if each not in self.columns]
         first_word = _COLUMNS.get(_key(re.split(r"\s*[(\[]", name)[0]))  # Timeout (s)
         return first_word if first_word in missing else delimited.nearest(name, missing)
 
@@ -90,10 +92,10 @@ class Header:
 
 
 def _option(name: str, cell: str) -> str:
-    option = name.lower()
-    if option not in fields.OPTIONS:
-        return f"--{option}={cell}"
-    return f"--{option}" if fields.parse_truth(name, cell) else ""
+    option = OPTIONS[name]
+    if option.placeholder:
+        return f"{option.spelling}={cell}"
+    return option.spelling if fields.parse_truth(name, cell) else ""
 
 
 def checked(cells: list[str]) -> list[str]:

@@ -12,6 +12,8 @@ from collections import defaultdict, deque
 from contextlib import contextmanager
 from typing import Iterator, NamedTuple, Sequence
 
+from leoronic.task_options import OUTCOME, TASK_OPTIONS
+
 from commands.adding import enqueue
 from commands.following import lookup
 from commands.inputs.choosing import existing_paths
@@ -24,6 +26,8 @@ from records.record import UNFINISHED, Needs, NewTask, Record, State, Workspace
 from records.submitter import Submitter
 
 _attending: set[Call] = set()  # the maps whose callers are still there
+
+_OUTCOME_FIELDS = [o.field for o in TASK_OPTIONS if o.field and o.effect is OUTCOME]
 
 
 class Continuation(NamedTuple):
@@ -192,4 +196,5 @@ def _meaning(needs: Needs) -> object:
     """Return the part of a task's needs that can affect its results."""
     after = [text for text in needs.conditions if text.startswith("queue:after")]
     variables = _lasting(needs.submitter).variables_read
-    return after, needs.results, _without_inputs(needs).workspace, variables
+    chosen = [getattr(needs, field) for field in _OUTCOME_FIELDS]
+    return after, needs.results, _without_inputs(needs).workspace, variables, chosen

@@ -6,7 +6,8 @@ from typing import Iterable, Sequence
 
 from cluster.scheduling.verdicts import NOT_FOUND
 from commands.adding.enqueue import add_and_print_ids, add_to_queue
-from commands.adding.options import MAP_LONG, Options
+from commands.adding.option_help import lists_options
+from commands.adding.options import Options
 from commands.following import causes, reasons
 from commands.following.printing import BOTH
 from commands.inputs import hints, report
@@ -25,6 +26,7 @@ from records.submitter import MINE
 CAUSES_MAX = 20  # failed tasks whose last error message is searched for file names
 
 
+@lists_options("run")
 async def run(call: Call) -> int:
     """leoronic_run [OPTION...] COMMAND...: run a command on a node that has room.
 
@@ -32,30 +34,9 @@ async def run(call: Call) -> int:
     files that it needs are sent, and what it writes comes back. Ctrl-C stops it.
     One word is a line for bash; several are a program and its arguments.
 
-    -c N              it needs N cores (default 1)
-    -m SIZE           it needs this much memory: 512M, 2G
-    -d SIZE           it needs this much free disk space
-    --alone           it needs a node to itself
-    --on NODE|TAG     run it on that node, or on one with that tag
-    --everywhere      run it once on each machine, and label the output by node
-    --if CONDITION    start it once this holds; see leoronic_task_format
-    --after NAME|ID   start it once those have succeeded, with their results
-    --name NAME       add it to the job of that name
-    --timeout T       stop it after T: 90, 10m, 1h30m
-    --retries N       run it again, up to N times, if it fails; 0: never twice
-    --priority N      tasks with a higher N start first (default 0)
-    --programs WHOSE  mine: use only this machine's programs; node: any node's
-    --send PATH       also send this file or directory, whatever its size
-    --no-send         send nothing but what --send names
-    --results GLOB    bring back only such files, as in '*.png'
-    --no-results      bring back nothing
-    --mirror          also remove here the files that it removes
-    --env NAME[=V]    set this variable, or send one that is not sent by itself
-    -i                send standard input, even if it is not a pipe for it alone
-    -n                do not send standard input
-    --dry-run         print the command and its files, and add nothing
+    OPTIONS
     """
-    options = Options(call, ["everywhere"])
+    options = Options(call, "run")
     if "--everywhere" in options and "--on" in options:
         raise UsageError("--everywhere and --on exclude each other. Give only one")
     if "--everywhere" in options and options.get("--programs") == MINE:
@@ -106,7 +87,7 @@ async def add(call: Call) -> None:
     Like leoronic_run, but it does not wait: the results come back on their own,
     even if you log out. The options are those of leoronic_run.
     """
-    built = await _build_single(call, Options(call))
+    built = await _build_single(call, Options(call, "add"))
     if built is not None:
         await add_and_print_ids(call, built.tasks)
 
@@ -122,6 +103,7 @@ async def _build_single(call: Call, options: Options) -> Built | None:
     return built._replace(tasks=[built.tasks[0]._replace(label=label)])
 
 
+@lists_options("map", besides="run")
 async def map_(call: Call) -> int:
     """leoronic_map [OPTION...] COMMAND... -- VALUE...: run a command for each value.
 
@@ -136,17 +118,11 @@ async def map_(call: Call) -> int:
     COMMAND ::: A B ::: X Y runs every combination, with {1}, {2}, {1.} and so on.
     :::+ pairs a list with the one before it, and :::: FILE reads a list.
 
-    --csv FILE     one task for each row, with {column} or {1}, {2}
-    --separator C  its cells are separated by the character C, by tab, or by none
-    --header       its first row names the columns
-    --no-header    its first row has values, like the others
-    -0             values on standard input end with NUL, as from find -print0
-    --resume       skip values that succeeded with the same command and inputs
-    --no-wait      add the tasks, print the job's name and return
+    OPTIONS
 
     The other options are those of leoronic_run.
     """
-    options = Options(call, MAP_LONG)
+    options = Options(call, "map")
     sweep = await values.read_values(call, options)
     home = building.home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
@@ -309,7 +285,7 @@ def _explain(call: Call, name: str, continuation: Continuation, resumes: bool) -
 
 async def make_tasks(call: Call) -> list[NewTask]:
     """Make the tasks of a map for a program. With --ids, each value is also an id."""
-    options = Options(call, ["ids"])
+    options = Options(call, "submit")
     built = await building.build(call, options, await values.read_values(call, options))
     _say(call, built.summary)
     label, has_ids = building.label_for(call, options.name), "--ids" in options

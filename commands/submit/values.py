@@ -59,7 +59,7 @@ async def read_values(call: Call, options: Options) -> Values:
         _check_one_source(options, words[:end], has_lists=end < len(words))
         if "--csv" in options:
             return await _from_table(call, options)
-        return await _from_lists(call, words[:end], words[end:], "--null" in options)
+        return await _from_lists(call, words[:end], words[end:], "-0" in options)
     sources = []
     if "--" in words:
         end = words.index("--")
@@ -72,7 +72,7 @@ async def read_values(call: Call, options: Options) -> Values:
             )
     else:
         _check_stdin_is_meant(options)
-        values, digest = await from_stdin(call, "--null" in options)
+        values, digest = await from_stdin(call, "-0" in options)
         sources.append(digest)
     check_count(len(values), "these values")
     command = join_words(words, Fields())

@@ -179,9 +179,8 @@ class Cluster(futures.Executor):
 
     def _capture_setup(self) -> tuple[Setup, Captured | None]:
         """Note the state that a process pool would fork with at its first call."""
-        given = self._options
         variables = process_state.assigned_variables()
-        context = [given.interpreter, *given.requirements, *given.given.get("env", [])]
+        context = self._options.outcome_words()
         self._capturer.context = digest_of(
             *context, *map(repr, sorted(variables.items()))
         )
@@ -191,8 +190,8 @@ class Cluster(futures.Executor):
         setup = Setup(
             argv=list(sys.argv),
             python=PYTHON,
-            interpreter=given.interpreter,
-            requirements=given.requirements,
+            interpreter=self._options.interpreter,
+            requirements=self._options.requirements,
             path=[path for path in map(str, sys.path) if path.startswith("/")],
             recursion_limit=sys.getrecursionlimit(),
             warning_filters=process_state.warning_filters(),

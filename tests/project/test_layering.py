@@ -59,6 +59,7 @@ LAYERS = {
         pilot""",
     "python": """leoronic snakemake_executor_plugin_leoronic""",
     "python.leoronic": """classes control messages modules restore settings source
+        task_options
         pickling
         inputs
         calls

@@ -12,7 +12,7 @@ PACKAGE = Path(__file__).absolute().parent.parent
 # An update from version 1.2 leaves that version's modules beside these.
 TOP_MODULES = (
     *("__init__", "calls", "classes", "control", "executor", "joblib"),
-    *("messages", "modules", "restore", "settings", "source"),
+    *("messages", "modules", "restore", "settings", "source", "task_options"),
 )
 
 

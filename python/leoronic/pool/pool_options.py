@@ -10,14 +10,12 @@ from typing import Iterable, Mapping, NamedTuple, Sequence, Union
 from ..control import ask
 from ..inputs.call_files import check_sendable
 from ..messages import PROGRAM, digest_of
+from ..task_options import ATTEMPT, OUTCOME, START, options_of
 
 PathLike = Union[str, "os.PathLike[str]"]
 
-SHORT = {"cores": "-c", "memory": "-m", "disk": "-d"}
-FLAGS = ("alone", "no-send", "no-results", "mirror")
-VALUES = ("on", "if", "after", "timeout", "retries", "priority", "results", "env")
-PLACEMENT = ("on", "if", "after", "alone", "cores", "memory", "disk")
-PER_CALL = ("timeout", "retries")  # They do not apply to a warm worker as a whole.
+KNOWN = {option.name: option for option in options_of("pool")}
+PER_CALL = [name for name, option in KNOWN.items() if option.effect is ATTEMPT]
 # Version 1.0 accepted a beginning of these, down to so many letters.
 SHORTEST = {
     "on": 1,
@@ -64,15 +62,25 @@ class PoolOptions(NamedTuple):
     @property
     def runs_anywhere(self) -> bool:
         """Whether the calls may run in a child of the script."""
-        is_placed = any(name in self.given for name in (*PLACEMENT, "env"))
+        is_placed = any(KNOWN[name].effect in (START, OUTCOME) for name in self.given)
         return not (is_placed or self.interpreter or self.requirements)
+
+    def outcome_words(self) -> list[str]:
+        """Return what the results of a named pool depend on, besides its calls."""
+        given = {k: v for k, v in self.given.items() if KNOWN[k].effect is OUTCOME}
+        variables = given.pop("env", [])  # Stored keys have them without --env.
+        others = _words(dict(sorted(given.items())))
+        return [self.interpreter, *self.requirements, *variables, *others]
 
 
 def _words(given: Mapping[str, list[str]]) -> list[str]:
     words = []
     for name, values in given.items():
-        option = SHORT.get(name, "--" + name)
-        words += [option] if name in FLAGS else [w for v in values for w in (option, v)]
+        option = KNOWN[name]
+        if option.placeholder:
+            words += [word for value in values for word in (option.spelling, value)]
+        else:
+            words.append(option.spelling)
     return words
 
 
@@ -115,10 +123,11 @@ def _run_options(others: Mapping[str, object]) -> dict[str, list[str]]:
     given: dict[str, list[str]] = {}
     for keyword, value in others.items():
         name = _option_of(keyword)
-        if name not in (*SHORT, *FLAGS, *VALUES):
-            known = ", ".join([*SHORT, *VALUES, *FLAGS]).replace("-", "_")
+        if name not in KNOWN:
+            flags_last = sorted(KNOWN, key=lambda name: not KNOWN[name].placeholder)
+            known = ", ".join(flags_last).replace("-", "_")
             raise TypeError(f"Cluster has no option {keyword!r}. It takes {known}")
-        if name in FLAGS and not isinstance(value, (bool, type(None))):
+        if not KNOWN[name].placeholder and not isinstance(value, (bool, type(None))):
             raise TypeError(f"{keyword} must be True or False")
         if isinstance(value, Mapping):
             given[name] = [f"{key}={item}" for key, item in value.items()]
@@ -134,7 +143,7 @@ def _run_options(others: Mapping[str, object]) -> dict[str, list[str]]:
 def _option_of(keyword: str) -> str:
     name = keyword.rstrip("_").replace("_", "-")  # `if` is written if_
     meant = (o for o, n in SHORTEST.items() if o.startswith(name) and len(name) >= n)
-    return next(meant, name)
+    return name if name in KNOWN else next(meant, name)
 
 
 def _with_value(variable: str) -> str:

@@ -8,6 +8,7 @@ import pytest
 
 from commands.port import usage
 from commands.programs import help as manual
+from commands.verbs import VERBS
 from node import command
 from tests.support.helpers import CHECKOUT
 from tests.support.offline_comrade import OfflineComrade
@@ -34,12 +35,17 @@ def test_help_is_the_same_with_and_without_a_node():
     assert offline("wait") == offline("leoronic_wait") == expected
 
 
-def test_every_verb_has_a_usage_a_summary_and_a_section():
-    placed = " ".join(manual.SECTIONS.values()).split()
+def test_every_verb_has_a_usage_and_a_summary():
     for name, verb in manual.public_verbs().items():
         parts = usage.parse(verb)
         assert parts.usage.split()[0] == "leoronic_" + name
-        assert parts.summary.endswith(".") and name in placed, name
+        assert parts.summary.endswith("."), name
+
+
+def test_every_function_with_help_has_a_row_in_the_table_of_verbs():
+    sources = [path.read_text() for path in (CHECKOUT / "commands").rglob("*.py")]
+    documented = set(re.findall(r'(?m)^    """leoronic_(\w+)[ :]', "".join(sources)))
+    assert documented == set(VERBS) - {"add_tasks"}
 
 
 @pytest.mark.parametrize(
@@ -84,13 +90,13 @@ def test_the_man_page_renders_without_warnings_and_loses_no_word():
 
 
 @pytest.fixture(scope="module")
-def desk():
-    desk = OfflineComrade(cores=1)
-    desk.end(desk.add(ID="finished"))
-    desk.add(ID="busy")
-    desk.ask("add", "--no-send", "--name", "bulk", "true")
-    desk.ask("add_tag", "gpu", "$(id)")
-    return desk
+def comrade():
+    comrade = OfflineComrade(cores=1)
+    comrade.end(comrade.add(ID="finished"))
+    comrade.add(ID="busy")
+    comrade.ask("add", "--no-send", "--name", "bulk", "true")
+    comrade.ask("add_tag", "gpu", "$(id)")
+    return comrade
 
 
 @pytest.mark.parametrize(
@@ -115,15 +121,15 @@ def desk():
         ("leoronic_nonsense ", ""),
     ],
 )
-def test_tab_offers_what_fits(desk, line, candidates):
+def test_tab_offers_what_fits(comrade, line, candidates):
     words = line.split(" ")
-    answer = desk.ask("complete", str(len(words) - 1), *words)
+    answer = comrade.ask("complete", str(len(words) - 1), *words)
     assert (answer.code, answer.lines) == (0, candidates.split())
 
 
 @pytest.mark.parametrize("args", [[], ["x"], ["1"], ["0", "a"], ["9", "leoronic_why"]])
-def test_completion_never_complains(desk, args):
-    answer = desk.ask("complete", *args)
+def test_completion_never_complains(comrade, args):
+    answer = comrade.ask("complete", *args)
     assert (answer.code, answer.err) == (0, [])
 
 

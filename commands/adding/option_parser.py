@@ -1,0 +1,113 @@
+"""Reading task options from words, as the table in task_options.py defines them."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache, partial
+from getopt import GetoptError, getopt
+from typing import NamedTuple, Sequence, Tuple
+
+from leoronic.task_options import (
+    TASK_OPTIONS,
+    Duration,
+    Integer,
+    OneOf,
+    Size,
+    TaskOption,
+    options_of,
+)
+
+from commands.port.errors import invalid_argument, parse_argument, parse_seconds
+from node import text
+from node.units import parse_size
+from records.record import NO_NEEDS, Needs
+
+OPTION_WORDS_MAX = 4000  # getopt copies its words for each option that it finds
+BY_FIELD = {option.field: option for option in TASK_OPTIONS if option.field}
+
+Given = Tuple[Tuple[TaskOption, str], ...]  # in the order in which they were typed
+
+
+class _Grammar(NamedTuple):
+    """The options of one verb, as getopt wants them."""
+
+    short: str
+    long: list[str]
+    meanings: dict[str, TaskOption]  # by spelling
+
+
+def split(verb: str, words: Sequence[str]) -> tuple[Given, list[str]]:
+    """Return a verb's leading options and the other words. Raises GetoptError."""
+    short, long, meanings = _grammar(verb)
+    pairs, rest = getopt(list(words[:OPTION_WORDS_MAX]), short, long)
+    if not rest and len(words) > OPTION_WORDS_MAX:
+        raise GetoptError("there are too many options")
+    given = tuple((meanings[spelling], value) for spelling, value in pairs)
+    return given, [*rest, *words[OPTION_WORDS_MAX:]]
+
+
+@lru_cache(maxsize=None)
+def _grammar(verb: str) -> _Grammar:
+    meanings = {
+        spelling: option
+        for option in options_of(verb)
+        for spelling in filter(None, (option.spelling, option.also))
+    }
+    meanings = {**_inherited_abbreviations(meanings), **meanings}
+    short, long = "", []
+    for spelling, option in meanings.items():
+        if spelling.startswith("--"):
+            long.append(spelling[2:] + ("=" if option.placeholder else ""))
+        else:
+            short += spelling[1] + (":" if option.placeholder else "")
+    return _Grammar(short, long, meanings)
+
+
+def _inherited_abbreviations(options: dict[str, TaskOption]) -> dict[str, TaskOption]:
+    """Return the abbreviations that only a newer option would make ambiguous."""
+    found = {}
+    for start in {name[:end] for name in options for end in range(3, len(name))}:
+        fitting = [option for name, option in options.items() if name.startswith(start)]
+        oldest, *others = sorted(fitting, key=lambda option: option.since)
+        if others and oldest.since < others[0].since:
+            found[start] = oldest
+    return found
+
+
+def with_options(needs: Needs, given: Given) -> Needs:
+    """Return needs with the fields that some options set. The last value counts."""
+    words = {option.field: word for option, word in given}
+    return Needs._make(
+        value_of(BY_FIELD[field], words[field]) if field in words else value
+        for field, value in zip(Needs._fields, needs)
+    )
+
+
+def value_of(option: TaskOption, word: str) -> object:
+    """Return what a word means as the value of an option, or raise UsageError."""
+    name, kind = option.called or option.spelling, option.value
+    if not option.placeholder:
+        return not getattr(NO_NEEDS, option.field, False)
+    if isinstance(kind, Size):
+        remedy = "Write bytes, or 64K, 512M, 2G"
+        return parse_argument(name, word, lambda size: parse_size(_whole(size)), remedy)
+    if isinstance(kind, Duration):
+        return parse_seconds(name, word)
+    if isinstance(kind, Integer):
+        remedy = f"Write a whole number from {kind.low} to {kind.high}"
+        return parse_argument(name, word, partial(_parse_integer, kind), remedy)
+    if isinstance(kind, OneOf) and word not in kind.words:
+        raise invalid_argument(name, word, "Write " + " or ".join(kind.words))
+    return word
+
+
+def _whole(word: str) -> str:
+    # Spreadsheets write 2.0. But 2.000 may mean two thousand, so it is refused.
+    return re.sub(r"(?<=\d)[.,]00?$", "", text.plain(word))
+
+
+def _parse_integer(allowed: Integer, word: str) -> int:
+    number = int(_whole(word[:100]))
+    if not allowed.low <= number <= allowed.high:
+        raise ValueError(word)
+    return number

@@ -1,0 +1,238 @@
+"""The one definition of every task option. Pure.
+
+The shell's parser, leoronic_add_task and its task files, the pool's keywords, help and
+Tab completion all follow from TASK_OPTIONS. The table is in this package because a pool
+needs it without a node's folders. docs/contributing.md shows how to add a row.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import NamedTuple
+
+# The verbs that take an option. "submit" stands for the verbs that a pool calls, and
+# "pool" for the keywords of Cluster.
+SHELL = ("run", "map", "add", "submit")
+SHELL_AND_POOL = (*SHELL, "pool")
+SEVEN_FIELDS = ("add_task", "add_sweep")
+ALL = (*SHELL_AND_POOL, *SEVEN_FIELDS)
+
+
+class OptionEffect(Enum):
+    """What an option changes. That decides how --resume and a pool treat it."""
+
+    # Where or when a task starts. A pool then runs no call in a child of the script.
+    START = "start"
+    # What the command does. As START; and an earlier result with another value is not
+    # reused, neither by --resume nor by a named pool.
+    OUTCOME = "outcome"
+    # A limit on each attempt. Warm workers do not get it, as they run many calls: the
+    # pool must apply it to each call itself (pool/worker_links.py).
+    ATTEMPT = "attempt"
+    # Anything else, such as which files travel or what the verb prints.
+    OTHER = "other"
+
+
+class Size(NamedTuple):
+    """A value such as 512M, stored in bytes."""
+
+
+class Duration(NamedTuple):
+    """A value such as 1h30m, stored in seconds."""
+
+
+class Integer(NamedTuple):
+    """A whole number in a range."""
+
+    low: int
+    high: int
+
+
+class OneOf(NamedTuple):
+    """One of some words."""
+
+    words: tuple[str, ...]
+
+
+class TaskOption(NamedTuple):
+    """One option."""
+
+    term: str  # as help shows it: the spelling, and a placeholder if it takes a value
+    help: str  # "": it is not listed
+    takers: tuple[str, ...]
+    effect: OptionEffect
+    # The first version that has it. An abbreviation means the oldest option that fits,
+    # so a new option never takes one away.
+    since: tuple[int, int]
+    # The field of records.needs.Needs that gets its value; a flag inverts the default.
+    # "": the verb reads the option itself, through commands/adding/options.py.
+    field: str = ""
+    value: Size | Duration | Integer | OneOf | None = None  # None: any text
+    keyword: str = ""  # in Cluster(...), if it is not the spelling without dashes
+    also: str = ""  # a second spelling
+    called: str = ""  # in error messages, if not by its spelling
+    seven_field_help: str = ""  # if leoronic_add_task explains it in other words
+
+    @property
+    def spelling(self) -> str:
+        """What the user types, with its dashes."""
+        return self.term.split()[0].partition("[")[0]
+
+    @property
+    def placeholder(self) -> str:
+        """What stands for its value in help; "" for a flag."""
+        return self.term.partition(" ")[2]
+
+    @property
+    def name(self) -> str:
+        """Its keyword in Cluster(...), with dashes in place of underscores."""
+        return self.keyword or self.spelling.lstrip("-")
+
+
+def options_of(taker: str) -> list[TaskOption]:
+    """Return the options of a verb or of the pool, in the order of help."""
+    return [option for option in TASK_OPTIONS if taker in option.takers]
+
+
+START, OUTCOME, ATTEMPT, OTHER = OptionEffect
+V1_0, V1_2, V1_3 = (1, 0), (1, 2), (1, 3)
+
+# fmt: off
+TASK_OPTIONS = (
+    TaskOption(
+        "-c N", "it needs N cores (default 1)",
+        SHELL_AND_POOL, START, V1_0, field="cores", value=Integer(1, 100_000),
+        keyword="cores", called="CORES",
+    ),
+    TaskOption(
+        "-m SIZE", "it needs this much memory: 512M, 2G",
+        SHELL_AND_POOL, START, V1_0, field="memory", value=Size(),
+        keyword="memory", called="MEMORY",
+    ),
+    TaskOption(
+        "-d SIZE", "it needs this much free disk space",
+        SHELL_AND_POOL, START, V1_0, field="storage", value=Size(),
+        keyword="disk", called="STORAGE",
+    ),
+    TaskOption(
+        "--alone", "it needs a node to itself",
+        SHELL_AND_POOL, START, V1_0, field="concurrency",
+    ),
+    TaskOption(
+        "--on NODE|TAG", "run it on that node, or on one with that tag",
+        SHELL_AND_POOL, START, V1_0,
+    ),
+    TaskOption(
+        "--everywhere", "run it once on each machine, and label the output by node",
+        ("run",), START, V1_2,
+    ),
+    TaskOption(
+        "--if CONDITION", "start it once this holds; see leoronic_task_format",
+        SHELL_AND_POOL, START, V1_0,
+    ),
+    TaskOption(
+        "--after NAME|ID", "start it once those have succeeded, with their results",
+        SHELL_AND_POOL, START, V1_0,
+    ),
+    TaskOption(
+        "--name NAME", "add it to the job of that name",
+        SHELL, OTHER, V1_0,
+    ),
+    TaskOption(
+        "--keep-names",
+        "keep the names of FILES; otherwise each gets a unique name, which replaces "
+        "the original in COMMANDS",
+        SEVEN_FIELDS, OTHER, V1_0, field="keep_names",
+    ),
+    TaskOption(
+        "--timeout T", "stop it after T: 90, 10m, 1h30m",
+        ALL, ATTEMPT, V1_0, field="timeout", value=Duration(),
+        seven_field_help="stop it after T: seconds, or 90s, 10m, 1h30m",
+    ),
+    TaskOption(
+        "--retries N", "run it again, up to N times, if it fails; 0: never twice",
+        ALL, ATTEMPT, V1_0, field="retries", value=Integer(0, 100),
+        seven_field_help="run it again, up to N times, if it fails",
+    ),
+    TaskOption(
+        "--priority N", "tasks with a higher N start first (default 0)",
+        ALL, OTHER, V1_0, field="priority", value=Integer(-1_000_000, 1_000_000),
+    ),
+    TaskOption(
+        "--programs WHOSE", "mine: use only this machine's programs; node: any node's",
+        SHELL, START, V1_3, value=OneOf(("mine", "node")),
+    ),
+    TaskOption(
+        "--send PATH", "also send this file or directory, whatever its size",
+        SHELL, OTHER, V1_0,
+    ),
+    TaskOption(
+        "--no-send", "send nothing but what --send names",
+        SHELL_AND_POOL, OTHER, V1_0,
+    ),
+    TaskOption(
+        "--results GLOB", "bring back only such files, as in '*.png'",
+        SHELL_AND_POOL, OTHER, V1_0,
+    ),
+    TaskOption(
+        "--no-results", "bring back nothing",
+        SHELL_AND_POOL, OTHER, V1_0,
+    ),
+    TaskOption(
+        "--mirror", "also remove here the files that it removes",
+        SHELL_AND_POOL, OTHER, V1_2,
+    ),
+    TaskOption(
+        "--env NAME[=V]", "set this variable, or send one that is not sent by itself",
+        SHELL_AND_POOL, OUTCOME, V1_2,
+    ),
+    TaskOption(
+        "-i", "send standard input, even if it is not a pipe for it alone",
+        SHELL, OTHER, V1_2,
+    ),
+    TaskOption(
+        "-n", "do not send standard input",
+        SHELL, OTHER, V1_2,
+    ),
+    TaskOption(
+        "--dry-run", "print the command and its files, and add nothing",
+        SHELL, OTHER, V1_2,
+    ),
+    TaskOption(
+        "--csv FILE", "one task for each row, with {column} or {1}, {2}",
+        ("map",), OTHER, V1_2,
+    ),
+    TaskOption(
+        "--separator C",
+        "its cells are separated by the character C, by tab, or by none",
+        ("map",), OTHER, V1_3,
+    ),
+    TaskOption(
+        "--header", "its first row names the columns",
+        ("map",), OTHER, V1_3,
+    ),
+    TaskOption(
+        "--no-header", "its first row has values, like the others",
+        ("map",), OTHER, V1_3,
+    ),
+    TaskOption(
+        "-0", "values on standard input end with NUL, as from find -print0",
+        ("map",), OTHER, V1_2, also="--null",
+    ),
+    TaskOption(
+        "--resume", "skip values that succeeded with the same command and inputs",
+        ("map",), OTHER, V1_2,
+    ),
+    TaskOption(
+        "--no-wait", "add the tasks, print the job's name and return",
+        ("map",), OTHER, V1_2,
+    ),
+    TaskOption(
+        "--send", "each value names a file, which is sent along; {} is its copy",
+        ("add_sweep",), OTHER, V1_0,
+    ),
+    # For clients: where the results go, and that each value is also its task's id.
+    TaskOption("--home DIRECTORY", "", SHELL, OTHER, V1_0),
+    TaskOption("--ids", "", ("submit",), OTHER, V1_0),
+)
+# fmt: on
