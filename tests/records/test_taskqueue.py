@@ -18,17 +18,7 @@ from records.keys import NUMBER_MAX, is_name
 from records.merging import absorb, birth
 from records.record import FINAL, Needs, NewTask, Phase, State
 from tests.support.helpers import CHECKOUT
-from tests.support.sample_records import (
-    GOOD,
-    KEY,
-    MALFORMED,
-    NEEDS,
-    RUN_KEY,
-    V,
-    W,
-    add,
-    make,
-)
+from tests.support.sample_records import GOOD, KEY, MALFORMED, RUN_KEY, V, W, add, make
 
 
 def finish(queue, key, run_key=RUN_KEY):
@@ -204,11 +194,6 @@ def test_queues_hold_what_the_oracle_folds_and_end_equal_d7_d11():
 
 
 # --- what a record must be ------------------------------------------------------------
-
-NEEDS.update({"if": ["queue:done " + KEY, "worker:tag gpu"], "try": 2, "time": 9.0})
-DETAIL = {"exit": 0, "cause": "", "at": 1.5, "node": "old1", "out": [3, "ab" * 32]}
-GOOD.update({"label": "night/" + KEY, "re": "2-" + V, "gu": "lost 5 times"})
-GOOD.update(n=canonical(NEEDS), runs={RUN_KEY: [W, 0, 4, DETAIL]})
 
 
 def test_a_malformed_record_is_refused_as_such_and_set_aside_d9():

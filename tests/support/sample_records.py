@@ -26,8 +26,12 @@ def add(queue, n, writer=W, name="", label="", origin="", **needs):
 
 
 NEEDS = {"con": False, "cores": 2, "keep": True, "mem": 1024, "pri": -1, "sto": 9}
+NEEDS.update({"if": ["queue:done " + KEY, "worker:tag gpu"], "try": 2, "time": 9.0})
 NEEDS["files"] = [["in.csv", "ab" * 32, 10, 420]]
+DETAIL = {"exit": 0, "cause": "", "at": 1.5, "node": "old1", "out": [3, "ab" * 32]}
 GOOD = {"k": KEY, "o": 7, "by": "old1", "at": 5.0, "c": "echo \udcff", "del": True}
+GOOD.update({"label": "night/" + KEY, "re": "2-" + V, "gu": "lost 5 times"})
+GOOD.update(n=canonical(NEEDS), runs={RUN_KEY: [W, 0, 4, DETAIL]})
 # Places, and JSON that is wrong there. W: a writer, D: a digest, _: a blank.
 WRONG = r"""
 k       null 1 "" "1" "x-W" "01-W" "\u00b2-W" "\u0663-W" "1-W0" [] "-1-W"

@@ -7,10 +7,6 @@ from cluster.replication import membership
 from cluster.replication.membership import PROMISE_S, Membership
 from tests.support.sample_members import GHOST, OFFER, A, B, C, D, F, facts, process
 
-OFFER.update(free_memory=None, free_disk=1 << 30, draining=False, stuck="", whole=False)
-OFFER.update(awaits=[], paused="", lease=0, version="1.2")
-OFFER.update(meets={}, lasting_id="", architecture="x86_64", system="")
-
 
 def led(term, node):
     """Give the ballot of a node."""
