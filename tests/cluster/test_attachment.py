@@ -1,4 +1,4 @@
-"""Which comrade a ghost goes to, and how soon (D12)."""
+"""A ghost's choice of its clairvoyant, and the timing of its dials (D12)."""
 
 import pytest
 
@@ -9,7 +9,7 @@ LOWEST, SECOND, _ = ALL = ["10.0.0.2", "10.0.0.9", "10.0.0.10"]
 
 
 def choosing(wanted=""):
-    """Make a choice that has looked around."""
+    """Return an Attachment that has found all comrades."""
     choice = Attachment(wanted, lambda: 0.5)
     choice.begin([], 0.0)
     any(map(choice.find, FOUND))
@@ -17,7 +17,7 @@ def choosing(wanted=""):
 
 
 def attached(at=LOWEST):
-    """Make a choice that has gone to this one, long ago, and knows the others."""
+    """Return an Attachment that is linked to this comrade and knows the others."""
     choice = choosing(str(ALL.index(at)))
     assert choice.next(FIND_S) == at
     choice.on_up(FIND_S)
@@ -27,7 +27,7 @@ def attached(at=LOWEST):
 
 
 def dials(choice, count, now=60.0):
-    """Give the next dials, all of which come to nothing, and when they are."""
+    """Let the next dials fail, and return their addresses and times."""
     found = []
     while len(found) < count:
         now = max(now, choice.due)
@@ -39,13 +39,13 @@ def dials(choice, count, now=60.0):
 
 
 @pytest.mark.parametrize("wanted, first", [("", 0), ("1", 1), ("3", 0), ("7", 1)])
-def test_it_goes_to_the_lowest_or_the_one_at_the_index_modulo_all(wanted, first):
+def test_a_ghost_dials_the_lowest_address_or_the_one_at_its_index(wanted, first):
     choice = choosing(wanted)
-    assert choice.next(FIND_S - 0.1) == ""  # it looks around first
+    assert choice.next(FIND_S - 0.1) == ""  # It waits for discovery first.
     assert choice.next(FIND_S) == ALL[first]
 
 
-def test_it_goes_at_once_to_the_address_that_it_was_given_and_always_back_there():
+def test_a_ghost_dials_a_given_address_at_once_and_keeps_returning_to_it():
     choice = Attachment(SECOND, lambda: 0.5)
     choice.begin([], 0.0)
     assert choice.next(0.0) == SECOND
@@ -61,7 +61,7 @@ def test_it_goes_at_once_to_the_address_that_it_was_given_and_always_back_there(
 
 
 @pytest.mark.parametrize("at", ALL)
-def test_a_lost_clairvoyant_once_more_then_the_others_then_all_for_ever(at):
+def test_a_ghost_redials_a_lost_clairvoyant_then_the_others_then_all_in_turn(at):
     choice = attached(at)
     choice.on_lost(60.0, may_be_there=True)
     rest = [address for address in ALL if address != at]
@@ -72,7 +72,7 @@ def test_a_lost_clairvoyant_once_more_then_the_others_then_all_for_ever(at):
     assert max(b - a for a, b in zip(times, times[1:])) <= ROUND_S
 
 
-def test_a_link_that_doesnt_hold_is_no_reason_to_dial_at_once():
+def test_a_ghost_waits_before_it_redials_after_a_short_lived_link():
     choice = attached()
     choice.on_lost(FIND_S + 0.1, may_be_there=True)
     ((_, now),) = dials(choice, 1, FIND_S)

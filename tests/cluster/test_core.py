@@ -1,6 +1,6 @@
-"""Comrades' cores with frames between them: what they cost, what they start.
+"""Comrades' cores that exchange frames: their costs, their limits and their starts.
 
-What must hold whatever happens is the simulator's concern (tests/sim).
+The simulator (tests/sim) checks the rules that must hold under faults.
 """
 
 import gc
@@ -21,9 +21,10 @@ from records.record import File, Needs, NewTask, Phase
 from tests.support.core_network import SOUND, Lan, M
 from tests.support.sample_members import GHOST, A, B, facts, process
 from tests.support.scheduler_bench import calls_of
+from tests.support.seed_tiers import slow
 
 
-def test_an_idle_comrade_sends_heartbeats_and_does_next_to_nothing_else_d5():
+def test_an_idle_comrade_sends_heartbeats_and_does_almost_nothing_else_d5():
     costs = []
     for count in (10, 500):
         lan = Lan(A, B)
@@ -32,13 +33,13 @@ def test_an_idle_comrade_sends_heartbeats_and_does_next_to_nothing_else_d5():
             lan.add(conditions=(f"queue:done {n}-{M}",))
         lan.run(20)
         assert lan.states() == ["done"] * count + ["waiting"] * count
-        lan.came.clear()
+        lan.frames.clear()
         lan.run(30)
-        assert {kind for _, _, kind, _ in lan.came} == {"HEARTBEAT"}
-        assert 50 <= len(lan.came) <= 62
+        assert {kind for _, _, kind, _ in lan.frames} == {"HEARTBEAT"}
+        assert 50 <= len(lan.frames) <= 62
         core = lan.cores[A]
         _, due = core.tick(lan.now)
-        assert due is not None and due > lan.now  # nothing is due before that
+        assert due is not None and due > lan.now  # Nothing is due before then.
         costs.append(calls_of(partial(core.tick, due)))
     assert costs[1] <= costs[0] + 20 and costs[0] < 500
 
@@ -46,15 +47,15 @@ def test_an_idle_comrade_sends_heartbeats_and_does_next_to_nothing_else_d5():
 def test_a_comrade_whose_only_peer_falls_silent_does_not_think_that_it_slept():
     lan = Lan(A, B)
     lan.run(10)
-    core, due, said = lan.cores[A], lan.now, []
+    core, due, sent = lan.cores[A], lan.now, []
     while due < lan.now + net.DEAD_S:
         effects, due = core.tick(due)
-        said += [effect.kind for effect in effects]
-    assert said == ["HEARTBEAT"] * len(said) and len(said) >= 4
+        sent += [effect.kind for effect in effects]
+    assert sent == ["HEARTBEAT"] * len(sent) and len(sent) >= 4
 
 
 def held(core):
-    """Count the objects that a core holds, however deep."""
+    """Return the number of objects that are reachable from a core."""
     found, seen = [core], {id(core)}
     for one in found:
         is_function = isinstance(one, FunctionType)
@@ -65,7 +66,8 @@ def held(core):
     return len(found)
 
 
-def test_nothing_is_left_of_tasks_that_are_purged():
+@pytest.mark.slow
+def test_purged_tasks_leave_nothing_in_memory():
     lan, counts = Lan(A, B), []
     for core in lan.cores.values():
         core.queue.keep = 100
@@ -90,7 +92,7 @@ def test_of_two_tasks_that_get_one_id_at_once_one_is_refused():
     assert len(lan.rows) == len(lan.states()) == 1
 
 
-def test_an_id_is_taken_as_soon_as_a_list_that_has_it_is_on_its_way():
+def test_an_id_is_taken_as_soon_as_a_list_that_has_it_is_being_added():
     lan = Lan(A)
     tasks = [NewTask("true", Needs(), "id%d" % n) for n in range(600)]
     lan.cores[A].add(0, tasks, 1.0)
@@ -101,7 +103,7 @@ def test_an_id_is_taken_as_soon_as_a_list_that_has_it_is_on_its_way():
     assert {one.ticket: bool(one.error) for one in lan.acked} == {0: False, 1: True}
 
 
-def test_a_peer_that_takes_nothing_more_holds_up_no_add_for_long_d10():
+def test_a_peer_that_stops_reading_delays_no_add_for_long_d10():
     lan = Lan(A)
     lan.cores[A].on_link(M, process(M))
     lan.add(count=5000, conditions=("worker:tag none",))
@@ -120,19 +122,19 @@ def test_a_link_that_breaks_for_a_moment_makes_no_task_run_twice():
     lan.run(1)
     lan.started.clear()
     lan.add(node=leader)
-    cut, lan.send = lan.send, lambda *_: None  # what is sent now is lost with the link
+    send, lan.send = lan.send, lambda *_: None  # Frames are lost with the link.
     lan.run(0.1)
     lan.cores[leader].on_lost(other, "broken")
     lan.cores[other].on_lost(leader, "broken")
     lan.run(0.3)
-    lan.send = cut
+    lan.send = send
     lan.cores[leader].on_link(other, process(other))
     lan.cores[other].on_link(leader, process(leader))
     lan.run(6)
     assert lan.started == [leader]
 
 
-def test_what_is_purged_is_told_in_frames_that_fit():
+def test_purged_intervals_are_sent_in_small_frames():
     lan = Lan(A, B)
     purged = lan.cores[A].queue.purged
     for writer in range(50):
@@ -140,12 +142,12 @@ def test_what_is_purged_is_told_in_frames_that_fit():
     lan.run(3)
     assert lan.cores[B].queue.purged.intervals == purged.intervals
     sizes = [
-        len(wire.encode(told)) for _, _, kind, told in lan.came if kind == "PURGED"
+        len(wire.encode(sent)) for _, _, kind, sent in lan.frames if kind == "PURGED"
     ]
     assert max(sizes) < wire.FRAME_BYTES_MAX / 10
 
 
-def test_tasks_that_others_wait_for_keep_no_others_from_being_forgotten():
+def test_finished_tasks_that_are_needed_do_not_keep_others_from_being_purged():
     lan = Lan(A)
     core = lan.cores[A]
     core.queue.keep = 300
@@ -158,7 +160,7 @@ def test_tasks_that_others_wait_for_keep_no_others_from_being_forgotten():
     assert len(core.queue.records) <= 302
 
 
-def test_it_costs_little_that_no_finished_task_may_be_forgotten():
+def test_a_turn_is_cheap_when_no_finished_task_may_be_purged():
     lan = Lan(A)
     core = lan.cores[A]
     core.queue.keep = 100
@@ -172,7 +174,7 @@ def test_it_costs_little_that_no_finished_task_may_be_forgotten():
     assert len(asked) <= 200
 
 
-def test_a_ghost_that_isnt_reached_keeps_no_others_files_from_coming_home():
+def test_an_unreachable_ghost_does_not_block_deliveries_to_other_nodes():
     lan = Lan(A)
     core = lan.cores[A]
     core.on_ghost("g", GHOST)
@@ -192,7 +194,7 @@ def test_a_ghost_that_isnt_reached_keeps_no_others_files_from_coming_home():
     assert A in homes
 
 
-def test_the_51st_ghost_that_dies_at_once_is_known_to_be_dead_too_d12():
+def test_the_leader_learns_of_every_death_when_80_ghosts_die_at_once_d12():
     lan = Lan(A, B)
     leader, other = sorted(lan.cores, key=lambda i: not lan.cores[i].members.leads())
     core = lan.cores[other]
@@ -206,6 +208,7 @@ def test_the_51st_ghost_that_dies_at_once_is_known_to_be_dead_too_d12():
     assert all(lan.cores[leader].members.is_gone("%016x" % n) for n in range(100, 180))
 
 
+@pytest.mark.slow
 def test_a_new_ghost_is_known_to_all_however_many_came_and_went():
     lan = Lan(A, B)
     leader, other = sorted(lan.cores, key=lambda i: not lan.cores[i].members.leads())
@@ -219,7 +222,7 @@ def test_a_new_ghost_is_known_to_all_however_many_came_and_went():
     assert "%016x" % n in lan.cores[leader].members.present
 
 
-def test_a_list_that_was_refused_leaves_a_disk_that_takes_it_after_all():
+def test_a_refused_list_is_removed_from_a_disk_that_writes_it_late():
     lan = Lan(A)
     lan.disks[A] = "hangs"
     lan.add(count=1000)
@@ -235,7 +238,7 @@ def test_a_list_that_was_refused_leaves_a_disk_that_takes_it_after_all():
     assert not lan.rows
 
 
-def test_a_disk_that_is_busy_with_a_long_list_does_not_hang():
+def test_a_disk_that_is_busy_with_a_long_list_does_not_count_as_hung():
     lan = Lan(A)
     lan.disks[A] = "hangs"
     lan.add(count=2000, command="x" * 1000, conditions=("worker:tag none",))
@@ -249,7 +252,8 @@ def test_a_disk_that_is_busy_with_a_long_list_does_not_hang():
     assert [one.error for one in lan.acked] == ["", ""]
 
 
-def test_the_cost_of_comparing_follows_the_difference_and_not_the_length():
+@pytest.mark.slow
+def test_the_cost_of_comparing_queues_depends_on_their_difference_not_their_size():
     lan = Lan(A, B)
     lan.add(count=6000, conditions=("worker:tag none",))
     lan.run(3)
@@ -257,14 +261,14 @@ def test_the_cost_of_comparing_follows_the_difference_and_not_the_length():
         lan.cores[node].on_lost(peer, "broken")
         lan.add(node, conditions=("worker:tag none",))
     lan.run()
-    lan.came.clear()
+    lan.frames.clear()
     for node, peer in ((A, B), (B, A)):
         lan.cores[node].on_link(peer, process(peer))
     lan.run(1)
     assert lan.cores[A].queue.root == lan.cores[B].queue.root
-    told = [fields for _, _, kind, fields in lan.came if kind != "MEMBER"]
-    assert sum(len(fields.get("r", ())) for fields in told) < 10
-    assert sum(len(wire.encode(fields)) for fields in told) < 30000
+    sent = [fields for _, _, kind, fields in lan.frames if kind != "MEMBER"]
+    assert sum(len(fields.get("r", ())) for fields in sent) < 10
+    assert sum(len(wire.encode(fields)) for fields in sent) < 30000
 
 
 FILES = tuple(File("in-%d" % n, "%064x" % n, 9, 0o644) for n in range(100))
@@ -273,13 +277,12 @@ FILES = tuple(File("in-%d" % n, "%064x" % n, 9, 0o644) for n in range(100))
 @pytest.mark.parametrize(
     "task",
     [
-        {"files": FILES},
-        {"conditions": ("worker:tag " + "x" * 9000,) * 4},
-        {"command": "\udcff" * 300},
-        {"command": "\U0001f600" * 30000},  # 12 bytes each, in JSON
-        {"command": "\udcff" * 120000},
+        slow({"files": FILES}, id="files"),
+        slow({"conditions": ("worker:tag " + "x" * 9000,) * 4}, id="conditions"),
+        pytest.param({"command": "\udcff" * 300}, id="odd"),
+        slow({"command": "\U0001f600" * 30000}, id="long"),  # 12 bytes each in JSON
+        slow({"command": "\udcff" * 120000}, id="longest"),
     ],
-    ids="files conditions odd long longest".split(),
 )
 def test_a_frame_stays_small_whatever_is_in_it(task):
     lan = Lan(A, B)
@@ -289,8 +292,8 @@ def test_a_frame_stays_small_whatever_is_in_it(task):
     lan.run(5)
     a, b = lan.cores[A].queue, lan.cores[B].queue
     assert (a.root, a.purged.intervals) == (b.root, b.purged.intervals)
-    frames = [len(wire.encode(fields)) for _, _, _, fields in lan.came]
-    assert max(frames) < max(map(len, lan.rows.values())) + (128 << 10)
+    sizes = [len(wire.encode(fields)) for _, _, _, fields in lan.frames]
+    assert max(sizes) < max(map(len, lan.rows.values())) + (128 << 10)
 
 
 def other_run(phase, **detail):
@@ -310,7 +313,7 @@ def other_run(phase, **detail):
         ({"del": True}, worker.DELETED),
     ],
 )
-def test_a_grant_begins_or_is_handed_back_and_says_why(what, why):
+def test_a_grant_is_started_or_handed_back_with_a_reason(what, why):
     lan = Lan(A)
     core, run_key = lan.cores[A], f"2.{what.pop('term', 9)}.{process(M)}.1"
     core.on_link(M, process(M))
@@ -325,7 +328,7 @@ def test_a_grant_begins_or_is_handed_back_and_says_why(what, why):
     assert len(lan.started) == (not why)
 
 
-def test_a_task_starts_as_soon_as_its_file_has_come_however_long_that_took():
+def test_a_task_starts_as_soon_as_its_file_has_arrived_however_long_that_took():
     lan = Lan(A, B)
     lan.cores[A].executor.offer["draining"] = True
     lan.add(count=50, files=FILES[:1])
@@ -336,7 +339,7 @@ def test_a_task_starts_as_soon_as_its_file_has_come_however_long_that_took():
     assert lan.started == [B] * 50 and grants <= 4
 
 
-def test_conditions_that_fill_no_frame_dont_keep_a_ghost_from_its_tasks():
+def test_a_ghost_still_gets_news_when_the_conditions_exceed_a_frame():
     lan = Lan(A)
     lan.cores[A].on_ghost("g", GHOST)
     lan.cores[A].on_frame("g", "OFFER", SOUND["OFFER"])
@@ -344,6 +347,6 @@ def test_conditions_that_fill_no_frame_dont_keep_a_ghost_from_its_tasks():
     for text in wanted:
         lan.add(conditions=(text,))
     lan.run(2)
-    *_, news = [fields for _, peer, kind, fields in lan.came if kind == "NEWS"]
+    *_, news = [fields for _, peer, kind, fields in lan.frames if kind == "NEWS"]
     assert news["on"] and news["conditions"] == wanted[: len(news["conditions"])]
     assert len(news["conditions"]) > 100

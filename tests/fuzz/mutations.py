@@ -1,4 +1,4 @@
-"""What a seed makes of good input: bytes and JSON values, changed a little or badly."""
+"""Seeded mutations of valid input: bytes, JSON values and command-line arguments."""
 
 import json
 
@@ -19,12 +19,12 @@ TOKENS = (
     *(b"\xf0\x9f\x98\x80", b"\xed\xa0\x80", b"\xc3", b"LEORONIC_", b"=", b"/", b".."),
     *(b"\0\0\0\0", b"\xff\xff\xff\xff", b"\x7f\xff\xff\xff", b"\x80\0\0\0"),
 )
-JSON_BYTES_MAX = 600000  # what is longer fits into no frame
-LONG = 20000  # bytes that one repetition makes
+JSON_BYTES_MAX = 600000  # A longer value does not fit into a frame.
+LONG = 20000  # bytes that a repeated slice grows to
 
 
 def nasty(dice):
-    """Give a value that nobody expects."""
+    """Return an unexpected value, sometimes deeply nested."""
     value = dice.choice(NASTY)
     for _ in range(dice.choice((5, 15, 25)) if dice.random() < 0.05 else 0):
         value = [value] if dice.random() < 0.5 else {"a": value}
@@ -32,7 +32,7 @@ def nasty(dice):
 
 
 def changed(value, dice):
-    """Give a JSON value with some parts replaced, dropped, doubled or exchanged."""
+    """Return a JSON value with some parts replaced, dropped, repeated or swapped."""
     for _ in range(dice.choice((1, 1, 1, 2, 3, 5))):
         made = _change(value, dice)
         if len(json.dumps(made)) < JSON_BYTES_MAX:
@@ -83,7 +83,7 @@ def _change_item(value, dice):
 
 
 def mangled(data, dice, others=()):
-    """Give bytes that were cut, flipped, repeated, spliced, or had a token put in."""
+    """Return the bytes with parts cut, flipped, repeated, spliced or replaced."""
     made = bytearray(data)
     for _ in range(dice.choice((0, 1, 1, 2, 3, 6))):
         at = dice.randrange(len(made) + 1)
@@ -105,7 +105,7 @@ def mangled(data, dice, others=()):
 
 
 def words(dice, good):
-    """Give arguments as a shell would: without NUL, any bytes else."""
+    """Return mutated arguments as a shell could pass them: any bytes but NUL."""
     made = [mangled(word, dice, good) if dice.random() < 0.3 else word for word in good]
     if dice.random() < 0.2:
         made.insert(dice.randrange(len(made) + 1), dice.choice(TOKENS))

@@ -1,9 +1,11 @@
-"""Every reader of what others wrote: peers, strangers, users, disks. See test_fuzz.py.
+"""The fuzzer's targets: every reader of input from peers, strangers, users and disks.
 
-What comes from a peer goes through the wire's own codec first: so an input is one that
-could have come. Beyond "raises nothing else" a reader asserts what must hold after it:
-what a node sends on can be sent and is taken by others, logs stay short, copies become
-equal. Records, damaged databases: test_taskqueue.py, test_store.py.
+A peer's input passes through the wire codec first, so it is always one that could have
+arrived. A reader also asserts what must hold afterwards: other nodes accept what this
+one forwards, logs stay short, and queues converge.
+
+test_fuzz.py runs the readers. tests/records/test_taskqueue.py covers malformed records,
+and tests/node/store/ covers damaged databases.
 """
 
 import json
@@ -54,7 +56,7 @@ from tests.support.stream_network import Net
 
 
 class Reader(NamedTuple):
-    """What is fuzzed: `share` of the inputs (it is slow), what it may raise."""
+    """A target, the errors that it may raise, its share of the inputs, its limits."""
 
     name: str
     read: Callable
@@ -64,7 +66,7 @@ class Reader(NamedTuple):
     limit_mb: float = 10.0
 
 
-uncounted_s = [0.0]  # of the processor, for steps of the fuzzer's own
+uncounted_s = [0.0]  # processor time spent in the fuzzer's own steps
 
 
 def user_s():
@@ -73,7 +75,7 @@ def user_s():
 
 
 def uncounted(step):
-    """Mark a reader's step that makes or checks something: no time of the product's."""
+    """Exclude a step that builds or checks an input from the reader's time."""
 
     @wraps(step)
     def marked(*args):
@@ -86,13 +88,13 @@ def uncounted(step):
     return marked
 
 
-DESK = OfflineComrade()
+COMRADE = OfflineComrade()
 W, V = process(A), process(M)
 DIGEST = "ab" * 32
 KEYS = ["1-" + W, "2-" + V, "3-" + GHOST]
 LOG_CHARS_MAX = 1000
-PEERS_ERRORS = (KeyError, TypeError, ValueError, AttributeError)  # these end a link
-DEEP_ERRORS = (*PEERS_ERRORS, RecursionError)  # of JSON
+PEERS_ERRORS = (KeyError, TypeError, ValueError, AttributeError)  # These end a link.
+DEEP_ERRORS = (*PEERS_ERRORS, RecursionError)  # from deeply nested JSON
 CONDITIONS = ["queue:is_first", "worker:tag gpu", "queue:done 1-" + W]
 DETAIL = dict(exit=0, cause="", at=1.5, end=2.0, took=0.5, node="n")
 DETAIL.update(out=[3, DIGEST], err=[0, ""])
@@ -106,18 +108,14 @@ RUNS = [
 
 
 def _record(dice):
-    """Give a record that is sound, but perhaps for its needs."""
+    """Return a record that is valid, except perhaps for its needs."""
     n = dice.randrange(3)
     needs = dice.choice(({}, {}, NEEDS, changed(NEEDS, dice)))
     made = {"k": KEYS[n], "c": "sort in.csv", "o": 7, "by": "n", "at": 5.0}
-    return dict(made, runs=RUNS[n], n=_text(needs))
+    return dict(made, runs=RUNS[n], n=canonical(needs))
 
 
-def _text(value):
-    return canonical(value)
-
-
-# --- bytes of strangers and peers -----------------------------------------------------
+# --- bytes from strangers and peers ---------------------------------------------------
 
 GOOD = dict(
     SOUND,
@@ -136,7 +134,7 @@ TO_GHOSTS = {"FETCH", "NEWS", *replication.FRAMES}
 
 
 def decoder(dice):
-    """Frames as bytes: some authentic with junk in them, some damaged on the way."""
+    """Frames as bytes: some authentic but full of junk, some damaged in transit."""
     me, data = net.PeerHello(V, V), b""
     ends = [net.Codec(b"c" * 32, me, False) for _ in range(2)]
     for end in ends:
@@ -156,7 +154,7 @@ def decoder(dice):
         data = data[size:]
 
 
-SAID = []  # what both ends of a good handshake said
+TRANSCRIPT = []  # the messages of a valid handshake
 
 
 def _handshake():
@@ -174,13 +172,15 @@ def _handshake():
 
 
 def handshake(dice):
-    """Both ends: nobody without the cookie is a peer, and nothing else is raised."""
-    SAID[:] = SAID or _handshake()
+    """Either end of a handshake: nobody becomes a peer without the cookie."""
+    TRANSCRIPT[:] = TRANSCRIPT or _handshake()
     is_client = dice.random() < 0.5
     who = V if is_client else W
     end = net.Codec(b"c" * 32, net.PeerHello(who, who), is_client)
-    good = [SAID[1], SAID[3]] if is_client else [SAID[0], SAID[2]]
-    data = mangled(b"".join(good), dice, SAID)
+    good = (
+        [TRANSCRIPT[1], TRANSCRIPT[3]] if is_client else [TRANSCRIPT[0], TRANSCRIPT[2]]
+    )
+    data = mangled(b"".join(good), dice, TRANSCRIPT)
     while data:
         size = dice.randrange(1, end.needs + 1)
         end.feed(data[:size])
@@ -190,7 +190,7 @@ def handshake(dice):
 
 
 def beacon(dice):
-    """Datagrams of strangers: hints at most, and no answer to any one of them."""
+    """Datagrams from strangers: they are hints at most, and none is answered."""
     one = beacons.Beacons.__new__(beacons.Beacons)
     hints = []
     one._port, one._node, one._fingerprints = 7117, b"n" * 8, lambda: [b"c" * 16]
@@ -204,17 +204,17 @@ def beacon(dice):
     assert all(address.startswith("127.9.0.") for address, _, _ in hints)
 
 
-# --- an authenticated peer that is mad ------------------------------------------------
+# --- a faulty authenticated peer ------------------------------------------------------
 
 
 @uncounted
 def _frame(dice, good):
-    """Make a frame that could have come: one that the codec lets through."""
+    """Return a mutated frame that the codec accepts."""
     kind = dice.choice(sorted(good) + ["RECORDS"] * 3 * ("RECORDS" in good))
     value = good[kind]
     if kind == "RECORDS":
         value = dict(
-            value, r=[_text(_record(dice)), _text(changed(_record(dice), dice))]
+            value, r=[canonical(_record(dice)), canonical(changed(_record(dice), dice))]
         )
     try:
         made = value if dice.random() < 0.2 else changed(value, dice)
@@ -224,7 +224,7 @@ def _frame(dice, good):
 
 
 class Cluster(Lan):
-    """Two comrades, and a ghost of the first: each takes what the others say."""
+    """Two comrades and a ghost of the first, which must accept each other's frames."""
 
     @uncounted
     def __init__(self):
@@ -252,7 +252,7 @@ class Cluster(Lan):
         super().perform(node, core, effect)
 
     def hear(self, dice, node, talk):
-        """Let a node take some frames, of peers that say such kinds."""
+        """Send a node mutated frames. `talk` maps each peer to its kinds of frame."""
         for _ in range(dice.randrange(2, 7)):
             peer = dice.choice(sorted(talk))
             good = {kind: GOOD[kind] for kind in talk[peer]}
@@ -262,7 +262,7 @@ class Cluster(Lan):
 
     @uncounted
     def part(self, node, *peers):
-        """Let the peers go: no comrade has left another, and copies become equal."""
+        """Disconnect the peers; the comrades must stay linked and converge."""
         for peer in peers:
             self.cores[node].on_lost(peer, "eof")
         self.run(5)
@@ -292,7 +292,7 @@ def ghost(dice):
 
 
 def stream(dice):
-    """Frames of streams at a node between others: what is sent on is a frame."""
+    """Stream frames at a node in the middle: it forwards only valid frames."""
     with pytest.MonkeyPatch.context() as patch:
         row = Net("abc", patch)
         end = row.nodes["a"].open("b")
@@ -317,12 +317,12 @@ COMMENT = b'{"time": 5, "was": [3, 5]}'
 
 @uncounted
 def _tar(dice):
-    """Make a tar with odd members, and perhaps wrong bytes."""
+    """Return a tar archive with odd members, and perhaps with damaged bytes."""
     data = b""
     for path in (b"d", b"d/x", b"../y", b"link/z"):
         path, comment = (dice.choice((x, mangled(x, dice))) for x in (path, COMMENT))
-        # Longer ones come from a liar alone, who may hold a node up: tarfile of before
-        # 2024 needs the square of a header's length (CVE-2024-6232).
+        # Only a malicious peer sends longer headers, and it can stall a node: before
+        # 2024, tarfile took time quadratic in their length (CVE-2024-6232).
         path, comment = path[: PATH_BYTES_MAX + 1], comment[:1000]
         member = tarfile.TarInfo(os.fsdecode(path))
         member.type, member.size = bytes([dice.choice(b"00001256S")]), 512
@@ -332,7 +332,7 @@ def _tar(dice):
 
 
 def packed(dice):
-    """A directory as it comes from a node: nothing is written beside the target."""
+    """A packed directory from a node: nothing is written outside the target."""
     with tempfile.TemporaryDirectory(dir=TOP.name) as above:
         top = os.path.join(above, "top")
         os.mkdir(top)
@@ -411,7 +411,7 @@ CALLS = (
 
 def requests(dice):
     """The control port: bytes in slices."""
-    connection, token = DESK.control.connect(), DESK.control.token
+    connection, token = COMRADE.control.connect(), COMRADE.control.token
     data = mangled(request(token, dice.choice(CALLS)), dice)
     if dice.random() < 0.5:
         data = token + b"\0" + data[len(token) + 1 :]
@@ -423,13 +423,13 @@ def requests(dice):
 
 
 def utilities(dice):
-    """Each utility's arguments: an answer and an exit code, never a bug of ours."""
-    desk = OfflineComrade()
-    desk.add()
+    """Each utility's arguments: an answer and an exit code, never a traceback."""
+    offline = OfflineComrade()
+    offline.add()
     name, *args = dice.choice(CALLS)
-    client = desk.client(name.decode(), *words(dice, args))
-    desk.settle()
-    assert not desk.logged, desk.logged[0][-300:]
+    client = offline.client(name.decode(), *words(dice, args))
+    offline.settle()
+    assert not offline.logged, offline.logged[0][-300:]
     for line in client.answer.err:
         assert line.isprintable(), repr(line)
 
@@ -452,7 +452,7 @@ def environment(dice):
 
 
 def rows(dice):
-    """What a state directory gives back at the start of a comrade."""
+    """The rows that a comrade loads from its state directory."""
     one = OfflineComrade().core
     one.load([canonical(changed(_record(dice), dice)) for _ in KEYS], {})
     one.begin([W], [V], 1001.0)
@@ -481,7 +481,7 @@ READERS = [
     Reader("comrade's core", comrade, share=0.1),
     Reader("ghost's core", ghost, share=0.1),
     Reader("streams", stream, PEERS_ERRORS),
-    # In a thread, with a disk to wait for.
+    # This runs in a thread and waits for the disk, so it may take longer.
     Reader("packed files", packed, (OSError,), share=0.5, limit_s=0.5),
     Reader("conditions", condition, (conditions.WrongCondition,)),
     Reader("list of tasks", task_file, (CommandError,)),

@@ -1,4 +1,4 @@
-"""Seeded fuzzing of the manifest reader, and of all that acts on what it accepts.
+"""Seeded fuzzing of the manifest reader, and of the code that uses its manifests.
 
 A damaged or made-up manifest is either refused with BadManifest, or it can be built
 as a workspace and delivered without anything being written outside either directory.
@@ -7,6 +7,7 @@ as a workspace and delivered without anything being written outside either direc
 import json
 import os
 import random
+import tarfile
 from contextlib import suppress
 from hashlib import sha256
 
@@ -17,10 +18,10 @@ from node.contents.manifest import MAGIC, TRAILER_BYTES, BadManifest
 from node.delivery.staging import ContentUnavailable
 from node.legacy.format2 import load_manifest
 from node.workspace.layout import Layout
+from tests.fuzz.inputs import INPUTS, NUMBERS
 from tests.fuzz.mutations import changed, mangled
 from tests.support.round_trips import Ended, RoundTrips, write
 
-INPUTS = int(os.environ.get("LEORONIC_FUZZ_INPUTS", "1000"))
 PATHS = ["a", "d", "d/x", "link", "link/x", "d/../../x", "../x", "d//x", "\udcc3\udca9"]
 PATHS += ["\u00e9", "\u00e9/x", ".", "d/", "d/e/f"]
 
@@ -46,8 +47,6 @@ def made_up(dice, good):
 
 def made_up_archive(dice):
     """Return an archive of format 2, probably a damaged one."""
-    import tarfile
-
     data = b""
     for _ in range(3):
         member = tarfile.TarInfo(dice.choice(PATHS + ["b", "c", "e"] * 5))
@@ -61,16 +60,17 @@ def made_up_archive(dice):
 
 
 @pytest.mark.timeout(max(180, INPUTS // 50))
-def test_no_manifest_crashes_the_reader_or_leads_outside(tmp_path, monkeypatch):
+@pytest.mark.parametrize("seeds", NUMBERS)
+def test_no_manifest_crashes_the_reader_or_writes_outside(seeds, tmp_path, monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda fd: None)
-    trips = RoundTrips(tmp_path)
-    write(trips.directory, a="old", gone="x")
-    task = trips.add("a", "gone", mirror=True)
+    machine = RoundTrips(tmp_path)
+    write(machine.directory, a="old", gone="x")
+    task = machine.add("a", "gone", mirror=True)
     line = "echo new >a; mkdir d; echo x >d/x; ln -s .. link; rm gone"
-    good = trips.run(task, line).manifest.source
+    good = machine.run(task, line).manifest.source
     assert good.startswith(MAGIC)
     around, accepted = sorted(os.listdir(str(tmp_path))), set()
-    for seed in range(INPUTS):
+    for seed in seeds:
         dice = random.Random(seed)
         data = made_up(dice, good) if seed % 4 else made_up_archive(dice)
         try:
@@ -78,15 +78,15 @@ def test_no_manifest_crashes_the_reader_or_leads_outside(tmp_path, monkeypatch):
         except BadManifest:
             continue
         accepted.add(sha256(data).digest())
-        workspace, layout = trips.workspace(), Layout()
+        workspace, layout = machine.workspace(), Layout()
         layout.add_inputs(manifest)
         with suppress(OSError):
             workspace.build(layout, bool)
-        assert os.listdir(str(trips.work)) == [os.path.basename(workspace.path)], seed
+        assert os.listdir(str(machine.work)) == [os.path.basename(workspace.path)], seed
         workspace.remove()
-        remove_tree(str(trips.directory))
-        write(trips.directory, a="old", gone="x")
+        remove_tree(str(machine.directory))
+        write(machine.directory, a="old", gone="x")
         with suppress(ContentUnavailable):
-            trips.deliver(Ended(manifest, task.origin._replace(run=str(seed)), ""))
+            machine.deliver(Ended(manifest, task.origin._replace(run=str(seed)), ""))
         assert sorted(os.listdir(str(tmp_path))) == around, seed
-    assert INPUTS // 20 < len(accepted) < INPUTS // 2
+    assert len(seeds) // 20 < len(accepted) < len(seeds) // 2

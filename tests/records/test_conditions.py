@@ -1,4 +1,4 @@
-"""Conditions: reading a user's text, the form in records, what holds on a node."""
+"""Conditions: parsing a user's text, their form in records, and checking a node."""
 
 import random
 from types import SimpleNamespace
@@ -31,7 +31,7 @@ def test_lists_split_at_semicolons_and_keep_escaped_ones():
         assert conditions.split_list(text) == names
 
 
-def test_conditions_are_read_in_order_each_once_and_come_back_from_records():
+def test_conditions_are_parsed_in_order_without_duplicates_and_round_trip():
     wires = ["queue:is_first", r"queue:all_with_cmd_done a; *b", "queue:done n-1f"]
     wires += ["queue:all_with_cmd_ok x", "queue:after 7", "worker:tag gpu"]
     wires += ["worker:has_file a b", "worker:has_command gcc", "worker:is a@10.0.0.7"]
@@ -42,7 +42,7 @@ def test_conditions_are_read_in_order_each_once_and_come_back_from_records():
 
 
 @pytest.mark.parametrize(
-    ("text", "named", "remedy"),
+    ("text", "named", "fix"),
     [
         ("worker:tag a;queue:frist;x", "queue:frist", "queue:is_first"),
         ("Worker:tag gpu", "Worker:tag gpu", "worker:tag TAG"),
@@ -57,13 +57,13 @@ def test_conditions_are_read_in_order_each_once_and_come_back_from_records():
         ("bad\n\x1b[2J\udcff" + "x" * 5000, r"bad \x1b[2J\udcff", "Write one of"),
     ],
 )
-def test_a_wrong_condition_is_named_in_one_short_line_with_what_to_write(
-    text, named, remedy
+def test_an_invalid_condition_is_reported_in_one_short_line_with_a_fix(
+    text, named, fix
 ):
     with pytest.raises(WrongCondition) as caught:
         conditions.parse(text)
-    found, to_do = str(caught.value).rsplit(". ", 1)
-    assert "CONDITIONS" in found and named in found and remedy in to_do
+    found, advice = str(caught.value).rsplit(". ", 1)
+    assert "CONDITIONS" in found and named in found and fix in advice
     assert str(caught.value).isprintable() and len(str(caught.value)) < 900
 
 
@@ -74,7 +74,7 @@ def test_only_paths_that_stay_inside_are_accepted():
         assert not conditions.relative_inside(path)
 
 
-def test_a_peer_can_bring_in_nothing_that_a_user_could_not_d9():
+def test_a_peer_cannot_send_a_condition_that_a_user_could_not_write_d9():
     wrong = ["", "nonsense", "tag gpu", "worker:tag", "worker:has_moon full"]
     wrong += ["worker:has_file ../x", "queue:is_first x", "worker:may_place abc name"]
     for text in [*wrong, f"worker:may_place {DIGEST} ../x"]:
@@ -82,7 +82,7 @@ def test_a_peer_can_bring_in_nothing_that_a_user_could_not_d9():
             conditions.split(text)
 
 
-def test_what_a_node_must_have_is_asked_of_the_node():
+def test_worker_conditions_are_checked_against_the_nodes_offer_and_disk():
     has = dict(has_file="a/b c", has_command="gcc", may_place=DIGEST + " in/a b")
     disk = SimpleNamespace(**{verb: what.__eq__ for verb, what in has.items()})
     for both in (*has.items(), ("tag", "gpu"), ("on", "ssd"), ("on", "old1")):

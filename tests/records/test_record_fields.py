@@ -1,5 +1,7 @@
 """The fields of a record belong to the protocol, and an unknown one is reported."""
 
+import pytest
+
 from node import wire
 from node.state.state_directory import FORMAT
 from records import encoding, record
@@ -9,7 +11,7 @@ from tests.support.nodes import Cluster
 from tests.support.updates import Ghost, edit
 
 # Older nodes set aside a record with any other field or phase. So if this changes after
-# a release, raise wire.VERSION and directory.FORMAT too.
+# a release, raise wire.VERSION and state_directory.FORMAT too.
 PROTOCOL_AND_FORMAT = 11, 4
 FIELDS = {
     "Record": "k o by at id label re home c n del gu up got fail val runs",
@@ -50,6 +52,7 @@ def test_every_field_of_a_record_is_encoded_or_known_to_be_local():
     assert list(record.Detail.__annotations__) == list(encoding.DETAIL)
 
 
+@pytest.mark.slow
 def test_a_comrade_and_a_ghost_report_a_field_that_they_do_not_know():
     cluster = Cluster(2)
     newer, older = cluster.nodes

@@ -1,7 +1,7 @@
-"""The queue: its lifecycle, what a record must be, merging, ids, packing, purging.
+"""The queue: the lifecycle, validation, merging, ids, job names and purging.
 
-The merge laws (D7) are tested against a slow, obvious oracle: it keeps every copy of a
-record that a queue ever saw, as JSON, and folds them all at once by the rules at the
+The merge laws (D7) are tested against a slow, obvious oracle. It keeps every copy of a
+record that a queue has seen, as JSON, and folds them all at once by the rules at the
 top of records/merging.py.
 """
 
@@ -14,11 +14,12 @@ import pytest
 from records import table
 from records.checks import canonical
 from records.encoding import decode, text_of
-from records.keys import NUMBER_MAX, is_name
+from records.keys import NUMBER_MAX, format_1_mark, is_name
 from records.merging import absorb, birth
 from records.record import FINAL, Needs, NewTask, Phase, State
 from tests.support.helpers import CHECKOUT
 from tests.support.sample_records import GOOD, KEY, MALFORMED, RUN_KEY, V, W, add, make
+from tests.support.seed_tiers import seed_tiers
 
 
 def finish(queue, key, run_key=RUN_KEY):
@@ -27,18 +28,18 @@ def finish(queue, key, run_key=RUN_KEY):
 
 
 def sent(record, **changed):
-    """Give a record as a peer gets it, or something like it."""
+    """Return a record's text as a peer receives it, with some fields changed."""
     wire = json.loads(text_of(record))
     return canonical({**wire, **changed})
 
 
 def tell(queue, other):
-    """Let another hear all that a queue has."""
+    """Merge all records of a queue into another."""
     other.merge([queue.records.text(key) for key in queue.records])
 
 
 def drawn_arrows(drawing):
-    """Read the lifecycle: an arrow in each row, from `o` to its tip."""
+    """Yield the old state, the event and the new state of each arrow in the drawing."""
     heads, *rows = drawing.splitlines()
     for row in rows:
         arrow = re.search(r"o-*>\||\|<-*o", row[30:])
@@ -47,7 +48,7 @@ def drawn_arrows(drawing):
         yield source, row[:30].strip(), target
 
 
-STEPS = {  # of a run
+STEPS = {  # the phases that may follow each phase of a run
     Phase.GRANTED: [Phase.STARTED, Phase.LOST, Phase.RETURNED],
     Phase.STARTED: [Phase.LOST, Phase.RETURNED, Phase.ENDED],
     Phase.LOST: [Phase.STARTED, Phase.RETURNED, Phase.ENDED],
@@ -57,7 +58,7 @@ WORDS = {Phase.LOST: "lost", Phase.RETURNED: "handed back", Phase.UNDONE: "files
 
 
 def walk(rng):
-    """Take random steps with one task; give the changes of its state."""
+    """Take random steps with one task, and yield the changes of its state."""
     queue = make()
     add(queue, 1, retries=rng.randrange(3))
     for n in range(rng.randrange(2, 14)):
@@ -69,7 +70,7 @@ def walk(rng):
         elif roll < 0.06:
             what = "given up"
             queue.change(KEY, "given_up", "lost 5 times")
-        elif roll < 0.4 or not record.runs:  # also beside another, as in a split
+        elif roll < 0.4 or not record.runs:  # even a second, as in a partition
             what = "granted"
             queue.grant(KEY, f"{record.next_attempt()}.1.{W}.{n}", W)
         else:
@@ -86,14 +87,14 @@ def walk(rng):
             yield old.value, what, new.value
 
 
-def test_what_can_happen_to_a_task_is_drawn_as_it_is():
+def test_the_lifecycle_in_the_manual_shows_exactly_the_possible_transitions():
     text = (CHECKOUT / "docs" / "internals.md").read_text("utf-8")
     (drawing,) = re.findall(r"^```lifecycle\n(.*?)^```$", text, re.M | re.S)
     observed = {step for seed in range(1500) for step in walk(random.Random(seed))}
     assert observed == set(drawn_arrows(drawing))
 
 
-def test_a_run_that_is_over_stays_so_d7():
+def test_an_ended_run_ignores_late_changes_d7():
     queue = make()
     add(queue, 1)
     finish(queue, KEY)
@@ -107,11 +108,11 @@ def test_a_run_that_is_over_stays_so_d7():
 
 
 def some_copy(rng, n=1):
-    """Make a copy of one of some tasks; copies contradict each other in every way."""
+    """Return a random copy of the nth task. Copies may conflict in every field."""
     wire = {"k": f"{n}-{W}", "c": rng.choice(["true", "a", "\udcff"])}
     wire.update(o=rng.randrange(3), by=rng.choice("ab"), at=rng.choice([0.0, -0.0, 1]))
     wire["n"] = rng.choice(["{}", '{"time":90.0}', '{"res":""}', '{"res":"a"}'])
-    if n == 0:  # one ID and one task, added in several places
+    if n == 0:  # the same task with the same id, added on several nodes
         wire.update(
             id="a", c="true", n="{}", k=make().named_key(NewTask("true", Needs(), "a"))
         )
@@ -121,7 +122,7 @@ def some_copy(rng, n=1):
         ("label", ["night/1-" + W, "day/1-" + V]),
         ("re", ["1-" + W, "1-" + V]),
     ):
-        if rng.random() < 0.3 and (n or field != "re"):  # it is in the key
+        if rng.random() < 0.3 and (n or field != "re"):  # "re" is part of a named key.
             wire[field] = rng.choice(values)
     wire["runs"] = {}
     for run_key in rng.sample([f"{i}.1.{w}.1" for i in range(3) for w in (W, V)], 3):
@@ -145,15 +146,16 @@ def fold(copies):
     runs = [item for one in wires for item in one.get("runs", {}).items()]
     wire["del"] = any("del" in one for one in wires)
     wire["gu"] = max(one.get("gu", "") for one in wires)
-    # Of those with one key the last stays: that of the highest rank.
+    # Of the runs with one key, the last and highest-ranked one remains.
     wire["runs"] = dict(sorted(runs, key=lambda item: rank(item[1])))
     found = {f: v for f, v in wire.items() if v or f not in ("del", "gu", "runs")}
     return canonical(found)
 
 
-def test_the_join_is_commutative_associative_and_idempotent_d7():
-    """Any order, any nesting and any doubles give what the oracle folds at once."""
-    for seed in range(4000):
+@pytest.mark.parametrize("seeds", seed_tiers(100, 4000))
+def test_the_join_is_commutative_associative_and_idempotent_d7(seeds):
+    """Any order, nesting and repetition of joins has the oracle's result."""
+    for seed in seeds:
         rng = random.Random(seed)
         n = rng.randrange(4)
         copies = [some_copy(rng, n) for _ in range(rng.randrange(1, 5))]
@@ -165,11 +167,12 @@ def test_the_join_is_commutative_associative_and_idempotent_d7():
         assert left[0] == fold(copies), f"seed {seed}"
 
 
-def test_queues_hold_what_the_oracle_folds_and_end_equal_d7_d11():
+@pytest.mark.parametrize("seeds", seed_tiers(10, 300))
+def test_queues_match_the_oracle_and_converge_d7_d11(seeds):
     contents = {}
-    for seed in range(300):
+    for seed in seeds:
         rng, queues = random.Random(seed), [make(), make(), make()]
-        seen = [{}, {}, {}]  # of each queue: task -> copies
+        seen = [{}, {}, {}]  # for each queue: key -> copies
         for _ in range(rng.randrange(10, 60)):
             queue, copies = rng.choice(list(zip(queues, seen)))
             copy = some_copy(rng, rng.randrange(6))
@@ -181,7 +184,7 @@ def test_queues_hold_what_the_oracle_folds_and_end_equal_d7_d11():
             held = {key: queue.records.text(key) for key in queue.records}
             covers = queue.purged.covers
             assert held == {k: fold(c) for k, c in copies.items() if not covers(k)}
-            fresh = make()  # All sums are those of a queue that is made anew.
+            fresh = make()  # Hashes and counts equal those of a rebuilt queue.
             fresh.merge(list(held.values())), fresh.cover(queue.purged.intervals)
             leaves = {i: b for i, b in queue.hashes.branches.items() if any(b)}
             sums = fresh.root, fresh.hashes.branches, fresh.counts
@@ -193,22 +196,28 @@ def test_queues_hold_what_the_oracle_folds_and_end_equal_d7_d11():
         assert len({queue.root for queue in queues}) == 1, f"seed {seed}"
 
 
-# --- what a record must be ------------------------------------------------------------
+# --- validation -----------------------------------------------------------------------
 
 
-def test_a_malformed_record_is_refused_as_such_and_set_aside_d9():
+def test_a_malformed_record_is_refused_and_set_aside_d9():
     good = canonical(GOOD)
     assert text_of(decode(good)) == good
     for text in MALFORMED:
         with pytest.raises(ValueError) as problem:
-            decode(text), print("taken:", text[:1000])
+            decode(text), print("accepted:", text[:1000])
         assert len(str(problem.value)) < 300
         queue = make()
         assert queue.merge([text, text, None]) == []
         assert len(queue.malformed) == 2 and not queue.records and queue.root == 0
 
 
-def test_what_a_peer_sends_is_neither_kept_nor_read_without_bound_d9():
+def test_rows_that_cannot_be_read_are_counted():
+    queue = make()
+    queue.load(["{}", "{}", canonical({"k": "1-" + W, "c": "true"})])
+    assert (queue.unreadable, len(queue.records)) == (2, 1)
+
+
+def test_malformed_records_and_records_in_a_frame_are_limited_in_number_d9():
     queue = make()
     queue.merge([sent(add(make(), 1), **{str(n): 1}) for n in range(1500)])
     assert len(queue.malformed) == 1000
@@ -224,24 +233,25 @@ TOKEN = re.compile(r'"[^"\\]*"|-?[\d.]+|true')
 
 
 def mangled(rng, text):
-    """Put something else in a place of a JSON text, perhaps what stands elsewhere."""
+    """Replace one token of a JSON text with junk, or with another of its tokens."""
     one, other = rng.choices(list(TOKEN.finditer(text)), k=2)
     return text[: one.start()] + rng.choice([*JUNK, other.group()]) + text[one.end() :]
 
 
-def test_whatever_a_peer_sends_only_makes_copies_that_end_equal_d9():
-    """In any order and words: 1 is no True, 1.0 no 1, and -0.0 is 0.0."""
+@pytest.mark.parametrize("seeds", seed_tiers(60, 1500))
+def test_queues_converge_whatever_a_peer_sends_d9(seeds):
+    """In any order and spelling: 1 is not True, 1.0 is not 1, and -0.0 is 0.0."""
     accepted = 0
-    for seed in range(1500):
+    for seed in seeds:
         rng, texts = random.Random(seed), []
         for _ in range(rng.randrange(1, 4)):
-            words = {"sort_keys": rng.random() < 0.5, "indent": rng.choice([None, 1])}
-            texts.append(json.dumps(GOOD, **words))
+            style = {"sort_keys": rng.random() < 0.5, "indent": rng.choice([None, 1])}
+            texts.append(json.dumps(GOOD, **style))
             for _ in range(rng.randrange(4)):
                 texts[-1] = mangled(rng, texts[-1])
         one, other, third = copies = make(), make(), make()
         one.merge(texts), other.merge(texts[::-1])
-        for _ in range(3):  # all speak at once
+        for _ in range(3):  # All send at the same time.
             said = [[*map(queue.records.text, queue.records)] for queue in copies]
             for queue, a, b in zip(copies, said[1:] + said, said[2:] + said):
                 queue.merge(a), queue.merge(b)
@@ -249,21 +259,24 @@ def test_whatever_a_peer_sends_only_makes_copies_that_end_equal_d9():
         found = [sorted(map(text_of, queue.records.values())) for queue in copies]
         assert found[0] == found[1] == found[2] and not third.malformed, f"seed {seed}"
         accepted += len(one.records)
-    assert 500 < accepted < 2500
+    assert len(seeds) / 3 < accepted < len(seeds) * 5 / 3
 
 
-def test_a_task_at_the_limit_of_what_is_taken_stops_nobody_d9():
+def test_a_record_at_the_limits_can_still_be_changed_and_replicated_d9():
     queue, other = make(), make()
     lost = [W, NUMBER_MAX, 2, {}]
     high = {f"{NUMBER_MAX}.1.{W}.1": lost}
     many = [{f"1.1.{writer}.{n}": lost for n in range(600)} for writer in (V, W)]
-    for n, runs in (1, high), (2, many[0]), (2, many[1]):  # sound, but too many as one
+    for n, runs in (1, high), (2, many[0]), (2, many[1]):  # valid until they are merged
         wire = dict(GOOD, k=f"{n}-{V}", o=NUMBER_MAX, runs=runs)
         queue.merge([canonical(wire)])
     for record in (queue.records["1-" + V], add(queue, 1)):
         finish(queue, record.key, run_key=f"{record.next_attempt()}.2.{W}.1")
     tell(queue, other)
     assert (other.root, other.malformed) == (queue.root, [])
+
+
+# --- ids, names and purging -----------------------------------------------------------
 
 
 def test_a_users_own_id_is_validated_and_makes_the_key_with_its_task():
@@ -274,7 +287,7 @@ def test_a_users_own_id_is_validated_and_makes_the_key_with_its_task():
     assert decode(sent(mine)).shown == "a"
 
 
-def test_find_takes_ids_names_and_their_beginnings():
+def test_find_accepts_ids_names_and_their_prefixes():
     queue = make()
     one, eleven, other = add(queue, 1), add(queue, 11), add(queue, 1, V)
     long = add(queue, 12345678)
@@ -296,7 +309,7 @@ def test_find_takes_ids_names_and_their_beginnings():
     assert [r.shown for r in (one, long)] == ["1-01234567", "12345678-0123456"]
 
 
-def test_tasks_of_one_id_are_shown_with_suffixes_that_find_each():
+def test_tasks_that_share_an_id_are_shown_and_found_with_a_suffix():
     one, two = make(), make()
     a, b = add(one, 0, name="job"), add(two, 0, name="job", retries=1)
     assert (a.shown, b.shown) == ("job", "job")
@@ -312,18 +325,54 @@ def test_tasks_of_one_id_are_shown_with_suffixes_that_find_each():
         assert queue.records[b.key].shown == "job"
 
 
-def test_a_name_means_the_last_tasks_under_it_however_many_are_over(monkeypatch):
+def test_the_last_job_of_a_name_is_found_without_decoding_its_finished_tasks(
+    monkeypatch,
+):
     queue = make()
     for n in range(1, 1001):
         add(queue, n, label="night/%s-%s" % (1 if n < 1000 else 1000, W))
         queue.change(f"{n}-{W}", "deleted", True)
-    looks = []
-    monkeypatch.setattr(table, "decode", lambda t: looks.append(1) or decode(t))
+    decoded = []
+    monkeypatch.setattr(table, "decode", lambda t: decoded.append(1) or decode(t))
     assert queue.last_under("night") == "night/1000-" + W
-    assert queue.last_under("day") == "" and len(looks) <= 2
+    assert queue.last_under("day") == "" and len(decoded) <= 2
 
 
-def test_cover_drops_what_it_covers_and_what_is_no_interval_changes_nothing_d9():
+@pytest.mark.parametrize("retry_label", ["g/1-" + W, "g/3-" + W], ids=["now", "before"])
+def test_a_name_means_all_its_tasks_each_by_its_newest_retry(retry_label):
+    queue = make()
+    one, two = (add(queue, n, label="g/1-" + W) for n in (1, 2))
+    retry = add(queue, 3, label=retry_label, origin=one.key)
+    assert queue.job("g") == [retry, two]
+    later = add(queue, 4, label="g/4-" + W)
+    assert queue.job("g") == [later] and queue.job("h") == []
+    queue.purge(list(queue.records))
+    assert not queue.jobs
+
+
+def test_a_jobs_name_is_not_mistaken_for_the_prefix_of_an_id():
+    queue = make()
+    longer = add(queue, 0, name="sync-db")
+    assert queue.find("sync") == [longer]
+    add(queue, 1, label="sync/1-" + W), add(queue, 2, label="1/2-" + W)
+    assert queue.find("sync") == queue.find("1") == []
+    assert queue.find("sync-") == [longer]
+    exact = add(queue, 0, name="sync")
+    assert queue.find("sync") == [exact]
+
+
+def test_an_own_id_of_format_1_is_the_same_task_until_it_is_purged():
+    queue, task = make(), NewTask("true", Needs(), "old")
+    queue.merge([canonical({"k": "0-" + V, "o": 1, "id": "old", "c": "true"})])
+    assert queue.named_key(task) == "0-" + V
+    assert queue.named_key(task._replace(command="false")) != "0-" + V
+    queue.purge(["0-" + V])
+    assert queue.is_id_purged("old") and not queue.purged.covers(queue.named_key(task))
+    queue.cover({format_1_mark("older"): [[0, 0]]})
+    assert queue.is_id_purged("older") and not queue.is_id_purged("new")
+
+
+def test_cover_drops_the_covered_tasks_and_refuses_invalid_intervals_d9():
     queue = make()
     for n in range(1, 8):
         add(queue, n)

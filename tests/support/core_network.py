@@ -9,9 +9,9 @@ from records.record import Needs, NewTask
 from tests.support.sample_members import OFFER, A, D, process
 from tests.support.scheduler_bench import matches
 
-M = D  # a peer that the test plays
-NOTHING = [0, ""]  # that a run printed
-SOUND = {  # short frames; fuzz/readers.py has those of other kinds
+M = D  # a peer whose frames the test writes itself
+NO_OUTPUT = [0, ""]
+SOUND = {  # short valid frames; tests/fuzz/readers.py has the other kinds
     "HEARTBEAT": {"root": ""},
     "RECORDS": {"n": 1, "r": []},
     "GOT": {"n": 1},
@@ -21,15 +21,15 @@ SOUND = {  # short frames; fuzz/readers.py has those of other kinds
 
 
 class Lan:
-    """Some comrades by node id, and what they do."""
+    """Linked comrades, by node id, and a log of their effects."""
 
     def __init__(self, *nodes):
         self.now = 100.0
         self.cores = {}
-        self.disks = dict.fromkeys(nodes, "")  # or "hangs", or an error
-        self.writes = []  # node, Persist; those not answered yet
-        self.rows = {}  # of all disks: those that there are
-        self.came = []  # from, to, kind, fields
+        self.disks = dict.fromkeys(nodes, "")  # "" (working), "hangs" or an error
+        self.writes = []  # (node, Persist) of each unanswered write
+        self.rows = {}  # the contents of all disks, by (node, key)
+        self.frames = []  # (sender, receiver, kind, fields) of each frame
         self.acked = []
         self.tickets = 0
         self.started = []  # the nodes on which a run has started
@@ -42,14 +42,14 @@ class Lan:
         self.run(3)
 
     def start(self, node, n=1):
-        """Start the nth process of a node, with what its disk has."""
+        """Start the nth process of a node, from the rows on its disk."""
         who = (node, process(node, n), "old" + node[0], "10.0.0.%d" % ord(node[0]))
         core = self.cores[node] = Core(worker.Identity(*who, n, 2, 1 << 30), matches)
         core.load([r for key, r in self.rows.items() if key[0] == node], {})
         core.begin([process(node, before) for before in range(1, n)], [], self.now)
 
     def run(self, seconds=0.1):
-        """Let time pass as comrades' loops do."""
+        """Advance the time, and run the cores as their event loops would."""
         end = self.now + seconds
         while self.now < end - 0.01:
             self.now += 0.1
@@ -75,10 +75,10 @@ class Lan:
 
     def send(self, node, peer, kind, fields):
         fields = wire.decode(wire.encode(fields))
-        self.came.append((node, peer, kind, fields))
+        self.frames.append((node, peer, kind, fields))
         if peer in self.cores:
             self.cores[peer].on_frame(node, kind, fields)
-        elif kind == "HEARTBEAT":  # a test plays that peer
+        elif kind == "HEARTBEAT":  # Answer for a peer that has no core.
             self.cores[node].on_frame(peer, kind, fields)
 
     def perform(self, node, core, effect):
@@ -90,10 +90,10 @@ class Lan:
             core.executor.on_found([], None, 1 << 40)
         elif isinstance(effect, Acked):
             self.acked.append(effect)
-        elif isinstance(effect, Start):  # it takes no time
+        elif isinstance(effect, Start):  # A run takes no time.
             self.started.append(node)
             core.executor.on_started(effect.run, 1.0)
-            end = Ended(effect.run, 0, "", 1.0, 2.0, 1.0, NOTHING, NOTHING)
+            end = Ended(effect.run, 0, "", 1.0, 2.0, 1.0, NO_OUTPUT, NO_OUTPUT)
             core.executor.on_ended(end)
 
     def add(self, node=A, count=1, name="", command="true", **needs):

@@ -13,10 +13,10 @@ OFFER.update(meets={}, lasting_id="", architecture="x86_64", system="")
 
 
 def process(node, n=1):
-    """Give the writer of a node's nth process."""
+    """Return the writer of a node's nth process."""
     return (node[0] + str(n)) * 8
 
 
 def facts(node, **more):
-    """Make what a comrade tells of itself."""
+    """Return the facts that a comrade gossips about itself."""
     return {**first_facts(OFFER, node, process(node), 1), **more}

@@ -13,10 +13,12 @@ RUN_KEY = f"1.1.{W}.1"
 
 
 def make():
+    """Return an empty queue."""
     return Queue(lambda record, old, new: None)
 
 
 def add(queue, n, writer=W, name="", label="", origin="", **needs):
+    """Add a writer's nth task, or a task with its own id; return the record."""
     task = NewTask("true", Needs(**needs), name, label, origin)
     key = f"{n}-{writer}"
     if name:
@@ -32,7 +34,8 @@ DETAIL = {"exit": 0, "cause": "", "at": 1.5, "node": "old1", "out": [3, "ab" * 3
 GOOD = {"k": KEY, "o": 7, "by": "old1", "at": 5.0, "c": "echo \udcff", "del": True}
 GOOD.update({"label": "night/" + KEY, "re": "2-" + V, "gu": "lost 5 times"})
 GOOD.update(n=canonical(NEEDS), runs={RUN_KEY: [W, 0, 4, DETAIL]})
-# Places, and JSON that is wrong there. W: a writer, D: a digest, _: a blank.
+# Each line is a field, then JSON values that are invalid for it.
+# W is replaced by a writer, D by a digest and _ by a space.
 WRONG = r"""
 k       null 1 "" "1" "x-W" "01-W" "\u00b2-W" "\u0663-W" "1-W0" [] "-1-W"
 k       "1-0123456789ABCDEF" "99999999999999999-W"
@@ -66,7 +69,7 @@ out     [1] [-1,""] [1,"../x"] [1,"Ab"]
 
 
 def broken(place, wrong):
-    """Give a good record's text with something wrong in it."""
+    """Return the text of GOOD with an invalid value in one field."""
     wire, (part, _, field) = json.loads(json.dumps(GOOD)), place.partition(".")
     run = wire["runs"][RUN_KEY]
     if part == "n" and field:

@@ -10,7 +10,8 @@ from records.record import Needs, NewTask, Phase
 from taskqueue import Queue
 from tests.support.sample_members import facts
 
-W, AGAIN = "0123456789abcdef", "f" * 16
+W = "0123456789abcdef"
+RETRY_WRITER = "f" * 16
 
 
 def matches(regex, text):
@@ -28,7 +29,7 @@ class Bench:
         self.n = 0
 
     def worker(self, n=1, **offer):
-        """Let a worker offer something, or something else than before."""
+        """Add the nth worker or change its offer, and return it."""
         writer = "%016x" % n
         before, name = self.offers.get(writer, (facts(writer, cores=4), "old%d" % n))
         self.offers[writer] = (dict(before, **offer), name)
@@ -36,11 +37,13 @@ class Bench:
         return self.scheduler.workers[writer]
 
     def add(self, command="true", *texts, first=None, label="", **more):
-        """Add a task; `first` is that of which it is another try."""
+        """Add a task with these conditions, as a retry of `first` if that is given."""
         self.n += 1
         needs, origin = Needs(conditions=texts, **more), first.root if first else ""
         task = NewTask(command, needs, label=label, origin=origin)
-        record = self.queue.new(f"{self.n}-{AGAIN if first else W}", task, "me", 0.0)
+        record = self.queue.new(
+            f"{self.n}-{RETRY_WRITER if first else W}", task, "me", 0.0
+        )
         self.queue.join(record)
         return record
 
@@ -55,7 +58,7 @@ class Bench:
         self.queue.grant(record.key, run_key, worker.writer)
 
     def take(self, worker):
-        """Pick and grant; there must be something."""
+        """Pick a task for a worker and grant it. There must be one."""
         record = self.pick(worker)
         self.grant(record, worker)
         return record
@@ -64,7 +67,7 @@ class Bench:
         self.scheduler.decide(self.now, lambda writer: False, Ballot(7, "a", W))
 
     def step(self, record, phase, **detail):
-        """Let something happen to all living runs of a task."""
+        """Move all live runs of a task to a phase."""
         for run_key in record.living():
             self.queue.advance(record.key, run_key, phase, **detail)
 
@@ -73,7 +76,7 @@ class Bench:
 
 
 def calls_of(work):
-    """Count the functions that are called, in Python and in C."""
+    """Return the number of Python and C function calls that `work` makes."""
     events = []
     sys.setprofile(lambda frame, event, argument: events.append(event))
     try:

@@ -1,4 +1,4 @@
-"""Who is there, who leads, who is gone; what a mad peer can't do (D2, D9, D12)."""
+"""Membership: presence, ballots, names, and limits on faulty peers (D2, D9, D12)."""
 
 import pytest
 
@@ -8,21 +8,21 @@ from cluster.replication.membership import PROMISE_S, Membership
 from tests.support.sample_members import GHOST, OFFER, A, B, C, D, F, facts, process
 
 
-def led(term, node):
-    """Give the ballot of a node."""
+def ballot_of(term, node):
+    """Return a ballot with this term and leader."""
     return [term, node, process(node)]
 
 
 class View(Membership):
-    """A node's membership, and what it is told."""
+    """One node's membership, with methods that play its peers."""
 
     def __init__(self, node=A, **links):
-        """Let c be linked with it, others be behind c, and all promise."""
+        """Link the node to c, let c report the others' links, and let all promise."""
         self.now = 100.0
         self.sent = []
         super().__init__(first_facts(OFFER, node, process(node), 1), self)
         self.refresh()
-        self.said = {}  # what each node told last
+        self.said = {}  # the last facts of each node
         ids = dict(zip("abcdf", (A, B, C, D, F)))
         if links:
             self.link(C)
@@ -44,7 +44,7 @@ class View(Membership):
         self.on_link(peer, process(peer, n))
 
     def hear(self, node, via=C, **news):
-        """Facts come over a link: what a node said before, and what is new."""
+        """Receive a node's previous facts over a link, with some fields changed."""
         before = self.said.get(node, facts(node))
         self.said[node] = dict(before, seq=before["seq"] + 1, **news)
         self.on_member(via, self.said[node])
@@ -53,8 +53,8 @@ class View(Membership):
         for node in nodes:
             self.hear(node, ballot=self.ballot)
 
-    def pass_by(self, seconds):
-        """Let time pass as core.py does."""
+    def advance(self, seconds):
+        """Advance the time, and tick as cluster/core.py does."""
         end = self.now + seconds
         while self.now < end - 0.01:
             self.now += 0.1
@@ -66,7 +66,7 @@ class View(Membership):
         return list(self.facts["ballot"])
 
 
-def test_old_promises_are_no_answer_to_a_new_link():
+def test_old_promises_do_not_count_after_a_new_link():
     view = View()
     old = view.ballot
     assert old[1] == A and view.may_grant()
@@ -74,58 +74,58 @@ def test_old_promises_are_no_answer_to_a_new_link():
     view.hear(C, links=[A, B], ballot=old)
     view.promise(C)
     assert view.component == {A, B, C}
-    assert not view.may_grant()  # b is named, and nothing is known of it
-    view.hear(B, links=[C], ballot=old)  # that may have been long ago
+    assert not view.may_grant()  # c names b, whose facts are not known yet.
+    view.hear(B, links=[C], ballot=old)  # This promise may be stale.
     assert not view.may_grant()
     view.promise(C, B)
     assert view.may_grant()
 
 
-def test_a_leader_goes_above_all_terms():
+def test_a_leader_chooses_a_term_above_all_known_terms():
     view = View(c="a")
-    view.hear(C, ballot=led(9, A))
-    assert view.ballot == led(10, A)
-    view.learn_term(20)  # of a grant, or of a ghost
-    assert view.ballot == led(21, A)
+    view.hear(C, ballot=ballot_of(9, A))
+    assert view.ballot == ballot_of(10, A)
+    view.learn_term(20)  # from a grant or a ghost
+    assert view.ballot == ballot_of(21, A)
 
 
-def test_a_term_at_the_top_leaves_room_for_the_next_leader():
-    """Else one mad record splits a cluster for good."""
+def test_a_new_leader_can_follow_one_with_the_highest_term():
+    """Otherwise one corrupt record would split a cluster permanently."""
     view = View(D)
     view.link(C)
     view.hear(C, links=[D, B])
-    view.hear(B, ballot=led(TERM_MAX, B))
-    assert view.ballot == led(TERM_MAX, B)
-    view.hear(C, links=[D], ballot=led(TERM_MAX, C))  # b is gone
-    assert view.ballot == led(TERM_MAX, C)
+    view.hear(B, ballot=ballot_of(TERM_MAX, B))
+    assert view.ballot == ballot_of(TERM_MAX, B)
+    view.hear(C, links=[D], ballot=ballot_of(TERM_MAX, C))  # b is gone.
+    assert view.ballot == ballot_of(TERM_MAX, C)
     with pytest.raises(ValueError):
-        view.hear(C, ballot=led(TERM_MAX + 1, C))
+        view.hear(C, ballot=ballot_of(TERM_MAX + 1, C))
 
 
-def test_who_doesnt_hear_one_is_told_what_it_says():
+def test_a_nodes_facts_are_forwarded_to_peers_that_do_not_hear_it():
     view = View(c="ab", b="ac", d="a")
     view.link(B), view.link(D)
 
-    def told(*peers):
+    def forwarded(*peers):
         view.sent.clear()
         view.gossip(lambda peer: peer in peers)
         return {(peer, facts["id"]) for peer, _, facts in view.sent}
 
-    told(B, C, D)
+    forwarded(B, C, D)
     view.hear(C, tags=["new"])
-    assert told(B, C, D) == {(D, C)}
+    assert forwarded(B, C, D) == {(D, C)}
     view.has_gap = False
-    view.hear(C, links=[A])  # it doesn't hear b any more: that may lack the last, too
-    assert view.has_gap  # living runs go out first
-    assert told(D) == {(D, A), (D, B), (D, C)}
-    assert told(B) == {(B, A), (B, C), (B, D)}
+    view.hear(C, links=[A])  # c has lost b, which may lack c's last facts too.
+    assert view.has_gap  # Live runs are sent first.
+    assert forwarded(D) == {(D, A), (D, B), (D, C)}
+    assert forwarded(B) == {(B, A), (B, C), (B, D)}
     view.hear(B, links=[A])
     view.has_gap = False
-    view.on_lost(C, "eof")  # what it told us may be news to others
-    assert view.has_gap and (B, C) in told(B)
+    view.on_lost(C, "eof")  # Others may lack its last facts.
+    assert view.has_gap and (B, C) in forwarded(B)
 
 
-def test_old_news_changes_nothing_and_a_restored_node_proves_itself_by_its_link():
+def test_stale_facts_are_ignored_unless_a_restored_node_sends_them_itself():
     view = View(c="a")
     view.hear(B, starts=7, tags=["new"])
     view.on_member(C, facts(B, starts=6, seq=99))
@@ -133,8 +133,8 @@ def test_old_news_changes_nothing_and_a_restored_node_proves_itself_by_its_link(
     view.link(B, 2)
     restored = facts(B, starts=2, writer=process(B, 2))
     view.on_member(B, restored)
-    view.hear(B)  # what c still knows
-    view.hear(B, writer=process(B, 3), starts=9)  # what somebody made up
+    view.hear(B)  # c's stale copy
+    view.hear(B, writer=process(B, 3), starts=9)  # invented facts
     assert view.members[B] == restored
 
 
@@ -162,13 +162,13 @@ def test_a_machine_that_comes_back_with_an_empty_disk_is_one_node():
     assert B not in view.members
 
 
-def test_who_promises_nothing_is_cut_off():
+def test_a_peer_that_never_promises_is_disconnected():
     view = View()
     view.link(C)
     view.hear(C, links=[A])
-    view.pass_by(PROMISE_S - 1)
+    view.advance(PROMISE_S - 1)
     assert view.links and not view.may_grant()
-    view.pass_by(1.2)
+    view.advance(1.2)
     assert not view.links and view.may_grant()
     first, most = membership.AWAY_FIRST_S, membership.AWAY_MOST_S
     for n in range(10):
@@ -180,10 +180,10 @@ def test_who_promises_nothing_is_cut_off():
     view.now += 86400
     view.on_link(C, process(C)), view.on_lost(C, "stubborn")
     view.now += first
-    assert not view.is_held_off(C)  # what it did long ago doesn't count
+    assert not view.is_held_off(C)  # The backoff has been reset.
 
 
-def test_nodes_that_somebody_makes_up_are_bounded():
+def test_the_number_of_known_nodes_is_bounded():
     view = View(c="a")
     for n in range(MEMBERS_MAX - 1):
         view.members["%016x" % n] = facts("%016x" % n)

@@ -1,4 +1,4 @@
-"""Which task goes where, and when: against an oracle that looks at all of them."""
+"""The scheduler: its picks compared with an oracle, its policies and its cost."""
 
 import json
 import random
@@ -13,6 +13,7 @@ from records.checks import canonical
 from records.encoding import text_of
 from records.record import UNFINISHED, File, Phase, State
 from tests.support.scheduler_bench import Bench, W, calls_of, matches
+from tests.support.seed_tiers import seed_tiers, slow
 
 MIB = 1 << 20
 GPU, USB = "worker:tag gpu", "worker:tag usb"
@@ -22,7 +23,7 @@ GPU, USB = "worker:tag gpu", "worker:tag usb"
 
 
 def is_met(bench, record, text):
-    """Decide a `queue:` condition by looking at every task there is."""
+    """Decide a `queue:` condition by examining every task."""
     verb, _, argument = text.partition(" ")
     every = sorted(bench.queue.records.values())
     if verb == "queue:is_first":
@@ -50,7 +51,7 @@ def is_alone(record):
 
 
 def expected(bench, worker):
-    """Give the first, by priority and age, of all waiting tasks that may go."""
+    """Return the first waiting task, by priority and age, that the worker may run."""
     records = bench.queue.records.values()
     for record in sorted(records, key=lambda r: (-r.needs.priority, r)):
         needs, others = record.needs, list(worker.runs.values())
@@ -74,15 +75,15 @@ TEXTS += ["queue:all_with_cmd_ok ^a", f"queue:after x/1-{W}", GPU, USB]
 
 
 def add_any(draw, bench, records):
-    """Add a task that waits for this or that, or another try of one that is over."""
-    over = [record for record in records if record.state not in UNFINISHED]
-    if over and draw.random() < 0.3:
-        first = draw.choice(over)
+    """Add a task with random needs, or a retry of a finished task."""
+    finished = [record for record in records if record.state not in UNFINISHED]
+    if finished and draw.random() < 0.3:
+        first = draw.choice(finished)
         more = dict(first.needs._asdict(), label=first.label)
         bench.add(first.command, *more.pop("conditions"), first=first, **more)
         return
     texts = draw.sample(TEXTS, draw.choice([0, 0, 0, 1, 1, 2]))
-    if draw.random() < 0.3:  # it may come later, or never
+    if draw.random() < 0.3:  # The task that it names may be added later, or never.
         verb = draw.choice(["queue:done", "queue:after"])
         texts.append(f"{verb} {draw.randrange(bench.n + 5)}-{W}")
     more = dict(cores=draw.choice([1, 1, 2]), priority=draw.choice([0, 0, 0, 1]))
@@ -93,7 +94,7 @@ def add_any(draw, bench, records):
 
 
 def change_any(draw, bench, record):
-    """Let something happen to a task."""
+    """Apply a random event to a task."""
     queue, roll = bench.queue, draw.random()
     lost = [key for key, run in record.runs.items() if run.phase is Phase.LOST]
     if roll < 0.5:
@@ -108,17 +109,17 @@ def change_any(draw, bench, record):
         queue.purge([record.key])
     elif roll < 0.92:
         queue.change(record.key, "given_up", "why")
-    elif roll < 0.95:  # A peer has it as older, or has purged others.
+    elif roll < 0.95:  # A peer's copy is older, or the peer has purged other tasks.
         wire = dict(json.loads(text_of(record)), o=max(record.order - 3, 0))
         queue.merge([canonical(wire)])
     elif roll < 0.97:
         queue.cover({W: [[bench.n + 2, bench.n + 2]]})
 
 
-@pytest.mark.parametrize("part", range(3))
-def test_every_pick_is_the_one_that_looking_at_all_tasks_gives(part):
+@pytest.mark.parametrize("seeds", seed_tiers(10, 210))
+def test_every_pick_matches_an_oracle_that_examines_all_tasks(seeds):
     picks = 0
-    for seed in range(70 * part, 70 * part + 70):
+    for seed in seeds:
         draw, bench = random.Random(seed), Bench()
         bench.worker(1, memory=4 * MIB, free_disk=100), bench.worker(2, cores=2)
         for turn in range(100):
@@ -127,7 +128,7 @@ def test_every_pick_is_the_one_that_looking_at_all_tasks_gives(part):
             if draw.random() < 0.4 or not records:
                 add_any(draw, bench, records)
             elif draw.random() < 0.05:
-                bench.scheduler.know({})  # all are gone for a moment
+                bench.scheduler.know({})  # All workers are gone for a moment.
             elif draw.random() < 0.1:
                 bench.worker(1, holds=draw.choice([[], [GPU], [GPU, USB]]))
             else:
@@ -139,10 +140,10 @@ def test_every_pick_is_the_one_that_looking_at_all_tasks_gives(part):
                 if found is not None:
                     bench.grant(found, worker)
                     picks += 1
-    assert picks > 700
+    assert picks > 10 * len(seeds)
 
 
-def test_what_failed_is_not_forgotten_while_others_wait_for_its_success():
+def test_a_failed_task_is_not_purged_while_others_wait_for_its_success():
     bench, label = Bench(), f"x/1-{W}"
     failed = bench.add(label=label)
     bench.end(bench.take(bench.worker()), 1)
@@ -161,7 +162,7 @@ def test_a_regex_that_takes_too_long_counts_as_matching():
     worker, other = bench.worker(), bench.add("a")
     bench.grant(other, worker)
     task = bench.add("b", "queue:all_with_cmd_done (a+)+$")
-    assert bench.scheduler.pick(worker, 0.0) is None  # nothing was searched yet
+    assert bench.scheduler.pick(worker, 0.0) is None  # Nothing was searched yet.
     assert bench.pick(worker) is None
     bench.end(other)
     assert bench.pick(worker) is task
@@ -191,14 +192,14 @@ def test_a_search_that_is_out_of_time_continues_in_later_turns():
     assert bench.scheduler.pick(worker, 0.0) is late
 
 
-def test_no_more_memory_is_given_than_is_free_now():
+def test_no_more_memory_is_granted_than_is_free_now():
     bench = Bench()
     worker = bench.worker(memory=100 * MIB, free_memory=30 * MIB)
     for _ in range(3):
         bench.add(memory=15 * MIB)
     bench.take(worker), bench.take(worker)
     assert bench.pick(worker) is None
-    bench.worker(free_memory=15 * MIB)  # the two have taken theirs
+    bench.worker(free_memory=15 * MIB)  # Both tasks have allocated their memory.
     bench.take(worker)
 
 
@@ -215,7 +216,7 @@ def test_smaller_tasks_pass_a_big_one_for_60_s_then_a_worker_is_kept_free(is_del
         bench.end(task)
     bench.now = PATIENCE_S
     assert bench.pick(worker) is None and worker.kept_for == big.key
-    assert bench.pick(other) is small[2]  # one is enough
+    assert bench.pick(other) is small[2]  # One reserved worker is enough.
     if is_deleted:
         bench.queue.change(big.key, "deleted", True)
         assert bench.pick(worker) is small[2]
@@ -225,7 +226,7 @@ def test_smaller_tasks_pass_a_big_one_for_60_s_then_a_worker_is_kept_free(is_del
     assert not worker.kept_for
 
 
-def test_any_number_of_tasks_may_begin_to_wait_again():
+def test_a_new_task_can_block_any_number_of_unblocked_tasks_again():
     bench = Bench()
     worker = bench.worker()
     for _ in range(2000):
@@ -236,7 +237,7 @@ def test_any_number_of_tasks_may_begin_to_wait_again():
 
 
 @pytest.mark.parametrize("offer", [{"draining": True}, {"free_disk": 50}])
-def test_no_worker_is_kept_free_for_a_task_that_it_cant_take_any_more(offer):
+def test_no_worker_is_kept_free_for_a_task_that_it_can_no_longer_take(offer):
     bench = Bench()
     workers = [bench.worker(n, cores=2, free_disk=100) for n in (1, 2)]
     running = [bench.add(), bench.add()]
@@ -266,7 +267,7 @@ def test_a_machine_is_kept_free_by_all_its_workers():
     assert bench.take(workers[1]) is big
 
 
-def test_a_refused_task_is_offered_there_again_ever_later_and_elsewhere_at_once():
+def test_a_refused_task_is_offered_again_with_backoff_and_elsewhere_at_once():
     bench = Bench()
     worker, other = bench.worker(1), bench.worker(2)
     task = bench.add()
@@ -278,10 +279,11 @@ def test_a_refused_task_is_offered_there_again_ever_later_and_elsewhere_at_once(
         bench.now += 0.01
 
 
-def test_a_task_that_all_refuse_is_kept_for_a_day_however_many_they_are():
+@pytest.mark.parametrize("workers", [3, slow(60)])
+def test_a_task_that_all_workers_refuse_is_kept_for_a_day(workers):
     bench = Bench()
     task = bench.add()
-    for n in range(60):
+    for n in range(workers):
         bench.worker(n)
     while not task.given_up:
         bench.now += 60
@@ -290,7 +292,7 @@ def test_a_task_that_all_refuse_is_kept_for_a_day_however_many_they_are():
     assert bench.now > 86400
 
 
-def test_a_tag_that_many_wait_for_holds_up_nothing(monkeypatch):
+def test_tasks_that_wait_for_a_tag_are_released_in_slices_and_in_order(monkeypatch):
     monkeypatch.setattr(backlog, "SCAN", 10)
     bench = Bench()
     tasks = [bench.add("x", GPU) for _ in range(105)]
@@ -315,11 +317,11 @@ def test_a_retry_goes_elsewhere_if_it_can():
     assert bench.pick(one) is None and bench.take(two) is again
     bench.end(again, 1)
     last = bench.add(first=task)
-    assert bench.pick(one) is last  # it has failed everywhere
+    assert bench.pick(one) is last  # It has failed everywhere.
 
 
 def run_all(bench, worker, code, seconds=0.0):
-    """Let a worker run what it gets in a while, one after the other; count that."""
+    """Run a worker's tasks one at a time for some seconds; return their number."""
     count, until = 0, bench.now + seconds
     while bench.now <= until:
         task = bench.pick(worker)
@@ -332,32 +334,43 @@ def run_all(bench, worker, code, seconds=0.0):
     return count
 
 
-def test_where_all_fails_little_is_tried():
+def test_a_worker_on_which_every_task_fails_gets_few_tasks():
     bench = Bench()
     good, bad = bench.worker(1), bench.worker(2)
     for _ in range(500):
         bench.add()
-    assert run_all(bench, bad, 1, 60) > 90  # nothing tells whose fault it is
+    assert run_all(bench, bad, 1, 60) > 90  # The tasks may be at fault.
     run_all(bench, good, 0)
     assert bench.scheduler.is_failing(bad) and not bench.scheduler.is_failing(good)
     assert 5 <= run_all(bench, bad, 1, 60) <= 7
     bench.now += DOUBT_S
-    slow = bench.take(bad)
+    probe = bench.take(bad)
     bench.now += 2 * DOUBT_S
     assert bench.pick(bad) is None  # however long it takes to fail
-    bench.end(slow, 1)
+    bench.end(probe, 1)
     bench.now += DOUBT_S
     run_all(bench, bad, 0)
     assert run_all(bench, bad, 0, 60) > 90
-    for _ in range(2 * scheduler.STREAK):  # Deleted ones say nothing against it.
+    for _ in range(2 * scheduler.STREAK):  # Deleted tasks do not count against it.
         task = bench.take(bad)
         bench.queue.change(task.key, "deleted", True)
         bench.end(task, 143)
     assert not bench.scheduler.is_failing(bad)
 
 
-def test_halves_of_a_split_begin_with_different_tasks(monkeypatch):
-    monkeypatch.setattr(backlog, "SCAN", 10)  # of 60
+def test_a_tasks_own_failure_does_not_count_against_its_node():
+    bench = Bench()
+    good, bad = bench.worker(1), bench.worker(2)
+    bench.add(), bench.end(bench.take(good))
+    for code, is_failing in ((1, False), (127, True)):
+        for _ in range(5):
+            bench.add(own_failure=1)
+            bench.end(bench.take(bad), code)
+        assert bench.scheduler.is_failing(bad) is is_failing
+
+
+def test_the_sides_of_a_partition_start_with_different_tasks(monkeypatch):
+    monkeypatch.setattr(backlog, "SCAN", 10)  # fewer than the 60 tasks
     known, taken = {letter * 16 for letter in "abc"}, []
     for here in ({"a" * 16}, {"b" * 16, "c" * 16}):
         bench = Bench()
@@ -369,14 +382,14 @@ def test_halves_of_a_split_begin_with_different_tasks(monkeypatch):
         assert {bench.take(worker) for _ in urgent} == set(urgent)
         assert [bench.take(worker) for _ in own] == own
         taken += [task.key for task in own]
-        bench.scheduler.share(known, set())  # all are back: age alone counts
+        bench.scheduler.share(known, set())  # All are back, so only age counts.
         rest = [task for task in tasks if task not in own]
         assert [bench.take(worker) for _ in rest] == rest
-        assert 8 <= len(own) <= 52  # a third of them, or two, about
+        assert 8 <= len(own) <= 52  # about one third, or two thirds
     assert len(taken) == len(set(taken)) == 60
 
 
-# --- what it costs --------------------------------------------------------------------
+# --- cost -----------------------------------------------------------------------------
 
 
 KINDS = {
@@ -391,10 +404,11 @@ KINDS = {
 }
 
 
+@pytest.mark.parametrize("many", [1000, slow(10000)])
 @pytest.mark.parametrize("kind", sorted(KINDS))
-def test_placing_a_task_costs_the_same_with_many_waiting_as_with_100(kind):
+def test_placing_a_task_costs_the_same_with_many_waiting_as_with_100(kind, many):
     costs = []
-    for count in (100, 10000):
+    for count in (100, many):
         bench = Bench()
         worker = bench.worker()
         for n in range(count):
@@ -402,6 +416,6 @@ def test_placing_a_task_costs_the_same_with_many_waiting_as_with_100(kind):
             bench.add("x", *texts, **needs)
         for _ in range(12):
             bench.add("y", priority=-1)
-        bench.pick(worker)  # the search is over
+        bench.pick(worker)  # This completes the search.
         costs.append(calls_of(partial(run_all, bench, worker, 0, 2.9)))
     assert costs[1] <= 2 * costs[0], costs
