@@ -15,7 +15,7 @@ STEP_S = 0.02
 SETUP_S = 0.02  # to open a stream
 SOURCE_WAIT_S = 3.0  # for a source that has not begun to receive the content itself
 STALL_S = 20.0
-RATE = 11.5e6  # bytes a second: what TCP makes of 100 Mbit/s
+RATE = 11.5e6  # bytes a second: the throughput of TCP at 100 Mbit/s
 SPARE_SHARE = 0.75  # of a disk, beyond which spare copies are refused
 BRING_TRIES = 6
 
@@ -30,7 +30,7 @@ class Flow:
         self.began = self.moved = target.world.t
 
     def hops(self):
-        """Return the machines that it crosses, in pairs; None if a ghost is adrift."""
+        """Return the pairs of machines that it crosses; None for a detached ghost."""
         stops = [self.source, self.source.place(), self.target.place(), self.target]
         if None in stops:
             return None
@@ -104,7 +104,7 @@ class Network:
 
 
 class Store:
-    """What a process does with contents: a part of machines.Worker."""
+    """The content store of a process: a base class of machines.Worker."""
 
     def report_files(self, node):
         for digest in sorted(self.host.files):
@@ -121,7 +121,7 @@ class Store:
         return coming + sum(self.world.sizes[digest] for digest in self.host.files)
 
     def make_room(self, size, share=1.0):
-        """Evict what is not needed until `size` bytes fit; return whether they do."""
+        """Evict unneeded contents until `size` bytes fit; return whether they do."""
         most = self.host.capacity * share - size
         if self.used() > most:
             for digest in sorted(self.host.files - self.node.needed_contents()):
@@ -166,7 +166,7 @@ class Store:
             self.world.after(0, self.take, flow.then, False)
 
     def do_want(self, effect):
-        if effect.is_file:  # What comrades' tasks print is empty here.
+        if effect.is_file:  # The outputs of comrades' tasks are empty here.
             self.world.after(0.1, self._find, effect.digest, 1e9, bool)
 
     def _find(self, digest, tries, then):

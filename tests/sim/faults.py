@@ -1,17 +1,21 @@
-"""What goes wrong in a seed, and what must follow once it is over.
+"""Random faults, drawn from a seed, and the recovery that must follow them.
 
-How it works. A seed has ghosts or, mostly, none, and is one of three kinds. In a
-*healthy* one at most one node at a time dies, stops or comes back, nobody is paused for
-2.5 s, all stay connected: D2 must hold to the letter. In a *paused* one a node is
-stopped for up to 11 s, maybe between deciding and sending, and D2 holds all the same:
-nobody counts as gone within 20 s of silence. In a *rough* one anything may happen. In
-all three, owners *claim* their machines: by leoronic_pause, or by using the processor.
-In some, the machines are *unalike*: old ones lack a program, and fail some jobs.
+Most seeds have no ghosts. A seed is one of three kinds:
 
-Then a random core of the machines is healed for good. The others are healed too, or
-each stays broken for ever in its own way; who has a bad disk alone stays a member, and
-the core must bear it. All that the core holds must finish, but for what only others
-could do.
+    healthy  At most one node at a time dies, stops or returns, no pause lasts 2.5 s,
+             and all stay connected. D2 must hold strictly.
+    paused   A node is stopped for up to 11 s, perhaps between deciding and sending. D2
+             still holds, because a node counts as gone only after 20 s of silence.
+    rough    Anything may happen.
+
+In all three, owners may *claim* their machines, by leoronic_pause or by using the
+processor. In some seeds the machines are *unalike*: old ones lack a program and fail
+some jobs.
+
+Then a random set of machines, the survivors, is healed permanently. The others are
+either healed too, or each stays broken in its own way. A machine with only a bad disk
+remains a member, and the survivors must tolerate it. Every task that the survivors hold
+must finish, unless only a broken machine could run it.
 """
 
 import random
@@ -30,14 +34,14 @@ from tests.sim.machines import NEW, OLD
 from tests.sim.world import World
 
 FAULTS_S = 12.0  # faults happen for this long
-SETTLED_S = 10.0  # after them: late echoes end links till then
-IDLE_S = 15.0  # no task waits so long while nobody has anything to do
-DONE_S = 60.0  # for all to finish, and the work: silence is 20 s, refusals back off
-LOOK_S = 0.1  # ... and between two looks
+SETTLED_S = 10.0  # after the faults, late duplicate frames may end links for this long
+IDLE_S = 15.0  # no task waits this long while all workers are idle
+DONE_S = 60.0  # to finish, beyond the work itself: silence is 20 s, refusals back off
+LOOK_S = 0.1  # between two checks
 # The waits of a paused node, shortened so that they end among the faults.
 PAUSING = {"RELEASE_S": 2.0, "RECHECK_S": 1.0, "QUIET_S": 3.0}
 
-# --- shapes of networks: the ways that are cut, given who is there --------------------
+# --- network shapes: the ways that are cut, for a string of names ---------------------
 
 
 def apart(*groups):
@@ -46,7 +50,7 @@ def apart(*groups):
 
 
 def all_but(names, *links):
-    """Cut all links but some."""
+    """Return the ways that are cut if only these links remain."""
     return [way for way in apart(*names) if not {way, way[::-1]} & set(links)]
 
 
@@ -58,9 +62,9 @@ SHAPES = {
     "halves": lambda n: apart(n[: len(n) // 2], n[len(n) // 2 :]),
     "alone": lambda n: apart(n[:1], n[1:]),
     "shattered": lambda n: apart(*n),
-    # Two sides, and one that hears both.
+    # Two sides, and one node that hears both.
     "bridge": lambda n: apart(n[: len(n) // 2], n[len(n) // 2 + 1 :]),
-    # Each hears its two neighbours: of five, a majority, another one.
+    # Each node hears its two neighbours, so each of five sees a different majority.
     "ring": lambda n: all_but(n, *steps(n + n[0])),
     "chain": lambda n: all_but(n, *steps(n)),
     "star": lambda n: all_but(n, *(n[0] + other for other in n[1:])),
@@ -73,8 +77,9 @@ SHAPES = {
 
 # --- faults ---------------------------------------------------------------------------
 
-# As World.play reads them, but a number is how much later at most. A, B, C are any
-# comrades, G is one with ghosts, X a ghost, V always the same node; | parts choices.
+# Stories for World.play, in which a number is the maximum delay. A, B and C are any
+# comrades, G is one with ghosts, X is a ghost, and V is one node for the whole seed.
+# A | separates alternatives.
 ROUGH = """
     cut AB BA; 9 mend A B
     cut AB; 9 mend A B
@@ -155,7 +160,7 @@ CLAIMS = """
 """
 CLAIMED_SHARE = 0.4  # of the seeds
 UNALIKE_SHARE = 0.3
-# Jobs for unalike machines: how their commands end, and what their submitters say.
+# Jobs for unalike machines: the ends of their commands, and their Submitter fields.
 PICKY = [
     ("0 +convert", {"required": ("program convert",)}),
     ("0 +convert", {}),
@@ -178,7 +183,7 @@ def large_files(n):
 
 class Faulty(World):
     def __init__(self, seed, walls):
-        # Mostly three comrades and no ghost.
+        # Most seeds have three comrades and no ghost.
         names = "abcde"[: (3, 3, 3, 4, 5)[seed * 7919 % 5]]
         ghosts = {3: "x", 4: "xy", 7: "x", 9: "xyz"}.get(seed % 13, "")
         super().__init__(seed, names, ghosts, walls)
@@ -187,12 +192,12 @@ class Faulty(World):
         self.software_rng = random.Random(f"software {seed}")
         self.claimed = set()
 
-    def spoil(self, fault):
-        """Let a fault happen, to whomever it hits."""
+    def inject(self, fault):
+        """Play a fault on randomly chosen nodes."""
         rng = self.rng
         names = dict(zip("ABC", rng.sample(sorted(self.hosts), 3)), V=self.victim)
-        haunted = [p.host.name for p in self.comrades() if p.ghosts]
-        names.update(G=rng.choice(haunted or sorted(self.hosts)))
+        clairvoyants = [p.host.name for p in self.comrades() if p.ghosts]
+        names.update(G=rng.choice(clairvoyants or sorted(self.hosts)))
         names.update(X=rng.choice(sorted(self.ghosts) or "-"))
         if "N" in fault:
             names.update(N=rng.choice(sorted(self.machines)))
@@ -201,7 +206,7 @@ class Faulty(World):
         self.play(story, lambda most: rng.uniform(0.05, float(most)))
 
     def shape(self):
-        """Cut the network into any shape that has a name, the nodes in any order."""
+        """Cut the network into one of SHAPES, with the nodes in random order."""
         names = "".join(self.rng.sample(sorted(self.hosts), len(self.hosts)))
         self.cut(*SHAPES[self.rng.choice(sorted(SHAPES))](names))
 
@@ -240,7 +245,7 @@ class Faulty(World):
         """Let owners claim their machines, whatever else goes wrong."""
         rng, claims = self.owners_rng, CLAIMS.strip().split("\n    ")
         for _ in range(rng.randint(1, 4) if rng.random() < CLAIMED_SHARE else 0):
-            self.after(rng.uniform(1, FAULTS_S), self.spoil, rng.choice(claims))
+            self.after(rng.uniform(1, FAULTS_S), self.inject, rng.choice(claims))
 
     def plan(self):
         """Choose what goes wrong in this seed, and when."""
@@ -253,7 +258,7 @@ class Faulty(World):
         chosen = rng.sample(faults, rng.randint(1, len(faults) // 2))
         judge.is_prompt = judge.is_healthy and "pause" not in "".join(chosen)
         for _ in range(rng.randint(1, 9)):
-            self.after(rng.uniform(1, FAULTS_S), self.spoil, rng.choice(chosen))
+            self.after(rng.uniform(1, FAULTS_S), self.inject, rng.choice(chosen))
         late = self.victim if rng.random() < 0.4 else ""
         for name, host in self.machines.items():
             if name in self.ghosts:
@@ -265,7 +270,7 @@ class Faulty(World):
         self.plan_software()
 
     def plan_software(self):
-        """Make some machines old, and let the others add jobs that mind."""
+        """Make some machines old, and let the others add jobs that may fail there."""
         rng = self.software_rng
         if rng.random() >= UNALIKE_SHARE:
             return
@@ -287,7 +292,7 @@ class Faulty(World):
             self.add(name, count, command, submitter=submitter, **needs)
 
     def add_tasks(self):
-        """Let users add all kinds of tasks, anywhere, all the time."""
+        """Schedule adds of all kinds of tasks, at random nodes and times."""
         rng, names = self.rng, sorted(self.hosts)
         span = rng.choice([FAULTS_S, FAULTS_S, 2.0])
         for i in range(rng.randint(3, 8)):
@@ -313,9 +318,9 @@ class Faulty(World):
 
 
 def simulate(seed, walls=0):
-    """Run a seed to its end; Broken says what doesn't hold."""
+    """Run a seed to its end. Raise Broken if a rule is violated."""
     world = Faulty(seed, walls)
-    narrow = {"WINDOW": 2, "FRAME_RECORDS": 2}  # so that a few tasks are many
+    narrow = {"WINDOW": 2, "FRAME_RECORDS": 2}  # A few tasks then fill a link.
     usual = {name: getattr(replication, name) for name in narrow}
     try:
         frames = mock.patch.multiple(replication, **usual if seed % 4 else narrow)
@@ -325,39 +330,39 @@ def simulate(seed, walls=0):
             recover(world)
     except Exception as problem:
         story = "\n".join(world.story[-60:])
-        told = "%s\n%s\nLEORONIC_SEED=%d replays it" % (problem, story, seed)
-        raise Broken(told) from problem
+        report = "%s\n%s\nLEORONIC_SEED=%d replays it" % (problem, story, seed)
+        raise Broken(report) from problem
     return world
 
 
-# --- a core and the rest --------------------------------------------------------------
+# --- recovery -------------------------------------------------------------------------
 
 
 def recover(world):
-    """Heal a core for good, then demand liveness of it."""
+    """Heal some machines permanently, then check that they make progress."""
 
-    def must(what, is_so, seconds, wrong=World.leaders):
-        is_soon = world.until(is_so, seconds)
+    def must(what, condition, seconds, wrong=World.leaders):
+        is_soon = world.until(condition, seconds)
         world.judge.check(is_soon, what, "%s", is_soon or wrong(world))
 
     healed = world.t
     world.heal()
     if world.rng.random() < 0.4:
         break_rest(world)
-    stopping = [p for p in world.core() if p.node.executor.is_stopping]
+    stopping = [p for p in world.survivors() if p.node.executor.is_stopping]
     world.until(lambda: not any(p.is_alive() for p in stopping), 3)
-    start_core(world)
-    world.run(5 * bool(world.broken))  # who is unheard for ever is noticed
+    start_survivors(world)
+    world.run(5 * bool(world.broken))  # Time to notice the silent machines.
     must("all are linked", world.is_meshed, 4)  # redials take 2 s
     must("copies are equal", world.is_equal, 5)
     must("all have one leader", world.is_agreed, 7)
-    # The longest pause of a ghost, and a dial of each that is late.
-    must("ghosts are attached", lambda: not lonely(world), 10 + 5 * 3, lonely)
-    must("what the dead ran is lost", lambda: not orphans(world), 20, orphans)
+    # A ghost's longest wait between dials, and one dial of each comrade that times out.
+    must("ghosts are attached", lambda: not detached(world), 10 + 5 * 3, detached)
+    must("runs of dead nodes are lost", lambda: not orphans(world), 20, orphans)
     # TERM takes up to 1 s here.
-    must("no task runs twice", lambda: not doubles(world), 5 + 1, doubles)
+    must("no task runs twice", lambda: not duplicates(world), 5 + 1, duplicates)
     finish(world)
-    must("ghosts have told all", lambda: not untold(world), 10, untold)
+    must("ghosts have reported all ends", lambda: not unreported(world), 10, unreported)
     world.run(max(1, healed + SETTLED_S - world.t))
     must("all still have one leader", world.is_agreed, 0)
     leaders = world.leaders()
@@ -366,13 +371,13 @@ def recover(world):
     must("all keep one leader", world.is_agreed, 0)
     must("the leader stays", lambda: leaders == world.leaders(), 0)
     world.judge.settle()
-    if world.rng.random() < 0.1:  # no room for what is over, whoever is away
+    if world.rng.random() < 0.1:  # Purging works even while nodes are away.
         world.keep(0)
-        must("all forget", lambda: world.is_equal() and not over(world), 15, over)
+        must("all purge", lambda: world.is_equal() and not ended(world), 15, ended)
 
 
 def break_rest(world):
-    """Let some machines stay broken for ever; others that are broken may hear them."""
+    """Break some machines permanently. They may still hear each other."""
     rng, names = world.rng, sorted(world.hosts)
     world.judge.is_healthy = False  # D2 is for one death at a time.
     rest = rng.sample(names, rng.randint(1, len(names) - 1))
@@ -383,73 +388,73 @@ def break_rest(world):
         world.play(fate % name)
 
 
-def start_core(world):
-    """Start who is dead, or not; somebody is there, and who alone can do a task."""
+def start_survivors(world):
+    """Restart most dead nodes: all that a task needs, and at least one comrade."""
     wanted = [r.needs.conditions for r in unfinished(world)]
     dead = [name for name, host in world.machines.items() if host.process is None]
     for name in [name for name in dead if name not in world.broken]:
         if ("worker:tag " + name,) in wanted or world.rng.random() < 0.7:
             world.start(name)
-    if not world.core():
+    if not world.survivors():
         world.start(min(set(world.hosts) - world.broken))
 
 
-# --- what must come to an end ---------------------------------------------------------
+# --- progress -------------------------------------------------------------------------
 
 
 def records(world):
-    """Give the records of the core, one of each node."""
-    return [r for p in world.core() for r in p.node.queue.records.values()]
+    """Return every survivor's copy of every record."""
+    return [r for p in world.survivors() for r in p.node.queue.records.values()]
 
 
 def unfinished(world):
     return [record for record in records(world) if record.state in UNFINISHED]
 
 
-def over(world):
+def ended(world):
     return sorted({record.key for record in records(world) if record.state in FINISHED})
 
 
 def workers(world):
-    """Give the processes that run and aren't broken for ever."""
-    ghosts = [g for g in world.haunting() if g.host.name not in world.broken]
-    return [*world.core(), *ghosts]
+    """Return the running comrades and ghosts that are not permanently broken."""
+    ghosts = [g for g in world.live_ghosts() if g.host.name not in world.broken]
+    return [*world.survivors(), *ghosts]
 
 
 def orphans(world):
-    """Give the runs that count as living, but whose worker isn't there."""
+    """Return the runs that count as live although their worker is gone."""
     here = {process.writer for process in workers(world)}
     runs = [item for record in unfinished(world) for item in record.runs.items()]
     return [key for key, r in runs if r.phase in LIVING and r.worker not in here]
 
 
-def doubles(world):
-    """Give the tasks that run more than once in the core, and aren't given up."""
-    here = [*world.core(), *world.judge.core_ghosts()]
+def duplicates(world):
+    """Return the tasks that run more than once among the survivors, unless given up."""
+    here = [*world.survivors(), *world.judge.surviving_ghosts()]
     keys = [life.key for life in world.judge.alive(here)]
     given_up = {r.key for r in records(world) if r.given_up}
     return sorted({key for key in keys if keys.count(key) > 1} - given_up)
 
 
-def lonely(world):
-    """Name the ghosts that should be attached to the core, but aren't."""
-    attached = [*world.core(), *world.judge.core_ghosts()]
+def detached(world):
+    """Return the ghosts that should be attached to a survivor but are not."""
+    attached = [*world.survivors(), *world.judge.surviving_ghosts()]
     return [p.host.name for p in workers(world) if p not in attached]
 
 
-def untold(world):
-    """Name what ghosts hold, though all is over and some disk can keep it."""
-    found, core = lonely(world), world.core()
-    if all(p.host.disk.trouble in ("", "slow") for p in core):
-        for ghost in workers(world)[len(core) :]:
+def unreported(world):
+    """Return what ghosts still hold although the survivors' disks could store it."""
+    found, survivors = detached(world), world.survivors()
+    if all(p.host.disk.trouble in ("", "slow") for p in survivors):
+        for ghost in workers(world)[len(survivors) :]:
             found += [*ghost.node.untold, *ghost.host.disk.rows]
     return found
 
 
 def may_finish(world):
-    """Give what is unfinished and doesn't wait for what only the rest has.
+    """Return the unfinished tasks that the survivors and their ghosts can run.
 
-    Nor for a node whose disk hangs: it is given nothing.
+    A node whose disk hangs does not count, because it gets no tasks.
     """
     hosts = [p.host for p in workers(world) if p.host.disk.trouble != "hung"]
     there = {"worker:" + tag for host in hosts for tag in host.tags}
@@ -474,7 +479,7 @@ def may_finish(world):
 
     left = unfinished(world)
     stuck = [record for record in left if is_stuck(record)]
-    if stuck:  # and what waits until all older ones are finished
+    if stuck:  # Tasks that wait for all older ones are stuck too.
         alone = "queue:is_first"
         left = [r for r in left if r < min(stuck) or alone not in r.needs.conditions]
     return [record for record in left if record not in stuck or is_running(record)]
@@ -482,7 +487,7 @@ def may_finish(world):
 
 def may_end_on_an_old_machine(world, record):
     """Return whether a task is yet to be tried there, or its failure to be upheld."""
-    for scheduler in (process.node.scheduler for process in world.core()):
+    for scheduler in (process.node.scheduler for process in world.survivors()):
         if any(record.key in job.unchecked for job in scheduler.verdicts.checking()):
             return True
         present = scheduler.workers.values()
@@ -496,23 +501,25 @@ def is_running(record):
 
 
 def finish(world):
-    """Wait until all is finished that may be; nothing waits beside idle workers.
+    """Wait for all tasks that can finish; none may wait while all workers are idle.
 
-    While a worker gets a task now and then only, another bound counts.
+    A longer timeout applies while a failing worker gets a task only now and then.
     """
     tasks, since = {r.key: r for r in unfinished(world)}.values(), {}
     tries = [(float(r.command.split()[0]), runs_at_most(world, r)) for r in tasks]
     left = {False: DONE_S + sum(seconds * count for seconds, count in tries)}
     left[True] = DOUBT_S * sum(count for _, count in tries)
     while may_finish(world) or not world.is_equal():
-        schedulers = [process.node.scheduler for process in world.core()]
+        schedulers = [process.node.scheduler for process in world.survivors()]
         is_slowed = any(s.is_failing(w) for s in schedulers for w in s.workers.values())
         is_busy = is_slowed or world.judge.alive(workers(world))
         waiting = {r.key for r in may_finish(world) if is_simple(r) and not is_busy}
         since = {key: since.get(key, world.t) for key in waiting}
         is_idle = any(world.t - at > IDLE_S for at in since.values())
         if is_idle or left[is_slowed] <= 0:
-            why = [reason(p.node, r) for p in world.core() for r in may_finish(world)]
+            why = [
+                reason(p.node, r) for p in world.survivors() for r in may_finish(world)
+            ]
             world.judge.check(False, "idle" if is_idle else "late", "%s", why)
         left[is_slowed] -= LOOK_S
         world.run(LOOK_S)
@@ -524,7 +531,7 @@ def runs_at_most(world, record):
 
 
 def is_simple(record):
-    """Say whether a waiting task could start anywhere, and nobody refuses it now."""
+    """Return whether a task is waiting, could start anywhere and is not backed off."""
     refusals = [run for run in record.runs.values() if run.phase is Phase.RETURNED]
     needs = record.needs
     is_plain = not (needs.conditions or needs.files or needs.submitter)

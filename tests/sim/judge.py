@@ -1,29 +1,29 @@
-"""What may not happen, checked as it happens, by what the world saw itself.
+"""The simulator's invariants, checked after every event.
 
-Rules. Starts, ends, deaths, frames of ghosts and fsyncs come from the virtual machines;
-a core is asked only what it holds, whom it hears and whom it leads. What doesn't hold
-raises Broken at once, with the number of a rule:
+Starts, ends, deaths, ghosts' frames and fsyncs are reported by the virtual machines. A
+core is only asked for its records, its members and its ballot. A violation raises
+Broken at once, with the name of the rule:
 
-    S2, S11  a run appears first where it was granted, a task where it was added; who
-             runs it never changes, and no key is used twice (D8)
-    S3, S4   a copy only grows (D7); what is finished stays so, but for late news
-    S6       what a comrade grants to itself or its ghost starts with a second copy
-    S7       of a task's duplicates the smallest isn't stopped (D3)
-    S8       what a worker says of its run comes from it first, and is said once
-    S9       only what is over is purged; what is purged stays out of the copy
-    S10      nothing starts that is over
-    S12      frames under way and tasks to be sent are bounded
-    S1, S15  what was promised, and what a disk had, is there (D1)
-    D2       healthy, a task starts once; two that hear each other never both grant, and
-             who grants knows what the others have granted
-    D10, L8  what is acknowledged is on two disks, or the user is told; and in time
-    D12      when a ghost's run may be called lost, and how soon a ghost is attached
-    D13      nothing runs on after a stop
+    S2, S11  a run first appears where it was granted, and a task where it was added; a
+             run's worker never changes, and no key is used twice (D8)
+    S3, S4   a copy only grows (D7); a finished task changes state only on late news
+    S6       a grant to the leader or its ghost starts only once it has a second copy
+    S7       the earliest of a task's duplicate runs is never stopped (D3)
+    S8       a run's start and end come from its worker first, and never change
+    S9       only finished tasks are purged, and a purged task never returns
+    S10      no finished task starts
+    S12      frames in flight and records waiting to be sent are bounded
+    S1, S15  acknowledged tasks and synced rows are never lost (D1)
+    D2       in a healthy cluster a task starts once; two comrades that hear each other
+             never both grant, and a leader knows the others' grants
+    D10, L8  an acknowledgement comes in time, and means two disks or has a warning
+    D12      a ghost's run is not declared lost early, and a ghost reattaches in time
+    D13      no task outlives the stop of its node
     D18      a run starts with its files, and no node fetches a file that it has
     D20      a run starts with its programs; a task that works where it was added fails
              only if that could not be checked; no task is void twice on one machine
     OWNER    a paused node starts nothing, and gives up a task only after RELEASE_S
-    ORDER    a new task is younger than all that its node added, a new term is higher
+    ORDER    a new task is younger than all that its node added; a new term is higher
 """
 
 import json
@@ -36,26 +36,26 @@ from net import DEAD_S
 from records.keys import run_order, split_key
 from records.record import FINAL, LIVING, Phase, State
 
-FINISHED = (State.FAILED, State.DONE, State.DELETED)  # late news may move one on
+FINISHED = (State.FAILED, State.DONE, State.DELETED)  # Late news may move a task on.
 BY_WORKER = (Phase.STARTED, Phase.RETURNED, Phase.ENDED)
-WHATS = ("add", "delete")  # what a user asks for
+REQUESTS = ("add", "delete")
 
-CLOCKS = 0.98  # two clocks, one slow and one fast, measure so much of a time
-COPY_S = 2.95  # a grant to oneself may go without its second copy after 3 s
+CLOCKS = 0.98  # the lowest ratio between the rates of two clocks
+COPY_S = 2.95  # a grant to oneself may start without a second copy after 3 s
 STALE_S = 30.0  # an order to stop a duplicate reaches a paused worker this late
-# 2 s without progress, and the progress: own disk and a peer's, each 1 s at worst, and
-# behind a write under way; frames of 0.5 s each way, on a clock that is slow.
+# 2 s without progress, plus the progress: two disks of at most 1 s, each behind another
+# write, and a frame of 0.5 s each way.
 ANSWER_S = 2.0 + 4 * 1.0 + 2 * 0.5
-ALONE_S = 1.85  # an end may be durable here alone after 1.9 s, or if all others refuse
+ALONE_S = 1.85  # an end needs only one disk after 1.9 s, or if all others refuse
 EOF_S, SILENCE_S, REPORT_S = 5.0, 10.0, 5.0  # D12
-SLOW_S = 4.0  # more, where a frame takes up to 0.5 s: a dial and four frames
+SLOW_S = 4.0  # extra time if a frame takes up to 0.5 s: a dial and four frames
 GOSSIP_S = 5.0  # until all of a component know where a ghost is
-RESET_S = 25.0  # a reset counts as a death: for so long it excuses a run called lost
-LOOK_S = 0.25  # at ghosts
+RESET_S = 25.0  # a reset looks like a death, and excuses a lost run for this long
+LOOK_S = 0.25  # between two checks of the ghosts
 
 
 class Broken(AssertionError):
-    pass
+    """An invariant does not hold."""
 
 
 class Life:
@@ -72,7 +72,7 @@ class Life:
 
 
 def covers(process, key):
-    """Say whether a process knows a task as purged, by what PURGED says itself."""
+    """Return whether a process has purged a task, without relying on Purged.covers."""
     n, writer = split_key(key)
     intervals = process.node.queue.purged.intervals.get(writer, ())
     return any(low <= n <= high for low, high in intervals)
@@ -84,7 +84,7 @@ def runs_at(process, key):
 
 
 def knows(process, what, key):
-    """Say whether a process has a task (as deleted), or knows that it is purged."""
+    """Return whether a process has a task or its deletion, or has purged the task."""
     record = process.node.queue.records.get(key)
     if record is None:
         return covers(process, key)
@@ -108,27 +108,29 @@ class Judge:
         self.copies = {}  # writer, key -> deleted, given_up, runs
         self.gone = []  # process, key: in this event
         self.born, self.over = set(), set()  # tasks added anywhere; finished anywhere
-        self.granted = {}  # run -> worker, time, who was there then
+        self.granted = {}  # run -> worker, time, the leader's component
         self.said = {}  # run, phase -> detail
         self.youngest, self.terms, self.claims = {}, {}, set()  # by writer
         # Promises to users.
         self.asked, self.acks = {}, {}  # by ticket
-        self.promised = {what: set() for what in WHATS}  # tasks
-        self.kept = {what: {} for what in WHATS}  # task -> machine -> not damaged since
+        self.promised = {what: set() for what in REQUESTS}  # tasks
+        self.kept = {
+            what: {} for what in REQUESTS
+        }  # task -> machine -> not damaged since
         # Ghosts.
         self.places = {}  # writer -> comrade, link, since when
-        self.ghosts = {}  # writer -> process; all there were
+        self.ghosts = {}  # writer -> process, including dead ones
         self.deaths = {}  # writer -> when, with EOF?, as planned?, was it attached?
         self.reset_at, self.relay_died, self.wiped_at = {}, {}, {}
-        self.heard = {}  # ghost, comrade -> when one that it hears heard it, and who
-        self.ended = {}  # runs of ghosts that have ended, and nobody knows it
+        self.heard = {}  # ghost, comrade -> when and by whom its component heard it
+        self.ended = {}  # ghosts' runs whose end no comrade knows yet
         self.ends = set()  # tasks of which a run ended on a ghost
         self.durable = {}  # run that ended on a ghost -> comrades' disks
         self.own = {}  # ghost's machine -> ends on its disk: run -> task
-        self.telling, self.marks = {}, {}  # ends told since the last mark; before each
-        self.stored = set()  # runs whose end was told to be durable
+        self.unmarked, self.marks = {}, {}  # ends since the last MARK; before each MARK
+        self.stored = set()  # runs whose end was confirmed as durable
         self.lost = set()
-        self.lonely = {}  # writer -> since, for how long it may be, whom it can reach
+        self.detached = {}  # writer -> since when, timeout, reachable comrades
         self.look_at = 0.0
 
     def check(self, holds, rule, what, *args):
@@ -192,7 +194,7 @@ class Judge:
             return
         writer = split_key(key)[1]
         youngest = self.youngest.get(process.writer, (0, ""))
-        # Or a former process had it on disk, and died before it was in its queue.
+        # A former process may have written it, and died before it was in the queue.
         is_own = record.name or writer in (process.writer, *process.former)
         self.check(is_own, "S2", "%s comes from nowhere", key)
         is_young = place > youngest or writer != process.writer
@@ -223,7 +225,7 @@ class Judge:
             self.said[run, value.phase] = value.detail
         elif value.phase >= FINAL:
             is_same = self.said[run, value.phase] == value.detail
-            self.check(is_same, "S8", "%s is told in two ways", run)
+            self.check(is_same, "S8", "%s is reported in two ways", run)
 
     def _on_grant(self, process, record):
         for other in self.world.comrades():
@@ -237,7 +239,7 @@ class Judge:
             for run, value in runs_at(other, record.key).items():
                 if run_order(run)[2] == other.writer and value.phase in LIVING:
                     what = (other.host.name, run)
-                    # It was alone, hears old frames again, and its own are on the way.
+                    # After a partition, the other's grants may still be in transit.
                     is_split = process.node_id not in self.granted[run][2]
                     promised = ours.members[other.node_id]["ballot"][0]
                     is_known = run in record.runs
@@ -245,7 +247,7 @@ class Judge:
                     self.check(is_known, "D2", "%s granted %s", *what)
 
     def after_event(self, touched):
-        """Check what needn't hold within an event."""
+        """Check the invariants that need to hold only between events."""
         gone, self.gone = self.gone, []
         for process, key in gone:
             if process.is_alive() and key not in process.node.queue.records:
@@ -256,8 +258,8 @@ class Judge:
             for peer, box in replicas.boxes.items():
                 is_bounded = len(box.first) + len(box.rest) <= most
                 is_bounded = is_bounded and len(box.flying) <= WINDOW
-                is_ghosts = self.is_ghost(process)
-                self.check(is_bounded or is_ghosts, "S12", "too much for %s", peer)
+                is_ghost = self.is_ghost(process)
+                self.check(is_bounded or is_ghost, "S12", "too much for %s", peer)
         if self.world.ghosts and self.world.t >= self.look_at:
             self.look_at = self.world.t + LOOK_S
             self._look_at_ghosts()
@@ -310,7 +312,7 @@ class Judge:
         self.check(is_new, "D20", "%s repeats a run that did not count", run)
 
     def _check_copies(self, process, run, key):
-        """A grant to oneself, or to an own ghost, is to be known elsewhere."""
+        """Check that a second comrade knows a leader's grant to itself or its ghost."""
         t, comrades = self.world.t, self.world.comrades()
         by = [p for p in comrades if p.writer == run_order(run)[2]]
         is_alone = not by or not by[0].node.members.links or not self.is_prompt
@@ -354,7 +356,7 @@ class Judge:
             self.check(not is_smallest, "S7", "%s is the smallest", effect.run)
 
     def on_death(self, process, delay):
-        """A process is killed, or has ended: so are its tasks, within a second."""
+        """Record the end of a process, and that of its tasks after a delay."""
         host, t = process.host, self.world.t
         comrades = [p for p in self.world.comrades() if p is not process]
         for life in self.lives.values():
@@ -363,10 +365,10 @@ class Judge:
             elif life.process is process:
                 known = [runs_at(p, life.key).get(life.run) for p in comrades]
                 if not any(run is not None and run.phase >= FINAL for run in known):
-                    life.fate = "died"  # It took the news of the end with it.
+                    life.fate = "died"  # No other node has heard of the end.
         is_clean, is_attached = process.node.executor.is_stopping, self.where(process)
         self.deaths[process.writer] = t, host.is_on, is_clean, bool(is_attached)
-        self.lonely.pop(process.writer, None)
+        self.detached.pop(process.writer, None)
         self._look_at_disk(host)
         self.last_death = self.last_death if self.is_ghost(process) else t
 
@@ -374,7 +376,7 @@ class Judge:
         self.check(not self.alive([process]), "D13", "tasks run on after a stop")
 
     def on_clean_up(self, host):
-        """A new process first kills what a former one left."""
+        """Record that a new process kills the tasks that a former one left."""
         for life in self.lives.values():
             if life.host is host and life.ended is not None:
                 life.ended = min(life.ended, self.world.t)
@@ -400,10 +402,10 @@ class Judge:
             self._note(host, key)
 
     def _note(self, host, key):
-        """Note what a row keeps: a task, that it is deleted, ends of ghosts' runs."""
+        """Record what a row stores: a task, its deletion, the ends of ghosts' runs."""
         row, is_comrades = host.disk.rows[key], host.name in self.world.hosts
         if is_comrades:
-            for what in WHATS if '"del":true' in row else WHATS[:1]:
+            for what in REQUESTS if '"del":true' in row else REQUESTS[:1]:
                 self.kept[what].setdefault(key, {})[host.name] = True
         runs = json.loads(row).get("runs", {}) if key in self.ends else {}
         for run, (writer, _, phase, _) in runs.items():
@@ -414,7 +416,7 @@ class Judge:
                     self.own.setdefault(host.name, {})[run] = key
 
     def on_damage(self, host):
-        """A disk keeps only what it still gives."""
+        """Forget whatever a damaged disk no longer holds."""
         self.own.pop(host.name, None)
         self.wiped_at[host.name] = self.world.t
         for machines in [m for kept in self.kept.values() for m in kept.values()]:
@@ -423,9 +425,9 @@ class Judge:
         self._look_at_disk(host)
 
     def on_recovered(self, process):
-        """A comrade has loaded what its disk gave."""
+        """Check what a comrade has loaded from its disk."""
         queue, name = process.node.queue, process.host.name
-        for what in WHATS:
+        for what in REQUESTS:
             for key, machines in self.kept[what].items():
                 is_due = key in queue.records or key in self.promised["add"]
                 if machines.get(name) and is_due:
@@ -436,10 +438,10 @@ class Judge:
         self.check(again.queue.root == queue.root, "S15", "a second start differs")
 
     def on_ghost_recovered(self, process):
-        """A ghost has loaded its disk, from which what is stored may be gone."""
+        """Check that a ghost has loaded every end that no comrade has stored."""
         for run, key in self.own.get(process.host.name, {}).items():
             is_here = run in self.stored or run in runs_at(process, key)
-            self.check(is_here, "S15", "%s isn't on the ghost's disk", run)
+            self.check(is_here, "S15", "%s is not on the ghost's disk", run)
 
     # --- promises to users --------------------------------------------------------
 
@@ -467,23 +469,23 @@ class Judge:
     # --- ghosts -------------------------------------------------------------------
 
     def where(self, ghost):
-        """Give where a ghost is attached, as the wires say: comrade, link, since."""
+        """Return a ghost's comrade, link and time of attachment, or None."""
         comrade, peer, _ = place = self.places.get(ghost.writer, (None, "", 0.0))
         if comrade is None or not comrade.is_alive() or peer not in comrade.ghosts:
             return None
         wire = comrade.relay.wires.get(peer) if comrade.relay is not None else None
         return place if wire is not None and wire in ghost.wires.values() else None
 
-    def core_ghosts(self):
-        """Give the ghosts that are attached to the core of the cluster."""
-        places = [(ghost, self.where(ghost)) for ghost in self.world.haunting()]
-        core = self.world.core()
-        return [ghost for ghost, place in places if place and place[0] in core]
+    def surviving_ghosts(self):
+        """Return the ghosts that are attached to a survivor."""
+        places = [(ghost, self.where(ghost)) for ghost in self.world.live_ghosts()]
+        survivors = self.world.survivors()
+        return [ghost for ghost, place in places if place and place[0] in survivors]
 
     def on_heard(self, comrade, ghost):
-        """A relay has heard a ghost: so all that hear its comrade can know.
+        """Record that a relay has heard a ghost, so its whole component can know.
 
-        Who hears nobody any more, and hasn't noticed yet, can't.
+        The exception is a comrade that is cut off and has not noticed yet.
         """
         place, all_ = self.where(ghost), self.world.comrades()
         if place is not None and place[0] is comrade:
@@ -501,14 +503,14 @@ class Judge:
                 is_final = known is not None and known.phase >= FINAL
                 if is_final or covers(process, life.key):
                     self.ended.pop(run, None)
-        for ghost in self.world.haunting():
+        for ghost in self.world.live_ghosts():
             if ghost.is_paused or ghost.node.executor.is_stopping:
-                self.lonely.pop(ghost.writer, None)
+                self.detached.pop(ghost.writer, None)
             elif self.is_healthy:
                 self._check_attached(ghost)
 
     def _check_attached(self, ghost):
-        """It is attached within 5 s of EOF, 10 s of silence, and reports in 5 s."""
+        """Check that a ghost reattaches and reports its ends within the D12 limits."""
         t, writer, place = self.world.t, ghost.writer, self.where(ghost)
         slowness = 2 * LOOK_S if self.world.delay < 0.05 else SLOW_S
         if place is None:
@@ -519,21 +521,21 @@ class Judge:
             near -= {p.host for p in ready if p.is_paused}
             last = self.places.get(writer)
             bound = EOF_S if last is not None and last[0].host.is_on else SILENCE_S
-            since, bound, all_along = self.lonely.setdefault(writer, (t, bound, near))
+            since, bound, all_along = self.detached.setdefault(writer, (t, bound, near))
             all_along &= near
             is_late = all_along and t - since > bound + slowness
-            self.check(not is_late, "D12", "%s isn't attached", ghost.host.name)
+            self.check(not is_late, "D12", "%s is not attached", ghost.host.name)
             return
-        self.lonely.pop(writer, None)
+        self.detached.pop(writer, None)
         for run, life in self.ended.items():
             has_it = life.process is ghost or run in self.own.get(ghost.host.name, {})
             if life.host is ghost.host and has_it:
                 is_late = t - max(life.ended, place[2]) > REPORT_S + slowness
                 may_be = place[0].is_paused or not self.is_prompt
-                self.check(may_be or not is_late, "D12", "%s isn't reported", run)
+                self.check(may_be or not is_late, "D12", "%s is not reported", run)
 
     def on_said(self, comrade, peer, kind, fields):
-        """A ghost's frame reaches a core."""
+        """Check a ghost's frame as it reaches a core."""
         ghost, link = comrade.ghosts[peer], (comrade.writer, peer)
         if kind == "OFFER":
             known = self.places.get(ghost.writer)
@@ -541,18 +543,18 @@ class Judge:
                 self.places[ghost.writer] = comrade, peer, self.world.t
                 self.on_heard(comrade, ghost)
         elif kind == "MARK":
-            ends = self.telling.pop(link, [])
+            ends = self.unmarked.pop(link, [])
             self.marks.setdefault((*link, fields["n"]), (self.world.t, ends))
         for wire in map(json.loads, fields["r"]) if kind == "RECORDS" else ():
             for run, (writer, _, phase, detail) in wire.get("runs", {}).items():
                 owner = self.ghosts.get(writer, comrade)
                 if phase == Phase.ENDED and owner.host is ghost.host:
-                    self.telling.setdefault(link, []).append((wire["k"], run))
+                    self.unmarked.setdefault(link, []).append((wire["k"], run))
                     is_here = detail["out"][1] in comrade.outputs
                     self.check(is_here, "D12", "the output of %s comes late", run)
 
     def on_told(self, comrade, peer, kind, fields):
-        """A core sends a frame to a ghost: MARKED means that ends are kept (D10)."""
+        """Check a frame to a ghost: MARKED means that its ends are durable (D10)."""
         if kind == "MARKED" and fields["ok"]:
             said, ends = self.marks.get((comrade.writer, peer, fields["n"]), (0.0, []))
             for key, run in ends:
@@ -573,7 +575,7 @@ class Judge:
         self.check(is_enough, "D10", "the end of %s is on %s", run, sorted(disks))
 
     def _on_forgotten(self, process, key):
-        """A ghost has dropped a record: its ends must be durable."""
+        """Check that the ends in a record that a ghost has dropped are durable."""
         wiped_at = self.wiped_at.get(process.host.name, 0.0)
         for life in self.of_task.get(key, ()):
             is_own = life.host is process.host and life.begun >= wiped_at
@@ -582,16 +584,16 @@ class Judge:
                 self.check(is_kept, "D12", "the end of %s is forgotten", life.run)
 
     def _on_lost(self, process, run, value):
-        """Somebody calls a run lost: of a ghost's, only once it may be (D12)."""
+        """Check that a ghost's run is not declared lost too early (D12)."""
         ghost = self.ghosts.get(value.worker)
         if ghost is None or (run, value.inc) in self.lost:
             return
         self.lost.add((run, value.inc))
         t, name = self.world.t, ghost.host.name
         newest = [one for one in self.ghosts.values() if one.host is ghost.host][-1]
-        have_jumped = process.host.jumps or ghost.host.jumps  # what are 15 s there?
+        have_jumped = process.host.jumps or ghost.host.jumps  # Timeouts end early.
         was_reset = t - self.reset_at.get(name, -RESET_S) < RESET_S
-        if have_jumped or was_reset or newest is not ghost:  # That has killed the run.
+        if have_jumped or was_reset or newest is not ghost:  # A restart kills runs.
             return
         at, has_eof, is_clean, was_attached = self.deaths.get(ghost.writer, (0.0,) * 4)
         if has_eof:
@@ -606,7 +608,7 @@ class Judge:
         self._check_silence(process, ghost, run, was_attached)
 
     def _check_silence(self, process, ghost, run, was_attached):
-        """It was silent for 15 s, or 5 s more if no EOF told so."""
+        """Check that the ghost was silent for 15 s, or 5 s longer without an EOF."""
         heard = self.heard.get((ghost.writer, process.writer))
         if heard is not None:
             at, by = heard
@@ -618,14 +620,14 @@ class Judge:
             self.check(is_late, "D12", "%s is lost after %.1f s", run, t - at)
 
     def settle(self):
-        """Check what must hold once all is quiet, in the core of the cluster."""
-        core = self.world.core()
-        names = [process.host.name for process in core]
-        for process in core:
+        """Make the final checks on the survivors, once the cluster is quiet."""
+        survivors = self.world.survivors()
+        names = [process.host.name for process in survivors]
+        for process in survivors:
             queue, name = process.node.queue, process.host.name
             self.check(not queue.malformed, "D9", "%s", queue.malformed)
-            for what in WHATS:
-                for key in self.promised[what]:  # Their disks have it, or it's away.
+            for what in REQUESTS:
+                for key in self.promised[what]:  # Only a broken disk may have it.
                     has_it = any(self.kept[what][key].get(other) for other in names)
                     is_here = not has_it or knows(process, what, key)
                     self.check(is_here, "S1", "%s of %s at %s", what, key, name)
@@ -634,14 +636,16 @@ class Judge:
                     has_begun = run in self.lives
                     may_be = value.phase not in (Phase.STARTED, Phase.ENDED)
                     self.check(has_begun or may_be, "S2", "%s never began", run)
-        late = [ticket for ticket, (p, _, _) in self.asked.items() if p in core]
+        late = [ticket for ticket, (p, _, _) in self.asked.items() if p in survivors]
         self.check(not late, "L8", "tickets %s never got an answer", late)
-        for ghost in self.core_ghosts():
+        for ghost in self.surviving_ghosts():
             for run, key in self.own.get(ghost.host.name, {}).items():
-                for process in core:
+                for process in survivors:
                     value = runs_at(process, key).get(run)
                     is_told = value is not None and value.phase is Phase.ENDED
                     is_told = is_told or covers(process, key)
-                    self.check(is_told, "D12", "%s isn't at %s", run, process.host.name)
-        alive = self.alive([*core, *self.core_ghosts()])
+                    self.check(
+                        is_told, "D12", "%s is not at %s", run, process.host.name
+                    )
+        alive = self.alive([*survivors, *self.surviving_ghosts()])
         self.check(not alive, "D13", "%s still run", [life.run for life in alive])

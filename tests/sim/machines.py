@@ -1,7 +1,7 @@
-"""Virtual machines, the wires between them, and real cores in processes that aren't.
+"""Virtual machines, the wires between them, and virtual processes around real cores.
 
-Rules. The processes do with a core what comrade.py, ghost.py and node/relay.py do, in
-their order, and nothing else. A disk keeps what node/store.py promises, and no more.
+A process drives its core as comrade.py, ghost.py and node/relay.py do, in the same
+order, and does nothing else. A disk guarantees only what node/store/ promises.
 """
 
 import hashlib
@@ -23,42 +23,42 @@ from records.record import File
 from records.submitter import PROGRAM, requirement
 from tests.sim.contents import RATE, Store
 
-TICK_S = 0.002  # what is due within this happens together
+TICK_S = 0.002  # events within this interval happen together
 DRIFT = 0.005  # a clock gains or loses up to this much of a second each second
 WALL_S = 315e6  # wall clocks are wrong by up to ten years
 MEMORY, DISK = 1 << 30, 1 << 40
 NEW, OLD = "a new system", "an old system"
 ERRORS = {"full": "no space left", "eio": "disk I/O error"}
 DIAL_S, REDIAL_S = 1.0, (0.2, 2.0)
-HANDSHAKE_S = 3.0  # then a comrade that was reached has taken too long
-PEER_TIMEOUT_S = 6.0  # TCP_USER_TIMEOUT, and a moment
-ASK_S = 2.0  # a lonely ghost asks so often who is there
-# What may be lost (L), doubled (D) or reordered (R) when a link breaks.
+HANDSHAKE_S = 3.0  # the timeout of a handshake
+PEER_TIMEOUT_S = 6.0  # a little more than TCP_USER_TIMEOUT
+ASK_S = 2.0  # between the discovery broadcasts of a detached ghost
+# Which frames may be lost (L), duplicated (D) or reordered (R) when a link breaks.
 PROTOCOL = Path(__file__).parents[2] / "docs" / "internals.md"
 ROW = r"(?m)^ ?\d+  (\w+) +\w+ +\w+ +([LDR]+) "
 MAY = dict(re.findall(ROW, PROTOCOL.read_text(encoding="utf-8")))
 
 
 class Disk:
-    """What survives a process."""
+    """The rows and metadata that survive a process."""
 
     def __init__(self):
         self.rows, self.meta = {}, {}
-        self.past = deque([({}, {})], 20)  # what it held before each write
-        self.under_way = []  # batches; a crash may leave them there, or not
+        self.past = deque([({}, {})], 20)  # its contents before each write
+        self.under_way = []  # batches, which a crash may or may not lose
         self.failed_at = -1.0
         self.fails_once = False
-        self.be("")
+        self.set_trouble("")
 
-    def be(self, trouble):
-        """full: nothing new fits; eio: nothing is written; hung; slow; '': well."""
+    def set_trouble(self, trouble):
+        """Set the fault: full (no new rows), eio (no writes), hung, slow, or ''."""
         self.trouble = trouble
         self.delay = (0.1, 1.0) if trouble == "slow" else (0.002, 0.02)
 
     def commit(self):
-        """Fsync what is under way; give an error, or '', for each batch."""
+        """Fsync the pending batches; return an error, or '', for each."""
         if self.fails_once or self.trouble == "eio":
-            self.fails_once = False  # What it wrote stays in doubt.
+            self.fails_once = False  # The batches may still reach the disk.
             return [ERRORS["eio"]] * len(self.under_way)
         batches, self.under_way = self.under_way, []
         self.past.append((dict(self.rows), dict(self.meta)))
@@ -75,17 +75,17 @@ class Disk:
         return ""
 
     def crash(self, rng):
-        """Lose what wasn't fsynced, or nothing."""
+        """Either lose the unsynced batches or keep them all."""
         if rng.random() < 0.5:
             self.commit()
         self.under_way = []
 
     def restore(self, rng):
-        """Hold what it held some writes ago: an old backup."""
+        """Go back some writes, as if an old backup were restored."""
         self.rows, self.meta = map(dict, rng.choice(self.past))
 
     def flip(self, rng):
-        """Lose what a wrong bit takes: an entry, or the last writes (its log's end)."""
+        """Lose what a flipped bit destroys: one entry, or the end of the log."""
         table = rng.choice([self.rows, self.meta, None, None])
         if table:
             del table[rng.choice(sorted(table))]
@@ -128,20 +128,21 @@ class Machine:
 
 
 class Wire:
-    """A connection as TCP makes it: frames arrive in order, or not at all.
+    """A TCP connection: frames arrive in order, or not at all.
 
-    Loss costs time; a cut direction stalls. Nothing in the product gives a core a frame
-    twice or on another link (D14). That it bears what docs/internals.md says is shown
-    by just that: `World.echo` doubles frames; `World.late` gives what a reset has lost
-    to the next wire of the same two, without its number, which belongs to its link.
+    Packet loss costs time, and a cut direction stalls. The product never hands a core a
+    frame twice or on another link (D14), but docs/internals.md says that a core could
+    tolerate it. To test that, `World.echo` duplicates frames, and `World.late` delivers
+    frames that a reset has lost on the next wire between the same two processes. Late
+    frames lose their number, which belongs to their link.
     """
 
     def __init__(self, world, *ends):
-        self.world, self.ends = world, ends  # the dialler first
-        self.queues = {end: deque() for end in ends}  # towards them
+        self.world, self.ends = world, ends  # The dialler comes first.
+        self.queues = {end: deque() for end in ends}  # by receiver
         self.names = {}  # what each end's core calls it
-        self.heard = {}  # by each end, when
-        self.open, self.closed = set(), set()  # ends that know their peer; ... hung up
+        self.heard = {}  # when each end last received a frame
+        self.open, self.closed = set(), set()  # authenticated ends; closed ends
 
     def other(self, end):
         return self.ends[end is self.ends[0]]
@@ -166,7 +167,7 @@ class Wire:
             self.world.at(at, self.arrive, to)
 
     def arrive(self, to):
-        """Hand over what has arrived, if the direction isn't cut."""
+        """Deliver the frames that have arrived, unless the direction is cut."""
         queue, way = self.queues[to], self.other(to).host.name + to.host.name
         while queue and queue[0][0] <= self.world.t:
             if way in self.world.cuts or to not in self.open:
@@ -184,7 +185,7 @@ class Wire:
             to.on_frame(self, self.names[to], kind, json.loads(text))
 
     def join(self, end, name):
-        """Let an end have what came before it knew its peer, and what is late."""
+        """Open an end, and deliver the frames that are waiting or late."""
         self.names[end], end.wires[name] = name, self
         self.open.add(end)
         self.heard[end] = self.world.t
@@ -195,9 +196,9 @@ class Wire:
             self.world.after(delay, end.take, self._deliver, *item)
 
     def _look(self, end):
-        """End it where nothing was heard for DEAD_S."""
+        """Fail an end that has received nothing for DEAD_S."""
         if end in self.open - self.closed and end.is_alive():
-            if end.is_paused or end.host.is_asleep:  # it can't know
+            if end.is_paused or end.host.is_asleep:  # It cannot notice the silence.
                 self.heard[end] = self.world.t
             due = self.heard[end] + DEAD_S
             if self.world.t > due - TICK_S / 2:
@@ -220,14 +221,14 @@ class Wire:
             end.take(end.on_lost, self.names[end], why)
 
     def reset(self):
-        """Break it: what was under way is lost, or late; both ends are told."""
+        """Break the connection at both ends. Frames in flight are lost or late."""
         for end in self.ends:
             self.lose(end)
             self.fail(end, self.world.rng.choice(["eof", "broken"]))
             self.close(end, is_told=False)
 
     def lose(self, to):
-        """Lose what is under way to an end; some of it may come with the next wire."""
+        """Drop the frames in flight to an end; some may arrive on the next wire."""
         world, queue = self.world, self.queues[to]
         for _, kind, text in queue if world.late else ():
             if kind and "R" in MAY[kind] and world.rng.random() < world.late:
@@ -239,7 +240,7 @@ class Wire:
 
 
 class Process:
-    """One life of a process. While it is paused, what comes to it waits."""
+    """One life of a process. While it is paused, its events wait."""
 
     def __init__(self, host):
         self.host, self.world = host, host.world
@@ -251,7 +252,7 @@ class Process:
         return self.host.process is self
 
     def take(self, call, *args):
-        """Let something happen to it, or wait until it runs again."""
+        """Handle an event now, or when the process resumes."""
         if self.is_alive() and self.is_paused:
             self.inbox.append((call, args))
         elif self.is_alive():
@@ -276,7 +277,7 @@ class Process:
 
 
 class Worker(Process, Store):
-    """One life of a comrade or ghost: what both do around their core."""
+    """The code around a core that comrades and ghosts share."""
 
     def __init__(self, host):
         super().__init__(host)
@@ -285,20 +286,20 @@ class Worker(Process, Store):
             self.found.pop("node_id", ""), self.found.pop("writers", "")
         self.writer = "%016x" % self.world.rng.getrandbits(64)
         self.former = self.found.get("writers", "").split()[-FORMER_MAX:]
-        # What is to be kept beside the records.
+        # This is stored beside the records.
         self.meta = {"writers": " ".join([*self.former, self.writer])}
         self.meta["place"] = host.name
-        self.runs = {}  # run key -> when its start has been told, at the latest
+        self.runs = {}  # run key -> the time by which its start is reported
         self.waiting = []  # batches, for the disk
         self.is_to_pause = False  # in the middle of its next turn that sends records
         self.is_ticking, self.wake_at = False, 0.0
-        self.frozen_at, self.frozen_s = None, 0.0  # its tasks: now, and before
+        self.frozen_at, self.frozen_s = None, 0.0  # since when; the earlier total
         self.thawed_at = None
 
     # --- the loop ---------------------------------------------------------------------
 
     def tell(self, call, *args):
-        """Tell the core something, or once this process runs again."""
+        """Call a method of the core now, or when the process resumes."""
         self.take(self._tell, call, *args)
 
     def _tell(self, call, *args):
@@ -308,7 +309,7 @@ class Worker(Process, Store):
         self.tick_soon()
 
     def tick_soon(self):
-        """Tick once all that happens at this moment has happened."""
+        """Tick after all other events of this moment."""
         if not self.is_ticking:
             self.is_ticking = True
             self.world.after(0, self._tick)
@@ -369,7 +370,7 @@ class Worker(Process, Store):
             self.world.after(0, self._write)
 
     def _write(self):
-        """Write all that waits, as one transaction: the store's thread."""
+        """Write all waiting batches in one transaction, as the store's thread does."""
         if self.is_alive():
             self.host.disk.under_way = list(self.waiting)
             self.world.after(self.world.rng.uniform(*self.host.disk.delay), self._fsync)
@@ -387,7 +388,7 @@ class Worker(Process, Store):
             for batch, error in zip(batches, errors):
                 if not error:
                     self.world.judge.on_fsync(self.host, batch)
-                if batch.number:  # 0 is the process's own
+                if batch.number:  # 0 is a write of the process, not of its core.
                     self.tell(self.node.on_written, batch.number, error)
 
     # --- this machine's tasks ---------------------------------------------------------
@@ -416,7 +417,7 @@ class Worker(Process, Store):
         world.judge.on_start(self, effect.run, effect.record)
         delay = world.rng.uniform(0.005, 0.03)
         self.runs[effect.run] = world.t + delay
-        if float(seconds):  # of a short one only the end is told
+        if float(seconds):  # Only the end of an instant run is reported.
             world.after(delay, self.tell, executor.on_started, effect.run, host.wall())
         is_too_old = "new" in bad and host.system == OLD
         code = 1 if host.name in bad or is_too_old else int(code)
@@ -425,7 +426,7 @@ class Worker(Process, Store):
         world.after(0.03 + took, self._end_unless_frozen, self._frozen_for(), end)
 
     def _freeze(self, is_frozen):
-        """Let the tasks stand still or continue, as roles/machine_sharing.py does."""
+        """Freeze or thaw the tasks, as roles/machine_sharing.py does."""
         if is_frozen and self.frozen_at is None:
             self.frozen_at = self.world.t
         elif not is_frozen and self.frozen_at is not None:
@@ -437,7 +438,7 @@ class Worker(Process, Store):
         return self.frozen_s + now_s
 
     def _end_unless_frozen(self, frozen_before, end):
-        """End a run, or let it make up the time for which it stood still."""
+        """End a run, or extend it by the time for which it was frozen."""
         frozen = self._frozen_for()
         if frozen == frozen_before:
             self._end_run(*end)
@@ -483,7 +484,7 @@ class Comrade(Worker):
     def __init__(self, host):
         super().__init__(host)
         self.node_id = self.found.get("node_id", "")
-        if not self.node_id:  # a new one; the first is the machine's name
+        if not self.node_id:  # The first id is the machine's name.
             host.ids += 1
             self.node_id = host.name * host.ids
         self.known = json.loads(self.found.get("members", "{}"))
@@ -492,8 +493,8 @@ class Comrade(Worker):
         self.node = self.new_node()
         self.ids = {}  # machine -> the node id that answered there
         self.relay, self.ghosts = None, {}  # ghosts by link
-        self.links = 0  # of ghosts, so far
-        self.outputs = set()  # that they pushed
+        self.links = 0  # the number of ghost links so far
+        self.outputs = set()  # digests that ghosts have pushed
 
     def place(self):
         return self
@@ -535,7 +536,7 @@ class Comrade(Worker):
     # --- other comrades ---------------------------------------------------------------
 
     def dial(self, name):
-        """Connect to a machine, again and again while there is no link."""
+        """Connect to a machine, and retry while there is no link."""
         world, there = self.world, self.world.hosts[name]
         is_linked = any(wire.other(self).host is there for wire in self.wires.values())
         if not self.is_alive() or is_linked:
@@ -554,7 +555,7 @@ class Comrade(Worker):
             world.after(delay, there.process.meet, wire, pair)
 
     def meet(self, wire, pair):
-        """This end has authenticated its peer: first the one that was dialled."""
+        """Complete the handshake at this end. The end that was dialled goes first."""
         world, other = self.world, wire.other(self)
         is_sound = world.reaches(self.host, other.host) and self not in wire.closed
         is_sound = is_sound and self.is_alive() and other.is_alive()
@@ -585,14 +586,14 @@ class Comrade(Worker):
     def do_send(self, effect):
         if effect.peer in self.ghosts:
             self.world.judge.on_told(self, *effect)
-            if self.relay is not None:  # else the core will soon hear of that
+            if self.relay is not None:  # Otherwise the core soon learns of its death.
                 self.relay.send(*effect)
         super().do_send(effect)
 
     # --- ghosts -----------------------------------------------------------------------
 
     def adopt(self, ghost):
-        """Take a ghost that has just proved itself: its link is the relay's."""
+        """Accept an authenticated ghost, and hand its link to the relay."""
         if self.relay is None:
             self.relay = Relay(self)
         self.links += 1
@@ -618,7 +619,7 @@ class Comrade(Worker):
         self.end_relay(is_reset)
 
     def end_relay(self, is_reset):
-        """The relay ends, alone or with this process."""
+        """End the relay, alone or together with this process."""
         relay, self.relay = self.relay, None
         if relay is not None:
             relay.hang_up(is_reset)
@@ -627,7 +628,7 @@ class Comrade(Worker):
 
 
 class Relay(Process):
-    """What holds the links of a comrade's ghosts, also while that is paused."""
+    """The process that holds the ghosts' links, even while its comrade is paused."""
 
     def __init__(self, comrade):
         super().__init__(comrade.host)
@@ -667,7 +668,7 @@ class Ghost(Worker):
         me = worker.Identity(*who, host.cores, MEMORY, host.tag_names())
         me = me._replace(lasting_id=host.name, system=host.system)
         self.node = GhostCore(me, self.choice)
-        self.dialled = self.dials = 0  # the number of the dial under way; so many
+        self.dialled = self.dials = 0  # the number of the current dial; the total
 
     def begin(self):
         self.world.judge.watch(self)
@@ -677,7 +678,7 @@ class Ghost(Worker):
         self.do_persist(Persist(0, {}, {}))
         known = json.loads(self.found.get("comrades", "[]"))
         self.node.begin(known, self.host.now())
-        self._look_around()
+        self._discover()
         self.tick_soon()
 
     def remember(self):
@@ -691,13 +692,13 @@ class Ghost(Worker):
         place = self.world.judge.where(self)
         return place[0] if place else None
 
-    def _look_around(self):
-        """Ask on the LAN who is there, while there is no clairvoyant."""
+    def _discover(self):
+        """Look for comrades on the LAN while there is no clairvoyant."""
         if self.is_alive():
             for host in self.world.hosts.values():
                 if not (self.node.peer or self.is_paused):
                     self._ask(host)
-            self.world.after(ASK_S, self._look_around)
+            self.world.after(ASK_S, self._discover)
 
     def _ask(self, host):
         delay = 2 * self.world.latency(self.host, host)
@@ -706,7 +707,7 @@ class Ghost(Worker):
             self.world.after(delay, self.tell, self.choice.find, host.address)
 
     def do_dial(self, effect):
-        """Connect: refused where nothing listens, late where its main is paused."""
+        """Connect to a comrade. A dead one refuses, and a paused one answers late."""
         world, host = self.world, self.world.host_at(effect.address)
         there, delay = host.process, 2 * world.latency(self.host, host)
         self.dials += 1
@@ -719,7 +720,7 @@ class Ghost(Worker):
         world.after(patience, self.take, self._fail, number)
 
     def _meet(self, number, comrade):
-        """This ghost has proved itself to a comrade."""
+        """Complete the handshake with a comrade."""
         is_near = self.is_alive() and self.world.reaches(self.host, comrade.host)
         if self.dialled == number and is_near and not self.is_paused:
             self.dialled, peer = 0, "k%d" % number

@@ -1,8 +1,10 @@
-"""The rules of the protocol, each broken on purpose, to show that tests notice.
+"""The rules of the protocol: how to break each one, and the test that must then fail.
 
-`@catches(rule, ...)` stands above the history that must fail then; what follows are its
-arguments. Where there is none, one of the first seeds must fail, or a test of a part.
+test_broken_rules.py applies them. This module calls the tests of other files by name,
+because those tests are its subject.
 """
+
+from functools import partial
 
 from cluster import ghostcore
 from cluster.attachment import Attachment
@@ -25,23 +27,26 @@ from taskqueue import Queue
 from tests.cluster.replication import test_membership as ballots
 from tests.cluster.scheduling import test_scheduler as grants
 from tests.sim import machines
+from tests.sim import test_ghost_histories as ghosts
+from tests.sim import test_histories as histories
+from tests.sim import test_stored_tasks as stored
 from tests.sim.faults import simulate
 
 SEEDS = 40
-RULES = {}  # rule -> owner, name, what is there instead
-SEEN_BY = {}  # rule -> a history, and its arguments
+RULES = {}  # rule -> the arguments of setattr that break it, and the test
 
 
-def rule(text, owner, name, instead):
-    RULES[text] = owner, name, instead
+def rule(text, patch, test, *args):
+    RULES[text] = patch, partial(test, *args)
 
 
-def catches(text, *args):
-    def register(history):
-        SEEN_BY[text] = history, args
-        return history
+def random_seeds(first):
+    """Simulate the first SEEDS seeds, starting with one that is known to notice.
 
-    return register
+    If the simulator changes and that seed no longer does, this only takes longer.
+    """
+    for seed in sorted(range(SEEDS), key=lambda seed: seed != first):
+        simulate(seed)
 
 
 def always(answer):
@@ -113,7 +118,7 @@ def write_no_end(self, number, rows, meta):
     self.on_written(number, "")
 
 
-def forget_what_is_over(self):
+def forget_finished(self):
     here = {*self.executor.mine.values(), *self.executor.changed, *self.untold}
     self.queue.forget(set(self.queue.records) - here)
 
@@ -135,66 +140,253 @@ def forget_order(self, theirs):
     return is_just_so
 
 
-rule("1 what one says is passed on", Membership, "hears", yes)
-rule("1 what wasn't passed on is made good", Membership, "_resend_all", nothing)
-rule("1 a ghost outlives its relay", Clairvoyance, "on_lost", stop_ghost)
-rule("1 a missing ghost gets time", Membership, "_note_present", give_no_time)
-rule("2 who is only named counts", Membership, "ways", reach_the_known)
-rule("2 whom others hear is there", Membership, "is_gone", yes)
-rule("3 who joins makes a new ballot needed", Membership, "_vote", forget_joins)
-rule("3 a leader that stops isn't followed", Membership, "tell", tell_no_stop)
-rule("3 a leader is above all terms used", Membership, "learn_term", nothing)
-rule("4 a leader needs all promises", Membership, "may_grant", Membership.leads)
-rule("4 who restarts waits for the others", Core, "is_waiting", no)
-rule("4 grants of a lower term aren't started", RunKeeper, "look", forget_term)
-rule("4 nor are those from before a pause", RunKeeper, "look", begin_all)
-rule("5 living runs go before facts", Replication, "may_gossip", yes)
-rule("5 what has just ended goes before facts", Replication, "_put", put_as_if_old)
-rule("5 a grant starts once others know it", Replication, "is_shared", yes)
-rule("6 a write counts once it is done", Persistence, "write", write_at_once)
-rule("6 a peer says what its disk has", Persistence, "sync", lambda _, then: then(""))
-rule("6 a peer's disk is waited for", Replication, "_settle", believe_a_peer)
-rule("6 a row goes with its purge", Persistence, "write", write_purged_later)
-rule("6 an end is on the ghost's disk", GhostCore, "persist", write_no_end)
-rule("6 a ghost knows what is over", GhostCore, "_forget", forget_what_is_over)
-rule("6 outputs come before their ends", ghostcore, "SMALL_BYTES", -1)
-rule("7 a new link compares copies", Replication, "close_gap", compare_nothing)
-rule("7 so do copies that differ", replication, "DIFFERS", 1e9)
-rule("8 a duplicate stops", worker, "DUPLICATE", "")
-rule("8 who was called lost can refute it", Queue, "advance", refute_nothing)
-rule("9 who promises nothing is cut off", membership, "PROMISE_S", 1e9)
-rule("9 a silent clairvoyant is left", ghostcore, "SILENT_S", 60.0)
-rule("9 a relay doesn't mask a stuck main", machines, "FRESH_S", 1000.0)
-rule("a disk that hangs gets no work", persistence, "STUCK_S", 1e9)
-rule("a file isn't waited for for ever", worker, "FILE_S", 1e9)
-rule("what was refused waits", Scheduler, "_refuse", nothing)
-rule("a retry goes elsewhere", Scheduler, "_failed_on", always(set()))
-rule("where all fails little is tried", Scheduler, "is_failing", no)
-rule("who kills its nodes is given up", scheduler, "LOSSES_MAX", 99)
-rule("a ghost's index counts all comrades", Attachment, "is_meant", yes)
-rule("a job avoids what its runs have blamed", Verdicts, "standing", always(Standing()))
-rule("a failure on another system is checked", verdicts, "QUICK_S", -1.0)
-rule("a failure that is not checked counts", DeadEnds, "_uphold", nothing)
-rule("what is purged stays so", Purged, "covers", no)
-rule("later is younger", Queue, "join", forget_order)
+# --- gossip ---------------------------------------------------------------------------
 
-# Tests of parts see the others broken.
-told = ballots.test_who_doesnt_hear_one_is_told_what_it_says
-old_promises = ballots.test_old_promises_are_no_answer_to_a_new_link
-catches("1 what one says is passed on")(told)
-catches("1 what wasn't passed on is made good")(told)
-catches("2 who is only named counts")(old_promises)
-catches("3 who joins makes a new ballot needed")(old_promises)
-catches("3 a leader is above all terms used")(
-    ballots.test_a_leader_goes_above_all_terms
+rule(
+    "facts are forwarded",
+    (Membership, "hears", yes),
+    ballots.test_a_nodes_facts_are_forwarded_to_peers_that_do_not_hear_it,
 )
-catches("9 who promises nothing is cut off")(
-    ballots.test_who_promises_nothing_is_cut_off
+rule(
+    "missed facts are sent again",
+    (Membership, "_resend_all", nothing),
+    ballots.test_a_nodes_facts_are_forwarded_to_peers_that_do_not_hear_it,
 )
-catches("a retry goes elsewhere")(grants.test_a_retry_goes_elsewhere_if_it_can)
-catches("where all fails little is tried")(grants.test_where_all_fails_little_is_tried)
+rule(
+    "a node counts once a peer names it",
+    (Membership, "ways", reach_the_known),
+    ballots.test_old_promises_do_not_count_after_a_new_link,
+)
+rule(
+    "a node that others hear is present",
+    (Membership, "is_gone", yes),
+    histories.test_nodes_that_are_only_linked_indirectly_have_the_same_leader,
+    "ring",
+)
 
+# --- ballots --------------------------------------------------------------------------
 
-def seeds():
-    for seed in range(SEEDS):
-        simulate(seed)
+rule(
+    "a new link needs a new ballot",
+    (Membership, "_vote", forget_joins),
+    ballots.test_old_promises_do_not_count_after_a_new_link,
+)
+rule(
+    "a stopping leader is not followed",
+    (Membership, "tell", tell_no_stop),
+    histories.test_a_planned_stop_hands_over_within_half_a_second,
+)
+rule(
+    "a new term exceeds all known terms",
+    (Membership, "learn_term", nothing),
+    ballots.test_a_leader_chooses_a_term_above_all_known_terms,
+)
+rule(
+    "a leader needs all promises",
+    (Membership, "may_grant", Membership.leads),
+    histories.test_a_healed_partition_restarts_no_running_or_finished_task,
+    "60 0",
+    3.5,
+)
+rule(
+    "a peer that never promises is disconnected",
+    (membership, "PROMISE_S", 1e9),
+    ballots.test_a_peer_that_never_promises_is_disconnected,
+)
+rule(
+    "a restarted comrade waits for its peers",
+    (Core, "is_waiting", no),
+    histories.test_a_restarted_node_waits_for_peers_that_it_knows_only_from_their_tasks,
+)
+
+# --- grants ---------------------------------------------------------------------------
+
+rule(
+    "a grant of a lower term is not started",
+    (RunKeeper, "look", forget_term),
+    histories.test_a_late_grant_is_not_started_once_another_comrade_leads,
+)
+rule(
+    "a grant from before a pause is not started",
+    (RunKeeper, "look", begin_all),
+    histories.test_a_grant_from_before_a_pause_is_not_started_after_it,
+)
+rule(
+    "live runs are sent before facts",
+    (Replication, "may_gossip", yes),
+    histories.test_the_leader_after_a_partition_knows_all_running_tasks,
+    range(4),
+)
+rule(
+    "recent ends are sent before facts",
+    (Replication, "_put", put_as_if_old),
+    histories.test_the_next_leader_hears_of_a_recent_end_before_it_gets_the_promise,
+    range(12),
+)
+rule(
+    "a grant starts once others know it",
+    (Replication, "is_shared", yes),
+    random_seeds,
+    1,
+)
+rule(
+    "a duplicate run is stopped",
+    (worker, "DUPLICATE", ""),
+    histories.test_the_stop_of_a_duplicate_does_not_fail_the_good_run,
+)
+rule(
+    "a worker can refute the loss of its run",
+    (Queue, "advance", refute_nothing),
+    histories.test_the_stop_of_a_duplicate_does_not_fail_the_good_run,
+)
+
+# --- disks ----------------------------------------------------------------------------
+
+rule(
+    "a write counts once it is synced",
+    (Persistence, "write", write_at_once),
+    random_seeds,
+    0,
+)
+rule(
+    "a peer confirms only synced records",
+    (Persistence, "sync", lambda _, then: then("")),
+    random_seeds,
+    0,
+)
+rule(
+    "an add waits for a peer's disk",
+    (Replication, "_settle", believe_a_peer),
+    random_seeds,
+    0,
+)
+rule(
+    "a row is deleted together with its purge",
+    (Persistence, "write", write_purged_later),
+    stored.test_a_purge_outlives_a_loss_of_power_whole_or_not_at_all,
+)
+rule(
+    "a node whose disk hangs gets no work",
+    (persistence, "STUCK_S", 1e9),
+    stored.test_a_node_whose_disk_hangs_gets_nothing_new_until_it_answers,
+)
+
+# --- queues ---------------------------------------------------------------------------
+
+rule(
+    "a new link compares queues",
+    (Replication, "close_gap", compare_nothing),
+    histories.test_a_healed_partition_restarts_no_running_or_finished_task,
+    "1 0",
+    0.4,
+)
+rule(
+    "queues that keep differing are compared",
+    (replication, "DIFFERS", 1e9),
+    histories.test_a_change_that_was_never_sent_is_found_by_comparing,
+)
+rule("a purged task does not return", (Purged, "covers", no), random_seeds, 14)
+rule(
+    "a later task is younger",
+    (Queue, "join", forget_order),
+    stored.test_a_task_that_is_added_later_is_younger_wherever_it_is_added,
+)
+
+# --- ghosts ---------------------------------------------------------------------------
+
+rule(
+    "a ghost outlives its relay",
+    (Clairvoyance, "on_lost", stop_ghost),
+    ghosts.test_a_ghosts_tasks_continue_whatever_happens_to_its_link,
+    "kill_relay a",
+    5,
+    "a",
+)
+rule(
+    "a ghost leaves a silent clairvoyant",
+    (ghostcore, "SILENT_S", 60.0),
+    ghosts.test_a_ghosts_tasks_continue_whatever_happens_to_its_link,
+    "cut ax xb bx",
+    10,
+    "c",
+)
+rule(
+    "a relay does not hide a stuck comrade",
+    (machines, "FRESH_S", 1000.0),
+    ghosts.test_a_ghosts_tasks_continue_whatever_happens_to_its_link,
+    "pause a; 25 resume a",
+    13,
+    "b",
+)
+rule(
+    "a missing ghost gets time to return",
+    (Membership, "_note_present", give_no_time),
+    ghosts.test_a_run_is_not_declared_lost_early_when_two_clairvoyants_die,
+)
+rule(
+    "a ghost stores an end on its disk",
+    (GhostCore, "persist", write_no_end),
+    ghosts.test_a_restarted_ghost_reports_the_end_that_is_on_its_disk,
+)
+rule(
+    "a ghost remembers finished tasks",
+    (GhostCore, "_forget", forget_finished),
+    ghosts.test_a_ghost_reports_an_end_to_a_stale_comrade_and_does_not_repeat_the_run,
+)
+rule(
+    "a ghost sends outputs before their ends",
+    (ghostcore, "SMALL_BYTES", -1),
+    random_seeds,
+    3,
+)
+rule(
+    "a ghost's index counts all comrades",
+    (Attachment, "is_meant", yes),
+    ghosts.test_ghosts_that_hear_only_some_comrades_count_all_of_them,
+)
+
+# --- scheduling -----------------------------------------------------------------------
+
+rule(
+    "the wait for a file has a timeout",
+    (worker, "FILE_S", 1e9),
+    stored.test_a_file_that_never_arrives_holds_up_no_other_task,
+)
+rule(
+    "a refused task backs off",
+    (Scheduler, "_refuse", nothing),
+    stored.test_a_node_that_refuses_a_task_is_asked_again_with_backoff,
+)
+rule(
+    "a retry goes elsewhere",
+    (Scheduler, "_failed_on", always(set())),
+    grants.test_a_retry_goes_elsewhere_if_it_can,
+)
+rule(
+    "a failing worker gets few tasks",
+    (Scheduler, "is_failing", no),
+    grants.test_a_worker_on_which_every_task_fails_gets_few_tasks,
+)
+rule(
+    "a task that kills its nodes is given up",
+    (scheduler, "LOSSES_MAX", 99),
+    histories.test_a_task_that_kills_each_node_it_runs_on_is_given_up,
+)
+rule(
+    "a job avoids the machines that its runs blame",
+    (Verdicts, "standing", always(Standing())),
+    random_seeds,
+    4,
+)
+rule(
+    "a failure on another system is checked",
+    (verdicts, "QUICK_S", -1.0),
+    random_seeds,
+    20,
+)
+rule(
+    "a failure that cannot be checked counts",
+    (DeadEnds, "_uphold", nothing),
+    random_seeds,
+    4,
+)

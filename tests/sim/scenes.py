@@ -1,12 +1,14 @@
 """Small simulated clusters, and steps that tests of them share."""
 
-from tests.sim.faults import may_finish, untold
+from tests.sim.faults import may_finish, unreported
 from tests.sim.world import World
 
 
 def cluster(size, seed=1, cores=2, ghosts="", at=""):
-    """Start comrades a, b, c, ... and wait until they are one; then ghosts, which go to
-    the lowest comrade or `at` another."""
+    """Start comrades a, b, c, ..., wait until they agree, and then start ghosts.
+
+    The ghosts attach to the comrade `at`, or by default to the lowest address.
+    """
     world = World(seed, "abcdefgh"[:size], ghosts)
     for name, host in world.hosts.items():
         host.cores = cores
@@ -20,6 +22,7 @@ def cluster(size, seed=1, cores=2, ghosts="", at=""):
 
 
 def healthy(*args, **more):
+    """Start a cluster in which the judge also fails any task that starts twice (D2)."""
     world = cluster(*args, **more)
     world.judge.is_healthy = True
     return world
@@ -33,25 +36,28 @@ def settle(world):
 
 
 def begun(world, key=""):
-    """Give where the runs of a task (or of all) began, in order."""
+    """Return the machines on which a task (default: any) has started, in order."""
     lives = sorted(world.judge.lives.values(), key=lambda life: life.begun)
     return [life.host.name for life in lives if key in ("", life.key)]
 
 
 def added(world, name, *args, **needs):
-    """Add tasks at a node and wait until it has answered; give their keys."""
+    """Add tasks at a node and wait for the acknowledgement; return their keys."""
     ticket, acks = world.add(name, *args, **needs), world.judge.acks
     assert world.until(lambda: ticket in acks, 5, 0)
     return list(acks[ticket].keys)
 
 
 def finish(world, seconds=60):
-    """Wait until all is over everywhere and no ghost holds anything; ask the judge."""
+    """Wait until all tasks are finished and reported, then make the final checks."""
 
     def is_over():
         asked = [process for process, *_ in world.judge.asked.values()]
-        is_asked = any(process in world.core() for process in asked)
-        return not (is_asked or may_finish(world) or untold(world)) and world.is_equal()
+        is_asked = any(process in world.survivors() for process in asked)
+        return (
+            not (is_asked or may_finish(world) or unreported(world))
+            and world.is_equal()
+        )
 
     assert world.until(is_over, seconds)
     world.run(1)
@@ -59,6 +65,6 @@ def finish(world, seconds=60):
 
 
 def attached(world):
-    """Give where each ghost is attached that is."""
-    places = [world.judge.where(ghost) for ghost in world.haunting()]
+    """Return the clairvoyant of each attached ghost."""
+    places = [world.judge.where(ghost) for ghost in world.live_ghosts()]
     return [place[0].host.name for place in places if place]

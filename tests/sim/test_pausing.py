@@ -15,7 +15,7 @@ def short_patience(monkeypatch):
     monkeypatch.setattr(pausing, "RELEASE_S", 60.0)
 
 
-def order(world, name, method, *args):
+def call(world, name, method, *args):
     process = {**world.hosts, **world.ghosts}[name].process
     process.tell(getattr(process.node.pausing, method), *args)
     world.run(1)
@@ -29,7 +29,7 @@ def tag(world, name):
 
 def test_a_paused_node_takes_no_task_until_its_time_is_up():
     world = cluster(1)
-    order(world, "a", "pause", 30.0)
+    call(world, "a", "pause", 30.0)
     (key,) = added(world, "a")
     world.run(20)
     assert begun(world) == []
@@ -39,13 +39,13 @@ def test_a_paused_node_takes_no_task_until_its_time_is_up():
 
 def test_a_task_stays_until_another_node_could_run_it_and_loses_no_attempt():
     world = cluster(2)
-    order(world, "b", "pause", None)
+    call(world, "b", "pause", None)
     (key,) = added(world, "a", 1, LONG)
     world.run(2)
-    order(world, "a", "pause", None)
+    call(world, "a", "pause", None)
     world.run(90)
     assert begun(world, key) == ["a"] and world.node("a").executor.mine
-    order(world, "b", "resume")
+    call(world, "b", "resume")
     world.run(15)
     assert begun(world, key) == ["a", "b"]
     record = world.node("b").queue.records[key]
@@ -59,7 +59,7 @@ def test_a_release_that_arrives_after_a_timed_pause_has_ended_stops_nothing():
     world = cluster(1)
     added(world, "a", 1, LONG)
     world.run(2)
-    order(world, "a", "pause", 5.0)
+    call(world, "a", "pause", 5.0)
     node = world.node("a")
     node.wake(node.now + 5.0)  # The frame is read before the next turn.
     node.pausing.release(list(node.executor.mine))
@@ -71,7 +71,7 @@ def test_a_task_that_only_the_paused_node_can_run_stays_frozen():
     tag(world, "b")
     (key,) = added(world, "a", 1, LONG, conditions=("worker:tag x",))
     world.run(3)
-    order(world, "b", "pause", None)
+    call(world, "b", "pause", None)
     world.run(90)
     assert list(world.node("b").executor.mine.values()) == [key]
     tag(world, "a")
@@ -79,13 +79,13 @@ def test_a_task_that_only_the_paused_node_can_run_stays_frozen():
     assert begun(world, key) == ["b", "a"]
 
 
-def test_a_paused_ghost_gives_up_its_task_when_its_clairvoyant_says_so():
+def test_a_paused_ghost_gives_up_its_task_when_its_clairvoyant_releases_it():
     world = cluster(1, ghosts="g")
-    order(world, "a", "pause", None)
+    call(world, "a", "pause", None)
     (key,) = added(world, "a", 1, LONG)
     world.run(3)
-    order(world, "g", "pause", None)
-    order(world, "a", "resume")
+    call(world, "g", "pause", None)
+    call(world, "a", "resume")
     world.run(50)
     assert begun(world, key) == ["g"]
     world.run(25)
@@ -94,11 +94,11 @@ def test_a_paused_ghost_gives_up_its_task_when_its_clairvoyant_says_so():
 
 def test_the_task_of_a_node_that_dies_while_paused_restarts_at_once():
     world = cluster(2)
-    order(world, "a", "pause", None)
+    call(world, "a", "pause", None)
     (key,) = added(world, "a", 1, LONG)
     world.run(3)
-    order(world, "b", "pause", None)
-    order(world, "a", "resume")
+    call(world, "b", "pause", None)
+    call(world, "a", "resume")
     world.kill("b")
     world.run(3)
     assert begun(world, key) == ["b", "a"]
@@ -108,7 +108,7 @@ def test_readings_pause_a_node_without_flapping():
     world = cluster(1)
 
     def after(**state):
-        order(world, "a", "on_reading", SensorReading(**state))
+        call(world, "a", "on_reading", SensorReading(**state))
         return world.node("a").executor.offer["paused"]
 
     heat = [after(excess_c=excess) for excess in (-1, 1, -1, -6, -1)]

@@ -1,6 +1,6 @@
-"""Large files on links of 100 Mbit/s: what is copied where, and how long jobs take.
+"""Large files on 100 Mbit/s links: where files are copied and how long jobs take.
 
-Times are simulated, and compared with what the wires and cores allow at best.
+Times are simulated, and compared with the best that the links and cores allow.
 """
 
 import hashlib
@@ -10,6 +10,7 @@ import pytest
 from records.record import File, Needs, NewTask, Phase, State, Workspace
 from tests.sim.contents import RATE
 from tests.sim.scenes import begun, cluster, finish, healthy
+from tests.support.seed_tiers import slow
 
 pytestmark = pytest.mark.timeout(300)  # Some simulate eight nodes, or ten minutes.
 
@@ -34,7 +35,7 @@ def job(count, seconds, own=0, shared=0, result=0, name="job", home="a:/", **nee
 
 def second_step(world, count, seconds, name="job", **more):
     """Make tasks that each take one result of a job."""
-    label = world.core()[0].node.queue.last_under(name)
+    label = world.survivors()[0].node.queue.last_under(name)
     tasks = job(
         count, seconds, name="next", conditions=("queue:after " + label,), **more
     )
@@ -70,7 +71,7 @@ def records(world, name="a"):
     return list(world.node(name).queue.records.values())
 
 
-# --- speed ----------------------------------------------------------------------------
+# --- job durations --------------------------------------------------------------------
 
 # The best possible times on 4 nodes of 2 cores follow from the submitter's link.
 WORK = {
@@ -81,11 +82,12 @@ WORK = {
     "thumbnails": (dict(count=400, seconds=0.2, own=MB // 5), 10.0),
     "both": (dict(count=80, seconds=2, own=MB, shared=30 * MB), 22.0),
 }
+QUICK = ("render", "videos")
 
 
-@pytest.mark.parametrize("leader", "ac")
-@pytest.mark.parametrize("work", sorted(WORK))
-def test_a_job_takes_little_longer_than_the_wires_and_cores_allow_d18(work, leader):
+@pytest.mark.parametrize("leader", [slow("a"), "c"])
+@pytest.mark.parametrize("work", [w if w in QUICK else slow(w) for w in sorted(WORK)])
+def test_a_job_takes_little_longer_than_the_links_and_cores_allow_d18(work, leader):
     world, (shape, limit) = healthy(4), WORK[work]
     world.node(leader).members.learn_term(99, is_ghosts=True)
     world.run(1)
@@ -99,13 +101,14 @@ def test_a_job_takes_little_longer_than_the_wires_and_cores_allow_d18(work, lead
     finish(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("work", ["photos", "render", "videos"])
 def test_eight_nodes_are_not_slower_than_four(work):
     four, eight = (duration(healthy(n), job(**WORK[work][0])) for n in (4, 8))
     assert eight <= 1.01 * four
 
 
-@pytest.mark.parametrize("work", ["photos", "videos"])
+@pytest.mark.parametrize("work", [slow("photos"), "videos"])
 def test_ghosts_are_sent_their_inputs_ahead_of_time(work):
     world, (shape, limit) = healthy(1, ghosts="xyz"), WORK[work]
     assert limit / duration(world, job(**shape)) >= 0.9
@@ -119,6 +122,7 @@ def test_a_shared_file_flows_from_ghost_to_ghost():
     assert world.network.sent["a"] <= shape["shared"] + 1
 
 
+@pytest.mark.slow
 def test_ghosts_behind_firewalls_get_a_shared_file_from_their_clairvoyant():
     world, (shape, _) = healthy(1, ghosts="xyz"), WORK["render"]
     world.network.has_firewalls = True
@@ -158,7 +162,7 @@ def test_nodes_that_hear_the_leader_only_through_others_get_files_too():
     assert set(begun(world)) == set("abcd")
 
 
-# --- speeds ---------------------------------------------------------------------------
+# --- nodes of different speeds --------------------------------------------------------
 
 
 def with_slow_node():
@@ -173,6 +177,7 @@ def test_a_slow_node_does_not_hold_up_the_end_of_a_job():
     assert 8 / duration(with_slow_node(), job(20, 2)) >= 0.95
 
 
+@pytest.mark.slow
 def test_a_slow_node_still_helps_with_a_long_job():
     world = with_slow_node()
     count = len(begun(world))
@@ -247,8 +252,8 @@ def test_a_task_whose_small_input_is_only_here_is_not_safe():
     assert world.until(lambda: world.node("a").safe_count(records(world)) == 1, 10)
 
 
-@pytest.mark.parametrize("at", [0.3, 2, 7, 12])
-@pytest.mark.parametrize("work", ["photos", "render"])
+@pytest.mark.parametrize("at", [slow(0.3), 2, slow(7), slow(12)])
+@pytest.mark.parametrize("work", [slow("photos"), "render"])
 def test_a_job_finishes_whenever_another_node_dies_even_the_leader(work, at):
     world, tasks = cluster(4), job(**WORK[work][0], home="d:/")
     world.play(f"{at} kill a")
@@ -257,8 +262,9 @@ def test_a_job_finishes_whenever_another_node_dies_even_the_leader(work, at):
     assert world.node("d").queue.counts[State.DONE] == len(tasks)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("survivor", "bd")
-def test_in_time_any_single_comrade_can_finish_the_queue(survivor):
+def test_any_single_comrade_can_eventually_finish_the_queue(survivor):
     world = cluster(4)
     submit(world, job(30, 60, own=3 * MB, shared=20 * MB))
     world.run(3 * 110 * MB / RATE)
@@ -280,7 +286,8 @@ def test_another_copy_is_made_when_a_holder_is_lost():
     assert world.until(lambda: world.node("a").safe_count(records(world)) == 3, 6)
 
 
-def test_tasks_whose_inputs_are_on_no_node_hold_up_no_others_and_run_when_back():
+@pytest.mark.slow
+def test_tasks_with_unavailable_inputs_block_no_others_and_run_when_those_return():
     world = cluster(3)
     world.hosts["b"].bandwidth = world.hosts["c"].bandwidth = 1000
     submit(world, job(600, 0.1, own=MB, name="first", home=""), "c")
@@ -296,6 +303,7 @@ def test_tasks_whose_inputs_are_on_no_node_hold_up_no_others_and_run_when_back()
 # --- disks ----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_node_with_a_small_disk_keeps_working():
     world = healthy(4)
     world.hosts["c"].capacity = 30 * MB
@@ -304,7 +312,8 @@ def test_a_node_with_a_small_disk_keeps_working():
     assert world.hosts["c"].process.used() <= 30 * MB
 
 
-def test_a_node_that_has_no_room_is_asked_ever_less_often():
+@pytest.mark.slow
+def test_a_node_that_has_no_room_is_asked_again_with_backoff():
     world = healthy(2)
     world.hosts["b"].capacity = MB
     tasks = job(50, 1, own=3 * MB, conditions=("worker:tag late",))
@@ -339,7 +348,7 @@ def test_a_lost_result_that_a_task_waits_for_is_made_again():
     world.run(2)
     (maker,) = begun(world)
     world.harm(maker, "wipe")
-    name = world.core()[0].host.name
+    name = world.survivors()[0].host.name
     submit(world, second_step(world, 1, 1, home=""), name)
     assert world.until(lambda: not world.node(name).scheduler.unfinished, 30)
     first, second = sorted(records(world, name))

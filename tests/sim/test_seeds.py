@@ -1,7 +1,7 @@
-"""Random histories: whatever happens, the promises hold.
+"""Random histories: the invariants hold under any faults.
 
-LEORONIC_SIM_SEEDS=n runs n seeds instead of SEEDS, LEORONIC_SIM_FIRST=n begins with n,
-LEORONIC_SEED=n replays one. All three pass tests/run and conftest.py.
+LEORONIC_SIM_SEEDS=n runs n seeds instead of SEEDS, LEORONIC_SIM_FIRST=n starts at seed
+n, and LEORONIC_SEED=n replays one seed. The quick tier runs the first AT_ONCE seeds.
 """
 
 import os
@@ -12,19 +12,19 @@ import pytest
 
 from tests.sim.faults import simulate
 from tests.sim.judge import Broken
-
-HERE = os.path.dirname(os.path.abspath(__file__))
-TOP = os.path.dirname(os.path.dirname(HERE))
+from tests.support.helpers import CHECKOUT
+from tests.support.seed_tiers import slow
 
 SEEDS = 100
 AT_ONCE = 20  # seeds in one test
 ONE = os.environ.get("LEORONIC_SEED", "")
 FIRST = int(ONE or os.environ.get("LEORONIC_SIM_FIRST", "0"))
 END = FIRST + int("1" if ONE else os.environ.get("LEORONIC_SIM_SEEDS", SEEDS))
+STARTS = [FIRST, *map(slow, range(FIRST + AT_ONCE, END, AT_ONCE))]
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("start", range(FIRST, END, AT_ONCE), ids="from_{}".format)
+@pytest.mark.parametrize("start", STARTS, ids="from_{}".format)
 def test_no_seed_breaks_a_promise(start):
     failed = []
     for seed in range(start, min(start + AT_ONCE, END)):
@@ -35,27 +35,30 @@ def test_no_seed_breaks_a_promise(start):
     assert not failed, "%d failed\n%s" % (len(failed), "\n\n".join(failed))
 
 
+@pytest.mark.slow
 def test_a_seed_that_fails_can_be_replayed_by_its_number():
     environ = dict(os.environ, LEORONIC_SEED="12345")
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", __file__]
-    found = subprocess.check_output(command, env=environ, cwd=TOP)
+    found = subprocess.check_output(command, env=environ, cwd=CHECKOUT)
     assert b"from_12345]" in found and b"from_0]" not in found
 
 
 TRACE = """
 import sys
-sys.path[:0] = sys.argv[2:]
+top, walls, first, end = sys.argv[1:]
+sys.path.insert(0, top)
 from tests.sim.faults import simulate
-for seed in range(3, 13):
-    world = simulate(seed, walls=int(sys.argv[1]))
+for seed in range(int(first), int(end)):
+    world = simulate(seed, walls=int(walls))
     print(*world.story, world.events, sep="\\n")
 """
 
 
-def test_a_seed_decides_all_whatever_wall_clocks_and_the_order_of_sets_are():
+@pytest.mark.parametrize("first, end", [(3, 4), slow(4, 13)])
+def test_a_history_does_not_depend_on_wall_clocks_or_the_order_of_sets(first, end):
     stories = set()
     for number in ("1", "2"):
         environ = dict(os.environ, PYTHONHASHSEED=number)
-        command = [sys.executable, "-c", TRACE, number, TOP]
+        command = [sys.executable, "-c", TRACE, CHECKOUT, number, str(first), str(end)]
         stories.add(subprocess.check_output(command, env=environ))
     assert len(stories) == 1

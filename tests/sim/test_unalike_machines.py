@@ -9,6 +9,7 @@ from records.record import Phase, State
 from records.submitter import Submitter
 from tests.sim.machines import NEW, OLD
 from tests.sim.world import World
+from tests.support.seed_tiers import slow
 
 CONVERT = {"required": ("program convert",)}
 
@@ -48,7 +49,7 @@ def states(records):
     return {record.state for record in records}
 
 
-def test_a_program_of_the_line_is_looked_up_so_no_run_is_wasted():
+def test_a_program_in_the_command_is_looked_up_so_no_run_is_wasted():
     world = unalike(lacking="bx")
     add(world, 12, "1 0 +convert", CONVERT)
     records = finish(world)
@@ -57,7 +58,8 @@ def test_a_program_of_the_line_is_looked_up_so_no_run_is_wasted():
     assert len(started) == 12 and set(started) == {"a", "c"}
 
 
-def test_a_machine_that_lacks_a_program_gets_no_more_of_that_job_but_of_others():
+@pytest.mark.slow
+def test_a_machine_that_lacks_a_program_gets_only_the_tasks_of_other_jobs():
     world = unalike()
     add(world, 600, "0.2 0 +convert")  # more than are examined in one line
     add(world, 6, "1 0", label="plain")
@@ -77,9 +79,9 @@ def test_why_shows_a_void_run_and_the_machine_that_the_task_waits_for():
     add(world, 1, "1 0 +convert")
     world.run(60)
     (record,) = world.node("a").queue.job("job")
-    told = "\n".join(reasons.explain(world.node("a"), record))
-    assert "a run on b was void: that machine lacks convert" in told
-    assert "b: it lacks convert; a: the node is draining" in told
+    text = "\n".join(reasons.explain(world.node("a"), record))
+    assert "a run on b was void: that machine lacks convert" in text
+    assert "b: it lacks convert; a: the node is draining" in text
     assert record.state is State.WAITING and machines_of(world, [record]) == "b"
 
 
@@ -102,7 +104,7 @@ def test_a_check_that_succeeds_moves_the_job_and_requeues_the_other_failures():
     assert len(started) - 40 <= 3 * 2 + DOUBTS_MAX  # one round of the old cores
 
 
-def test_a_check_that_fails_is_the_only_one():
+def test_a_check_that_fails_is_not_repeated():
     world = unalike()
     add(world, 30, "1 1")
     records = finish(world)
@@ -110,7 +112,7 @@ def test_a_check_that_fails_is_the_only_one():
     assert len(machines_of(world, records)) == 31
 
 
-def test_a_checked_failure_is_no_extra_attempt_of_retries():
+def test_a_check_does_not_count_as_a_retry():
     world = unalike("ab", "")
     world.add("a", 1, "3 0", cores=2, conditions=("worker:tag new",))
     world.run(1)
@@ -128,7 +130,9 @@ def test_a_checked_failure_is_no_extra_attempt_of_retries():
         ("1 1", {"is_for_one_machine": True}),
     ],
 )
-def test_a_failure_without_a_sign_or_without_leave_is_not_checked(command, wishes):
+def test_a_failure_without_a_sign_or_without_permission_to_repeat_is_not_checked(
+    command, wishes
+):
     world = unalike()
     add(world, 8, command, wishes)
     assert len(machines_of(world, finish(world))) == 8
@@ -144,7 +148,7 @@ def test_on_identical_machines_only_an_illegal_instruction_is_checked():
     assert len(machines_of(world, finish(world, seconds=200))) == 24 + 1
 
 
-def test_failures_count_while_the_last_resort_is_off_and_wait_for_it_only_once():
+def test_failures_count_after_a_single_wait_for_an_absent_last_resort():
     world = unalike()
     world.node("a").executor.offer["paused"] = "x"
     add(world, 30, "1 1")
@@ -166,7 +170,7 @@ def test_a_task_waits_for_the_only_machine_that_has_its_program():
     assert states(finish(world, "b")) == {State.DONE}
 
 
-@pytest.mark.parametrize("wishes", [{}, CONVERT, {"programs": "mine"}])
+@pytest.mark.parametrize("wishes", [{}, slow(CONVERT), slow({"programs": "mine"})])
 def test_a_job_that_no_permitted_machine_can_run_fails_with_the_cause(wishes):
     world = unalike()
     add(world, 700, "1 0 +convert", wishes, conditions=("worker:tag old",))
@@ -176,7 +180,7 @@ def test_a_job_that_no_permitted_machine_can_run_fails_with_the_cause(wishes):
     assert "--programs mine" in cause if "programs" in wishes else "convert" in cause
 
 
-def test_it_is_not_given_up_while_a_machine_that_may_have_the_program_is_away():
+def test_a_task_is_not_given_up_while_a_machine_that_may_have_the_program_is_away():
     world = unalike(lacking="bx")
     world.stop("c")
     world.run(3)

@@ -2,13 +2,13 @@
 
     world = World(1, "abc"); world.start("a"); world.partition("a"); world.run(5)
 
-Rules. Every random number comes from `World.rng`, and every iteration has an order: a
-seed decides everything. What happens is told to the judge (judge.py) by the machines
-and wires that see it.
+Every random number comes from `World.rng` and every iteration is ordered, so the seed
+determines the whole history. Machines and wires report events to the judge (judge.py).
 
-How it works. `World.heap` holds what happens next, by virtual time. After each event
-the judge looks at the processes that were touched. A machine is called by a letter; a
-way from one to another by two: "ab".
+`World.heap` holds the pending events, ordered by virtual time. After each event the
+judge checks the processes that it touched. A machine is named by a letter, and a *way*,
+one direction of a link, by two: "ab". The *survivors* are the running comrades that are
+not permanently broken.
 """
 
 import random
@@ -21,23 +21,23 @@ from tests.sim.judge import Judge
 from tests.sim.machines import TICK_S, Comrade, Disk, Ghost, Machine
 
 KILLED_S = 1.0  # a killed process's tasks are gone within this (D13)
-STOP_S = 1.9  # then a process that is being stopped ends as it is
-RESET = 0.3  # how often a killed process's peers read a reset, not an EOF
+STOP_S = 1.9  # a stopping process is killed after this
+RESET = 0.3  # probabilities a killed process's peers read a reset, not an EOF
 RESEND_S = 0.2  # a lost segment is sent again after this, then twice this, ...
 
 
 class World:
-    """What happens to a cluster, as verbs, and what can be asked of it."""
+    """A simulated cluster, with methods that inject faults and inspect its state."""
 
     def __init__(self, seed, names, ghosts="", walls=0):
         self.rng, self.wall_rng = random.Random(seed), random.Random(walls)
         self.t, self.heap, self.events = 0.0, [], 0
         self.story, self.tickets = [], 0
-        self.touched = {}  # processes, in this event
-        self.broken = set()  # machines that stay broken for ever
+        self.touched = {}  # the processes that this event has touched
+        self.broken = set()  # permanently broken machines
         self.dialling = []  # pairs of machines
         self.cuts = set()  # ways on which nothing arrives
-        self.owed = {}  # frames that come with the next wire
+        self.owed = {}  # frames that arrive late, on the next wire
         self.heals = 0
         self._heal_network()
         self.sizes, self.network = {}, Network(self)  # of contents, by digest
@@ -59,12 +59,12 @@ class World:
     def run(self, seconds):
         self.until(lambda: False, seconds)
 
-    def until(self, is_so, seconds, step=0.05):
-        """Let time pass until something is so (looked at each `step`), or give up."""
+    def until(self, condition, seconds, step=0.05):
+        """Run until a condition holds, checking every `step`; return its value."""
         end, look = self.t + seconds, self.t
         while self.heap and self.heap[0][0] <= end:
             if self.heap[0][0] >= look:
-                if is_so():
+                if condition():
                     return True
                 look = self.heap[0][0] + step
             self.t, _, call, args = heappop(self.heap)
@@ -73,12 +73,12 @@ class World:
                 touched, self.touched = self.touched, {}
                 self.judge.after_event(touched)
         self.t = end
-        return is_so()
+        return condition()
 
     def play(self, story, delay=float):
-        """Let things happen from now on: "kill a; 3 start a" starts a after 3 s.
+        """Schedule a story: "kill a; 3 start a" kills a now and starts it 3 s later.
 
-        What hasn't happened when all is healed won't.
+        `heal` cancels the steps that have not happened yet.
         """
         at = 0.0
         for step in story.split("; "):
@@ -94,17 +94,17 @@ class World:
             words = [float(word) if word[0].isdigit() else word for word in words]
             if callable(getattr(self, verb)):
                 getattr(self, verb)(*words)
-            else:  # what is wrong with the whole network
+            else:  # a setting of the whole network, such as `loss`
                 setattr(self, verb, *words)
 
     def log(self, text):
-        """Note what happened, for whoever reads a failed seed."""
+        """Record an event for the report of a failed seed."""
         self.story.append("%8.3f %s" % (self.t, text))
 
-    # --- what happens to machines -----------------------------------------------------
+    # --- faults of machines -----------------------------------------------------------
 
     def start(self, name):
-        """Switch a machine on and start its comrade, or ghost."""
+        """Switch a machine on and start its comrade or ghost."""
         host = self.machines[name]
         host.is_on = True
         if host.process is None:
@@ -123,7 +123,7 @@ class World:
         self.kill(name)
 
     def end(self, process, is_clean=False):
-        """End a process; what it hadn't fsynced is on its disk, or not."""
+        """End a process. Its unsynced writes may or may not reach the disk."""
         host = process.host
         host.process = None
         host.disk.crash(self.rng)
@@ -143,7 +143,7 @@ class World:
             self.after(STOP_S, lambda: process.is_alive() and self.end(process))
 
     def pause(self, name):
-        """SIGSTOP: the process stands still; its tasks, relay and the kernel don't."""
+        """SIGSTOP: the process stops, but its tasks, relay and kernel continue."""
         process = self.machines[name].process
         if process is not None and not process.is_paused:
             process.is_paused, process.paused_at = True, self.t
@@ -161,7 +161,7 @@ class World:
                 process.resume()
 
     def suspend(self, name):
-        """Let a machine sleep: all on it stands still, nothing reaches it."""
+        """Suspend a machine: everything on it stops, and nothing reaches it."""
         self.machines[name].is_asleep = True
         self.pause(name)
         self.partition(name)
@@ -182,14 +182,16 @@ class World:
         self.machines[name].refusal = share
 
     def disk(self, name, trouble=""):
-        """Let a disk be full, hung, slow, fail (eio), fail once, or be well again."""
+        """Set a disk's fault: full, hung, slow, eio, once (one failure), or none."""
         disk = self.machines[name].disk
         disk.fails_once = trouble == "once"
-        disk.be(trouble if trouble != "once" else "")
+        disk.set_trouble(trouble if trouble != "once" else "")
 
     def harm(self, name, how, other=""):
-        """Kill a process; its disk: wipe | flip (a bit) | restore (an old backup) |
-        clone (it is a copy of another's)."""
+        """Kill a process and damage its disk.
+
+        `how` is wipe, flip (a bit), restore (an old backup) or clone (another's disk).
+        """
         host = self.machines[name]
         self.kill(name)
         if how == "wipe":
@@ -201,11 +203,11 @@ class World:
             getattr(host.disk, how)(self.rng)
         self.judge.on_damage(host)
 
-    # --- what happens to the network --------------------------------------------------
+    # --- faults of the network --------------------------------------------------------
 
     def _heal_network(self):
-        self.delay, self.slow = 0.01, {}  # seconds at most; on one way, always
-        self.loss = self.echo = self.late = 0.0  # how often
+        self.delay, self.slow = 0.01, {}  # maximum latency; fixed latency by way
+        self.loss = self.echo = self.late = 0.0  # probabilities
         self.owed.clear()
 
     def slow_way(self, way, seconds):
@@ -221,7 +223,7 @@ class World:
         return seconds
 
     def reaches(self, a, b):
-        """Say whether two machines can shake hands."""
+        """Return whether two machines can complete a handshake."""
         is_cut = {a.name + b.name, b.name + a.name} & self.cuts
         return a.is_on and b.is_on and not is_cut
 
@@ -240,22 +242,24 @@ class World:
         self.cuts.update(ways)
 
     def partition(self, names, how=""):
-        """Part some from all others; who is `mute` still hears them, who is `deaf` is
-        heard."""
+        """Cut some machines off from all others.
+
+        If they are `mute` they still receive, and if they are `deaf` they still send.
+        """
         rest = set(self.machines) - set(names) - self.broken
         pairs = [(a, b) for a in names for b in rest]
         self.cut(*(a + b for a, b in pairs if how != "deaf"))
         self.cut(*(b + a for a, b in pairs if how != "mute"))
 
     def mend(self, names="", others=""):
-        """Undo cuts between some and others, or all; what was stalled arrives."""
+        """Undo the cuts between two groups (default: all); stalled frames arrive."""
 
         def is_over(a, b):
             return a in (names or a) and b in (others or b)
 
         self.cuts = {w for w in self.cuts if not (is_over(*w) or is_over(*w[::-1]))}
         relays = [p.relay for p in self.comrades() if p.relay is not None]
-        for end in [*self.comrades(), *relays, *self.haunting()]:
+        for end in [*self.comrades(), *relays, *self.live_ghosts()]:
             for wire in list(end.wires.values()):
                 wire.arrive(end)
 
@@ -267,7 +271,7 @@ class World:
                 wire.reset()
 
     def heal(self):
-        """Undo all that is wrong: network, disks, pauses; not the dead."""
+        """Repair the network and the disks, and end all pauses. Restart nothing."""
         self.heals += 1
         self._heal_network()
         self.mend()
@@ -276,10 +280,10 @@ class World:
             host.is_asleep, host.refusal = False, 0.0
             self.resume(name)
 
-    # --- what users do ----------------------------------------------------------------
+    # --- user commands ----------------------------------------------------------------
 
     def _ask(self, name, what):
-        """Give a comrade that can be asked, with a new ticket, or None."""
+        """Draw a ticket, and return the comrade if it can take a request, or None."""
         process = self.hosts[name].process
         self.tickets += 1
         if process is None or process.is_paused:
@@ -288,9 +292,9 @@ class World:
         return process
 
     def add(self, name, count=1, command="1 0", own="", label="", origin="", **needs):
-        """Add tasks at a node, and give the ticket. `command` is seconds and exit code.
+        """Add tasks at a node; return the ticket. `command` is seconds and exit code.
 
-        `own` is the user's own id, `label` one for all of them, `origin` the first try.
+        `own` is the user's id, `label` the job, and `origin` the task that is retried.
         """
         task = NewTask(command, Needs(**needs), own, label, origin)
         return self.add_list(name, [task] * count)
@@ -312,7 +316,7 @@ class World:
             process.tell(process.node.delete, keys, self.tickets)
 
     def purge(self, name):
-        """Purge what is finished, as its leader would if it were too much."""
+        """Purge the finished tasks, as a leader does when there are too many."""
         process = self.hosts[name].process
         if process is not None and not process.is_paused:
             finished = (State.DONE, State.FAILED, State.DELETED)
@@ -321,24 +325,24 @@ class World:
             process.tell(process.node.queue.purge, keys)
 
     def keep(self, count):
-        """Let all keep so many finished tasks from now on."""
-        for process in self.core():
+        """Set the number of finished tasks that the survivors keep."""
+        for process in self.survivors():
             process.node.queue.keep = int(count)
             process.tell(process.node.refresh)
 
-    # --- what is asked ----------------------------------------------------------------
+    # --- queries ----------------------------------------------------------------------
 
     def comrades(self):
         return [h.process for h in self.hosts.values() if h.process is not None]
 
-    def haunting(self):
+    def live_ghosts(self):
         return [h.process for h in self.ghosts.values() if h.process is not None]
 
     def processes(self):
-        return [*self.comrades(), *self.haunting()]
+        return [*self.comrades(), *self.live_ghosts()]
 
-    def core(self):
-        """Give the comrades that run and aren't broken for ever."""
+    def survivors(self):
+        """Return the running comrades that are not permanently broken."""
         return [p for p in self.comrades() if p.host.name not in self.broken]
 
     def host_at(self, address):
@@ -348,19 +352,19 @@ class World:
         return self.machines[name].process.node
 
     def is_meshed(self):
-        """Say whether every two of the core that may are linked."""
-        core = self.core()
-        apart = [(p, q) for p in core for q in core if q.node_id not in p.wires]
+        """Return whether all survivors that can reach each other are linked."""
+        alive = self.survivors()
+        apart = [(p, q) for p in alive for q in alive if q.node_id not in p.wires]
         return not any(self.reaches(p.host, q.host) for p, q in apart if p is not q)
 
     def is_equal(self):
-        return len({process.node.queue.root for process in self.core()}) == 1
+        return len({process.node.queue.root for process in self.survivors()}) == 1
 
     def leaders(self):
-        return [process.node.members.facts["ballot"][1] for process in self.core()]
+        return [process.node.members.facts["ballot"][1] for process in self.survivors()]
 
     def is_agreed(self):
-        """Say whether all of the core know it, and have one leader."""
-        living = {process.node_id for process in self.core()}
-        components = [process.node.members.component for process in self.core()]
+        """Return whether the survivors form one component and have one leader."""
+        living = {process.node_id for process in self.survivors()}
+        components = [process.node.members.component for process in self.survivors()]
         return all(c == living for c in components) and len(set(self.leaders())) == 1

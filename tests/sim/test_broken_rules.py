@@ -1,0 +1,21 @@
+"""Each rule of the protocol is broken on purpose, and a test must notice."""
+
+import pytest
+
+from tests.sim.rules import RULES
+from tests.support.seed_tiers import slow
+
+QUICK = ["a leader needs all promises", "a write counts once it is synced"]
+
+
+def test_every_rule_patches_something_that_exists():
+    assert not [text for text, (patch, _) in RULES.items() if not hasattr(*patch[:2])]
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("text", [*QUICK, *map(slow, sorted({*RULES} - {*QUICK}))])
+def test_each_broken_rule_is_caught(text, monkeypatch):
+    patch, test = RULES[text]
+    monkeypatch.setattr(*patch)
+    with pytest.raises(AssertionError):
+        test()
