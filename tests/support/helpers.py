@@ -5,6 +5,7 @@ import os
 import random
 import shutil
 import socket
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -37,19 +38,29 @@ class Told(list):
         return lambda *args: self.append((name, args))
 
     def of(self, name):
-        """Give what one method was told."""
+        """Return what one method was told."""
         return [args for method, args in self if method == name]
 
 
 def copy_program(to):
-    """Copy the program, as a user does, to a folder that isn't there yet; give that."""
-    skip = shutil.ignore_patterns(".*", "tests", "__pycache__")
-    shutil.copytree(str(CHECKOUT), str(to), ignore=skip)
+    """Copy the program to a folder that does not exist yet; return that folder.
+
+    Cached bytecode is copied too, because compiling takes most of a first start.
+    """
+    shutil.copytree(str(CHECKOUT), str(to), ignore=_not_copied)
     return to
 
 
+def _not_copied(folder, names):
+    if os.path.basename(folder) == "__pycache__":
+        # Other names belong to other interpreters, or are still being written.
+        ending = ".%s.pyc" % sys.implementation.cache_tag
+        return [name for name in names if not name.endswith(ending)]
+    return [name for name in names if name.startswith(".") or name == "tests"]
+
+
 def free_port(addresses=("127.0.0.1",)):
-    """Give a port that is free, for TCP and UDP, at all of these addresses.
+    """Return a port that is free, for TCP and UDP, at all of these addresses.
 
     It lies below the ports that the kernel gives to outgoing connections, one of which
     could take it, or the page's port after it, while a node restarts.
@@ -75,7 +86,7 @@ def is_free(address, port):
 
 
 def cpu_s(work):
-    """Call it three times; give the least seconds of the processor that it took.
+    """Call it three times; return the least seconds of the processor that it took.
 
     Without what Python takes to look for garbage among all that the tests hold (0.1 s).
     """
@@ -91,7 +102,7 @@ def cpu_s(work):
 
 
 def environ_of(pid):
-    """Give a process' environment, as bytes; {} if it is gone, or another user's."""
+    """Return a process' environment, as bytes; {} if it is gone, or another user's."""
     try:
         items = Path("/proc", str(pid), "environ").read_bytes().split(b"\0")
     except OSError:
@@ -100,13 +111,13 @@ def environ_of(pid):
 
 
 def processes_of(home, name=b"LEORONIC_HOME"):
-    """Give the living processes that have this LEORONIC_HOME in their environment."""
+    """Return the living processes that have this LEORONIC_HOME in their environment."""
     pids, home = map(int, filter(str.isdigit, os.listdir("/proc"))), os.fsencode(home)
     return sorted(pid for pid in pids if environ_of(pid).get(name) == home)
 
 
 def stat_of(pid):
-    """Give the fields of /proc/PID/stat from the state on; ["Z"] if it is gone."""
+    """Return the fields of /proc/PID/stat from the state on; ["Z"] if it is gone."""
     try:
         text = Path("/proc", str(pid), "stat").read_text()
     except OSError:
@@ -119,7 +130,7 @@ def is_alive(pid):
 
 
 def children_of(parent, word=b""):
-    """Give the children of a process whose command line contains a word."""
+    """Return the children of a process whose command line contains a word."""
     children = []
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
         with suppress(OSError):  # It has ended.
@@ -130,12 +141,12 @@ def children_of(parent, word=b""):
 
 
 def cpu_of(*pids):
-    """Give the seconds of the processor that processes have had."""
+    """Return the seconds of the processor that processes have had."""
     ticks = sum(int(field) for pid in pids for field in stat_of(pid)[11:13])
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def memory_of(pid, what="VmHWM"):
-    """Give the most memory that a process has had, in MiB; VmRSS: what it has now."""
+    """Return the most memory that a process has had, in MiB; VmRSS: what it has now."""
     rows = Path("/proc", str(pid), "status").read_text().splitlines()
     return next(int(r.split()[1]) / 1024 for r in rows if r.startswith(what + ":"))
