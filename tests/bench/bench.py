@@ -1,14 +1,14 @@
-"""Benchmarks: each figure beside a floor that is measured in the same run.
+"""Benchmarks. Each figure is compared with a baseline, its *floor*, from the same run.
 
     bash tests/run --bench [NAME...]          all quick ones, or the named ones
-    bash tests/run --bench --long [NAME...]   those that take many minutes, too
-    ... --rounds N                            of each (5)
+    bash tests/run --bench --long [NAME...]   also those that take many minutes
+    ... --rounds N                            measure each figure N times (5)
     ... --machines N --by comrades,parallel   for the work with files (work.py)
-    ... --shrink N                            its files and links, to spare the cores
+    ... --shrink N                            smaller files and slower links, for it too
 
-Nothing here asserts: absolute times mean little on shared machines. It prints a table
-in Markdown. A floor is measured right before the figure it stands beside; a ratio is
-taken round by round, and above 1 is better than the floor.
+No time is asserted, because absolute times mean little on shared machines. The output
+is a Markdown table. A floor is measured right before its figure. Ratios are taken in
+each round, and a ratio above 1 means better than the floor.
 """
 
 import argparse
@@ -35,14 +35,14 @@ from tests.support.real_ghosts import GhostCluster
 
 ADDRESSES = ["127.14.0.%d" % n for n in range(31, 39)]
 MANY = 100000
-IDLE_S = 20.0  # looked at while nothing happens
-USUAL = "/usr/bin/python3"  # what a user's machine has
+IDLE_S = 20.0  # for which idle nodes are observed
+USUAL = "/usr/bin/python3"  # the interpreter that most users have
 PYTHON = USUAL if os.path.exists(USUAL) else sys.executable
-options = argparse.Namespace(rounds=5, tasks=2000)  # what the command line asks for
+options = argparse.Namespace(rounds=5, tasks=2000)  # The command line overrides these.
 
 
 def row(what, values, floors=(), floor="", is_cost=False):
-    """Print a figure, a value for each round, and what was measured beside it."""
+    """Print a figure's row, from its values and its floor's, one for each round."""
     number = lambda value: "%.0f" % value if value >= 100 else "%.3g" % value  # noqa: E731
     ratio = low = ""
     if floors:
@@ -55,7 +55,7 @@ def row(what, values, floors=(), floor="", is_cost=False):
 
 
 def beside(floor, measure):
-    """Measure figure and floor in turn."""
+    """Measure a floor and a figure in turn; return the values and the floors."""
     pairs = [(floor(), measure()) for _ in range(options.rounds)]
     floors, values = zip(*pairs)
     return values, floors
@@ -69,41 +69,41 @@ def cluster(stack, count, cores, program=CHECKOUT):
     return [stack.enter_context(node) for node in nodes]
 
 
-def listed(node, count, command="true", conditions=""):
+def write_list(node, count, command="true", conditions=""):
     """Write a list of equal tasks."""
     line = "1K 1 1K true '%s' '' '%s'\n" % (conditions, command)
     (node.directory / "list").write_text(line * count)
 
 
 def run(node, script):
-    """Run a script with the utilities; give what it prints."""
+    """Run a script with the utilities; return its stdout."""
     code, out, err = node.sh(script, timeout=1800)
     assert code == 0, err
     return out.decode(errors="replace")
 
 
 def timed(node, script):
-    """Give the seconds that a script takes, without bash's start."""
+    """Return the seconds that a script takes, without bash's start."""
     out = run(node, "TIMEFORMAT=%%R; { time { %s; } >/dev/null; } 2>&1" % script)
     return float(out.split()[-1])
 
 
 def seconds(command, **more):
-    """Give the seconds that a program takes."""
+    """Return the seconds that a program takes."""
     began = time.monotonic()
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL, **more)
     return time.monotonic() - began
 
 
 def xargs(node, command="true"):
-    """Give tasks per second of xargs, in the environment of a node's tasks."""
+    """Return tasks per second of xargs, in the environment of a node's tasks."""
     script = "seq %d | xargs -P2 -n1 bash -c '%s'" % (options.tasks, command)
     return options.tasks / timed(node, script)
 
 
 def rate(node, command="true", after=""):
-    """Give tasks per second from adding a list to its last end seen."""
-    listed(node, options.tasks, command)
+    """Return tasks per second, from adding a list until leoronic_wait returns."""
+    write_list(node, options.tasks, command)
     took = timed(node, "ids=$(leoronic_add_tasks_from_file list); leoronic_wait $ids")
     return options.tasks / (took + (timed(node, after) if after else 0.0))
 
@@ -122,7 +122,7 @@ def one_node():
             row(f"one node, {options.tasks} x {what}, tasks/s", *found, "xargs -P2")
             if command == "true":
                 count = options.tasks * options.rounds
-                row(f"idle comrade after {count:,} tasks, MiB", [pss(*all_of(node))])
+                row(f"idle comrade after {count:,} tasks, MiB", [pss(*pids_of(node))])
 
 
 def beside_parallel():
@@ -234,10 +234,10 @@ def short_tasks():
 
 
 def one_node_full():
-    """The same beside 100,000 tasks that wait for what isn't there."""
+    """Short tasks on one node while 100,000 others wait for a missing tag."""
     with ExitStack() as stack:
         full, empty = (cluster(stack, 1, cores=2)[0] for _ in range(2))
-        listed(full, MANY, "true", "worker:tag none")
+        write_list(full, MANY, "true", "worker:tag none")
         run(full, "leoronic_add_tasks_from_file list >/dev/null")
         rate(full), rate(empty)
         found = beside(lambda: rate(empty), lambda: rate(full))
@@ -254,7 +254,7 @@ def three_nodes():
 
 
 def one_at_a_time():
-    """One task in a shell loop, durable, beside a bash that is started."""
+    """Durable adds in a shell loop, beside the start of a bash."""
     waiting = "leoronic_add_task 1K 1 1K true 'worker:tag none' '' true"
     at_once = "leoronic_add_task 1K 1 1K true '' '' true; leoronic_wait $LEORONIC_ID"
     loop = "for ((i = 0; i < 100; i++)); do %s; done"
@@ -320,8 +320,8 @@ d.executemany('INSERT INTO r VALUES(?, ?)', rows); d.commit(); d.close()
 
 
 def many(count=MANY):
-    """Many different tasks from a file, waiting: time, memory, restart, a newcomer."""
-    adds, lows, memory, starts, joins = [], [], [], [], []
+    """Many waiting tasks from a file: time, memory, a restart, and a new comrade."""
+    adds, floor_values, memory, starts, joins = [], [], [], [], []
     for _ in range(options.rounds if count == MANY else 1):
         with ExitStack() as stack:
             (node,) = cluster(stack, 1, cores=1)
@@ -329,14 +329,16 @@ def many(count=MANY):
             with open(str(node.directory / "list"), "w") as file:
                 file.writelines(line % i for i in range(count))
             before = pss(node.pid)
-            lows.append(seconds([PYTHON, "-c", INSERT % count], cwd=str(node.top)))
+            floor_values.append(
+                seconds([PYTHON, "-c", INSERT % count], cwd=str(node.top))
+            )
             adds.append(timed(node, "leoronic_add_tasks_from_file list"))
-            time.sleep(4)  # what is free goes back once the queue is quiet
+            time.sleep(4)  # Free memory is returned once the queue is quiet.
             memory.append(pss(node.pid) - before)
             node.stop()
             began = time.monotonic()
             node.launch()
-            node.await_ready(60 + count / 1000)  # as long as it takes
+            node.await_ready(60 + count / 1000)
             starts.append(time.monotonic() - began)
             new = Member(ADDRESSES[1], node.port, [node.address], python=PYTHON)
             began = time.monotonic()
@@ -344,7 +346,7 @@ def many(count=MANY):
             while int(run(new, "leoronic_get_queue --csv | wc -l")) <= count:
                 time.sleep(0.2)
             joins.append(time.monotonic() - began)
-    row(f"{count:,} tasks from a file, s", adds, lows, "SQLite alone", True)
+    row(f"{count:,} tasks from a file, s", adds, floor_values, "SQLite alone", True)
     row("memory that they take, MiB", memory)
     row("start again with them, s", starts)
     row("a fresh comrade has them, s", joins)
@@ -356,23 +358,23 @@ def million():
 
 
 def pss(*pids):
-    """Give the MiB that processes take, shared pages shared out."""
+    """Return the proportional set size of these processes, in MiB."""
     files = [Path("/proc", str(pid), "smaps_rollup") for pid in pids]
     found = [re.search(r"\nPss:\s+(\d+)", f.read_text()) for f in files if f.exists()]
     return sum(int(each.group(1)) for each in found if each) / 1024
 
 
-def all_of(node):
-    """Give the processes of a node: itself, watcher, relay."""
+def pids_of(node):
+    """Return the processes of a node, including its watcher and its relay."""
     parents = {int(p): stat_of(p)[1:2] for p in os.listdir("/proc") if p.isdigit()}
     found = [node.pid, *processes_of(node.home)]
-    for pid in found:  # it grows on the way
+    for pid in found:  # The list grows during the loop.
         found += [p for p, parent in parents.items() if parent == [str(pid)]]
     return set(found)
 
 
 def run_s(pids):
-    """Give the processor time of processes as the scheduler counts it, to the ns."""
+    """Return the processor time of processes, from the scheduler's nanoseconds."""
     files = [
         f for pid in pids for f in Path("/proc", str(pid)).glob("task/*/schedstat")
     ]
@@ -380,30 +382,36 @@ def run_s(pids):
 
 
 def loopback(column):
-    """Give what loopback sent in this network namespace: 8: bytes, 9: packets."""
+    """Return a counter of loopback: column 8 is bytes sent, and 9 is packets."""
     text = Path("/proc/self/net/dev").read_text()
     return int(re.search(r"^ *lo:(.*)", text, re.M).group(1).split()[column])
 
 
 def idle():
-    """Memory, processor time and traffic of comrades and a ghost that do nothing."""
-    memory, lows, ghosts, busy, traffic = [], [], [], [], []
+    """Memory, processor time and traffic of idle comrades and an idle ghost."""
+    memory, floor_values, ghosts, busy, traffic = [], [], [], [], []
     for _ in range(options.rounds):
-        haunted = GhostCluster(1, 1, 61)
-        haunted.ghosts[0].env["LEORONIC_PYTHON"] = PYTHON  # its own: they share nothing
+        with_ghost = GhostCluster(1, 1, 61)
+        with_ghost.ghosts[0].env["LEORONIC_PYTHON"] = PYTHON  # to share no pages
         bare = [PYTHON, "-S", "-c", "import time; time.sleep(9)"]
-        with ExitStack() as stack:  # alone: no other Python pays half of its pages
+        with ExitStack() as stack:  # alone, so that no other Python shares its pages
             (node,) = cluster(stack, 1, cores=2)
             time.sleep(1)
-            memory.append(pss(*all_of(node)))
+            memory.append(pss(*pids_of(node)))
         with subprocess.Popen(bare) as process:
             time.sleep(1)
-            lows.append(pss(process.pid))
+            floor_values.append(pss(process.pid))
             process.kill()
-        with haunted:
+        with with_ghost:
             time.sleep(1)
-            ghosts.append(pss(haunted.ghosts[0].process.pid))
-    row("idle comrade, all its memory (PSS), MiB", memory, lows, "bare Python", True)
+            ghosts.append(pss(with_ghost.ghosts[0].process.pid))
+    row(
+        "idle comrade, all its memory (PSS), MiB",
+        memory,
+        floor_values,
+        "bare Python",
+        True,
+    )
     row("idle ghost, MiB", ghosts)
     with ExitStack() as stack:
         pids = [node.pid for node in cluster(stack, 3, cores=2)]
@@ -412,13 +420,13 @@ def idle():
             cpu, sent = run_s(pids), loopback(8)
             time.sleep(IDLE_S)
             busy.append((run_s(pids) - cpu) / 3 / IDLE_S * 100)
-            # Each of three links is counted once on its way out.
+            # Three comrades have three links, and each byte is counted when it is sent.
             traffic.append((loopback(8) - sent) / 3 / IDLE_S)
     row("idle comrade of three, % of a core", busy)
     row("idle traffic for each peer, both ways, bytes/s", traffic)
 
 
-# The very first start in a folder compiles the program, and has 2 MiB more for that.
+# first_task comes first: the first start in a folder compiles, and uses 2 MiB more.
 QUICK = (first_task, one_node, one_node_full, three_nodes, one_at_a_time, many, idle)
 QUICK += (large_file, beside_parallel, many_values, beside_release, short_tasks)
 BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}

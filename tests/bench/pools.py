@@ -79,7 +79,7 @@ def print_row(*cells):
 
 
 def compare(works, executors, rounds):
-    """Print the median seconds of each work on each executor."""
+    """Print the median seconds of each workload on each executor."""
     python, env = environment(), {"LEORONIC_CORES": "2"}
     print_row("work", *(EXECUTORS[executor] for executor in executors))
     print("|" + "---|" * (1 + len(executors)))
@@ -122,7 +122,7 @@ def count_traffic(executors):
 
 
 def measure(rounds, names=()):
-    """Measure everything, or the works and executors that are named."""
+    """Measure everything, or the workloads and executors that are named."""
     works = [work for work in (*WORKS, "traffic") if work in names]
     executors = [executor for executor in EXECUTORS if executor in names] or EXECUTORS
     timed = [work for work in WORKS if work in works or not works]

@@ -1,7 +1,7 @@
 """Machines with links of limited speed, for Leoronic and for GNU parallel over ssh.
 
 They are the laboratory's network namespaces (netlab.py), which have no way out. Each
-has its own sshd, with keys that are made for the occasion.
+has its own sshd, with temporary keys.
 """
 
 import json
@@ -47,7 +47,7 @@ ControlPersist 600
 
 
 def missing():
-    """Say what keeps these benchmarks from running here; '' if nothing does."""
+    """Return why these benchmarks cannot run here, or '' if they can."""
     absent = [
         n for n in ("tc", "parallel", "ssh", "sshd", "rsync") if not shutil.which(n)
     ]
@@ -64,7 +64,7 @@ class Testbed:
         self.submitter = self.machines[0]
         self.folder = self.submitter.top / "job"
         self.folder.mkdir()
-        # ssh and rsync cannot take the blank in the machines' own paths.
+        # ssh and rsync cannot take the space in the machines' own paths.
         self.keys = Path("/tmp/%s-ssh" % self.lan.prefix)
         self._servers = []
 

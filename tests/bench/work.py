@@ -1,6 +1,6 @@
 """Work with files on several machines, beside GNU parallel and the physical limit.
 
-`sleep` stands for computing, so that the machines of the testbed do not compete for
+`sleep` simulates computing, so that the machines of the testbed do not compete for
 this one's processors. Every result is checked.
 """
 
@@ -27,7 +27,7 @@ class Work(NamedTuple):
     slow_machine: str = ""
 
     def shrunk(self, factor):
-        """Return this job for links that are so many times slower. Its limit stays."""
+        """Return this job, with the same limit, for links `factor` times slower."""
         sizes = {n: getattr(self, n) // factor for n in ("input", "shared", "output")}
         return self._replace(**sizes)
 

@@ -82,7 +82,7 @@ def test_it_gives_up_when_pilots_never_arrive(slurm):
     slurm.await_clean()
 
 
-def test_a_pilot_that_is_left_alone_ends_and_leaves_nothing_on_its_node(slurm):
+def test_an_abandoned_pilot_ends_and_leaves_nothing_on_its_node(slurm):
     with slurm.comrade() as home, Borrowing(home, "--idle", "5s") as borrow:
         add_map(home, "touch ~/started{}; sleep 500", 1)
         slurm.await_starts(1)
@@ -96,7 +96,7 @@ def test_a_pilot_that_is_left_alone_ends_and_leaves_nothing_on_its_node(slurm):
         assert slurm.on(name, "ls -A /tmp; ps -u guest -o args= || :") == ""
 
 
-def test_after_three_refused_logins_it_stops_and_says_what_is_left(slurm):
+def test_after_three_refused_logins_it_stops_and_names_what_is_left_to_remove(slurm):
     with slurm.comrade() as home, Borrowing(home) as borrow:
         borrow.await_saying("borrowing from")
         (slurm.shared / ".ssh/authorized_keys").unlink()

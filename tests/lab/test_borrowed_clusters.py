@@ -1,4 +1,4 @@
-"""leoronic borrow on a site with two clusters, which takes slurmdbd and a database."""
+"""leoronic borrow on a site with two clusters, which needs slurmdbd and a database."""
 
 import pytest
 
@@ -60,7 +60,9 @@ class TwoClusters(SlurmLab):
 def lab():
     with TwoClusters() as started:
         state = "sinfo -h -M other -p short -o %t || :"
-        until("a node", lambda: "idle" in started.on("login", state), PATIENCE_S)
+        until(
+            "a node is idle", lambda: "idle" in started.on("login", state), PATIENCE_S
+        )
         yield started
 
 
@@ -95,7 +97,11 @@ def test_with_a_choice_of_clusters_all_pilots_follow_the_first(lab):
 def test_pilots_that_a_federation_moves_are_counted_and_cancelled(lab):
     lab.on("login", "sacctmgr -i add federation both clusters=lab,other")
     siblings = "scontrol show federation"
-    until("it is formed", lambda: "Yes/Yes" in lab.on("login", siblings), PATIENCE_S)
+    until(
+        "the federation is formed",
+        lambda: "Yes/Yes" in lab.on("login", siblings),
+        PATIENCE_S,
+    )
     lab.on("login", "scontrol update PartitionName=short State=DOWN")
     with lab.comrade() as home, Borrowing(home) as borrow:
         add(home, "touch ~/started{}; sleep 500")

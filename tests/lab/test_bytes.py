@@ -111,12 +111,12 @@ def test_a_shared_file_reaches_all_ghosts(lab, has_firewalls):
     lan, (comrade, *ghosts) = start(lab, 1, ghosts=3)
     for one in ghosts if has_firewalls else ():
         for other in ghosts[: ghosts.index(one)]:
-            lan.part_two(one, other)
+            lan.isolate_pair(one, other)
     (data,) = make_inputs(comrade, 1, 30).values()
     before, gate = sent_bytes(comrade), comrade.top / "gate"
     command = "until [ -e '%s' ]; do sleep 0.1; done; tail -c 8 0.in | od -An -tx1 # {}"
     comrade.call("leoronic_map", "--no-wait", command % gate, "--", *"abcdefgh")
-    until("all run", lambda: set(comrade.states().values()) == {"running"}, 40)
+    until("all tasks run", lambda: set(comrade.states().values()) == {"running"}, 40)
     gate.touch()
     assert comrade.wait() == 0
     outputs = {comrade.output(row["id"]).decode() for row in comrade.rows()}
@@ -143,7 +143,7 @@ def test_an_add_shows_its_progress_until_the_files_are_on_a_second_machine(lab):
     assert 40 * MB in [path.stat().st_size for path in second.home.glob("files/*")]
 
 
-def test_a_task_whose_room_the_store_has_taken_runs_once_more(lab):
+def test_a_task_that_lacked_disk_space_because_of_the_store_is_retried(lab):
     lan = lab(1, is_up=False)
     (node,) = lan.nodes
     home = node.directory

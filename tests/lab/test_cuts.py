@@ -1,4 +1,4 @@
-"""Machines that hear each other badly or not at all: unplugged, parted, moved."""
+"""Machines with bad links or none: unplugged, partitioned, slow or readdressed."""
 
 import time
 from functools import partial
@@ -7,13 +7,13 @@ import pytest
 
 from tests.support.figures import note, took, within
 from tests.support.helpers import memory_of, until
-from tests.support.netlab import NEVER, line, long
+from tests.support.netlab import NEVER, faulty_link, long
 from tests.support.nodes import at_once, await_component, await_equal, start_at_once
 
-DROP_S = 7.0  # by then a link on which one end hears nothing is closed
+DROP_S = 7.0  # by then a link on which one end receives nothing is closed
 
 
-def test_two_groups_that_were_started_at_once_apart_meet_71(lab):
+def test_two_groups_that_start_in_separate_partitions_meet_later(lab):
     lan = lab(5, is_up=False)
     lan.part(lan.nodes[3:])
     with within(5, "3 and 2 started at once: all ready"):
@@ -27,51 +27,53 @@ def test_two_groups_that_were_started_at_once_apart_meet_71(lab):
     lan.finish(tasks)
 
 
-def test_without_broadcasts_those_that_are_named_are_found_27(lab):
+def test_without_broadcasts_named_peers_are_found(lab):
     lan = lab(3, is_up=False)
     ghost = lan.ghost()
     lan.lose_broadcasts()
     for machine in (*lan.nodes[1:], ghost):
         machine.env["LEORONIC_PEERS"] = lan.nodes[0].address
-    with within(10, "no broadcasts: LEORONIC_PEERS, and whom they name, are found"):
+    with within(10, "no broadcasts: LEORONIC_PEERS and their peers are found"):
         lan.start_at_once()
         await_component(lan.nodes)
-    with within(10, "no broadcasts: a ghost finds"):
+    with within(10, "no broadcasts: a ghost attaches"):
         ghost.launch()
         ghost.await_attached(lan.nodes[0])
 
 
-def test_a_cable_pulled_and_plugged_in_again_16_21_37(lab):
+def test_an_unplugged_comrade_keeps_working_and_rejoins_without_duplicates(lab):
     lan = lab(3)
     tasks, away = lan.begin(3), lan.nodes[2]
-    doomed, at = lan.ledger.running_on(away), time.time()
+    interrupted, at = lan.ledger.running_on(away), time.time()
     lan.unplug(away)
-    with within(5, "cable pulled: missed"):
-        until("it is missed", lambda: len(lan.nodes[0].ready()) == 2)
-    # Behind the pulled cable the others' tasks are run again as well.
-    until("again", lambda: set(lan.ledger.extra()) >= set(doomed), 40)
-    took("its tasks run elsewhere", max(lan.since(at, doomed)), 20)
+    with within(5, "cable pulled: the node is lost"):
+        until("it is lost", lambda: len(lan.nodes[0].ready()) == 2)
+    # The unplugged node also restarts the tasks of the others.
+    until(
+        "its tasks run again", lambda: set(lan.ledger.extra()) >= set(interrupted), 40
+    )
+    took("its tasks run elsewhere", max(lan.since(at, interrupted)), 20)
     assert len(away.ready()) == 1
     more = lan.add(1, by=2, name="mine")
     more += lan.add(1, by=2, name="held", conditions="worker:is old1")
-    until("alone it goes on", lambda: lan.ledger.lines("start", "mine0"))
+    until("it keeps working alone", lambda: lan.ledger.lines("start", "mine0"))
     lan.plug(away)
     with within(5, "cable plugged in: equal, no duplicate; its task runs"):
         lan.settle()
-        until("it runs", lambda: lan.ledger.lines("end", "held0"))
+        until("the held task runs", lambda: lan.ledger.lines("end", "held0"))
     lan.finish(tasks + more, tasks, at=2)
-    # The runs that began first stay.
+    # Of two duplicates, the earlier run continues.
     assert {line.attempt for line in lan.ledger.lines("end")} == {1}
 
 
 CUTS = {  # among five
-    "1-3 cut": lambda lan, n: lan.part_two(n[0], n[2]),
-    "1 isn't heard by 3": lambda lan, n: lan.lose_one_way(n[0], n[2]),
+    "1-3 cut": lambda lan, n: lan.isolate_pair(n[0], n[2]),
+    "packets from 1 to 3 lost": lambda lan, n: lan.lose_one_way(n[0], n[2]),
 }
 
 
 @pytest.mark.parametrize("how", CUTS)
-def test_all_work_together_though_some_dont_hear_some_24_25(lab, how):
+def test_five_nodes_work_together_although_one_link_is_broken(lab, how):
     lan = lab(5)
     CUTS[how](lan, lan.nodes)
     time.sleep(DROP_S)
@@ -89,22 +91,22 @@ def test_all_work_together_though_some_dont_hear_some_24_25(lab, how):
 
 
 @pytest.mark.parametrize("times", [12, long(100)])
-def test_a_line_that_damages_bytes_and_breaks_changes_nothing_31_73(lab, times):
+def test_a_link_that_damages_bytes_and_breaks_loses_nothing(lab, times):
     lan = lab(2, is_up=False)
     tasks, ids = [], []
-    with line(lan, damage_bytes=20000, cut_bytes=30000) as told:
-        while min(told("damage"), told("cut")) < times:
+    with faulty_link(lan, damage_bytes=20000, cut_bytes=30000) as count:
+        while min(count("damage"), count("cut")) < times:
             for i, node in enumerate(lan.nodes):
                 tasks += lan.add(1, by=i, name="%d-" % len(tasks))
                 ids += node.add_all(["true " + "x" * 300] * 10, NEVER)
     with within(10, "damaged and cut at random bytes, then whole: equal"):
         rows = await_equal(lan.nodes, 60)
     assert {row["id"] for row in rows} >= set(ids) and len(rows) == 11 * len(tasks)
-    until("all end", lambda: not lan.ledger.amiss(tasks)[0], 60)
+    until("all tasks end", lambda: not lan.ledger.lost_and_unexpected(tasks)[0], 60)
     lan.ledger.check(tasks, tasks)
 
 
-def test_one_that_takes_in_next_to_nothing_slows_nobody_down_30_59(lab):
+def test_a_node_with_a_very_slow_link_slows_no_other_down(lab):
     lan = lab(3)
     quick, _, slow = lan.nodes
     lan.slow_down(slow, "64kbit", "4kb")
@@ -113,8 +115,8 @@ def test_one_that_takes_in_next_to_nothing_slows_nobody_down_30_59(lab):
     await_equal(lan.nodes, 60)
     lan.finish(tasks, tasks)
     lan.slow_down(slow, "10kbit", "3kb")
-    ids, waits, over = [], [], time.monotonic() + 20
-    while time.monotonic() < over:
+    ids, waits, deadline = [], [], time.monotonic() + 20
+    while time.monotonic() < deadline:
         began = time.monotonic()
         ids += quick.add_all(["true"] * 125, NEVER)
         waits.append(time.monotonic() - began)
@@ -123,16 +125,16 @@ def test_one_that_takes_in_next_to_nothing_slows_nobody_down_30_59(lab):
     note("10 kbit/s to one: 125 adds, 95 %", "2 s", "%.2f s" % p95)
     note("... memory", "-", "%d MiB" % memory_of(quick.pid))
     lan.slow_down(slow, "")
-    with within(20, "... then all: equal"):
+    with within(20, "... at full speed again: equal"):
         await_component(lan.nodes, 60)
-        until("it has all", lambda: slow.states().keys() >= set(ids), 60)
+        until("it has all tasks", lambda: slow.states().keys() >= set(ids), 60)
 
 
 @pytest.mark.parametrize("which", [[0], [2], [0, 1, 2]])
-def test_a_new_address_from_the_router_41(lab, which):
+def test_nodes_meet_again_after_the_router_changes_their_addresses(lab, which):
     lan = lab(3)
     tasks = lan.begin(6)
-    time.sleep(0.2)  # Not all know yet what began a moment ago, and each is alone soon.
+    time.sleep(0.2)  # All must learn of these starts before their links break.
     for i in which:
         lan.move(lan.nodes[i], 101 + i)
     with within(15, "new addresses for %d of 3: all ready" % len(which)):
@@ -142,7 +144,7 @@ def test_a_new_address_from_the_router_41(lab, which):
     lan.finish(tasks, at=1)
 
 
-def test_an_address_that_the_user_gave_stays(lab):
+def test_an_address_that_the_user_has_set_does_not_change(lab):
     lan = lab(2, is_up=False)
     fixed = lan.nodes[0]
     fixed.env["LEORONIC_ADDRESS"] = fixed.address

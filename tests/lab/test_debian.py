@@ -36,8 +36,8 @@ def test_the_package_installs_runs_and_is_removed(architecture, tmp_path):
 @pytest.mark.parametrize(
     "arguments",
     [
-        pytest.param("tests/node/test_text.py", id="one file"),
-        pytest.param("--jobs 3", id="all tests", marks=pytest.mark.long),
+        pytest.param("-q tests/node/test_text.py", id="one file"),
+        pytest.param("", id="the quick tier", marks=pytest.mark.long),
     ],
 )
 def test_the_two_set_up_commands_work_without_python_installed(arguments, tmp_path):
@@ -52,4 +52,4 @@ def test_the_two_set_up_commands_work_without_python_installed(arguments, tmp_pa
         debian.run("export LEORONIC_DISCOVERY=off; " + first, online=True) == "text\n"
     )
     # pytest's exit code is 0 only if some tests ran and none failed.
-    debian.run("cd leoronic; bash tests/run -q " + arguments, online=True, stdout=None)
+    debian.run("cd leoronic; bash tests/run " + arguments, online=True, stdout=None)

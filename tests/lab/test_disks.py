@@ -1,7 +1,7 @@
-"""Disks that are full, hang, or are a year old; and tasks that users shouldn't run.
+"""Full and failing disks, deletions at awkward moments, and tasks that abuse a node.
 
-What single calls of the store do when they fail is shown in its own tests; damaged,
-copied and empty disks in test_crash.py and test_cluster.py.
+tests/node/store/ covers failures of single calls of the store. tests/system/ covers
+damaged, copied and empty disks, in test_crash.py and test_cluster.py.
 """
 
 import os
@@ -18,11 +18,11 @@ from tests.support.helpers import memory_of, processes_of, until
 from tests.support.netlab import NEVER, fill, run, small_disk
 from tests.support.nodes import await_component, await_equal, of_user
 
-LONG = "x" * 30000  # a command that takes room
+LONG = "x" * 30000  # makes a command that needs disk space
 
 
-def is_taken(node, name, words):
-    """Add a task that takes room, within 2 s; say whether that was not refused."""
+def is_accepted(node, name, words):
+    """Add a large task, which must be answered in 2 s; return whether it was added."""
     fields = ["1K", "1", "1K", "true", NEVER, "", "true " + LONG, name]
     with within(2, "full disks: an add is answered"):
         code, _, err = node.ask("add_task", *fields)
@@ -31,9 +31,9 @@ def is_taken(node, name, words):
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_full_disks_refuse_adds_and_end_tasks_and_lose_nothing_43_44(lab, count):
+def test_full_disks_refuse_adds_and_end_tasks_and_lose_nothing(lab, count):
     lan = lab(3, is_up=False)
-    full, taken, refused, i = lan.nodes[:count], [], 0, 0
+    full, accepted, refused, i = lan.nodes[:count], [], 0, 0
     with ExitStack() as stack:
         disks = [stack.enter_context(small_disk(node, "16m")) for node in full]
         lan.start()
@@ -42,25 +42,29 @@ def test_full_disks_refuse_adds_and_end_tasks_and_lose_nothing_43_44(lab, count)
         while refused < 5 and i < 400:
             i += 1
             node = lan.nodes[i % 3]
-            if is_taken(node, "n%d" % i, b"nothing was added"):
-                taken.append("n%d" % i)
+            if is_accepted(node, "n%d" % i, b"nothing was added"):
+                accepted.append("n%d" % i)
             else:
                 refused += 1
                 assert node in full
         assert refused == 5
         lan.ledger.open_gate()
-        until("tasks end", lambda: len(lan.ledger.lines("end")) == 6, 30)
+        until("the tasks end", lambda: len(lan.ledger.lines("end")) == 6, 30)
         for filler in fillers:
             filler.unlink()
-        until("full ones have all", lambda: set(taken) <= set(full[0].states()), 30)
-        assert is_taken(full[0], "again", b"")
+        until(
+            "a full node has all tasks",
+            lambda: set(accepted) <= set(full[0].states()),
+            30,
+        )
+        assert is_accepted(full[0], "again", b"")
         rows = await_equal(lan.nodes, 30)
         assert sum(row["state"] == "done" for row in rows) == 6
         lan.ledger.check(tasks)
 
 
 @pytest.mark.parametrize("how", ["no inodes", "cleaned away"])
-def test_a_disk_that_fails_hands_its_tasks_back_and_says_why(lab, how):
+def test_a_node_whose_disk_fails_requeues_its_tasks_and_says_why(lab, how):
     lan = lab(2, is_up=False)
     bad, good = lan.nodes
     with small_disk(bad, "64m,nr_inodes=200") as disk:
@@ -85,7 +89,7 @@ def test_a_working_directory_that_becomes_read_only_fails_no_task(lab, request):
     assert "has become read-only" in bad.printed()
 
 
-def test_a_healthy_network_starts_each_of_a_thousand_tasks_once_1(lab):
+def test_a_healthy_network_starts_each_of_a_thousand_tasks_once(lab):
     lan = lab(4)
     tasks = []
     for i in range(4):
@@ -99,32 +103,34 @@ def test_a_healthy_network_starts_each_of_a_thousand_tasks_once_1(lab):
     took("healthy: added to started, 95 %", waits[57], 0.05)
 
 
-def sleeping(pids):
-    """Say whether one of these processes is the task that sleeps for 1000 s."""
+def is_sleeping(pids):
+    """Return whether one of these processes is the task that sleeps for 1000 s."""
     paths = [Path("/proc/%d/cmdline" % pid) for pid in pids]
     found = [path.read_bytes() for path in paths if path.exists()]
     return any(words.startswith(b"sleep\x001000") for words in found)
 
 
-def test_a_task_is_deleted_at_every_moment_54(lab):
+def test_a_task_can_be_deleted_in_every_state(lab):
     lan = lab(3)
     first, second, third = lan.nodes
     delete = lambda task: second.ask("del_task", task)[0]  # noqa: E731
     waiting = first.add("true", NEVER)
     assert delete(waiting) == 0  # before it is granted
     running = first.add("trap '' TERM; sleep 1000", "worker:is old3")
-    until("it runs", lambda: sleeping(third.pids()))
+    until("the task runs", lambda: is_sleeping(third.pids()))
     lan.unplug(third)
-    until("it is away", lambda: len(first.ready()) == 2)
+    until("the node is lost", lambda: len(first.ready()) == 2)
     assert delete(running) == 0
     lan.plug(third)
     with within(10, "deleted in the other half, healed: stopped"):
-        until("it is stopped", lambda: not sleeping(third.pids()))
+        until("the task is stopped", lambda: not is_sleeping(third.pids()))
     await_component(lan.nodes)
-    over = first.add("true")
-    assert first.wait(over) == 0
-    until("all know that", lambda: second.state(over) == "done")  # within 50 ms
-    assert delete(over) == delete(running) == delete("nothing") == 1
+    finished = first.add("true")
+    assert first.wait(finished) == 0
+    until(
+        "the second node knows it", lambda: second.state(finished) == "done"
+    )  # within 50 ms
+    assert delete(finished) == delete(running) == delete("nothing") == 1
     ids = [first.add(lan.ledger.task("race%d" % i, gated=True)) for i in range(20)]
     deleted = ["race%d" % i for i, task in enumerate(ids) if delete(task) == 0]
     known = len(lan.ledger.lines("start"))
@@ -134,7 +140,7 @@ def test_a_task_is_deleted_at_every_moment_54(lab):
     assert deleted and not {line.task for line in late} & set(deleted)
 
 
-def test_a_task_that_fills_the_disk_or_prints_more_than_it_holds_harms_no_other_57(lab):
+def test_a_task_that_fills_the_disk_or_prints_more_than_it_holds_harms_no_other(lab):
     lan = lab(2, is_up=False)
     node, here = lan.nodes[0], "worker:is old1"
     with small_disk(node, "200m") as disk:
@@ -148,7 +154,7 @@ def test_a_task_that_fills_the_disk_or_prints_more_than_it_holds_harms_no_other_
         assert memory_of(node.pid) - before < 64
         said = node.sh("leoronic_get_output %s | tr -d '\\0'" % loud)[1]
         assert said.count(b"were dropped here") == 1
-        # Its own working directory is as good a place: here it is the worst one.
+        # A task may write anywhere, and the state directory is the worst place.
         filler = node.add("head -c 1G /dev/zero >'%s/filler'" % disk, here)
         assert node.wait(filler, seconds=60) == 1
         (disk / "filler").unlink()
@@ -156,7 +162,7 @@ def test_a_task_that_fills_the_disk_or_prints_more_than_it_holds_harms_no_other_
         await_equal(lan.nodes)
 
 
-def test_large_outputs_get_the_room_of_old_ones(lab):
+def test_old_outputs_are_evicted_for_large_new_ones(lab):
     lan = lab(1, is_up=False)
     (node,) = lan.nodes
     with small_disk(node, "150m"):
@@ -174,7 +180,7 @@ def new_file(folder, name, megabytes):
 
 
 @pytest.mark.parametrize("command", ["wc -c <in", "(echo; cat in) >out; wc -c <in"])
-def test_new_inputs_and_results_get_the_room_of_finished_ones(lab, command):
+def test_files_of_finished_tasks_are_evicted_for_new_inputs_and_results(lab, command):
     lan = lab(1, is_up=False)
     (node,) = lan.nodes
     with small_disk(node, "200m"):
@@ -185,7 +191,7 @@ def test_new_inputs_and_results_get_the_room_of_finished_ones(lab, command):
         assert node.ask("doctor")[0] == 0
 
 
-def test_an_add_that_does_not_fit_leaves_the_room_to_the_next_one(lab):
+def test_an_add_that_does_not_fit_leaves_the_space_free_for_the_next_one(lab):
     lan = lab(1, is_up=False)
     (node,) = lan.nodes
     with small_disk(node, "100m"):
@@ -231,7 +237,7 @@ def test_the_doctor_reports_a_disk_before_it_is_full(lab):
         assert code == 1 and b"old2" in out and b"is nearly full" in out
 
 
-USER = 61307  # nobody else's: the limit is one on all processes of a user
+USER = 61307  # an unused uid, because the limit counts all processes of a user
 PROCESSES = 320
 PREFIX = ["setpriv", "--reuid=%d" % USER, "--regid=%d" % USER, "--clear-groups"]
 LIMITED = ["bash", "-c", 'ulimit -u %d; exec "$@"' % PROCESSES, "limited", *PREFIX]
@@ -239,7 +245,7 @@ LIMITED = ["bash", "-c", 'ulimit -u %d; exec "$@"' % PROCESSES, "limited", *PREF
 
 def test_a_fork_bomb_ends_with_its_task_and_the_next_one_runs():
     node = of_user(USER, LIMITED)
-    node.env["LEORONIC_NICE"] = "19"  # others use this machine
+    node.env["LEORONIC_NICE"] = "19"  # Other programs share this machine.
     try:
         node.start()
         node.run("true")
@@ -247,31 +253,38 @@ def test_a_fork_bomb_ends_with_its_task_and_the_next_one_runs():
         task = node.add("bomb() { bomb | bomb & }; bomb; sleep 300")
         until("it forks", lambda: len(processes_of(node.home)) > 150)
         time.sleep(1)
-        assert len(processes_of(node.home)) < PROCESSES - 60  # there are some left
+        assert (
+            len(processes_of(node.home)) < PROCESSES - 60
+        )  # Some remain for the node.
         with within(5, "a fork bomb: leoronic_nodes answers"):
             assert node.ready() and node.add("true", NEVER, name="needs-a-thread")
         with within(10, "... all gone after leoronic_del_task", 10):
             node.call("leoronic_del_task", task)
-            until("all are gone", lambda: len(processes_of(node.home)) <= before)
+            until(
+                "its processes are gone", lambda: len(processes_of(node.home)) <= before
+            )
         assert node.run("echo next") == b"next\n"
     finally:
         node.close()
 
 
-def test_a_task_that_kills_all_of_its_user_is_given_up_after_five_nodes_56():
+def test_a_task_that_kills_all_of_its_users_processes_fails_after_five_nodes():
     node = of_user(USER, PREFIX)
-    # A node that dies meanwhile says nothing.
-    is_over = lambda: node.ask("get_queue", "--csv", "failed")[1].count(b"\n") > 1  # noqa: E731
+    # If the node dies during this call, the output is empty.
+    has_failed = lambda: node.ask("get_queue", "--csv", "failed")[1].count(b"\n") > 1  # noqa: E731
     try:
         node.start()
-        # The one that kills is spared by the system, and with nobody left it goes on.
+        # `kill -1` spares its caller, which continues after its node has died.
         deadly = node.add("kill -9 -1; exec sleep 1000")
         until("the node is gone", lambda: not node.is_up())
         deaths = 0
         while not node.is_up():
             deaths += 1
             node.start()
-            until("it is gone, or the task", lambda: not node.is_up() or is_over())
+            until(
+                "the node dies or the task fails",
+                lambda: not node.is_up() or has_failed(),
+            )
         assert (deaths, node.row(deadly)["reason"]) == (5, "lost its node 5 times")
         assert node.run("echo next") == b"next\n"
     finally:

@@ -1,7 +1,7 @@
-"""What happens to ghosts, and to those whose ghosts they are: killed, paused, cut off.
+"""Ghosts on a LAN: lost clairvoyants, pulled cables, shared cores and idle cost.
 
-The ghosts here are started plainly and find their comrades by broadcast; they are of
-old1, the lowest address. What needs no cables is in tests/system/test_ghost.py.
+The ghosts find their comrades by broadcast, and attach to old1, which has the lowest
+address. The cases that need no network faults are in tests/system/test_ghost.py.
 """
 
 import json
@@ -16,7 +16,7 @@ from tests.support.helpers import cpu_of, until
 LOST_S = 20.0  # from a ghost's silence until its tasks run elsewhere
 
 
-def haunted(lab, comrades=2):
+def start_with_ghost(lab, comrades=2):
     """Start comrades, a ghost of the first, and gated tasks on it."""
     lan = lab(comrades)
     ghost = lan.ghost()
@@ -31,27 +31,27 @@ def haunted(lab, comrades=2):
     return lan, ghost, tasks
 
 
-# What becomes of the clairvoyant, or of the way to it.
-GOES = {
+# What happens to the clairvoyant, or to the link to it.
+FAULTS = {
     "has no power": lambda lan, ghost: lan.cut_power(lan.nodes[0]),
-    "doesn't hear it": lambda lan, ghost: lan.lose_one_way(ghost, lan.nodes[0]),
-    "isn't heard": lambda lan, ghost: lan.lose_one_way(lan.nodes[0], ghost),
+    "receives nothing": lambda lan, ghost: lan.lose_one_way(ghost, lan.nodes[0]),
+    "sends nothing": lambda lan, ghost: lan.lose_one_way(lan.nodes[0], ghost),
 }
 
 
-@pytest.mark.parametrize("how", list(GOES))
-def test_a_ghosts_tasks_go_on_when_its_clairvoyant_is_gone_17_26(lab, how):
-    lan, ghost, tasks = haunted(lab, 3)
+@pytest.mark.parametrize("how", list(FAULTS))
+def test_a_ghosts_tasks_continue_when_its_clairvoyant_is_unreachable(lab, how):
+    lan, ghost, tasks = start_with_ghost(lab, 3)
     with within(10, "a ghost's clairvoyant %s: attached elsewhere" % how):
-        GOES[how](lan, ghost)
+        FAULTS[how](lan, ghost)
         ghost.await_attached(lan.nodes[1])
-    time.sleep(LOST_S)  # the others have given up what they give up
+    time.sleep(LOST_S)  # Any run that is considered lost is requeued by then.
     rows = lan.finish(tasks, at=2)
-    assert {row["attempt"] for row in rows} == {1}  # nor was it LOST
+    assert {row["attempt"] for row in rows} == {1}  # No run was lost.
 
 
-def test_a_ghosts_cable_is_pulled_and_plugged_in_again_16(lab):
-    lan, ghost, tasks = haunted(lab)
+def test_an_unplugged_ghosts_tasks_run_elsewhere_and_duplicates_end_on_its_return(lab):
+    lan, ghost, tasks = start_with_ghost(lab)
     at = time.time()
     lan.unplug(ghost)
     took("a ghost's cable is pulled: its tasks elsewhere", lan.again(tasks, at), LOST_S)
@@ -59,15 +59,15 @@ def test_a_ghosts_cable_is_pulled_and_plugged_in_again_16(lab):
     with within(10, "the link is back: no duplicate"):
         lan.settle()
     lan.finish(tasks, tasks, at=-1)
-    # The runs that began first stay.
+    # Of two duplicates, the earlier run continues.
     assert {line.attempt for line in lan.ledger.lines("end")} == {1}
 
 
 def memory_alone(pids):
-    """Give the MiB that processes have: their PSS, were no other Python running here.
+    """Return the PSS in MiB that processes would have without any other Python.
 
-    The comrades of a test share the interpreter's pages with the ghost; on a machine
-    that runs only a ghost nobody does.
+    Here the comrades share the interpreter's pages with the ghost, but on a machine
+    that runs only a ghost nothing does.
     """
     total, is_python = 0, False
     for pid in pids:
@@ -80,8 +80,8 @@ def memory_alone(pids):
     return total / 1024.0
 
 
-def carried(machine):
-    """Give the bytes that have passed a machine's cable, both ways."""
+def traffic_bytes(machine):
+    """Return the bytes that have passed a machine's cable, both ways."""
     (facts,) = json.loads(machine.ip("-j", "-s", "link", "show", "eth0"))
     return sum(facts["stats64"][way]["bytes"] for way in ("rx", "tx"))
 
@@ -97,28 +97,28 @@ def test_a_comrade_and_a_ghost_of_one_machine_share_its_cores(lab):
         until("it is up", lambda node=node: " is ready" in node.printed())
     cores = comrade.members()[comrade.address]["cores"]
     tasks = lan.add(2 * cores, gated=True)
-    until("they run", lambda: len(lan.ledger.running()) >= cores)
+    until("the tasks run", lambda: len(lan.ledger.running()) >= cores)
     time.sleep(1)
     assert len(lan.ledger.running()) == cores
     lan.finish(tasks)
 
 
-def test_an_idle_ghost_costs_next_to_nothing(lab):
+def test_an_idle_ghost_uses_little_memory_processor_time_and_traffic(lab):
     lan = lab(2)
     ghost = lan.ghost()
     ghost.start()
     ghost.await_attached(lan.nodes[0])
     task = lan.nodes[1].add("echo once", "worker:is " + ghost.name)
-    assert lan.nodes[1].wait(task) == 0  # it has all that it needs for work
-    time.sleep(7)  # and isn't asked what it has any more
+    assert lan.nodes[1].wait(task) == 0  # It has now imported all it needs.
+    time.sleep(7)  # Queries about its resources have stopped by then.
     pids = ghost.pids()
-    spent, sent = cpu_of(*pids), carried(ghost)
+    spent, sent = cpu_of(*pids), traffic_bytes(ghost)
     time.sleep(30)
-    share, rate = (cpu_of(*pids) - spent) / 0.3, (carried(ghost) - sent) / 30
+    share, rate = (cpu_of(*pids) - spent) / 0.3, (traffic_bytes(ghost) - sent) / 30
     memory = memory_alone(pids)
     note("an idle ghost: memory (PSS)", "16 MiB", "%.1f MiB" % memory)
     note("an idle ghost: of a core", "0", "%.2f %%" % share)
     note("an idle ghost: on its cable, both ways", "1000 B/s", "%.0f B/s" % rate)
     assert ghost.pids() == pids
-    # 16 MiB are promised; until they are kept everywhere, what it has, and one more.
+    # The aim is 16 MiB; the bound is 1 MiB above what a ghost uses today.
     assert memory < 21 and share < 0.5 and rate < 1000

@@ -1,6 +1,6 @@
 """The limits of docs/limits.md on results, pools and the cluster, at their real sizes.
 
-test_disks.py tries those on large outputs and on lost attempts.
+test_disks.py covers the limits on large outputs and on lost attempts.
 """
 
 import os

@@ -17,7 +17,7 @@ IDLE_S = 5
 
 
 def parts_of(lab, home, borrow):
-    """Return the processes between the queue and the pilots, by what they are."""
+    """Return the processes between the queue and the pilots, by role."""
 
     def named(word, processes):
         found = []
@@ -46,7 +46,7 @@ def processor_s(parts):
 
 @pytest.mark.parametrize("count", [200, 500])
 def test_ghosts_behind_one_tunnel_run_each_task_once(count):
-    # Its own pilots stay pending: the phantoms stand in for them.
+    # Its own pilots stay pending: fake ones replace them.
     options = ("--", "--begin=now+1hour")
     job = "seq %d | leoronic_map -n --no-wait --name job --on borrowed true" % TASKS
     job += " && leoronic_wait job"

@@ -6,7 +6,7 @@ from tests.support.helpers import copy_program
 from tests.support.package_builds import first_session, install, run
 
 
-def test_pipx_gives_the_command_and_a_node_that_finds_psutil(tmp_path):
+def test_pipx_installs_the_command_and_a_node_that_finds_psutil(tmp_path):
     folder = copy_program(tmp_path / "leoronic")
     install(tmp_path / "tool", "pipx")
     places = {"PIPX_HOME": tmp_path / "pipx", "PIPX_BIN_DIR": tmp_path / "bin"}

@@ -1,10 +1,10 @@
-"""Comrades that are killed, stopped, restarted, asleep, or have a wrong clock.
+"""Comrades that are killed, stopped, restarted or asleep, or have a wrong clock.
 
-A killed comrade takes its tasks with it (D13); a stopped one goes on later as if
-nothing had happened, and must not do harm then.
+A killed comrade's tasks end with it (D13). A stopped one later continues as if
+nothing had happened, and must do no harm then.
 
-Clocks can't be set for one machine alone. So the copy of the program on that machine
-reads wrong ones (a function of `time` is replaced, nothing else); its tasks don't.
+A namespace cannot have a wall clock of its own. So a function of `time` is replaced
+in that machine's copy of the program; its tasks still see the right time.
 """
 
 import random
@@ -18,21 +18,21 @@ import pytest
 from tests.support.figures import note, took, within
 from tests.support.helpers import until
 from tests.support.interpreters import find_python
-from tests.support.netlab import long, meanwhile
+from tests.support.netlab import long, repeatedly
 from tests.support.nodes import at_once, await_component, await_equal, others
 
 YEAR_S = 365 * 86400
 
 
-# How the leader goes, and the seconds until another grants (D12).
-GOING = {"killed": 2.0, "without power": 7.0, "stopped": 0.5}
+# By the leader's fate: the time until another comrade grants (D12).
+TAKEOVER_S = {"killed": 2.0, "without power": 7.0, "stopped": 0.5}
 
 
-@pytest.mark.parametrize("how", list(GOING))
-def test_another_leader_grants_3_5_70(lab, how):
+@pytest.mark.parametrize("how", list(TAKEOVER_S))
+def test_another_comrade_grants_soon_after_the_leader_is_gone(lab, how):
     lan = lab(3)
     tasks, victim = lan.begin(3), lan.leader()
-    doomed, at = lan.ledger.running_on(victim), time.time()
+    interrupted, at = lan.ledger.running_on(victim), time.time()
     heir = lan.nodes.index(others(lan.nodes, victim)[0])
     if how == "without power":
         lan.cut_power(victim)
@@ -41,27 +41,31 @@ def test_another_leader_grants_3_5_70(lab, how):
         victim.process.send_signal(number)
     tasks += lan.add(1, by=heir, name="late")
     until("it is granted", lambda: lan.ledger.lines("start", "late0"))
-    took("the leader is %s: next grant" % how, lan.since(at, ["late0"])[0], GOING[how])
+    took(
+        "the leader is %s: next grant" % how,
+        lan.since(at, ["late0"])[0],
+        TAKEOVER_S[how],
+    )
     if how != "without power":
-        victim.process.wait(5)  # it may be saying good-bye
-    lan.finish(tasks, doomed, at=heir)
+        victim.process.wait(5)  # It may still be shutting down.
+    lan.finish(tasks, interrupted, at=heir)
 
 
-def test_three_of_four_die_in_turn_and_the_last_finishes_the_queue_alone_6_7(lab):
+def test_three_of_four_die_in_turn_and_the_last_finishes_the_queue_alone(lab):
     lan = lab(4)
     tasks, first = lan.begin(8), lan.leader()
     second, third, last = others(lan.nodes, first)
-    doomed, at = lan.ledger.running_on(first, second), time.time()
+    interrupted, at = lan.ledger.running_on(first, second), time.time()
     first.power_off()
     time.sleep(0.5)
     second.power_off()
-    took("two killed, 0.5 s apart: their tasks again", lan.again(doomed, at), 14)
+    took("two killed, 0.5 s apart: their tasks again", lan.again(interrupted, at), 14)
     third.power_off()
     lan.finish(tasks, tasks, at=lan.nodes.index(last))
 
 
 @pytest.mark.parametrize("disks", ["all", "one"])
-def test_all_are_killed_and_one_goes_on_from_its_disk_8_9(lab, disks):
+def test_after_all_are_killed_one_continues_from_its_disk(lab, disks):
     lan = lab(3)
     tasks, heir = lan.begin(6), lan.nodes[2]
     held = lan.nodes[0].add("echo kept", "worker:tag later")
@@ -72,8 +76,8 @@ def test_all_are_killed_and_one_goes_on_from_its_disk_8_9(lab, disks):
         node.wipe()
     at = time.time()
     heir.start()
-    until("also with the others' tasks", lambda: len(lan.since(at)) >= 4, 40)
-    took("all killed, %s left: goes on" % disks, min(lan.since(at)), 10)
+    until("it also runs the others' tasks", lambda: len(lan.since(at)) >= 4, 40)
+    took("all killed, %s left: it continues" % disks, min(lan.since(at)), 10)
     took("... with the others' tasks", max(lan.since(at)), 20)
     for node in wiped:
         node.start()
@@ -82,28 +86,28 @@ def test_all_are_killed_and_one_goes_on_from_its_disk_8_9(lab, disks):
     assert heir.output(held) == b"kept\n"
 
 
-def test_a_leader_stopped_for_ten_seconds_steps_down_11(lab):
+def test_a_leader_stopped_for_ten_seconds_steps_down(lab):
     lan = lab(3)
     tasks, paused = lan.begin(6), lan.leader()
     other, at = lan.nodes.index(others(lan.nodes, paused)[0]), time.time()
     paused.pause()
     late = lan.add(4, by=other, name="late", gated=True)
-    until("new ones run", lambda: set(late) <= set(lan.ledger.running()), 30)
+    until("the new tasks run", lambda: set(late) <= set(lan.ledger.running()), 30)
     took("the leader hangs: another grants", max(lan.since(at)), 7)
     time.sleep(max(0.0, at + 10 - time.time()))
-    paused.go_on()
-    with within(5, "... and goes on: equal, no duplicate"):
+    paused.resume()
+    with within(5, "... and resumes: equal, no duplicate"):
         lan.settle()
-    time.sleep(2)  # what it may do wrong takes a moment
+    time.sleep(2)  # A wrong grant would take a moment to show.
     lan.finish(tasks + late, at=other)
 
 
-def test_all_are_stopped_one_after_the_other_for_a_minute_12(lab):
+def test_comrades_that_are_stopped_in_turn_for_a_minute_lose_no_task(lab):
     lan = lab(3)
-    tasks, luck = lan.add(150, 1.0), random.Random(12)
-    over, turn = time.monotonic() + 60, 0
-    while time.monotonic() < over:
-        lan.nodes[turn % 3].pause(luck.choice([1.0, 3.0, 6.0]))
+    tasks, rng = lan.add(150, 1.0), random.Random(12)
+    deadline, turn = time.monotonic() + 60, 0
+    while time.monotonic() < deadline:
+        lan.nodes[turn % 3].pause(rng.choice([1.0, 3.0, 6.0]))
         turn += 1
     with within(10, "SIGSTOP in turn for 60 s: equal"):
         await_component(lan.nodes, 30)
@@ -111,16 +115,16 @@ def test_all_are_stopped_one_after_the_other_for_a_minute_12(lab):
     lan.finish(tasks, tasks)
 
 
-def test_busy_machines_that_pause_for_half_a_second_miss_nobody_2(lab):
+def test_busy_machines_that_pause_for_half_a_second_are_never_lost(lab):
     lan = lab(3)
 
-    def pause(luck):
-        time.sleep(luck.random())
-        luck.choice(lan.nodes).pause(0.5)
+    def pause(rng):
+        time.sleep(rng.random())
+        rng.choice(lan.nodes).pause(0.5)
 
     hogs = [subprocess.Popen([sys.executable, "-c", "while 1: 0"]) for _ in "12"]
     try:
-        with meanwhile(pause) as pauses:
+        with repeatedly(pause) as pauses:
             lan.finish(lan.add(200, 0.2))
     finally:
         for hog in hogs:
@@ -131,38 +135,38 @@ def test_busy_machines_that_pause_for_half_a_second_miss_nobody_2(lab):
 
 
 @pytest.mark.parametrize("seconds", [60, long(600)])
-def test_every_comrade_is_killed_every_few_seconds_35_74(lab, seconds):
+def test_comrades_that_are_killed_every_few_seconds_lose_no_task(lab, seconds):
     lan = lab(3)
-    tasks, up, luck = [], {}, random.Random(74)
-    over = time.monotonic() + seconds
-    while time.monotonic() < over:
+    tasks, up, rng = [], {}, random.Random(74)
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
         now = time.monotonic()
         for node in lan.nodes:
-            if now >= up.setdefault(node, now + luck.uniform(5, 20)):
+            if now >= up.setdefault(node, now + rng.uniform(5, 20)):
                 node.kill9()
                 node.start()
-                up[node] = time.monotonic() + luck.uniform(5, 20)
+                up[node] = time.monotonic() + rng.uniform(5, 20)
         name = "t%d" % len(tasks)
-        command = lan.ledger.task(name, luck.choice([0.0, 0.5]))
+        command = lan.ledger.task(name, rng.choice([0.0, 0.5]))
         words = [*"1K 1 1K true".split(), "", "", command, name]
-        code, _, err = luck.choice(lan.nodes).ask("add_task", *words)
-        assert code in (0, 3), err  # 3: it was killed under our hands
+        code, _, err = rng.choice(lan.nodes).ask("add_task", *words)
+        assert code in (0, 3), err  # 3: the node was killed during the call
         tasks += [name] if code == 0 else []
-        time.sleep(0.1)  # no backlog: queues that still work look different each moment
+        time.sleep(0.1)  # A backlog would keep the queues changing afterwards.
     with within(30, "all killed at random for %d s, then calm: equal" % seconds):
         await_component(lan.nodes, 30)
         await_equal(lan.nodes, 30)
-    # What kills have taken five times is given up, and said so: no loss.
+    # A task that has lost five nodes fails with that reason, so it is not lost.
     code = lan.nodes[0].wait(seconds=120)
     states = lan.nodes[0].states()
-    given_up = [name for name in tasks if states[name] == "failed"]
-    assert (code == 0) is not given_up, (code, given_up)
-    lost, _ = lan.ledger.amiss(set(tasks) - set(given_up))
+    failed = [name for name in tasks if states[name] == "failed"]
+    assert (code == 0) is not failed, (code, failed)
+    lost, _ = lan.ledger.lost_and_unexpected(set(tasks) - set(failed))
     note("all killed at random: lost of %d" % len(tasks), "0", str(len(lost)))
     assert not lost
 
 
-def test_a_rolling_upgrade_of_python_69(lab):
+def test_a_rolling_upgrade_of_python_loses_no_task(lab):
     old, new = find_python("3.7"), find_python("3.13")
     if not (old and new):
         pytest.skip("Python 3.7 and 3.13 aren't both here")
@@ -188,7 +192,7 @@ def _wrong_time():
 time.time = _wrong_time
 """ % (10 * YEAR_S)
 
-# All copies look at one file each: from when it is there they have slept for an hour.
+# Once the file ~/slept exists, the node's clock is an hour ahead, as after a suspend.
 SLEPT = """
 import os
 _awake_clock, _slept = time.clock_gettime, [0.0]
@@ -203,7 +207,7 @@ time.clock_gettime = _clock
 
 
 @pytest.mark.parametrize("mode", ["ahead", "behind", "jumps"])
-def test_a_wall_clock_that_is_ten_years_wrong_changes_nothing_33(lab, mode):
+def test_a_wall_clock_that_is_ten_years_wrong_changes_nothing(lab, mode):
     lan = lab(3, is_up=False)
     lan.nodes[0].change_program("node/loop", "MODE = %r\n%s" % (mode, WALL))
     lan.start()
@@ -211,27 +215,27 @@ def test_a_wall_clock_that_is_ten_years_wrong_changes_nothing_33(lab, mode):
     for i in range(3):
         tasks += lan.add(20, by=i, name="of%d-" % i)
     added = [row["added"] for row in lan.finish(tasks)]
-    assert max(added) - min(added) > YEAR_S or mode == "jumps"  # it was wrong
+    assert max(added) - min(added) > YEAR_S or mode == "jumps"  # The fault took effect.
     assert len(lan.leaders()) == 1
 
 
 @pytest.mark.parametrize("count", [3, 1])
-def test_machines_sleep_for_an_hour_and_accuse_nobody_34(lab, count):
+def test_machines_that_sleep_for_an_hour_consider_no_other_lost(lab, count):
     lan = lab(3, is_up=False)
     sleepers = lan.nodes[:count]
     for node in sleepers:
         node.change_program("node/loop", SLEPT)
     lan.start()
     tasks = lan.begin(6)
-    doomed = lan.ledger.running_on(*sleepers) if count == 1 else []
+    interrupted = lan.ledger.running_on(*sleepers) if count == 1 else []
     for node in sleepers:
         node.pause()
     time.sleep(3)
-    if doomed:
-        lan.again(doomed)
+    if interrupted:
+        lan.again(interrupted)
     for node in sleepers:
         (node.top / "slept").write_text("")
-        node.go_on()
-    time.sleep(5)  # what goes wrong takes a moment
+        node.resume()
+    time.sleep(5)  # A mistake would take a moment to show.
     lan.settle()
-    lan.finish(tasks, doomed)
+    lan.finish(tasks, interrupted)

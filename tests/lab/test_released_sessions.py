@@ -12,7 +12,7 @@ node_of = released_sessions.node_of
 @pytest.mark.parametrize(
     "release, session", released_sessions.on_releases(released_sessions.SESSIONS)
 )
-def test_released(release, session, node_of, tmp_path):
+def test_a_session_holds_on_its_release(release, session, node_of, tmp_path):
     released_sessions.play(
         session, node_of(checkout(release)), checkout(release), tmp_path
     )

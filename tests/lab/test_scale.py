@@ -1,4 +1,4 @@
-"""Much of something: tasks, clients, files, beacons and connections of strangers."""
+"""Large numbers of tasks, clients, files and forged beacons."""
 
 import os
 import random
@@ -16,13 +16,13 @@ from tests.support.netlab import NEVER, PORT
 from tests.support.nodes import at_once, await_component
 
 
-def test_two_halves_with_a_thousand_waiting_tasks_each_72(lab):
+def test_two_halves_with_a_thousand_waiting_tasks_each_merge_without_a_stall(lab):
     lan = lab(4)
     lan.part(lan.nodes[2:])
     await_component(lan.nodes[:2])
     await_component(lan.nodes[2:])
     tasks = lan.add(1000, 0.5, name="l") + lan.add(1000, 0.5, by=3, name="r")
-    until("both work", lambda: len(lan.ledger.lines("end")) > 40)
+    until("both halves work", lambda: len(lan.ledger.lines("end")) > 40)
     at = time.time()
     lan.heal()
     await_component(lan.nodes, 30)
@@ -33,26 +33,26 @@ def test_two_halves_with_a_thousand_waiting_tasks_each_72(lab):
     lan.finish(tasks)
 
 
-def test_a_newcomer_gets_a_hundred_thousand_tasks_38_73(lab):
+def test_a_newcomer_gets_a_hundred_thousand_tasks(lab):
     lan = lab(3, is_up=False)
     count = 100000
     lan.start(lan.nodes[:2])
     lan.nodes[0].add_all(["echo some task of a user's own"] * count, NEVER)
-    new, luck = lan.nodes[2], random.Random(73)
+    new, rng = lan.nodes[2], random.Random(73)
     lan.slow_down(new, "100mbit")
-    for _ in range(5):  # it dies while it takes them in
+    for _ in range(5):  # It is killed while it receives them.
         new.launch()
-        time.sleep(luck.uniform(0.3, 3.0))
+        time.sleep(rng.uniform(0.3, 3.0))
         new.kill9()
     new.wipe()
     with within(60, "an empty node gets 100,000 tasks over 100 Mbit/s"):
         new.start()
         rows = lambda: new.sh("leoronic_get_queue --csv | wc -l")[1]  # noqa: E731
-        until("it has all", lambda: int(rows()) == 1 + count, 120)
+        until("it has all tasks", lambda: int(rows()) == 1 + count, 120)
     await_component(lan.nodes)
 
 
-def test_fifty_clients_add_at_once_60(lab):
+def test_fifty_clients_can_add_at_once(lab):
     lan = lab(3)
     node = lan.nodes[0]
     script = "for i in 1 2 3 4 5 6 7 8 9 10; do leoronic_add_task 1K 1 1K true "
@@ -68,7 +68,7 @@ def test_fifty_clients_add_at_once_60(lab):
 def test_files_pass_between_two_without_a_link_and_a_ghost_of_the_third(lab):
     lan = lab(3, is_up=False)
     first, between, last = lan.nodes
-    lan.part_two(first, last)
+    lan.isolate_pair(first, last)
     ghost = lan.ghost(between.address)
     lan.start()
     ghost.start()
@@ -85,13 +85,13 @@ def test_files_pass_between_two_without_a_link_and_a_ghost_of_the_third(lab):
         assert (node.directory / "sent").read_bytes() == data
 
 
-def collect(lan, meanwhile, most_mb):
+def collect(lan, while_waiting, most_mb):
     """Collect all files at the first node, with little memory."""
     first = lan.nodes[0]
     memory, done = memory_of(first.pid), first.directory / "done"
     first.sh("(leoronic_get_all_files all; echo $? >done) >out 2>&1 & sleep 1")
     while not (done.exists() and done.read_text()):
-        meanwhile()
+        while_waiting()
         time.sleep(0.2)
     assert done.read_text() == "0\n", (first.directory / "out").read_text()
     grown = memory_of(first.pid) - memory
@@ -102,7 +102,9 @@ def collect(lan, meanwhile, most_mb):
 @pytest.mark.parametrize(
     "rate, burst, size", [("64kbit", "4kb", 150000)] + [("100mbit", "64kb", 40000000)]
 )
-def test_collecting_over_a_slow_line_and_one_that_is_cut(lab, rate, burst, size):
+def test_files_are_collected_over_a_slow_link_and_one_that_is_cut(
+    lab, rate, burst, size
+):
     lan = lab(2)
     other, data, cuts = lan.nodes[1], os.urandom(size), [2.0] if size > 1e6 else []
     (other.directory / "data").write_bytes(data)
@@ -136,7 +138,7 @@ def test_a_hundred_thousand_files_are_collected_while_the_nodes_answer(lab):
 
 
 RATE, SECONDS = 10000, 8.0
-# Datagrams to all, from addresses that nobody has.
+# Broadcasts from addresses that no machine has.
 FLOOD = """
 import random, socket, struct, sys, time
 data, port, rate, seconds = bytes.fromhex(sys.argv[1]), *map(int, sys.argv[2:])
@@ -155,7 +157,7 @@ print(sent)
 """
 
 
-def test_ten_thousand_forged_beacons_a_second_keep_nobody_out_and_cost_little_68(lab):
+def test_ten_thousand_forged_beacons_a_second_keep_no_node_out_and_cost_little(lab):
     lan = lab(2)
     stranger, newcomer, node = lan.machine(), lan.machine(), lan.nodes[0]
     cluster = wire.fingerprint(COOKIE.strip().encode())
@@ -169,7 +171,7 @@ def test_ten_thousand_forged_beacons_a_second_keep_nobody_out_and_cost_little_68
         memory_of(node.pid, "VmRSS"),
     )
     time.sleep(1)
-    with within(10, "10,000 forged beacons a second: one that starts has joined all"):
+    with within(10, "10,000 forged beacons a second: a new node has joined"):
         newcomer.start()
         await_component([*lan.nodes, newcomer], 30)
     newcomer.run("true", "worker:is " + node.address)

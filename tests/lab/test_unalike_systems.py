@@ -80,13 +80,13 @@ def lan(tmp_path_factory):
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_a_job_gives_what_a_local_loop_gives(lan, name):
+def test_a_job_has_the_results_of_a_local_loop(lan, name):
     case, first = CASES[name], lan.nodes[0]
     requires.programs(*case.needs)
     top = first.top / f"case {list(CASES).index(name)}"
     rows = check_case(case, first, top, FIRST_USER)
     machines = {row["node"] for row in rows}
-    assert machines == ({"old1"} if case.told else {"old1", "old2", "old3"})
+    assert machines == ({"old1"} if case.message else {"old1", "old2", "old3"})
 
 
 def test_the_old_machines_are_what_they_claim_to_be(lan):

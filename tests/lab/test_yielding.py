@@ -39,5 +39,5 @@ def test_a_node_yields_to_other_programs_but_not_to_its_own_tasks(tmp_path):
         with within(QUIET_S + BUSY_S, "the other program has ended: continued"):
             until("continued", lambda: not read_process(pid).is_stopped, 2 * QUIET_S)
         assert node.wait(later) == 0
-        # More than its timeout has passed, but not while it ran.
+        # More time than its timeout has passed, but the pause does not count.
         assert (node.state(task), node.row(task)["attempt"]) == ("running", 1)

@@ -1,8 +1,8 @@
 """A cluster whose only working node cannot see the user's directories.
 
 Without that, a test of sending files can pass by accident. The worker runs in a mount
-namespace in which an empty file system covers those directories. The user sits at a
-second comrade or at a ghost of the worker; both are drained.
+namespace in which an empty file system covers those directories. The user's shell is
+on a second comrade or on a ghost of the worker; both are drained.
 """
 
 import shlex
@@ -16,7 +16,7 @@ from tests.support.real_ghosts import GhostCluster
 
 
 class DistantCluster(GhostCluster):
-    """`top` holds the user's directories."""
+    """The worker, the user's comrade and a ghost. `top` has the user's directories."""
 
     def __init__(self, top, first):
         super().__init__(2, 1, first)
@@ -32,7 +32,10 @@ class DistantCluster(GhostCluster):
         self.home.call("leoronic_drain")
         self.home.call("leoronic_drain", env=self.at_ghost)
         for node in self.nodes:
-            until("drained", lambda node=node: node.ready() == [self.worker.address])
+            until(
+                "only the worker is ready",
+                lambda node=node: node.ready() == [self.worker.address],
+            )
 
     def sh(self, script, cwd, from_ghost=False, **more):
         """Run a script as the user; return its exit code, stdout and stderr."""

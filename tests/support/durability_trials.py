@@ -1,16 +1,16 @@
-"""Trials of one promise, as many as one likes: acknowledged, then all is lost at once.
+"""Repeatable trials that kill a comrade right after it has acknowledged a task.
 
-    destroyed(1000)     one of three, killed at the answer, its disk gone
-    power_cuts(1000)    one alone, killed at the answer; what wasn't fsynced is gone
+    destroyed_disks(1000)    one of three comrades is killed, and its disk is lost
+    power_cuts(1000)         a lone comrade is killed, and unsynced writes are lost
 
-The comrade is killed by the very process that reads its answer, as soon as the answer's
-last byte is there (crashes.ask).
+The process that reads the answer kills the comrade as soon as the last byte has
+arrived (crashes.ask).
 
-A power cut is played by a small C library, preloaded (skipped without a compiler): at
-each successful fsync it puts what the file holds now, or the names in the directory,
-into a *shadow*. After the kill the state directory is made anew from the shadow alone:
-content without an fsync, names whose directory had none, are gone. Each second time the
-end of SQLite's log is left, cut at a random byte behind what was fsynced, as disks do.
+A small preloaded C library simulates power cuts. At each successful fsync it copies
+the file's content, or the directory's names, to a *shadow*. After the kill, the state
+directory is rebuilt from the shadow alone, so contents and names that were not synced
+are gone. Every second time, the unsynced end of SQLite's log survives up to a random
+byte, as it may on a real disk.
 """
 
 import os
@@ -74,7 +74,7 @@ static int seen(int result, int fd) {
     errno = error;
     return result;
 }
-/* The number of a file that is gone may soon be another's. */
+/* The inode number of a removed file may soon be reused. */
 static int gone(int result, unsigned long inode) {
     char path[4096];
     snprintf(path, sizeof path, "%s/f%lu", getenv("SHADOW"), inode);
@@ -98,7 +98,7 @@ int fdatasync(int fd) {
 
 
 def add_and_kill(node: Member, n: int) -> str:
-    """Add a task, kill the node at the answer; give the id."""
+    """Add a task and kill the node when it answers; return the task's id."""
     pid = node.pid
     words = ["add_task", "1K", "1", "1K", "true", NEVER, "", "echo %d" % n]
     code, out, err = ask(node, *words, then=lambda: os.kill(pid, signal.SIGKILL))
@@ -109,15 +109,15 @@ def add_and_kill(node: Member, n: int) -> str:
 
 
 def knows(node: Member, task: str) -> bool:
-    """Say whether a task is in a node's queue."""
+    """Return whether a task is in a node's queue."""
     return ask(node, "why", task)[0] == 0
 
 
-def destroyed(rounds: int, first: int = 81) -> List[int]:
-    """Add at a node that is new each time; kill it, destroy its disk; look elsewhere.
+def destroyed_disks(rounds: int, first: int = 81) -> List[int]:
+    """Add a task at a new node, kill it and remove its state, in each round.
 
-    What is promised is one other's disk; that one tells the rest. Gives the rounds that
-    lost their task.
+    One other node is promised to have the task, and passes it on to the rest. Return
+    the rounds that lost their task.
     """
     lost = []
     with Cluster(2, first=first) as cluster:
@@ -134,8 +134,8 @@ def destroyed(rounds: int, first: int = 81) -> List[int]:
 
 
 def power_cuts(rounds: int, seed: int, first: int = 85) -> List[str]:
-    """Add at a lone node and cut its power, again and again; give the tasks lost."""
-    dice = random.Random(seed)
+    """Add a task at a lone node and cut its power, repeatedly; return lost tasks."""
+    rng = random.Random(seed)
     cluster = Cluster(1, first=first)
     (node,) = cluster.nodes
     disk = _Disk(node)
@@ -146,7 +146,7 @@ def power_cuts(rounds: int, seed: int, first: int = 85) -> List[str]:
             node.start()
             assert "damaged" not in node.printed(), node.printed()
             added.append(add_and_kill(node, n))
-            disk.cut(dice.random() if n % 2 else None)
+            disk.cut(rng.random() if n % 2 else None)
         node.start()
         return sorted(set(added) - set(node.states()))
     finally:
@@ -155,13 +155,13 @@ def power_cuts(rounds: int, seed: int, first: int = 85) -> List[str]:
 
 
 class _Disk:
-    """A node's state directory, and what of it is on the disk for sure."""
+    """A node's state directory, and the part of it that has been synced."""
 
     def __init__(self, node: Member) -> None:
         self._home = node.home
         self._shadow = node.top / "shadow"
         self._new = node.top / "after the power cut"
-        # Blanks in LD_PRELOAD part its items, so it can't lie in the node's folder.
+        # Spaces separate the items of LD_PRELOAD, and the node's path has a space.
         self.folder = Path(tempfile.mkdtemp(prefix="leoronic-shadow-"))
         source, library = self.folder / "shadow.c", self.folder / "shadow.so"
         source.write_text(SHADOW)
@@ -173,7 +173,7 @@ class _Disk:
         node.env["LD_PRELOAD"] = str(library)
 
     def watch(self) -> None:
-        """Begin anew: what is there now is on the disk."""
+        """Start a new shadow, in which everything that exists now counts as synced."""
         shutil.rmtree(str(self._shadow), ignore_errors=True)
         self._shadow.mkdir()
         self._home.mkdir(mode=0o700, exist_ok=True)
@@ -189,15 +189,15 @@ class _Disk:
                 copy = self._shadow / ("f%d" % os.lstat(path).st_ino)
                 shutil.copyfile(path, str(copy))
 
-    def cut(self, luck: Optional[float]) -> None:
-        """Leave what was fsynced; with luck this part of the log's end as well."""
+    def cut(self, fraction: Optional[float]) -> None:
+        """Keep only what was synced, and this fraction of the rest of the log."""
         shutil.rmtree(str(self._new), ignore_errors=True)
         self._restore(os.stat(str(self._home)).st_ino, self._home, self._new)
         log, kept = self._home / LOG, self._new / LOG
-        if luck is not None and log.exists() and kept.exists():
-            data, sure = log.read_bytes(), kept.stat().st_size
-            if data[:sure] == kept.read_bytes():
-                kept.write_bytes(data[: sure + int(luck * (len(data) - sure))])
+        if fraction is not None and log.exists() and kept.exists():
+            data, synced = log.read_bytes(), kept.stat().st_size
+            if data[:synced] == kept.read_bytes():
+                kept.write_bytes(data[: synced + int(fraction * (len(data) - synced))])
         shutil.rmtree(str(self._home))
         self._new.rename(self._home)
 
@@ -215,4 +215,4 @@ class _Disk:
             elif content.exists():
                 shutil.copyfile(str(content), str(new / name))
             elif (old / name).exists():
-                (new / name).write_bytes(b"")  # its name is there, its content isn't
+                (new / name).write_bytes(b"")  # Only its name was synced.

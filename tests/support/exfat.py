@@ -54,7 +54,7 @@ def _mounted(top, function):
 def ignoring_case(top):
     """Make this process find the names below a directory under any spelling.
 
-    The FUSE driver caches each spelling apart, so it can return stale contents.
+    The FUSE driver caches each spelling separately, so it can return stale contents.
     """
     listdir, prefix = os.listdir, f"{top}/"
 

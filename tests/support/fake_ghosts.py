@@ -1,11 +1,11 @@
-"""Many ghosts in one process: real cores, real frames, no tasks.
+"""Many ghosts in one process, with real cores and frames but no real tasks.
 
     with FakeGhosts(200, addresses, port) as many:
         many.until(lambda: many.at(address) == 200, 20)
 
-Each phantom is a GhostCore with a link of its own (net.Link) over loopback,
-so a comrade and its relay can't tell it from a ghost; but what it is told to start has
-ended at once, and its disk is memory: the machine's two cores go to what is measured.
+Each is a GhostCore with its own net.Link over loopback, so a comrade and its relay
+cannot tell it from a real ghost. Its runs end at once and it writes nothing to disk,
+which leaves the processor to the nodes that are measured.
 """
 
 import os
@@ -22,27 +22,27 @@ from node.loop import Loop, clock
 from records.ended import Ended
 from tests.support.helpers import COOKIE
 
-TICK_S = 0.05  # the loop looks at all deadlines so often
+TICK_S = 0.05  # between two checks of all deadlines
 
 
 class FakeGhost:
-    """One ghost."""
+    """One fake ghost."""
 
     def __init__(self, many: "FakeGhosts", number: int, writer: str = "") -> None:
         self.many = many
         self.writer = writer or os.urandom(8).hex()
-        who = (self.writer, self.writer, "phantom%d" % number, "127.0.1.1")
-        me = worker.Identity(*who, cores=1, memory=1 << 30, tags=["phantom"])
+        names = (self.writer, self.writer, "fake%d" % number, "127.0.1.1")
+        me = worker.Identity(*names, cores=1, memory=1 << 30, tags=["fake"])
         self.core = GhostCore(me, Attachment("", random.Random(number).random))
         self.link: Optional[net.Link] = None
         self.peer = ""
-        self.due: Optional[float] = 0.0  # 0: at once, for the core was told something
+        self.due: Optional[float] = 0.0  # 0 means at once: the core has new input
 
     def tick(self, now: float) -> None:
         self.core.wake(now)
         if self.due is not None and now >= self.due:
-            made, self.due = self.core.tick(now)
-            for effect in made:
+            due_effects, self.due = self.core.tick(now)
+            for effect in due_effects:
                 self.due = 0.0
                 self.perform(effect)
         if self.link is not None:
@@ -98,7 +98,7 @@ class FakeGhost:
 
 
 class FakeGhosts:
-    """All of them, in one loop."""
+    """Fake ghosts that share one event loop."""
 
     cookie = COOKIE.strip().encode("ascii")
 
@@ -107,26 +107,26 @@ class FakeGhosts:
         self.started: List[str] = []
         self.loop = Loop(self.tick, print)
         self.all = [self.make(n) for n in range(count)]
-        for phantom in self.all:
-            phantom.core.begin(addresses, clock())
-            any(map(phantom.core.choice.find, addresses))
+        for ghost in self.all:
+            ghost.core.begin(addresses, clock())
+            any(map(ghost.core.choice.find, addresses))
 
     def make(self, number: int) -> FakeGhost:
         return FakeGhost(self, number)
 
     def tick(self) -> float:
         now = clock()
-        for phantom in self.all:
-            phantom.tick(now)
-        return now if any(phantom.due == 0.0 for phantom in self.all) else now + TICK_S
+        for ghost in self.all:
+            ghost.tick(now)
+        return now if any(ghost.due == 0.0 for ghost in self.all) else now + TICK_S
 
     def at(self, address: str) -> int:
-        """Count those that are attached there."""
-        cores = [phantom.core for phantom in self.all]
+        """Count the ghosts that are attached to the comrade at this address."""
+        cores = [ghost.core for ghost in self.all]
         return sum(bool(c.clairvoyant) and c.choice.at == address for c in cores)
 
     def until(self, holds: Callable[[], bool], seconds: float) -> float:
-        """Go on until something holds; give the seconds that it took."""
+        """Run the loop until `holds` returns true; return the seconds that it took."""
         began = time.monotonic()
         while not holds():
             assert time.monotonic() - began < seconds, "not within %g s" % seconds
@@ -134,14 +134,14 @@ class FakeGhosts:
         return time.monotonic() - began
 
     def go_on(self, seconds: float) -> None:
-        """Go on for some time."""
-        over = time.monotonic() + seconds
-        self.until(lambda: time.monotonic() > over, 2 * seconds)
+        """Run the loop for this long."""
+        deadline = time.monotonic() + seconds
+        self.until(lambda: time.monotonic() > deadline, 2 * seconds)
 
     def __enter__(self) -> "FakeGhosts":
         return self
 
     def __exit__(self, *_: Any) -> None:
-        for phantom in self.all:
-            if phantom.link is not None:
-                phantom.link.close()
+        for ghost in self.all:
+            if ghost.link is not None:
+                ghost.link.close()

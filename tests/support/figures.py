@@ -1,8 +1,8 @@
-"""Figures that tests measure: what is expected, what was measured, for which case.
+"""Figures that tests measure, each beside the value that is expected.
 
-Noted here, printed by the test that noted them (`-rP` shows it) and, as a table, at the
-end of a run of the laboratory. Several notes of one thing, from several rounds, are one
-row that shows the worst. The numbers that end a test's name label its rows.
+The test that notes a figure prints it (`-rP` shows that), and a run of the laboratory
+ends with a table of all figures under the names of their tests. If a test notes the
+same figure several times, as in several rounds, the table shows the worst.
 """
 
 import os
@@ -10,24 +10,23 @@ import re
 import time
 from contextlib import contextmanager
 
-SLACK_S = 1.5  # of a busy machine with two cores; what was measured is noted
-NOTES = {}  # (case, what) -> what is expected, and all that was measured
+SLACK_S = 1.5  # allowed for a busy machine with two cores
+NOTES = {}  # test name -> description -> the expected value and the measured ones
 
 
 def note(what, expected, measured):
-    """Note a figure."""
-    test = os.environ.get("PYTEST_CURRENT_TEST", "")
-    found = re.search(r"((?:_\d+)+)(?:\[| \()", test)
-    case = found.group(1).replace("_", " ").strip() if found else ""
-    NOTES.setdefault((case, what), (expected, []))[1].append(measured)
-    print("FIGURE", case, what, expected, measured, sep=" | ")
+    """Note a figure of the current test."""
+    found = re.search(r"::(\w+)", os.environ.get("PYTEST_CURRENT_TEST", ""))
+    figures = NOTES.setdefault(found.group(1) if found else "", {})
+    figures.setdefault(what, (expected, []))[1].append(measured)
+    print("FIGURE", what, expected, measured, sep=" | ")
 
 
 def took(what, seconds, most_s, slack_s=SLACK_S):
     """Note how long something took; fail if that was longer than promised.
 
-    With other test files running beside this one (--jobs), the time would measure them,
-    so it is only noted.
+    While other test files run in parallel, the time depends on them, so it is only
+    noted.
     """
     note(what, "%g s" % most_s, "%.2f s" % seconds)
     if "PYTEST_XDIST_WORKER" in os.environ:
@@ -37,18 +36,23 @@ def took(what, seconds, most_s, slack_s=SLACK_S):
 
 @contextmanager
 def within(most_s, what, slack_s=SLACK_S):
-    """Measure how long a block takes, as `took`."""
+    """Pass the duration of a block to `took`."""
     began = time.monotonic()
     yield
     took(what, time.monotonic() - began, most_s, slack_s)
 
 
 def lines():
-    """Lay out the worst figure of each thing, in order of cases."""
-    size = lambda text: max(map(float, re.findall(r"\d+(?:\.\d+)?", text)), default=0)  # noqa: E731
-    rows = [("CASE", "WHAT", "EXPECTED", "MEASURED")]
-    for (case, what), (expected, found) in sorted(NOTES.items()):
-        times = " (worst of %d)" % len(found) if len(found) > 1 else ""
-        rows.append((case, what, expected, max(found, key=size) + times))
-    widths = [max(map(len, column)) for column in zip(*rows)]
-    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    """Return the table: each test's name, and below it the worst of each figure."""
+    text = "    {:<72}  {:<8}  {}".format
+    table = [text("FIGURE", "EXPECTED", "MEASURED")]
+    for test, figures in NOTES.items():
+        table.append(test)
+        for what, (expected, measured) in figures.items():
+            times = " (worst of %d)" % len(measured) if len(measured) > 1 else ""
+            table.append(text(what, expected, max(measured, key=_size) + times))
+    return table
+
+
+def _size(text):
+    return max(map(float, re.findall(r"\d+(?:\.\d+)?", text)), default=0)

@@ -1,4 +1,4 @@
-"""What tests of all kinds use: the program's folder, free ports, looks at processes."""
+"""Helpers for all tests: waiting, copying the program, free ports, reading /proc."""
 
 import gc
 import os
@@ -12,13 +12,13 @@ from pathlib import Path
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 COOKIE = "00112233445566778899aabbccddeeff" * 2 + "\n"
-PATIENCE_S = 60.0  # until a test concludes that something hangs; not a measure
+PATIENCE_S = 60.0  # until a test concludes that something hangs; not a promise
 
 
 def until(what, holds, seconds=PATIENCE_S):
-    """Wait until `holds` gives something true, and give it; fail with `what`.
+    """Poll `holds` until it returns a true value, and return that; fail with `what`.
 
-    A look often starts a shell. The pauses grow, so that a long wait leaves the
+    A poll often starts a shell. The pauses grow, so that a long wait leaves the
     processor to the nodes that it waits for.
     """
     began = time.monotonic()
@@ -32,13 +32,13 @@ def until(what, holds, seconds=PATIENCE_S):
 
 
 class Told(list):
-    """Plays a core: a list of what it was told, each a method and its arguments."""
+    """A stand-in for a core: a list of the calls to it, as (method, arguments)."""
 
     def __getattr__(self, name):
         return lambda *args: self.append((name, args))
 
     def of(self, name):
-        """Return what one method was told."""
+        """Return the arguments of each call of one method."""
         return [args for method, args in self if method == name]
 
 
@@ -62,8 +62,8 @@ def _not_copied(folder, names):
 def free_port(addresses=("127.0.0.1",)):
     """Return a port that is free, for TCP and UDP, at all of these addresses.
 
-    It lies below the ports that the kernel gives to outgoing connections, one of which
-    could take it, or the page's port after it, while a node restarts.
+    It is below the range that the kernel uses for outgoing connections, one of which
+    could take it, or the web page's port after it, while a node restarts.
     """
     for _ in range(100):
         port = random.SystemRandom().randrange(10000, 32000, 3)
@@ -86,9 +86,9 @@ def is_free(address, port):
 
 
 def cpu_s(work):
-    """Call it three times; return the least seconds of the processor that it took.
+    """Call a function three times; return the least processor time, in seconds.
 
-    Without what Python takes to look for garbage among all that the tests hold (0.1 s).
+    Existing objects are frozen, because collecting garbage among them takes 0.1 s.
     """
     gc.collect()
     gc.freeze()
@@ -102,7 +102,7 @@ def cpu_s(work):
 
 
 def environ_of(pid):
-    """Return a process' environment, as bytes; {} if it is gone, or another user's."""
+    """Return a process's environment as bytes; {} if it is gone or another user's."""
     try:
         items = Path("/proc", str(pid), "environ").read_bytes().split(b"\0")
     except OSError:
@@ -111,7 +111,7 @@ def environ_of(pid):
 
 
 def processes_of(home, name=b"LEORONIC_HOME"):
-    """Return the living processes that have this LEORONIC_HOME in their environment."""
+    """Return the processes whose environment has this value of LEORONIC_HOME."""
     pids, home = map(int, filter(str.isdigit, os.listdir("/proc"))), os.fsencode(home)
     return sorted(pid for pid in pids if environ_of(pid).get(name) == home)
 
@@ -141,12 +141,12 @@ def children_of(parent, word=b""):
 
 
 def cpu_of(*pids):
-    """Return the seconds of the processor that processes have had."""
+    """Return the processor time that these processes have used, in seconds."""
     ticks = sum(int(field) for pid in pids for field in stat_of(pid)[11:13])
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def memory_of(pid, what="VmHWM"):
-    """Return the most memory that a process has had, in MiB; VmRSS: what it has now."""
+    """Return a process's peak memory in MiB, or with VmRSS its current memory."""
     rows = Path("/proc", str(pid), "status").read_text().splitlines()
     return next(int(r.split()[1]) / 1024 for r in rows if r.startswith(what + ":"))

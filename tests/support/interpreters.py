@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def find_python(version):
-    """Give an interpreter of that version with sqlite3; '' if there is none."""
+    """Return an interpreter of this version that has sqlite3, or ''."""
     root = os.environ.get("PYENV_ROOT") or os.path.expanduser("~/.pyenv")
     found = Path(root, "versions").glob(version + ".*/bin/python")
     script = (
@@ -15,8 +15,8 @@ def find_python(version):
     )
     for python in [shutil.which("python" + version), *map(str, found)]:
         if python:
-            out = subprocess.run([python, "-c", script], stdout=-1, stderr=-3).stdout
-            path, _, its = out.decode().strip().rpartition(" ")
-            if its == version:
+            out = subprocess.run([python, "-c", script], capture_output=True).stdout
+            path, _, its_version = out.decode().strip().rpartition(" ")
+            if its_version == version:
                 return path
     return ""

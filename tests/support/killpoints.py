@@ -1,11 +1,13 @@
-"""Starts a comrade that kills itself before or after a call; for tests alone.
+"""Start a real comrade that kills itself before or after a chosen call.
 
-    python3 tests/support/killpoints.py TRACE PLACE TIMES    PLACE '': it only traces
+    python3 tests/support/killpoints.py TRACE PLACE TIMES
 
-The comrade is the real one; functions of it are wrapped from here. At the TIMES-th
-passing of PLACE it gets SIGKILL. TRACE gets a line for each passing, and at last
-`killed at PLACE`. A place is `before` or `after` and a name of CALLS or, as `after
-send: a grant`, what is sent: a kind of frame, or what its records tell.
+This script wraps some of the comrade's functions. When the comrade reaches PLACE for
+the TIMES-th time, it gets SIGKILL; with an empty PLACE it is only traced. The file
+TRACE gets a line for each place that is reached, and finally `killed at PLACE`.
+
+A place is `before` or `after` and a name from CALLS. `send` may be followed by a kind
+of frame or by a topic of its records, as in `after send: a grant`.
 """
 
 import json
@@ -17,14 +19,15 @@ from functools import partial
 
 TOP = os.path.abspath(__file__ + "/../../..")
 CALLS = ("commit", "rename", "start", "end", "send", "answer")
-# By the phase of a run: what a RECORDS frame tells of it.
-TELLS = ("a grant", "a start", "a loss", "a return", "an end")
+# The topic of a record, by the phase of its run.
+PHASE_TOPICS = ("a grant", "a start", "a loss", "a return", "an end")
 
 
-def told(kind, payload, known):
-    """Give what a frame is about: its kind, and what its records tell.
+def topics_of(kind, payload, known):
+    """Yield the topics of a frame: its kind, and those of its records.
 
-    A leader may tell of a new task with its grant; `known` has those told before.
+    A leader may send a new task together with its grant. `known` has the keys of the
+    tasks that were sent before.
     """
     yield kind
     if kind == "RECORDS":
@@ -33,19 +36,19 @@ def told(kind, payload, known):
             if record["k"] not in known and not any(phases):
                 yield "a new task"
             known.add(record["k"])
-            yield from [TELLS[phase] for phase in phases]
+            yield from [PHASE_TOPICS[phase] for phase in phases]
 
 
 class Killer:
-    """Counts passings; ends the process at the one that was chosen."""
+    """Traces the places that are reached, and kills the process at the chosen one."""
 
     def __init__(self, trace, place, times):
         self._trace = os.open(trace, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         self._place, self._left = place, times
-        self._sealed = []  # what the next send is about
-        self._known = set()  # keys of tasks that were told of
+        self._sealed = []  # the topics of the next send
+        self._known = set()  # the keys of the tasks that were sent
 
-    def pass_by(self, *places):
+    def reach(self, *places):
         os.write(self._trace, "".join(place + "\n" for place in places).encode())
         if self._place in places:
             self._left -= 1
@@ -54,13 +57,13 @@ class Killer:
                 os.kill(os.getpid(), signal.SIGKILL)
 
     def around(self, name, call, *args):
-        self.pass_by("before " + name)
+        self.reach("before " + name)
         result = call(*args)
-        self.pass_by("after " + name)
+        self.reach("after " + name)
         return result
 
     def seal(self, call, codec, kind, payload):
-        self._sealed += told(kind, payload, self._known)
+        self._sealed += topics_of(kind, payload, self._known)
         return call(codec, kind, payload)
 
     def send(self, call, sock, data, *flags):
@@ -70,21 +73,21 @@ class Killer:
                 return int(self.around("answer", call, sock, data, *flags))
             return int(call(sock, data, *flags))
         what = ["", *(": " + each for each in sorted(set(self._sealed)))]
-        self.pass_by(*("before send" + each for each in what))
+        self.reach(*("before send" + each for each in what))
         sent = call(sock, data, *flags)
         self._sealed = []
-        self.pass_by(*("after send" + each for each in what))
+        self.reach(*("after send" + each for each in what))
         return int(sent)
 
 
 def wrap(owner, name, around):
-    """Have a function called by way of another one."""
+    """Replace a function by one that calls `around` with it and its arguments."""
     call = getattr(owner, name)
     setattr(owner, name, lambda *args: around(call, *args))
 
 
 def main(trace, place, times):
-    """Be a comrade with a killer in it."""
+    """Run a comrade whose functions are wrapped by a Killer."""
     sys.path.insert(0, TOP)
     import comrade
     import net

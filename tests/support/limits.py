@@ -1,7 +1,7 @@
 """The limits of docs/limits.md as bash scripts, tried on a real node under caps.
 
 A case prepares an input of size $N and hands it to a node. `try_at` reports what that
-cost the node. test_limits.py runs the small cases, and lab/test_large_limits.py all.
+cost the node. system/test_limits.py runs SMALL, and lab/test_large_limits.py LARGE.
 """
 
 import re
@@ -221,7 +221,7 @@ LARGE = {
 
 
 class Outcome(NamedTuple):
-    """What a call said, and what it cost the node."""
+    """The result of a call, and what it cost the node."""
 
     code: int
     err: str
@@ -238,7 +238,7 @@ def capped_node(mib, seconds, **more):
 
 
 def try_at(case, size):
-    """Give a new node an input of this size. Node and shell must both survive."""
+    """Send a new node an input of this size. Node and shell must both survive."""
     with capped_node(case.node_mib, case.seconds) as node:
         folder = node.top / "user"
         folder.mkdir()
@@ -251,13 +251,13 @@ def try_at(case, size):
         before = cpu_of(node.pid), memory_of(node.pid), time.monotonic()
         script = f"{start}{{ {case.call}; }} >/dev/null; echo $?"
         _, out, err = node.sh(script, timeout=2 * case.seconds, cwd=folder)
-        told = err.decode(errors="replace")
-        assert out and node.is_up(), told[-1000:] + node.told()
+        message = err.decode(errors="replace")
+        assert out and node.is_up(), message[-1000:] + node.told()
         after = cpu_of(node.pid), memory_of(node.pid), time.monotonic()
         is_empty = node.sh("leoronic_get_queue --csv | head -2 | wc -l")[1] == b"1\n"
         stored = _stored_kib(node) - stored
         costs = [late - early for early, late in zip(before, after)]
-        return Outcome(int(out), told, is_empty, stored, *costs)
+        return Outcome(int(out), message, is_empty, stored, *costs)
 
 
 def _stored_kib(node):
@@ -274,10 +274,13 @@ def check_beyond(case):
 
 
 def check_growth(case):
-    """Check that the limit is taken, at ten times the cost of a tenth; return both."""
+    """Check that the limit and a tenth of it are accepted, at linear cost.
+
+    Return both outcomes.
+    """
     tenth, whole = try_at(case, case.most // 10), try_at(case, case.most)
     assert (tenth.code, whole.code) == (0, 0), (tenth, whole)
-    # The factor allows for caches and a busy machine; a square would give 100.
+    # The factor allows for caches and a busy machine; quadratic cost gives 100.
     assert whole.cpu_s <= 30 * tenth.cpu_s + 2, (tenth, whole)
     assert whole.grown_mib <= 12 * tenth.grown_mib + 16, (tenth, whole)
     return tenth, whole

@@ -27,7 +27,7 @@ def normal(text):
     text = re.sub(r"\b\d+ cores?\b", "N cores", text)
     text = re.sub(r"\b[\d.]+[KMGT]\b", "SIZE", text)
     text = re.sub(r"\b\d+s\b", "Ns", text)
-    # bash 5.1 counts from 1 or 0 here, and has one more line to say
+    # bash 5.1 counts from 1 or 0 here, and prints one more line
     text = re.sub(r"\bline [01]:", "line N:", text)
     text = re.sub(r".*syntax error: unexpected end of file\n", "", text)
     return " ".join(text.split())

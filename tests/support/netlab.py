@@ -1,20 +1,20 @@
-"""A LAN of this machine's own: comrades in network namespaces behind a switch.
+"""A private LAN on this machine: comrades in network namespaces behind a switch.
 
-    lan = lab(3)                 # old1, old2, old3, up
+    lan = lab(3)                 # old1, old2 and old3 are up
     lan.unplug(lan.nodes[0])
 
-Needs root and iproute2; `missing()` says what isn't there. Each machine is a network
-and a UTS namespace (so it has a name of its own) with lo and eth0; eth0's other end is
-a port of a bridge, in a namespace that is the switch. Nothing of this is in the host's
-own namespace: no route and no cable leads there, and `prove_closed` checks it before
-each start, as the comrades here broadcast.
+This needs root and iproute2; `missing()` names what is lacking. Each machine is a
+network namespace with lo and eth0, and a UTS namespace for its host name. The other
+end of eth0 is a port of a bridge in one more namespace, the switch. These comrades
+broadcast, so no route or cable may lead to the host's own namespace; `prove_closed`
+checks that before each start.
 
-They are started as users do: `bash leoronic` in a folder, without any setting, from a
-copy of the program with the cookie in it.
+The comrades start as a user's do: by `bash leoronic`, without network settings, from
+a copy of the program that contains the cookie.
 
-Cables are cut at the switch: a port that is down (unplugged), on another bridge (a
-partition), isolated (two that can't hear each other); or by a false hardware address
-for a neighbour (one direction is lost).
+Most faults are made at the switch. A port can be down (unplugged), on another bridge
+(a partition) or isolated (two machines cannot reach each other). A false hardware
+address for a neighbour loses the packets of one direction.
 """
 
 import json
@@ -49,14 +49,14 @@ PORT = 7117
 NET = "10.77.0."
 NOWHERE_MAC = "02:00:00:00:00:99"
 NEVER = "worker:tag never"
-# A namespace as this host makes it, all down: nothing goes through these.
+# The interfaces that a new namespace may have. None of them leads out of it.
 IDLE = set(
     "lo tunl0 sit0 gre0 gretap0 erspan0 ip_vti0 ip6_vti0 ip6tnl0 ip6gre0".split()
 )
 
 
 def run(*words):
-    """Run a command that must succeed; give what it printed."""
+    """Run a command that must succeed; return its stdout."""
     done = subprocess.run(words, capture_output=True)
     problem = done.stderr.decode(errors="replace").strip()
     assert done.returncode == 0, "%s: %s" % (" ".join(words), problem)
@@ -65,7 +65,7 @@ def run(*words):
 
 @lru_cache()
 def missing():
-    """Say what keeps the laboratory from working here; '' if nothing does."""
+    """Return why the laboratory cannot run here, or '' if it can."""
     if os.geteuid() != 0:
         return "needs root, for network namespaces"
     name = "%s-%d-probe" % (PREFIX, os.getpid())
@@ -87,7 +87,7 @@ SECOND = "nat0", "nat1"  # the ends of a second card
 
 
 class Machine(Member):
-    """A machine of the LAN; its comrade is started plainly."""
+    """A machine of the LAN, whose comrade starts with the default network settings."""
 
     def __init__(self, lan, number, cookie=COOKIE):
         super().__init__(NET + str(10 + number), PORT)
@@ -99,7 +99,7 @@ class Machine(Member):
             self.give_cookie(cookie)
         kept = {"LEORONIC_PYTHON": self.env["LEORONIC_PYTHON"], "LEORONIC_CORES": "4"}
         self.env = {n: v for n, v in self.env.items() if not n.startswith("LEORONIC_")}
-        self.env.update(kept)  # this version is tested; as many cores on every host
+        self.env.update(kept)  # the interpreter under test; equal cores on any host
         uts = 'hostname "$0" && exec "$@"'
         self.prefix = ["ip", "netns", "exec", self.space]
         self.prefix += ["unshare", "--uts", "sh", "-c", uts, self.name]
@@ -109,8 +109,6 @@ class Machine(Member):
         """Remove its state, as with a new disk."""
         shutil.rmtree(str(self.home), ignore_errors=True)
         self.home.mkdir(parents=True)
-        # No attempt to fetch psutil: there is no way to the Internet from here.
-        (self.home / "venv-tried").write_text("")
 
     def give_cookie(self, cookie):
         path = self.program / ".leoronic_cookie"
@@ -118,8 +116,10 @@ class Machine(Member):
         path.chmod(0o600)
 
     def change_program(self, module, code):
-        """Add code to its copy of a module, for what can't be done from outside."""
-        with open(str(self.program / (module + ".py")), "a") as file:
+        """Append code to its copy of a module, for faults that have no outer cause."""
+        path = self.program / (module + ".py")
+        assert path.exists(), path
+        with path.open("a") as file:
             file.write("\n%s\n" % code)
 
     def launch(self):
@@ -127,50 +127,50 @@ class Machine(Member):
         super().launch()
 
     def pids(self):
-        """Give all processes of this machine."""
+        """Return all processes of this machine."""
         return [int(pid) for pid in run("ip", "netns", "pids", self.space).split()]
 
     def power_off(self):
-        """Kill all that runs on this machine, at once."""
+        """Kill all processes of this machine at once."""
         kill_all(self.space)
         if self.process:
             self.process.wait(5)
 
     def pause(self, seconds=0):
-        """Stop the comrade's process, as a debugger does; for a time, if given."""
+        """Stop the comrade with SIGSTOP; resume it after `seconds`, if given."""
         os.kill(self.pid, signal.SIGSTOP)
         if seconds:
             time.sleep(seconds)
-            self.go_on()
+            self.resume()
 
-    def go_on(self):
+    def resume(self):
         os.kill(self.pid, signal.SIGCONT)
 
     def ip(self, *words):
         return run("ip", "-n", self.space, *words)
 
     def add_card(self, address):
-        """Put in a second card, on a network without others."""
+        """Add a second network card, on a network without other machines."""
         one, other = SECOND
         self.ip("link", "add", one, "type", "veth", "peer", "name", other)
         self.ip("addr", "add", address + "/24", "brd", "+", "dev", one)
         for name in SECOND:
             self.ip("link", "set", name, "up")
 
-    def shut_port(self):
-        """Drop in silence all that comes to Leoronic's port, as a firewall does."""
+    def block_port(self):
+        """Silently drop incoming packets for Leoronic's port, as a firewall does."""
         self.ip("rule", "add", "pref", "2", "lookup", "local")
         self.ip(*("rule add pref 1 iif eth0 dport %d blackhole" % PORT).split())
         self.ip("rule", "del", "pref", "0")
 
     def close(self):
         if self.is_up():
-            self.go_on()
+            self.resume()
         super().close()
 
 
 class Ghost(Machine):
-    """A machine of the LAN that is a ghost; started plainly, it finds comrades."""
+    """A machine of the LAN that runs a ghost, which finds comrades by broadcast."""
 
     def __init__(self, lan, number, *words):
         super().__init__(lan, number)
@@ -178,7 +178,7 @@ class Ghost(Machine):
         self.home = self.home.with_name(self.home.name + "-ghost1")
 
     def command(self):
-        """Give what is run to start it, but for an interpreter that is tested."""
+        """Return the command that starts it with the interpreter under test."""
         script = str(self.program / "ghost.py")
         return [self.env["LEORONIC_PYTHON"], script, *self.words]
 
@@ -186,17 +186,21 @@ class Ghost(Machine):
         return "ghost %s is ready, of " % self.name in self.printed()
 
     def await_attached(self, to, seconds=30):
-        """Wait until that comrade says that it is one of its ghosts."""
+        """Wait until the comrade `to` lists this ghost as one of its own."""
 
-        def is_its():
+        def is_attached():
             row = to.members().get(self.address, {})
             return str(row.get("clairvoyant") or "").partition("@")[0] == to.name
 
-        until("%s is of %s\n%s" % (self.name, to.name, self.told()), is_its, seconds)
+        until(
+            "%s is a ghost of %s\n%s" % (self.name, to.name, self.told()),
+            is_attached,
+            seconds,
+        )
 
 
 class Lan:
-    """Machines and the switch between them, and what tasks on them tell."""
+    """Machines, the switch between them, and the ledger of their tasks."""
 
     made = 0
 
@@ -226,7 +230,7 @@ class Lan:
         return run("ip", "-n", self.switch, *words)
 
     def machine(self, *words, kind=Machine):
-        """Plug in one more machine, which isn't started; words: a cookie."""
+        """Plug in one more machine without starting it. `words` may be a cookie."""
         machine = kind(self, len(self.all) + 1, *words)
         self.all.append(machine)
         self._space(machine.space)
@@ -239,11 +243,11 @@ class Lan:
         return machine
 
     def ghost(self, *words):
-        """Plug in a machine for a ghost, which isn't started; words: its arguments."""
+        """Plug in a ghost's machine without starting it. `words` are its arguments."""
         return self.machine(*words, kind=Ghost)
 
     def prove_closed(self):
-        """Fail unless all that the machines can reach are the machines."""
+        """Fail unless the machines can reach only each other."""
         host = os.stat("/proc/self/ns/net")
         ports = {machine.port_name for machine in self.all}
         for space in self.spaces:
@@ -264,7 +268,7 @@ class Lan:
                 assert at in ends, "a cable of %s leads to %s" % (space, cable)
 
     def start(self, nodes=()):
-        """Start nodes one after the other; return once all see all."""
+        """Start nodes one after another, and wait until they see each other."""
         for node in nodes or self.nodes:
             node.start()
         await_component(nodes or self.nodes)
@@ -282,30 +286,30 @@ class Lan:
         self._switch("link", "set", machine.port_name, "up")
 
     def cut_power(self, machine):
-        """End a machine so that nobody is told of it."""
+        """Kill a machine's processes without any other machine being notified."""
         self.unplug(machine)
         machine.power_off()
 
     def part(self, some, bridge="br1"):
-        """Put some machines behind a switch of their own."""
+        """Move some machines to a separate bridge."""
         for machine in some:
             self._switch("link", "set", machine.port_name, "master", bridge)
 
     def heal(self):
-        """Put all machines behind one switch."""
+        """Move all machines back to one bridge."""
         self.part(self.all, "br0")
 
     def _port(self, machine, *words):
         port = ["link", "set", "dev", machine.port_name, *words]
         run("bridge", "-n", self.switch, *port)
 
-    def part_two(self, one, other, on=True):
-        """Let two not hear each other; both hear all others."""
+    def isolate_pair(self, one, other, on=True):
+        """Keep two machines from reaching each other, but not from the others."""
         for machine in (one, other):
             self._port(machine, "isolated", "on" if on else "off")
 
     def lose_one_way(self, source, target, on=True):
-        """Lose all that one machine sends to another, not what it hears from it."""
+        """Drop the packets from one machine to another, but not the other way."""
         if on:
             self._know(source, target, NOWHERE_MAC)
         else:
@@ -316,7 +320,7 @@ class Lan:
         source.ip(*words, "dev", "eth0", "nud", "permanent")
 
     def lose_broadcasts(self):
-        """Let the switch pass nothing on that is for all; ARP knows all already."""
+        """Make the switch drop broadcasts. Static entries replace ARP."""
         for one in self.all:
             self._port(one, "bcast_flood", "off")
             mac = one.ip("-o", "link", "show", "eth0").partition("link/ether ")[2]
@@ -325,7 +329,7 @@ class Lan:
                     self._know(other, one, mac.split(" ")[0])
 
     def slow_down(self, machine, rate, burst="64kb"):
-        """Let a machine's cable carry no more than that, both ways; '' as before."""
+        """Limit a machine's link to this rate, both ways; '' removes the limit."""
         for space, device in (machine.space, "eth0"), (self.switch, machine.port_name):
             words = ["tc", "-n", space, "qdisc"]
             subprocess.run([*words, "del", "dev", device, "root"], capture_output=True)
@@ -334,7 +338,7 @@ class Lan:
                 run(*words, "add", "dev", device, "root", *shape)
 
     def move(self, machine, last):
-        """Give a machine another address, as a router does: the old lease ends."""
+        """Return a machine another address, as a router does when a lease ends."""
         machine.ip("addr", "del", machine.address + "/24", "dev", "eth0")
         machine.address = NET + str(last)
         machine.ip("addr", "add", machine.address + "/24", "dev", "eth0")
@@ -342,22 +346,22 @@ class Lan:
     # --- tasks --------------------------------------------------------------------
 
     def add(self, count, seconds=0, by=0, name="t", gated=False, conditions=""):
-        """Add tasks t0, t1 ... that last so long; give their names in the ledger."""
+        """Add tasks t0, t1 ... of this duration; return their names in the ledger."""
         names = ["%s%d" % (name, i) for i in range(count)]
         commands = [self.ledger.task(one, seconds, gated) for one in names]
         self.nodes[by].add_all(commands, conditions)
         return names
 
     def begin(self, count, by=0):
-        """Add gated tasks and wait until all run."""
+        """Add gated tasks and wait until all of them run; return their names."""
         names = self.add(count, by=by, gated=True)
-        until("all run", lambda: len(self.ledger.running()) == count)
+        until("all tasks run", lambda: len(self.ledger.running()) == count)
         return names
 
     def finish(self, tasks, extra=(), at=0):
-        """Let all end; check that each did, and began once but for `extra`.
+        """Let all tasks finish, and check that only those in `extra` started twice.
 
-        Gives the queue, which is equal at all comrades that are up (D11).
+        Return the queue, which must be equal at all comrades that are up (D11).
         """
         self.ledger.open_gate()
         assert self.nodes[at].wait(seconds=120) == 0
@@ -369,38 +373,38 @@ class Lan:
         return sum(self.ledger.extra().values())
 
     def since(self, at, tasks=()):
-        """Give how long after a moment (time.time) tasks were started."""
+        """Return how many seconds after `at`, a time.time(), each later run started."""
         lines = [x for x in self.ledger.lines("start") if x.at > at]
         return [x.at - at for x in lines if not tasks or x.task in tasks]
 
     def again(self, tasks, at=0, seconds=40):
-        """Wait until just these were started again; give when the last was."""
-        is_so = lambda: set(self.ledger.extra()) == set(tasks)  # noqa: E731
-        until("%s run again" % tasks, is_so, seconds)
+        """Wait until exactly these tasks have restarted; return the longest delay."""
+        have_restarted = lambda: set(self.ledger.extra()) == set(tasks)  # noqa: E731
+        until("%s run again" % tasks, have_restarted, seconds)
         return max(self.since(at))
 
     def settle(self, seconds=30):
-        """Wait until all see all, with equal queues, and nothing runs twice."""
+        """Wait until all nodes meet, their queues are equal and no task runs twice."""
         up = sorted(machine.address for machine in self.all if machine.is_up())
         met = lambda: all(sorted(n.ready()) == up for n in self.nodes)  # noqa: E731
-        until("all see all of %s" % up, met, seconds)
+        until("%s see each other" % up, met, seconds)
         rows = await_equal(self.nodes, seconds)
-        until("no task runs twice", lambda: not doubles(self.all), seconds)
+        until("no task runs twice", lambda: not duplicate_runs(self.all), seconds)
         return rows
 
     def leaders(self):
-        """Give the writers that granted what has started."""
+        """Return the writers that granted the runs so far."""
         return {line.run.split(".")[2] for line in self.ledger.lines("start")}
 
     def leader(self):
-        """Give the machine that grants: a task's id begins its adder's writer."""
+        """Return the machine that leads. A task's id ends as its writer's id begins."""
         (writer,) = self.leaders()
         ids = [node.add("true").rpartition("-")[2] for node in self.nodes]
         (found,) = [n for n, text in zip(self.nodes, ids) if writer.startswith(text)]
         return found
 
     def close(self):
-        """Stop all comrades, remove all machines and the switch, whatever happens."""
+        """Stop all nodes and remove all namespaces, even after an error."""
         try:
             if self.all:
                 at_once([node.close for node in self.all])
@@ -411,7 +415,7 @@ class Lan:
 
 
 def kill_all(space):
-    """Kill all in a namespace that a Lan made."""
+    """Kill all processes in a namespace of a Lan."""
     assert space.startswith(PREFIX + "-")
     for pid in run("ip", "netns", "pids", space).split():
         try:
@@ -421,14 +425,14 @@ def kill_all(space):
 
 
 def remove(space):
-    """Remove a namespace that a Lan made, with all that is left in it."""
+    """Remove a namespace of a Lan, and kill the processes that are left in it."""
     kill_all(space)
     until("%s is empty" % space, lambda: not run("ip", "netns", "pids", space).split())
     run("ip", "netns", "del", space)
 
 
 def remove_orphans():
-    """Remove what a test run that was killed left behind: its pid is in the name."""
+    """Remove the namespaces of test runs that were killed. A name contains the pid."""
     for line in run("ip", "netns", "list").splitlines():
         parts = line.split(" ")[0].split("-")
         if parts[0] == PREFIX and not Path("/proc", parts[1]).exists():
@@ -436,8 +440,8 @@ def remove_orphans():
                 remove("-".join(parts))
 
 
-def doubles(machines):
-    """Give the tasks of which two runs live: what /proc says, not Leoronic."""
+def duplicate_runs(machines):
+    """Return the tasks that have two live runs, according to /proc."""
     found = {}
     for pid in [pid for machine in machines for pid in machine.pids()]:
         environ = environ_of(pid)
@@ -449,7 +453,7 @@ def doubles(machines):
 
 @pytest.fixture
 def lab():
-    """Make a LAN of so many machines, up unless told otherwise; gone after the test."""
+    """Return a function that creates a LAN, and by default starts its nodes."""
     if missing():
         pytest.skip("the laboratory " + missing())
     made = []
@@ -470,31 +474,31 @@ def lab():
             lan.close()
 
 
-# --- lines, disks and other work ------------------------------------------------------
+# --- links, disks and background work--------------------------------------------------
 
 
 @contextmanager
-def line(lan, **options):
-    """Join two that can't hear each other by a proxy; give what counts its words.
+def faulty_link(lan, **options):
+    """Start a LAN's two comrades so that they can meet only through a faulty proxy.
 
-    It is a machine of its own that neither is cut from; the first is told of it.
-    `options` are those of line.py. Both are started. In the end they hear each other.
+    The proxy, lab/faulty_link.py, takes `options` and runs on a third machine. Yield a
+    function that counts a word in its log. Afterwards the two can meet directly.
     """
     one, other = lan.nodes
-    lan.part_two(one, other)
+    lan.isolate_pair(one, other)
     between = lan.machine()
     one.env["LEORONIC_PEERS"] = between.address
     words = [between.address, other.address, str(PORT), json.dumps(options)]
-    script = str(Path(__file__).parents[1] / "lab" / "line.py")
-    log = between.top / "line"
+    script = str(Path(__file__).parents[1] / "lab" / "faulty_link.py")
+    log = between.top / "proxy log"
     with open(str(log), "wb") as out:
         command = [*between.prefix, sys.executable, script, *words]
         process = subprocess.Popen(command, stdout=out, stderr=out)
     try:
-        until("the line is up", lambda: "ready" in log.read_text())
+        until("the proxy listens", lambda: "ready" in log.read_text())
         lan.start([other, one])
         yield lambda word: log.read_text().count(word)
-        lan.part_two(one, other, on=False)
+        lan.isolate_pair(one, other, on=False)
     finally:
         process.kill()
         process.wait()
@@ -502,12 +506,11 @@ def line(lan, **options):
 
 @contextmanager
 def small_disk(machine, size):
-    """Mount a disk of that size as a machine's state; it has lost its power then."""
+    """Mount a disk of this size on a machine's state; afterwards, power it off."""
     mount = ["mount", "-t", "tmpfs", "-o", "size=" + size, "none", str(machine.home)]
     if subprocess.call(mount):
         pytest.skip("can't mount here")
     machine.home.chmod(0o700)
-    (machine.home / "venv-tried").write_text("")
     try:
         yield machine.home
     finally:
@@ -516,26 +519,28 @@ def small_disk(machine, size):
 
 
 def fill(folder):
-    """Fill a disk to the last block; give the file to remove."""
+    """Fill a disk to the last block; return the file to remove."""
     path = folder / "filler"
-    subprocess.run(["dd", "if=/dev/zero", "of=%s" % path, "bs=4k"], stderr=-3)
+    subprocess.run(
+        ["dd", "if=/dev/zero", "of=%s" % path, "bs=4k"], stderr=subprocess.DEVNULL
+    )
     return path
 
 
 @contextmanager
-def meanwhile(act):
-    """Do something again and again beside the test; give the list of what it gave."""
+def repeatedly(act):
+    """Call a function repeatedly in a thread; yield the list of its results."""
     is_over, found, problems = threading.Event(), [], []
 
-    def go():
-        luck = random.Random(1)
+    def repeat():
+        rng = random.Random(1)
         try:
             while not is_over.is_set():
-                found.append(act(luck))
+                found.append(act(rng))
         except BaseException as problem:
             problems.append(problem)
 
-    thread = threading.Thread(target=go)
+    thread = threading.Thread(target=repeat)
     thread.start()
     try:
         yield found
@@ -546,5 +551,5 @@ def meanwhile(act):
 
 
 def long(*values, seconds=1200):
-    """Give values of a parameter for a case that takes many minutes (--lab --long)."""
+    """Mark a parameter's values as a case that takes many minutes (--lab --long)."""
     return pytest.param(*values, marks=[pytest.mark.long, pytest.mark.timeout(seconds)])

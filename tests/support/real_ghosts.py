@@ -1,9 +1,10 @@
 """Real ghosts for tests, each with its own folders, address and environment.
 
-    with GhostCluster(2, 2) as haunted:            # two comrades, two ghosts
-        haunted.nodes[0].add("echo hi", "worker:tag ghost1")
+    with GhostCluster(2, 2) as cluster:            # two comrades, two ghosts
+        cluster.nodes[0].add("echo hi", "worker:tag ghost1")
 
-On loopback, with discovery off, as helpers.Node; ghost i has the tag `ghosti`.
+They use loopback with discovery off, like the comrades of nodes.py. Ghost N has the
+tag `ghostN`, and all have the tag `spooky`.
 """
 
 import signal
@@ -16,7 +17,7 @@ from tests.support.nodes import Cluster, Member, until
 
 
 class Ghost:
-    """One ghost; `start` it, with the argument that its user would give."""
+    """One ghost. `start` takes the arguments of ghost.py."""
 
     def __init__(self, top: Path, node: Member, number: int, peers: List[str]) -> None:
         self.address = "127.0.0.%d" % (30 + number)
@@ -31,7 +32,7 @@ class Ghost:
         self.process: Optional[subprocess.Popen[bytes]] = None
 
     def start(self, *args: str, redirection: str = "") -> None:
-        """Start it; it isn't attached yet."""
+        """Start it without waiting until it is attached."""
         words = [self.env["LEORONIC_PYTHON"], str(CHECKOUT / "ghost.py"), *args]
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
@@ -53,21 +54,21 @@ class Ghost:
         return self.end(signal.SIGTERM)
 
     def end(self, number: signal.Signals) -> int:
-        """End it by a signal; give its exit code."""
+        """Send it a signal and wait until it has ended; return its exit code."""
         assert self.process
         self.process.send_signal(number)
         return self.process.wait(PATIENCE_S)
 
     def close(self) -> None:
-        """Stop it; fail if a process of it was left behind."""
+        """Stop it; fail if it left a process behind."""
         if self.process:
             self.process.send_signal(signal.SIGCONT)
             self.stop()
-            until("nothing is left", lambda: not processes_of(self.home))
+            until("the ghost's processes are gone", lambda: not processes_of(self.home))
 
 
 class GhostCluster(Cluster):
-    """Comrades and ghosts, all started."""
+    """Comrades, and ghosts that are attached to the first of them."""
 
     def __init__(self, count: int, ghosts: int, first: int = 11, **more: Any) -> None:
         super().__init__(count, first, **more)
@@ -78,27 +79,27 @@ class GhostCluster(Cluster):
     def await_attached(
         ghost: Ghost, node: Member, seen_by: Optional[Member] = None
     ) -> None:
-        """Wait until a ghost is one of that comrade."""
+        """Wait until a ghost is attached to this comrade."""
 
-        def is_its() -> bool:
+        def is_attached() -> bool:
             row: Dict[str, Any] = (seen_by or node).members().get(ghost.address, {})
             return str(row.get("clairvoyant")).rpartition("@")[2] == node.address
 
         what = "%s is a ghost of %s\n%s"
-        until(what % (ghost.address, node.address, ghost.printed()), is_its)
+        until(what % (ghost.address, node.address, ghost.printed()), is_attached)
 
     def begin(self, count: int) -> List[str]:
-        """Let gated tasks run on the ghosts; give their names in the ledger."""
+        """Add gated tasks and wait until the ghosts run them; return their names."""
         names = ["t%d" % i for i in range(count)]
         commands = [self.ledger.task(name, gated=True) for name in names]
         self.nodes[-1].add_all(
             [c + "; echo said" for c in commands], "worker:tag spooky"
         )
-        until("all run", lambda: len(self.ledger.running()) == count)
+        until("all tasks run", lambda: len(self.ledger.running()) == count)
         return names
 
     def finish(self, tasks: Sequence[str], extra: Sequence[str] = ()) -> List[int]:
-        """Let all end; check that none but `extra` began twice; give their tries."""
+        """Finish the tasks, of which only `extra` may repeat; return their attempts."""
         self.ledger.open_gate()
         last = self.nodes[-1]
         assert last.wait() == 0
@@ -130,5 +131,5 @@ class GhostCluster(Cluster):
 
 
 def relays_of(node: Member) -> List[int]:
-    """Give the relay processes of a comrade."""
+    """Return the relay processes of a comrade."""
     return children_of(node.pid, b"node.relay")

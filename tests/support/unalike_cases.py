@@ -1,4 +1,4 @@
-"""Jobs that must give what a local loop gives, although most machines cannot run them.
+"""Jobs whose results must equal a local loop's, though most machines cannot run them.
 
 Each case has files, a line that prepares the directory and the shell, and a map. The
 lab runs all of them on a real Debian 11. CI runs those that need no large package.
@@ -14,10 +14,8 @@ class Case(NamedTuple):
     values: str = "1 2 3 4 5 6"
     files: Mapping[str, str] = {}
     setup: str = ""
-    needs: Sequence[
-        str
-    ] = ()  # programs that only the lab has, or that a case must have
-    told: str = ""  # a part of the one message about the old machines; '': they work
+    needs: Sequence[str] = ()  # programs that the first machine must have
+    message: str = ""  # part of the message about the old machines; '' if they work
     is_for_lab: bool = False
 
 
@@ -71,19 +69,19 @@ VENV = (
 
 CASES = {
     "a pipeline": Case(
-        "figures {} | wc -w >{.}.n", "*.txt", setup=TEXTS, told="lack figures"
+        "figures {} | wc -w >{.}.n", "*.txt", setup=TEXTS, message="lack figures"
     ),
     "behind wrappers": Case(
         "echo {} | timeout 60 xargs figures 2>&- | wc -w",
         "*.txt",
         setup=TEXTS,
-        told="lack figures",
+        message="lack figures",
     ),
     "a computed name": Case(
         "p=$(echo serugif | rev); $p {} 2>&- | wc -w",
         "*.txt",
         setup=TEXTS,
-        told="lack figures",
+        message="lack figures",
     ),
     **{
         f"a script in {language}": Case(
@@ -91,7 +89,7 @@ CASES = {
             "*.txt",
             {name: text},
             TEXTS,
-            told="lack figures",
+            message="lack figures",
         )
         for language, (name, text) in HIDDEN.items()
     },
@@ -99,44 +97,44 @@ CASES = {
         "sh count.sh {} >{.}.n",
         "*.txt",
         setup=TEXTS + "; echo \"'$(type -P figures)' \\$1 2>&- | wc -w\" >count.sh",
-        told="figures",
+        message="figures",
     ),
     "an exported function": Case(
         "count {}",
         "*.txt",
         setup=TEXTS + "; count() { figures $1 2>&- | wc -w; }; export -f count",
-        told="lack figures",
+        message="lack figures",
     ),
     "an active venv": Case(
         "python s.py {}",
         files={"s.py": OPTIONAL},
         setup=VENV + "; . .venv/bin/activate",
-        told="lack the environment",
+        message="lack the environment",
     ),
     "an active venv behind a script": Case(
         "sh s.sh {}",
         files={"s.py": OPTIONAL, "s.sh": "python3 s.py $1\n"},
         setup=VENV + "; . .venv/bin/activate",
-        told="lack the environment",
+        message="lack the environment",
     ),
     "a venv that the line activates": Case(
         ". .venv/bin/activate; python3 s.py {}",
         files={"s.py": OPTIONAL},
         setup=VENV,
-        told="lack the environment",
+        message="lack the environment",
     ),
     "a venv's own python": Case(
         ".venv/bin/python s.py {}",
         files={"s.py": OPTIONAL},
         setup=VENV,
-        told="lack the environment",
+        message="lack the environment",
     ),
     "modules outside the directory": Case(
         "python3 s.py {}",
         files={"s.py": OPTIONAL},
         setup="mkdir -p ../modules; echo 'factor = 5' >../modules/extra.py; "
         "export PYTHONPATH=${PWD%/*}/modules",
-        told="modules",
+        message="modules",
     ),
     # The old machines can do these.
     "plain programs": Case("gzip -nk {} && wc -c <{}.gz", "*.txt", setup=TEXTS),
@@ -162,13 +160,13 @@ CASES = {
         setup="mkdir small; for n in 1 2 3 4 5 6; do "
         "convert -size ${n}0x40 gradient: $n.jpg; done",
         needs=["convert"],
-        told="lack convert",
+        message="lack convert",
         is_for_lab=True,
     ),
     "ffmpeg": Case(
         "ffmpeg -v error -f lavfi -i sine={}00:d=1 -bitexact {}.wav",
         needs=["ffmpeg"],
-        told="lack ffmpeg",
+        message="lack ffmpeg",
         is_for_lab=True,
     ),
     "pdftotext": Case(
@@ -176,7 +174,7 @@ CASES = {
         "*.pdf",
         setup=PAGES,
         needs=["pdftotext", "groff", "ps2pdf"],
-        told="lack pdftotext",
+        message="lack pdftotext",
         is_for_lab=True,
     ),
     "R": Case(
@@ -185,14 +183,14 @@ CASES = {
             "mean.R": "#!/usr/bin/env Rscript\nmean(1:as.integer(commandArgs(TRUE)))\n"
         },
         needs=["Rscript"],
-        told="lack Rscript",
+        message="lack Rscript",
         is_for_lab=True,
     ),
     "make": Case(
         "make -s {}.out",
         files={"Makefile": "%.out:\n\tseq $* >$@\n"},
         needs=["make"],
-        told="lack make",
+        message="lack make",
         is_for_lab=True,
     ),
     "a venv with numpy": Case(
@@ -202,7 +200,7 @@ CASES = {
         },
         setup="python3 -m venv --without-pip --system-site-packages .venv; "
         ". .venv/bin/activate",
-        told="lack the environment",
+        message="lack the environment",
         is_for_lab=True,
     ),
     "a program built here": Case(
@@ -210,7 +208,7 @@ CASES = {
         files={"seven.c": C_PROGRAM},
         setup="cc -o seven seven.c",
         needs=["cc"],
-        told="lack libc.so.6 with GLIBC_2.3",
+        message="lack libc.so.6 with GLIBC_2.3",
         is_for_lab=True,
     ),
     "a script that hides the failure of a program built here": Case(
@@ -221,7 +219,7 @@ CASES = {
         },
         setup="cc -o seven seven.c",
         needs=["cc"],
-        told="which seven needs",
+        message="which seven needs",
         is_for_lab=True,
     ),
     "a script that ignores a program built here": Case(
@@ -237,17 +235,17 @@ CASES = {
             "s.py": "import sys, time\nprint(sys.version_info[:2], flush=True)\n"
             "time.sleep(0.3)\nprint(int(sys.argv[1]).bit_count())\n"
         },
-        told="(Debian 11 on x86_64)",
+        message="(Debian 11 on x86_64)",
         is_for_lab=True,
     ),
     "a script for a package of the system's Python": Case(
         "python3 -c 'import numpy, sys; print(numpy.float32(sys.argv[1]) / 3)' {}",
-        told="No module named 'numpy'",
+        message="No module named 'numpy'",
         is_for_lab=True,
     ),
 }
 
-# The same line, with the values as a map gives them.
+# The same line, with the values substituted as in a map.
 LOCAL_LOOP = r"""
 line=${line//'{}'/'"$1"'} line=${line//'{.}'/'"$2"'}
 for value in "$@"; do bash -c "$line" - "$value" "${value%.*}" || exit; done
@@ -280,8 +278,8 @@ def check_case(case, first, top, owner=None):
     about_machines = [
         line for line in err.decode().splitlines() if " sends " not in line
     ]
-    assert len(about_machines) == bool(case.told), err.decode()
-    assert case.told in "".join(about_machines)
+    assert len(about_machines) == bool(case.message), err.decode()
+    assert case.message in "".join(about_machines)
     rows = first.rows()
     assert {row["attempt"] for row in rows} == {1}
     return rows

@@ -1,10 +1,12 @@
-"""A line between two machines that delays, damages and breaks: a TCP proxy.
+"""A TCP proxy that delays, damages and cuts the connections between two machines.
 
-    python3 line.py LISTEN TARGET PORT '{"delay_s": 0.1, "damage_bytes": 100000}'
+    python3 faulty_link.py LISTEN TARGET PORT '{"delay_s": 0.1, "cut_bytes": 30000}'
 
-delay_s: what comes is passed on so much later. damage_bytes: in so many bytes, one bit
-is flipped. cut_bytes: a connection is cut after a random number of bytes, at most so
-many. It tells each damage and each cut on stdout. Random, but from a fixed seed.
+delay_s        Each piece is forwarded after this delay.
+damage_bytes   On average, one bit is flipped in this many bytes.
+cut_bytes      A connection is cut after a random number of bytes, at most this many.
+
+It prints a line for each damaged piece and each cut. The random seed is fixed.
 """
 
 import json
@@ -14,29 +16,29 @@ import sys
 import threading
 import time
 
-luck = random.Random(1)
+rng = random.Random(1)
 
 
 def carry(source, to, delay_s=0, damage_bytes=0, cut_bytes=1 << 60):
-    """Be one direction of a connection."""
-    left = luck.randrange(1, cut_bytes)
+    """Forward one direction of a connection."""
+    remaining = rng.randrange(1, cut_bytes)
     try:
-        while left > 0:
-            piece = bytearray(source.recv(1 << 16)[:left])
+        while remaining > 0:
+            piece = bytearray(source.recv(1 << 16)[:remaining])
             if not piece:
                 break
             time.sleep(delay_s)
-            if damage_bytes and luck.random() < len(piece) / damage_bytes:
+            if damage_bytes and rng.random() < len(piece) / damage_bytes:
                 print("damage", flush=True)
-                piece[luck.randrange(len(piece))] ^= 1 << luck.randrange(8)
+                piece[rng.randrange(len(piece))] ^= 1 << rng.randrange(8)
             to.sendall(piece)
-            left -= len(piece)
+            remaining -= len(piece)
         else:
             print("cut", flush=True)
         for end in (source, to):
             end.shutdown(socket.SHUT_RDWR)
     except OSError:
-        pass  # the other direction has ended it
+        pass  # The other direction has closed it.
 
 
 if __name__ == "__main__":
