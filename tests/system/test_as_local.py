@@ -17,9 +17,12 @@ import pytest
 
 from tests.support import requires
 from tests.support.distant_worker import distant_cluster
+from tests.support.tiers import slow_except
 
 LINES = Path(__file__).with_name("as_local.txt").read_text("utf-8").splitlines()
 CASES = [line for line in LINES if line and not line.startswith("#")]
+NUMBERS = range(len(CASES))
+QUICK_EVERY = 6  # The quick tier runs every sixth line.
 
 REMOTE = "shopt -s expand_aliases; alias R=leoronic_run M=leoronic_map\n"
 LOCAL = r"""
@@ -98,7 +101,7 @@ def original(tmp_path_factory):
 
 
 def tree(top):
-    """Describe every entry. Python's caches hold paths, so they differ by nature."""
+    """Describe every entry. Python's caches contain paths, so they are left out."""
     entries = {}
     for directory, directories, files in os.walk(str(top)):
         directories[:] = [name for name in directories if name != "__pycache__"]
@@ -114,8 +117,12 @@ def test_there_are_enough_cases():
     assert len(set(CASES)) >= 80
 
 
-@pytest.mark.parametrize("number", range(len(CASES)), ids=CASES)
-def test_as_if_it_ran_here(cluster, original, number):
+@pytest.mark.parametrize(
+    "number", slow_except(NUMBERS, *NUMBERS[::QUICK_EVERY]), ids=CASES
+)
+def test_a_line_has_the_same_result_on_a_node_as_in_a_local_bash(
+    cluster, original, number
+):
     if re.search(r"\b(cc|make) -", CASES[number]):
         requires.programs("cc", "make")
     if "'patch " in CASES[number]:

@@ -13,6 +13,7 @@ from tests.support.figures import took, within
 from tests.support.helpers import PATIENCE_S, is_alive, until
 from tests.support.interpreters import find_python
 from tests.support.nodes import Cluster, at_once, await_component, await_equal, others
+from tests.support.tiers import slow_except
 
 PYTHONS = ("3.7", "3.13", "3.11")
 MIB = 1 << 20
@@ -20,30 +21,30 @@ MIB = 1 << 20
 
 @pytest.fixture(scope="module")
 def three():
-    """Three comrades; each test leaves them without unfinished tasks."""
+    """Three comrades. Each test leaves them without unfinished tasks."""
     with Cluster(3) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def cluster():
-    """Three comrades for one test, which may do to them what it likes."""
+    """Three comrades for one test, which may stop or damage them."""
     with Cluster(3, first=21) as cluster:
         yield cluster
 
 
 def begin(cluster, by, count=6):
-    """Add gated tasks at a node and wait until all run; give their names."""
+    """Add gated tasks at a node and wait until all run; return their names."""
     tasks = ["t%d" % i for i in range(count)]
     by.add_all([cluster.ledger.task(name, gated=True) for name in tasks])
-    until("all run", lambda: len(cluster.ledger.running()) == count)
+    until("all tasks run", lambda: len(cluster.ledger.running()) == count)
     return tasks
 
 
-def test_three_form_a_cluster_within_three_seconds_and_say_whom_they_joined(three):
+def test_three_comrades_form_a_cluster_in_time_and_name_those_they_joined(three):
     took("3 on loopback form a cluster", three.joined_s, 3, slack_s=0)
     first, second, third = (node.printed() for node in three.nodes)
-    # All have this host's name, so each is told by its address as well.
+    # They share this host's name, so each name includes the address.
     assert "no other comrade was found yet" in first
     assert "joined" in second and "@127.0.0.11" in second
     assert "@127.0.0.11" in third and "@127.0.0.12" in third
@@ -55,33 +56,37 @@ def test_three_form_a_cluster_within_three_seconds_and_say_whom_they_joined(thre
             assert row["name"].endswith("@" + address)
 
 
+@pytest.mark.slow
 def test_python_versions_started_at_once_form_one_cluster():
     pythons = [python for python in map(find_python, PYTHONS) if python]
     count = len(pythons)
     if count < 2:
         pytest.skip("fewer than two of the versions %s are here" % (PYTHONS,))
-    some = Cluster(count, 41, pythons, env={"LEORONIC_CORES": "1"})
+    cluster = Cluster(count, 41, pythons, env={"LEORONIC_CORES": "1"})
     try:
-        some.start_at_once()
-        took("%d started at once" % count, some.joined_s, 3)
+        cluster.start_at_once()
+        took("%d started at once" % count, cluster.joined_s, 3)
         tasks = ["t%d" % i for i in range(12)]
-        commands = [some.ledger.task(name, 0.1) for name in tasks]
+        commands = [cluster.ledger.task(name, 0.1) for name in tasks]
         adds = [
-            partial(n.add_all, commands[i::count]) for i, n in enumerate(some.nodes)
+            partial(n.add_all, commands[i::count]) for i, n in enumerate(cluster.nodes)
         ]
         ids = sum(at_once(adds), [])
-        tell = "echo $LEORONIC_TASK_ID"
-        told = [some.nodes[0].add(tell, "worker:is " + at) for at in some.addresses]
-        assert some.nodes[0].wait(*ids, *told) == 0
-        some.ledger.check(tasks)
-        assert len({row["node"] for row in await_equal(some.nodes)}) == count
-        for task in told:
-            assert {n.output(task) for n in some.nodes} == {task.encode() + b"\n"}
+        print_id = "echo $LEORONIC_TASK_ID"
+        pinned = [
+            cluster.nodes[0].add(print_id, "worker:is " + at)
+            for at in cluster.addresses
+        ]
+        assert cluster.nodes[0].wait(*ids, *pinned) == 0
+        cluster.ledger.check(tasks)
+        assert len({row["node"] for row in await_equal(cluster.nodes)}) == count
+        for task in pinned:
+            assert {n.output(task) for n in cluster.nodes} == {task.encode() + b"\n"}
     finally:
-        some.close()
+        cluster.close()
 
 
-def test_queue_ends_and_outputs_are_the_same_everywhere_whoever_added(three):
+def test_the_queue_and_the_outputs_are_the_same_at_every_node(three):
     first, second, third = three.nodes
     small = first.add("printf 'a\\0b'; echo oops >&2; exit 3", "worker:is 127.0.0.12")
     large = second.add("head -c %d /dev/zero" % MIB, "worker:is 127.0.0.13")
@@ -95,7 +100,8 @@ def test_queue_ends_and_outputs_are_the_same_everywhere_whoever_added(three):
     assert len({node.call("leoronic_get_queue", "--csv") for node in three.nodes}) == 1
 
 
-def test_a_task_that_runs_elsewhere_is_really_stopped_when_deleted(three, tmp_path):
+@pytest.mark.slow
+def test_deleting_a_task_stops_it_on_another_node(three, tmp_path):
     pids = tmp_path / "pids"
     command = "sleep 300 & echo $$ $! >'%s'; trap '' TERM; sleep 300" % pids
     task = three.nodes[1].add(command, "worker:is 127.0.0.13")
@@ -112,7 +118,9 @@ def test_a_task_that_runs_elsewhere_is_really_stopped_when_deleted(three, tmp_pa
 def test_why_has_a_line_for_each_node_wherever_it_is_asked(three):
     task = three.nodes[0].add("true", "worker:tag nowhere-at-all")
     for node in three.nodes:
-        until("it is known here", lambda node=node: node.state(task) == "waiting")
+        until(
+            "this node knows the task", lambda node=node: node.state(task) == "waiting"
+        )
         lines = node.call("leoronic_why", task).splitlines()
         assert lines[0] == task + " is waiting"
         for address in three.addresses:
@@ -125,7 +133,7 @@ def test_a_node_is_drained_and_undrained_from_another(three):
     first, second, third = three.nodes
     first.call("leoronic_drain", "127.0.0.12")
     state = lambda node: node.members()["127.0.0.12"]["state"]  # noqa: E731
-    until("all know", lambda: {*map(state, three.nodes)} == {"draining"})
+    until("all nodes know it", lambda: {*map(state, three.nodes)} == {"draining"})
     held = third.add("true", "worker:is 127.0.0.12")
     free = third.add_all(["echo $LEORONIC_NODE"] * 6)
     assert third.wait(*free) == 0
@@ -149,7 +157,7 @@ def test_tasks_go_where_their_conditions_hold(three):
     assert ran == [b"127.0.0.12", b"127.0.0.13", b"127.0.0.11"]
 
 
-def test_an_id_of_the_users_own_is_one_task_wherever_it_is_added_51(three):
+def test_a_named_task_runs_once_wherever_it_is_added(three):
     command = three.ledger.task("named")
     for node in three.nodes:
         assert node.add(command, name="named") == "named"
@@ -160,7 +168,7 @@ def test_an_id_of_the_users_own_is_one_task_wherever_it_is_added_51(three):
     assert code != 0 and b"named" in err
 
 
-def test_a_file_of_20_mb_reaches_its_task_and_no_heartbeat_waits_for_it(three):
+def test_a_large_file_reaches_its_task_without_delaying_heartbeats(three):
     data = os.urandom(MIB) * 20
     source = three.nodes[0].directory / "big file.bin"
     source.write_bytes(data)
@@ -177,7 +185,8 @@ def test_a_file_of_20_mb_reaches_its_task_and_no_heartbeat_waits_for_it(three):
     until("the copy is removed", lambda: not list(folder.glob("*.bin")))
 
 
-def test_a_wrong_cookie_is_told_in_words_and_nothing_is_said_to_it_42(three):
+@pytest.mark.slow
+def test_a_node_with_another_cookie_is_reported_once_and_learns_nothing(three):
     stranger = three.node("127.0.0.19")
     Path(stranger.env["LEORONIC_COOKIE_FILE"]).write_text("a cookie of others\n")
     stranger.start()
@@ -185,9 +194,11 @@ def test_a_wrong_cookie_is_told_in_words_and_nothing_is_said_to_it_42(three):
         assert stranger.states() == {}
         task = stranger.add("echo mine")
         assert stranger.wait(task) == 0
-        until("it is told there", lambda: "cookie" in stranger.printed())
-        until("it is told here", lambda: "127.0.0.19: " in three.nodes[0].printed())
-        time.sleep(2.5)  # neither side goes on about it
+        until("the stranger reports it", lambda: "cookie" in stranger.printed())
+        until(
+            "a comrade reports it", lambda: "127.0.0.19: " in three.nodes[0].printed()
+        )
+        time.sleep(2.5)  # Neither side may repeat its message.
         assert stranger.ready() == ["127.0.0.19"] and set(stranger.states()) == {task}
         for node in three.nodes:
             assert task not in node.states()
@@ -199,7 +210,7 @@ def test_a_wrong_cookie_is_told_in_words_and_nothing_is_said_to_it_42(three):
         three.all.remove(stranger)
 
 
-def test_who_knows_no_other_says_nothing_and_who_is_left_alone_says_so_at_once():
+def test_an_add_warns_of_a_single_copy_only_if_known_comrades_are_away():
     cluster = Cluster(2, first=51)
     first, second = cluster.nodes
     words = "leoronic_add_task 1K 1 1K true '' '' true"
@@ -210,7 +221,7 @@ def test_who_knows_no_other_says_nothing_and_who_is_left_alone_says_so_at_once()
         await_component(cluster.nodes)
         assert second.sh(words)[::2] == (0, b"")
         first.kill9()
-        until("it is missed", lambda: second.ready() == [second.address])
+        until("the first is lost", lambda: second.ready() == [second.address])
         with within(0, "add, known members away"):
             code, _, err = second.sh(words)
         assert code == 0 and err.startswith(b"leoronic: ") and b"only" in err
@@ -218,6 +229,7 @@ def test_who_knows_no_other_says_nothing_and_who_is_left_alone_says_so_at_once()
         cluster.close()
 
 
+@pytest.mark.slow
 def test_a_deletion_that_was_acknowledged_survives_its_node_and_disk(cluster):
     for node in cluster.nodes:
         task = node.add("echo", "worker:tag never")
@@ -229,7 +241,8 @@ def test_a_deletion_that_was_acknowledged_survives_its_node_and_disk(cluster):
         await_component(cluster.nodes)
 
 
-def test_after_all_were_killed_the_queue_goes_on_from_the_disks(cluster):
+@pytest.mark.slow
+def test_the_queue_continues_from_the_disks_after_all_nodes_were_killed(cluster):
     first, second, third = cluster.nodes
     gated = begin(cluster, first, 4)
     task = second.add("echo kept", "worker:tag later")
@@ -237,7 +250,7 @@ def test_after_all_were_killed_the_queue_goes_on_from_the_disks(cluster):
     cluster.start_at_once()
     took("3 restarted at once", cluster.joined_s, 3)
     assert task in third.states()
-    until("they run again", lambda: set(cluster.ledger.running()) == set(gated))
+    until("the tasks run again", lambda: set(cluster.ledger.running()) == set(gated))
     cluster.ledger.open_gate()
     third.call("leoronic_add_tag", "later")
     assert second.wait() == 0
@@ -245,19 +258,21 @@ def test_after_all_were_killed_the_queue_goes_on_from_the_disks(cluster):
     assert set(cluster.ledger.extra().values()) == {1}
 
 
-@pytest.mark.parametrize("which, disk", [(0, "old"), (1, "empty"), (2, "old")])
+@pytest.mark.parametrize(
+    "which, disk", slow_except([(0, "old"), (1, "empty"), (2, "old")], (0, "old"))
+)
 def test_tasks_of_a_killed_node_run_again_elsewhere_and_it_comes_back(
     cluster, which, disk
 ):
     ledger, victim = cluster.ledger, cluster.nodes[which]
     tasks = begin(cluster, victim)
-    doomed, at = ledger.running_on(victim), time.time()
-    assert doomed
+    interrupted, at = ledger.running_on(victim), time.time()
+    assert interrupted
     victim.kill9()
-    until("they run again", lambda: set(ledger.extra()) == set(doomed))
+    until("the tasks run again", lambda: set(ledger.extra()) == set(interrupted))
     again = [line.at - at for line in ledger.lines("start") if line.at > at]
     took("kill -9 of node %d: its tasks start elsewhere" % which, max(again), 3)
-    assert min(again) >= 1.0  # once its watcher has ended them for sure
+    assert min(again) >= 1.0  # Its watcher has certainly ended them by then.
     if disk == "empty":
         shutil.rmtree(str(victim.home))
     with within(3, "restart with %s disk: joined" % disk):
@@ -265,46 +280,49 @@ def test_tasks_of_a_killed_node_run_again_elsewhere_and_it_comes_back(
         await_component(cluster.nodes)
     ledger.open_gate()
     assert victim.wait() == 0
-    ledger.check(tasks, extra=doomed)
-    assert [line.attempt for line in ledger.lines("end", doomed[0])] == [2]
+    ledger.check(tasks, extra=interrupted)
+    assert [line.attempt for line in ledger.lines("end", interrupted[0])] == [2]
     assert len(await_equal(cluster.nodes)) == 6
 
 
-def test_waiting_tasks_start_once_though_one_joins_and_one_is_killed(cluster):
+@pytest.mark.slow
+def test_waiting_tasks_start_once_although_a_node_joins_and_one_is_killed(cluster):
     ledger, victim = cluster.ledger, cluster.nodes[0]
     tasks = ["t%d" % i for i in range(100)]
     victim.add_all([ledger.task(name, 0.4) for name in tasks])
-    until("some are over", lambda: len(ledger.lines("end")) > 12)
+    until("some tasks have finished", lambda: len(ledger.lines("end")) > 12)
     fourth = cluster.node("127.0.0.29")
     fourth.start()
-    until("it takes some", lambda: ledger.running_on(fourth))
+    until("the new node runs tasks", lambda: ledger.running_on(fourth))
     assert not ledger.extra()
     at = time.time()
     victim.kill9()
     assert fourth.wait() == 0
-    # What ran there, and those whose end may not have left the node before.
-    late = {line.run for line in ledger.lines("end") if line.at < at - 0.5}
+    # Its running tasks may repeat, and so may those whose end it had not yet sent.
+    reported = {line.run for line in ledger.lines("end") if line.at < at - 0.5}
     there = [x for x in ledger.lines("start") if x.node.endswith(victim.address)]
-    ledger.check(tasks, extra=[line.task for line in there if line.run not in late])
+    ledger.check(tasks, extra=[line.task for line in there if line.run not in reported])
     await_equal(others([*cluster.nodes, fourth], victim))
 
 
-def test_a_planned_stop_hands_its_tasks_back_at_once(cluster):
+@pytest.mark.slow
+def test_a_planned_stop_requeues_the_nodes_tasks_at_once(cluster):
     ledger, leaver = cluster.ledger, cluster.nodes[0]
     tasks = begin(cluster, leaver)
-    handed, at = ledger.running_on(leaver), time.time()
+    requeued, at = ledger.running_on(leaver), time.time()
     with within(2, "planned stop", 0.5):
         assert leaver.stop() == 0
-    until("they run elsewhere", lambda: set(ledger.extra()) == set(handed))
+    until("the tasks run elsewhere", lambda: set(ledger.extra()) == set(requeued))
     last = max(line.at for line in ledger.lines("start")) - at
     took("planned stop: tasks run elsewhere", last, 2, 0.5)
     ledger.open_gate()
     assert cluster.nodes[1].wait() == 0
-    ledger.check(tasks, extra=handed)
-    # What was handed back doesn't count as an attempt.
+    ledger.check(tasks, extra=requeued)
+    # A requeued run does not count as an attempt.
     assert {line.attempt for line in ledger.lines("end")} == {1}
 
 
+@pytest.mark.slow
 def test_a_cloned_state_directory_becomes_a_node_of_its_own(cluster):
     ledger, origin = cluster.ledger, cluster.nodes[0]
     begin(cluster, origin, 3)
@@ -313,14 +331,14 @@ def test_a_cloned_state_directory_becomes_a_node_of_its_own(cluster):
     shutil.copytree(str(origin.home), str(clone.home))
     origin.start()
     await_component(cluster.nodes)
-    until("all run", lambda: len(ledger.running()) == 3)
+    until("all tasks run", lambda: len(ledger.running()) == 3)
     before = ledger.starts()
-    time.sleep(5.5)  # who is up for 5 s is the original, whoever dials whom
+    time.sleep(5.5)  # A node that has been up for 5 s counts as the original.
     clone.start()
-    until("it is told", lambda: "copy of another node" in clone.printed())
-    until("it is up again", lambda: clone.ask("nodes")[0] == 0)
+    until("the clone reports it", lambda: "copy of another node" in clone.printed())
+    until("the clone is up again", lambda: clone.ask("nodes")[0] == 0)
     await_component([*cluster.nodes, clone])
-    time.sleep(2)  # no ping-pong
+    time.sleep(2)  # The two must not keep displacing each other.
     await_component([*cluster.nodes, clone])
     assert "copy of another node" not in origin.printed()
     ledger.open_gate()
@@ -329,14 +347,15 @@ def test_a_cloned_state_directory_becomes_a_node_of_its_own(cluster):
     assert len(await_equal([*cluster.nodes, clone])) == 3
 
 
-def test_a_node_that_fails_all_it_gets_doesnt_eat_the_queue():
+@pytest.mark.slow
+def test_a_node_that_fails_every_task_does_not_empty_the_queue():
     with Cluster(2) as cluster:
         good, bad = cluster.nodes
         command = "case $LEORONIC_NODE in *%s) exit 3; esac; sleep 0.1" % bad.address
         assert good.wait(*good.add_all([command] * 60)) == 1
         failed = [row["node"] for row in good.rows() if row["state"] == "failed"]
         assert all(name.endswith("@" + bad.address) for name in failed)
-        # In doubt after the fourth; some more may be with it then.
+        # It is suspected after four failures, and may have more tasks by then.
         assert 4 <= len(failed) <= 14
         code, out, _ = good.ask("doctor")
         assert code == 1 and b"its recent runs failed while other nodes' succeed" in out

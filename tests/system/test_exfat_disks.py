@@ -11,18 +11,18 @@ from tests.support.round_trips import RoundTrips, tree, write
 def at_home(tmp_path, line, mirror=True, **files):
     """Return the files at home after a line, and the notes."""
 
-    def trip(disk):
-        trips = RoundTrips(tmp_path)
-        trips.directory = disk
+    def on_disk(disk):
+        runner = RoundTrips(tmp_path)
+        runner.directory = disk
         write(disk, **files)
-        ended = trips.run(trips.add(*tree(disk), mirror=mirror), line)
-        placed = trips.deliver(ended)
+        ended = runner.run(runner.add(*tree(disk), mirror=mirror), line)
+        placed = runner.deliver(ended)
         found = tree(disk)
-        assert not placed.problems and not trips.deliver(ended).problems
+        assert not placed.problems and not runner.deliver(ended).problems
         assert tree(disk) == found, "a repeated delivery changed something"
         return found, placed.notes
 
-    return on_exfat(trip)
+    return on_exfat(on_disk)
 
 
 @pytest.mark.parametrize(
@@ -56,17 +56,17 @@ def test_results_that_differ_only_in_case_are_all_kept(tmp_path):
 
 
 def test_a_worker_whose_disk_has_no_modes_opens_no_result_to_others(tmp_path):
-    trips = RoundTrips(tmp_path)
-    write(trips.directory, secret="1", public="1")
-    (trips.directory / "secret").chmod(0o600)
-    (trips.directory / "public").chmod(0o644)
+    runner = RoundTrips(tmp_path)
+    write(runner.directory, secret="1", public="1")
+    (runner.directory / "secret").chmod(0o600)
+    (runner.directory / "public").chmod(0o644)
     line = "echo | tee -a secret public; mkdir -m700 d; cp secret d/c; cp /bin/true ."
 
-    def trip(disk):
-        trips.work = disk
-        trips.trip(line, "secret", "public")
+    def on_disk(disk):
+        runner.work = disk
+        runner.trip(line, "secret", "public")
 
-    on_exfat(trip)
+    on_exfat(on_disk)
     names = "secret", "public", "d", "d/c", "true"
-    modes = [os.stat(str(trips.directory / name)).st_mode & 0o777 for name in names]
+    modes = [os.stat(str(runner.directory / name)).st_mode & 0o777 for name in names]
     assert modes == [0o600, 0o644, 0o700, 0o600, 0o700]

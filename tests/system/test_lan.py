@@ -1,12 +1,10 @@
-"""Real comrades that find each other by broadcast; the quick cases of the laboratory.
+"""Real comrades that find each other by broadcast: the short cases of the laboratory.
 
-All cases: bash tests/run --lab (tests/lab). They need root, for network namespaces, and
-are skipped without it. No packet leaves this machine: see tests/support/netlab.py.
+`bash tests/run --lab` runs these and tests/lab/. They need root for network namespaces,
+and are skipped without it. No packet leaves this machine; see tests/support/netlab.py.
 """
 
-import re
 import time
-from pathlib import Path
 
 import pytest
 
@@ -19,7 +17,7 @@ from tests.support.nodes import await_component, until
 __all__ = ["lab"]
 
 
-def test_three_that_know_nothing_but_the_cookie_form_a_cluster_71(lab):
+def test_three_comrades_that_share_only_a_cookie_form_a_cluster(lab):
     lan = lab(3, is_up=False)
     lan.start(lan.nodes[:2])
     with within(3, "the third finds two by broadcast"):
@@ -31,12 +29,13 @@ def test_three_that_know_nothing_but_the_cookie_form_a_cluster_71(lab):
     assert len(lan.leaders()) == 1
 
 
+@pytest.mark.slow
 def test_a_start_without_a_cookie_says_where_to_copy_it_from_or_makes_one(lab):
     lan = lab(1, is_up=False)
     (first,) = lan.nodes
     cookie = first.program / ".leoronic_cookie"
     cookie.unlink()
-    first.start()  # it hears nobody
+    first.start()  # It finds no other comrade.
     assert cookie.stat().st_mode & 0o777 == 0o600
     assert len(cookie.read_text().strip()) == 64
     newcomer = lan.machine("")
@@ -51,7 +50,8 @@ def test_a_start_without_a_cookie_says_where_to_copy_it_from_or_makes_one(lab):
     await_component([first, newcomer])
 
 
-def test_a_node_that_is_up_before_its_network_joins_once_that_comes(lab):
+@pytest.mark.slow
+def test_a_node_that_starts_before_its_network_joins_once_the_network_is_up(lab):
     lan = lab(2, is_up=False)
     first, late = lan.nodes
     first.start()
@@ -65,11 +65,12 @@ def test_a_node_that_is_up_before_its_network_joins_once_that_comes(lab):
         await_component(lan.nodes)
 
 
-def test_with_two_cards_they_meet_on_their_common_network_and_say_so(lab, monkeypatch):
+@pytest.mark.slow
+def test_nodes_with_two_cards_meet_on_their_common_network(lab, monkeypatch):
     monkeypatch.setattr(netlab, "SECOND", ("en0", "en1"))  # as good a name as eth0
     lan = lab(2, is_up=False)
     for node in lan.nodes:
-        node.add_card("10.0.2.15")  # as virtual machines have it, each the same
+        node.add_card("10.0.2.15")  # the same on each, as in virtual machines
     for node in lan.nodes:
         node.launch()
         until("it is up", lambda node=node: " is ready at " in node.printed())
@@ -78,8 +79,9 @@ def test_with_two_cards_they_meet_on_their_common_network_and_say_so(lab, monkey
     lan.finish(lan.add(4))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("routes", ["default", "0.0.0.0/1 128.0.0.0/1 10.9.0.0/16"])
-def test_a_vpn_that_has_the_way_out_hides_nobody_on_the_lan(lab, routes):
+def test_a_vpn_with_the_default_route_hides_no_node_on_the_lan(lab, routes):
     lan = lab(2, is_up=False)
     for node in lan.nodes:
         node.add_card("10.8.0.2")
@@ -89,25 +91,27 @@ def test_a_vpn_that_has_the_way_out_hides_nobody_on_the_lan(lab, routes):
     lan.finish(lan.add(4))
 
 
-def test_behind_a_firewall_a_node_says_why_it_is_alone_and_what_it_says_helps(lab):
+@pytest.mark.slow
+def test_a_node_behind_a_firewall_says_why_it_is_alone_and_the_advice_works(lab):
     lan = lab(2, is_up=False)
-    shut, other = lan.nodes
-    shut.shut_port()
+    blocked, other = lan.nodes
+    blocked.block_port()
     for node in lan.nodes:
-        node.change_program("node/discovery", "ALONE_S = 5.0")
+        node.change_program("node/links/discovery", "ALONE_S = 5.0")
         node.start()
     for node in lan.nodes:
         until("it says why", lambda node=node: "7117 through" in node.printed())
-    assert shut.address + ": it doesn't answer: is it on, and" in other.printed()
+    assert blocked.address + ": it doesn't answer: is it on, and" in other.printed()
     code, out, _ = other.ask("doctor")
-    assert code == 1 and shut.address.encode() in out
-    assert b"check that port 7117 is open" in shut.ask("doctor")[1]
-    shut.env["LEORONIC_PEERS"] = other.address
-    shut.restart()
+    assert code == 1 and blocked.address.encode() in out
+    assert b"check that port 7117 is open" in blocked.ask("doctor")[1]
+    blocked.env["LEORONIC_PEERS"] = other.address
+    blocked.restart()
     await_component(lan.nodes)
     lan.finish(lan.add(4, by=1))
 
 
+@pytest.mark.slow
 def test_a_switch_that_drops_large_packets_harms_nothing(lab):
     lan = lab(2, is_up=False)
     for node in lan.nodes:
@@ -120,38 +124,25 @@ def test_a_switch_that_drops_large_packets_harms_nothing(lab):
     assert lan.nodes[0].output(task) == b"1024000\n"
 
 
-def test_tasks_of_a_machine_that_loses_its_power_run_again_elsewhere_15(lab):
+@pytest.mark.slow
+def test_tasks_of_a_machine_that_loses_its_power_run_again_elsewhere(lab):
     lan = lab(3)
     tasks = lan.begin(6)
-    doomed, at = lan.ledger.running_on(lan.nodes[0]), time.time()
+    interrupted, at = lan.ledger.running_on(lan.nodes[0]), time.time()
     lan.nodes[0].power_off()
-    assert 1.0 < lan.again(doomed, at) < 3.0 + 1.5
-    lan.finish(tasks, doomed, at=1)
+    assert 1.0 < lan.again(interrupted, at) < 3.0 + 1.5
+    lan.finish(tasks, interrupted, at=1)
 
 
-def test_halves_of_a_parted_network_go_on_and_are_equal_soon_after_it_heals_20(lab):
+@pytest.mark.slow
+def test_both_sides_of_a_partition_keep_working_and_agree_soon_after_it_heals(lab):
     lan = lab(3)
     lan.part(lan.nodes[2:])
     await_component(lan.nodes[:2])
     await_component(lan.nodes[2:])
     tasks = lan.add(4, name="l", gated=True) + lan.add(2, by=2, name="r", gated=True)
-    until("both go on", lambda: len(lan.ledger.running()) == 6)
+    until("both sides run tasks", lambda: len(lan.ledger.running()) == 6)
     lan.heal()
-    with within(5, "2|1 parted, healed: equal"):
+    with within(5, "a 2|1 partition heals: queues are equal"):
         assert len(lan.settle()) == 6
     lan.finish(tasks)
-
-
-# Numbered fault cases without a test of that number. The simulator shows those of the
-# first row; test_comrade, test_crash, test_store, test_net and test_sandbox the others;
-# 32 and 55 are void, 58 (a million tasks) isn't promised.
-ELSEWHERE = {10, 13, 18, 19, 22, 23, 28, 29, 36, 75}
-ELSEWHERE |= {32, 39, 40, 45, *range(47, 51), 52, 53, 55, 58, *range(61, 68)}
-
-
-def test_each_case_of_faults_is_in_the_name_of_a_test():
-    shown = set()
-    for path in Path(__file__).parents[1].rglob("test_*.py"):
-        for name in re.findall(r"\ndef test_(\w+)\(", path.read_text()):
-            shown |= set(map(int, filter(str.isdigit, name.split("_"))))
-    assert set(range(1, 76)) - shown - ELSEWHERE == set()

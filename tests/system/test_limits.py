@@ -9,9 +9,10 @@ from commands.seven_fields import task_files
 from tests.support.limits import LARGE, SMALL, check_beyond, check_growth, documented
 from tests.support.nodes import Member
 from tests.support.offline_comrade import OfflineComrade, task
+from tests.support.tiers import slow_except
 
 
-@pytest.mark.parametrize("name", SMALL)
+@pytest.mark.parametrize("name", slow_except(SMALL, "placeholders"))
 def test_a_limit_is_reached_at_linear_cost_and_more_is_refused(name):
     check_growth(SMALL[name])
     check_beyond(SMALL[name])
@@ -45,7 +46,7 @@ def test_too_many_tasks_are_refused_before_the_first_is_parsed(monkeypatch):
 def test_a_long_command_is_never_parsed_on_the_event_loop(words, monkeypatch):
     threads, parsed, in_thread, parse = [], [], OfflineComrade.in_thread, syntax.parse
 
-    def noting_thread(desk, job, *args):
+    def noting_thread(comrade, job, *args):
         def noted():
             threads.append(job)
             try:
@@ -53,7 +54,7 @@ def test_a_long_command_is_never_parsed_on_the_event_loop(words, monkeypatch):
             finally:
                 threads.pop()
 
-        return in_thread(desk, noted)
+        return in_thread(comrade, noted)
 
     def noting_parse(text, *args):
         parsed.append((len(text) > 1000, bool(threads)))
@@ -61,12 +62,13 @@ def test_a_long_command_is_never_parsed_on_the_event_loop(words, monkeypatch):
 
     monkeypatch.setattr(OfflineComrade, "in_thread", noting_thread)
     monkeypatch.setattr(syntax, "parse", noting_parse)
-    desk, command = OfflineComrade(), "echo " + "\\;" * 1000
+    comrade, command = OfflineComrade(), "echo " + "\\;" * 1000
     words = [word.replace("%s", command) for word in words]
-    assert desk.ask(*words, cwd=str(desk.directory)).code == 0
+    assert comrade.ask(*words, cwd=str(comrade.directory)).code == 0
     assert (True, True) in parsed and (True, False) not in parsed
 
 
+@pytest.mark.slow
 def test_a_command_that_unique_names_make_too_long_for_linux_still_runs():
     with Member() as node:
         (node.directory / "q").write_text("\N{EURO SIGN}")

@@ -1,4 +1,4 @@
-"""Lines that meet links out of the directory, on a node that lacks their targets."""
+"""Commands that use links out of the directory, on a node that lacks their targets."""
 
 import os
 import shlex
@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.distant_worker import distant_cluster
 from tests.support.round_trips import tree, write
+from tests.support.tiers import slow_except
 
 AS_LOCAL = [
     "rm -r data",
@@ -31,7 +32,7 @@ AS_LOCAL = [
     "rm -r data; echo 2 >data",
     "chmod 600 in",
 ]
-# A local command passes the link by, or replaces it. The task sees a directory.
+# A local command skips the link or replaces it. The task sees a directory.
 LEAVING_THE_TARGETS = [
     "find . -name '*.tmp' -delete",
     "find data -type f -delete",
@@ -80,14 +81,18 @@ def both_ways(cluster, line, name):
     return here, there, err
 
 
-@pytest.mark.parametrize("line", AS_LOCAL)
+@pytest.mark.parametrize("line", slow_except(AS_LOCAL, *AS_LOCAL[::3]))
 def test_links_and_their_targets_end_up_as_after_a_local_bash(cluster, line):
     here, there, err = both_ways(cluster, line, AS_LOCAL.index(line))
     assert described(there) == described(here), err
 
 
-@pytest.mark.parametrize("line", LEAVING_THE_TARGETS)
-def test_what_a_local_bash_would_not_reach_stays_and_the_user_is_told(cluster, line):
+@pytest.mark.parametrize(
+    "line", slow_except(LEAVING_THE_TARGETS, *LEAVING_THE_TARGETS[::3])
+)
+def test_targets_that_a_local_bash_would_not_reach_stay_and_the_user_is_told(
+    cluster, line
+):
     here, there, err = both_ways(cluster, line, f"-{LEAVING_THE_TARGETS.index(line)}")
     assert described(here / "raw").items() <= described(there / "raw").items(), err
     assert "behind a link" in err or "data was replaced" in err
@@ -115,6 +120,7 @@ def test_a_chain_writes_through_a_link_or_replaces_it(cluster):
     assert not [name for name in found if "~" in name or name.endswith(".1")]
 
 
+@pytest.mark.slow
 def test_a_task_writes_through_hundreds_of_links(cluster):
     top = cluster.top / "many"
     write(top, home__own="", **{f"raw/f{number}": "1" for number in range(200)})

@@ -1,4 +1,4 @@
-"""Two hundred ghosts on one clairvoyant (fake_ghosts.py), and its death."""
+"""Two hundred fake ghosts on one clairvoyant, which then dies."""
 
 import pytest
 
@@ -17,11 +17,12 @@ def are_draining(*nodes):
     return all(v[node.address]["state"] == "draining" for v in views for node in nodes)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 def test_two_hundred_ghosts_run_each_task_once_and_move_when_their_clairvoyant_dies():
     with Cluster(2) as cluster:
         first, second = cluster.nodes
-        # Told of the first alone: on a busy machine some would try the next one.
+        # They know only the first, or on a busy machine some would try the second.
         with FakeGhosts(GHOSTS, [first.address], cluster.port) as many:
             many.until(lambda: many.at(first.address) == GHOSTS, 60)
             pids = [first.pid, *relays_of(first)]
@@ -29,11 +30,13 @@ def test_two_hundred_ghosts_run_each_task_once_and_move_when_their_clairvoyant_d
             many.go_on(5)
             main, relay = (cpu_of(pid) - was for pid, was in zip(pids, before))
             text = "%.2f of %.2f s in 5 s" % (main, main + relay)
-            note("200 idle ghosts: main's share of what they cost", "a fifth", text)
+            note(
+                "200 idle ghosts: the main process's share of the time", "a fifth", text
+            )
             assert main < 0.2 * (main + relay) + 0.02
             for node in (first, second):
                 node.call("leoronic_drain", node.address)
-            # Whichever of them leads must know it, or it grants tasks to the other.
+            # Whichever comrade leads must know it, or it grants tasks to the other.
             many.until(lambda: are_draining(first, second), 60)
             first.add_all(["true"] * TASKS)
             seconds = many.until(lambda: len(many.started) >= TASKS, 90)

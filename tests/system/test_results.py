@@ -15,8 +15,8 @@ GATE = 'until test -e "%s"; do sleep 0.05; done'
 
 @pytest.fixture(scope="module")
 def cluster():
-    with GhostCluster(2, 1) as haunted:
-        yield haunted
+    with GhostCluster(2, 1) as started:
+        yield started
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def user(request, cluster, home):
     return shell_of(cluster.nodes[0], home, LEORONIC_HOME=str(node.home))
 
 
-def test_a_chain_hands_on_small_and_large_results_to_any_node(cluster, user, home):
+def test_a_chain_passes_small_and_large_results_to_any_node(cluster, user, home):
     write(home, mid="yesterday\n")
     far, ghost = cluster.nodes[1].address, cluster.ghosts[0].address
     script = f"""
@@ -82,6 +82,7 @@ def test_a_chain_across_directories_reads_what_a_local_one_would(
     assert (code, out.split()) == (0, expected.split()), err
 
 
+@pytest.mark.slow
 def test_an_output_that_lost_its_middle_is_never_a_success(tmp_path, home, small_disk):
     node = Member(env={"LEORONIC_HOME": str(tmp_path / "state")})
     node.home = tmp_path / "state"
@@ -121,12 +122,11 @@ def test_a_moved_home_is_reported_and_the_results_can_be_fetched(user, home):
     assert user("leoronic_wait " + task, cwd=moved)[0] == 0
 
 
-def test_what_a_deleted_task_wrote_comes_only_on_request(user, home):
+def test_the_files_of_a_deleted_task_are_delivered_only_on_request(user, home):
     started = home.with_name("started")
-    task = user(f"leoronic_add 'echo half >o; touch \"{started}\"; sleep 99'")[
-        1
-    ].strip()
-    until("it runs", started.exists)
+    line = f'echo half >o; touch "{started}"; sleep 99'
+    task = user(f"leoronic_add '{line}'")[1].strip()
+    until("the task runs", started.exists)
     user("leoronic_del_task " + task)
     assert user(f"leoronic_get {task} saved")[0] == 0
     assert tree(home) == {"saved/o": "half\n"}
@@ -153,7 +153,8 @@ def _destination(request, _usual=_destination):
 """
 
 
-def test_a_home_that_hangs_holds_up_no_other(tmp_path):
+@pytest.mark.slow
+def test_a_home_that_hangs_delays_no_other_delivery(tmp_path):
     program = copy_program(tmp_path / "program")
     with open(str(program / "node/delivery/delivery.py"), "a") as file:
         file.write(HANG)
@@ -175,15 +176,8 @@ def small_disk():
 
     def mount(directory, size):
         directory.mkdir(exist_ok=True)
-        words = [
-            "mount",
-            "-t",
-            "tmpfs",
-            "-o",
-            f"size={size},mode=700",
-            "small",
-            directory,
-        ]
+        options = f"size={size},mode=700"
+        words = ["mount", "-t", "tmpfs", "-o", options, "small", directory]
         if subprocess.call(words, stderr=subprocess.DEVNULL):
             pytest.skip("mounting a disk needs root")
         mounted.append(directory)
@@ -207,6 +201,7 @@ def test_a_full_home_fails_the_call_and_keeps_the_result(cluster, home, small_di
     assert (home / "r").stat().st_size == 500000
 
 
+@pytest.mark.slow
 def test_a_result_larger_than_both_state_disks_is_delivered_after_one_run(
     tmp_path, home, small_disk
 ):
@@ -229,4 +224,4 @@ def test_a_result_larger_than_both_state_disks_is_delivered_after_one_run(
         assert os.listdir(str(home)) == ["d"]
         assert [row["attempt"] for row in first.rows()] == [1]
         user("leoronic_clean")
-        until("its room is free", lambda: not os.listdir(str(second.directory)))
+        until("the workspace is removed", lambda: not os.listdir(str(second.directory)))

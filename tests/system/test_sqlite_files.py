@@ -12,6 +12,7 @@ import pytest
 from node.contents import sqlite_files
 from tests.support.distant_worker import distant_cluster
 from tests.support.round_trips import RoundTrips
+from tests.support.tiers import slow_except
 
 SQL = """
 import os, sqlite3, sys
@@ -62,7 +63,9 @@ def opened(home):
     return closing(database)
 
 
-@pytest.mark.parametrize("options", ["", "--mirror", "--mirror --send 't.db*'"])
+@pytest.mark.parametrize(
+    "options", slow_except(["", "--mirror", "--mirror --send 't.db*'"], "--mirror")
+)
 @pytest.mark.parametrize("ending", [(), ("crash",)])
 def test_a_row_reaches_a_database_that_a_program_has_open(
     cluster, home, options, ending
@@ -92,7 +95,7 @@ def test_readers_see_the_log_and_change_nothing(cluster, home):
         assert sorted(os.listdir(str(home))) == ["t.db", "t.db-shm", "t.db-wal"]
 
 
-def test_a_transaction_that_was_never_committed_does_not_travel(cluster, home):
+def test_an_uncommitted_transaction_is_not_sent(cluster, home):
     locally(home, *CREATE[1:], "insert into t select zeroblob(400000)")
     locally(home, "pragma cache_size = 1", "begin", "delete from t", "crash")
     assert (home / "t.db-journal").exists()
@@ -101,72 +104,74 @@ def test_a_transaction_that_was_never_committed_does_not_travel(cluster, home):
 
 
 def test_rows_that_were_added_at_home_meanwhile_stay(tmp_path):
-    trips = RoundTrips(tmp_path)
-    home = trips.directory
+    runner = RoundTrips(tmp_path)
+    home = runner.directory
     locally(home, *CREATE, "crash")
-    ended = trips.run(trips.add("t.db"), line(INSERT))
+    ended = runner.run(runner.add("t.db"), line(INSERT))
     locally(home, "insert into t values (3)", "crash")
-    assert "t.db.1" in trips.deliver(ended).notes[0]
+    assert "t.db.1" in runner.deliver(ended).notes[0]
     assert (rows(home), rows(home, "t.db.1")) == (["1", "3"], ["1", "2"])
 
 
 def test_a_locked_database_stays_and_the_result_is_beside_it(tmp_path, monkeypatch):
-    trips = RoundTrips(tmp_path)
-    home = trips.directory
+    runner = RoundTrips(tmp_path)
+    home = runner.directory
     monkeypatch.setattr(sqlite_files, "LOCK_S", 0.0)
     locally(home, *CREATE, "crash")
-    ended = trips.run(trips.add("t.db"), line(INSERT))
+    ended = runner.run(runner.add("t.db"), line(INSERT))
     holder = "import sqlite3; d = sqlite3.connect('t.db'); d.execute('begin immediate')"
     words = [sys.executable, "-c", holder + "; print(flush=True); input()"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen(words, cwd=str(home), **pipes) as process:
         process.stdout.readline()
-        notes = trips.deliver(ended).notes
+        notes = runner.deliver(ended).notes
         process.communicate(b"\n")
     assert notes == ["t.db is a database that is in use; the result is in t.db.1"]
     assert (rows(home), rows(home, "t.db.1")) == (["1"], ["1", "2"])
 
 
 def test_a_database_that_was_not_sent_is_backed_up_with_its_log(tmp_path):
-    trips = RoundTrips(tmp_path)
-    locally(trips.directory, *CREATE, "crash")
-    assert "t.db.~1~" in trips.trip(line(*CREATE[:2], INSERT)).notes[0]
-    assert rows(trips.directory) == ["2"] and rows(trips.directory, "t.db.~1~") == ["1"]
+    runner = RoundTrips(tmp_path)
+    locally(runner.directory, *CREATE, "crash")
+    assert "t.db.~1~" in runner.trip(line(*CREATE[:2], INSERT)).notes[0]
+    assert rows(runner.directory) == ["2"] and rows(runner.directory, "t.db.~1~") == [
+        "1"
+    ]
 
 
 def test_the_log_of_a_removed_database_does_not_damage_a_new_one(tmp_path):
-    trips = RoundTrips(tmp_path)
-    locally(trips.directory, *CREATE, "crash")
-    trips.trip("rm t.db", "t.db", mirror=True)
-    assert "t.db-wal.~1~" in trips.trip(line(*CREATE[:2], INSERT)).notes[0]
-    assert rows(trips.directory) == ["2"]
+    runner = RoundTrips(tmp_path)
+    locally(runner.directory, *CREATE, "crash")
+    runner.trip("rm t.db", "t.db", mirror=True)
+    assert "t.db-wal.~1~" in runner.trip(line(*CREATE[:2], INSERT)).notes[0]
+    assert rows(runner.directory) == ["2"]
 
 
 def test_mirror_removes_a_database_together_with_its_log(tmp_path):
-    trips = RoundTrips(tmp_path)
-    locally(trips.directory, *CREATE, "crash")
-    names = os.listdir(str(trips.directory))
-    assert not trips.trip("rm t.db*", *names, mirror=True).notes
-    assert not os.listdir(str(trips.directory))
+    runner = RoundTrips(tmp_path)
+    locally(runner.directory, *CREATE, "crash")
+    names = os.listdir(str(runner.directory))
+    assert not runner.trip("rm t.db*", *names, mirror=True).notes
+    assert not os.listdir(str(runner.directory))
 
 
 @pytest.mark.parametrize("first", ["true", line(INSERT)], ids=["read", "written"])
 def test_a_database_and_its_log_get_the_mode_that_the_task_set(tmp_path, first):
-    trips = RoundTrips(tmp_path)
-    locally(trips.directory, *CREATE, "crash")
-    trips.trip(f"{first}; chmod 600 t.db", "t.db")
-    assert {p.stat().st_mode & 0o777 for p in trips.directory.glob("t.db*[bl]")} <= {
+    runner = RoundTrips(tmp_path)
+    locally(runner.directory, *CREATE, "crash")
+    runner.trip(f"{first}; chmod 600 t.db", "t.db")
+    assert {p.stat().st_mode & 0o777 for p in runner.directory.glob("t.db*[bl]")} <= {
         0o600
     }
-    assert (trips.directory / "t.db").stat().st_mode & 0o777 == 0o600
+    assert (runner.directory / "t.db").stat().st_mode & 0o777 == 0o600
 
 
 def test_a_database_that_replaces_a_link_leaves_the_target_alone(tmp_path):
-    trips = RoundTrips(tmp_path)
-    home = trips.directory
+    runner = RoundTrips(tmp_path)
+    home = runner.directory
     locally(tmp_path, *CREATE)
     locally(home, *CREATE[:2], INSERT, name="new.db")
     (home / "t.db").symlink_to("../t.db")
     (home / "t.db-wal").touch()
-    trips.deliver(trips.run(trips.add_line("mv new.db t.db"), "mv new.db t.db"))
+    runner.deliver(runner.run(runner.add_line("mv new.db t.db"), "mv new.db t.db"))
     assert (rows(tmp_path), rows(home)) == (["1"], ["2"])

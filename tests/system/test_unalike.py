@@ -1,8 +1,8 @@
-"""Jobs on real nodes that are not alike: a quick version of lab/test_unalike.py.
+"""Jobs on real nodes that differ: a short version of lab/test_unalike_systems.py.
 
 The old machines, a comrade and a ghost, see neither the user's directories nor the
 folder with the program `figures`. They claim another release, and the ghost another
-architecture too. The user sits at `laptop`.
+architecture too. The user's shell is on `laptop`.
 """
 
 import json
@@ -21,10 +21,13 @@ from tests.support.distant_worker import unshare_command
 from tests.support.helpers import until
 from tests.support.nodes import Cluster, Member
 from tests.support.releases import LATEST, checkout
+from tests.support.tiers import slow_except
 from tests.support.unalike_cases import CASES, check_case
 
 PATH = os.path.dirname(os.path.realpath(sys.executable)) + ":/usr/bin:/bin"
 OLD = {"old1", "old2"}
+NAMES = [name for name, case in CASES.items() if not case.is_for_lab]
+QUICK_NAMES = "a pipeline", "a script in sh", "an active venv", "exported variables"
 # It fails on the old machines, as a script for a newer Python does.
 PICKY = (
     'if grep -q ID=old /etc/os-release; then echo "too old" >&2; exit 1; fi; echo {}'
@@ -67,7 +70,7 @@ class Unalike(Cluster):
     def start(self):
         super().start()
         self.old2.start()
-        until("all are there", lambda: len(self.laptop.ready()) == 3)
+        until("all three nodes are ready", lambda: len(self.laptop.ready()) == 3)
 
     def directory(self):
         path = self.top / f"case{next(self._numbers)}"
@@ -106,19 +109,17 @@ def messages(err):
     ]
 
 
-@pytest.mark.parametrize(
-    "name", [n for n, case in CASES.items() if not case.is_for_lab]
-)
-def test_a_job_gives_what_a_local_loop_gives(cluster, name):
+@pytest.mark.parametrize("name", slow_except(NAMES, *QUICK_NAMES))
+def test_a_job_has_the_results_of_a_local_loop(cluster, name):
     rows = check_case(CASES[name], cluster.laptop, cluster.directory())
     machines = {row["node"] for row in rows}
-    assert machines == {"laptop"} if CASES[name].told else machines & OLD
+    assert machines == {"laptop"} if CASES[name].message else machines & OLD
 
 
 # --- programs -------------------------------------------------------------------------
 
 
-def test_one_line_says_who_lacks_what_and_no_run_is_wasted(cluster):
+def test_one_line_names_the_machines_that_lack_a_program_and_no_run_is_wasted(cluster):
     code, out, err = cluster.sh(
         f"echo x >x; leoronic_map '{STARTED}figures x; : {{}}' -- {{1..9}}"
     )
@@ -159,10 +160,11 @@ def test_a_program_that_no_machine_has_is_one_error_and_no_task(
         "mkdir b; echo echo ok >b/figures; chmod +x b/*; PATH=$PATH:$PWD/b; figures",
     ],
 )
-def test_a_line_that_does_without_a_missing_program_runs_as_before(cluster, line):
+def test_a_line_that_does_not_need_its_missing_program_runs(cluster, line):
     assert cluster.sh("leoronic_run --on old " + shlex.quote(line)) == (0, "ok\n", "")
 
 
+@pytest.mark.slow
 def test_a_program_that_only_another_machine_has_runs_there(tmp_path):
     (tmp_path / "special").write_text('#!/bin/sh\necho "special $1"\n')
     (tmp_path / "special").chmod(0o755)
@@ -207,7 +209,7 @@ def test_nodes_report_their_architecture_and_have_it_as_a_tag(cluster):
 
 
 @pytest.mark.parametrize("option", ["--on old1", "--if 'worker:is old1'"])
-def test_a_named_machine_is_seen_as_it_is_and_a_missing_program_is_told(
+def test_a_named_machine_is_used_as_it_is_and_a_missing_program_is_reported(
     cluster, option
 ):
     line = f"leoronic_run {option} 'type -p figures; figures </dev/null | wc -l'"
@@ -253,6 +255,7 @@ def test_a_script_that_resets_its_path_is_noticed_by_its_error_message(cluster):
     assert (code, out) == (0, "1\n" * 6), err
 
 
+@pytest.mark.slow
 def test_output_that_cannot_be_taken_back_fails_the_call(cluster):
     # The laptop drains until the caller has seen the output of the first run.
     script = (
@@ -268,7 +271,7 @@ def test_output_that_cannot_be_taken_back_fails_the_call(cluster):
     assert "the output is wrong" in err and "leoronic_get_output job" in err
 
 
-def test_with_retries_0_nothing_runs_twice_and_the_cause_is_told(cluster):
+def test_without_retries_nothing_runs_twice_and_the_cause_is_reported(cluster):
     code, _, err = cluster.sh(
         f"echo '{STARTED}figures </dev/null | wc -l >$1.n' >s.sh; "
         "leoronic_map --retries 0 'sh s.sh {}' -- {1..6}; code=$?; cat *.n; exit $code"
@@ -288,15 +291,16 @@ def test_a_failure_that_the_system_causes_is_checked_and_costs_only_a_message(cl
     assert "all is well" in cluster.laptop.ask("doctor")[1].decode()
 
 
-def test_a_failure_of_the_tasks_own_is_checked_once_and_told_once(cluster):
+def test_a_failure_of_the_task_itself_is_checked_once_and_reported_once(cluster):
     line = STARTED + "echo no such sensor >&2; : {}; exit 3"
     code, _, err = cluster.sh(f"leoronic_map --name job '{line}' -- {{1..10}}")
     assert code == 1 and len(cluster.starts()) == 11
-    told = [line for line in messages(err) if "no such sensor" in line]
-    assert told[0] == "no such sensor" and len(told) == 2
-    assert told[1].startswith("leoronic: job[1] and 9 more failed on laptop, old")
+    reports = [line for line in messages(err) if "no such sensor" in line]
+    assert reports[0] == "no such sensor" and len(reports) == 2
+    assert reports[1].startswith("leoronic: job[1] and 9 more failed on laptop, old")
 
 
+@pytest.mark.slow
 def test_each_cause_has_a_line_whatever_the_values_are(cluster):
     code, _, err = cluster.sh(
         "leoronic_map --name job --timeout 2 --on laptop "
@@ -314,6 +318,7 @@ def test_each_cause_has_a_line_whatever_the_values_are(cluster):
     ]
 
 
+@pytest.mark.slow
 def test_a_job_that_its_machines_cannot_run_fails_with_the_cause(cluster):
     code, _, err = cluster.sh(
         "echo 'figures </dev/null | wc -l' >s.sh; "
@@ -323,7 +328,8 @@ def test_a_job_that_its_machines_cannot_run_fails_with_the_cause(cluster):
     assert "9 of 9 tasks failed" in err
 
 
-def test_a_retry_knows_a_program_that_was_installed_since(cluster):
+@pytest.mark.slow
+def test_a_retry_finds_a_program_that_was_installed_since(cluster):
     code, out, err = cluster.sh(
         "mkdir ../late; PATH=${PWD%/*}/late:$PATH; "
         "echo 'late $1 2>&- | grep . || exit' >s.sh; "
@@ -345,11 +351,13 @@ def test_a_retry_knows_a_program_that_was_installed_since(cluster):
         "mkdir -p ~/gz/new/er; tee ~/gz/new/er/{} <{}",
     ],
 )
-def test_a_message_says_that_results_outside_the_directory_stay_away(cluster, line):
+def test_a_message_warns_that_results_outside_the_directory_do_not_come_back(
+    cluster, line
+):
     setup = "mkdir -p ~/gz; touch a b; "
     code, _, err = cluster.sh(setup + f"leoronic_map --dry-run '{line}' -- a b")
-    (told,) = [m for m in err.splitlines() if "will not come back" in m]
-    assert code == 0 and told.endswith("add: --on laptop")
+    (warning,) = [m for m in err.splitlines() if "will not come back" in m]
+    assert code == 0 and warning.endswith("add: --on laptop")
     _, _, err = cluster.sh(setup + f"leoronic_map --dry-run --on laptop '{line}' -- a")
     assert "will not come back" not in err
 
@@ -369,7 +377,7 @@ EXPORTS = (
 
 
 @pytest.mark.parametrize("node", ["laptop", "old1", "old2"])
-def test_exported_variables_go_along_unless_they_are_secret_or_local(cluster, node):
+def test_exported_variables_are_sent_unless_they_are_secret_or_local(cluster, node):
     line = f"leoronic_run --on {node} --env B=given '{SHOW}' | tr '\\377' F"
     code, out, err = cluster.sh(EXPORTS + line)
     is_home = node == "laptop"
@@ -378,17 +386,17 @@ def test_exported_variables_go_along_unless_they_are_secret_or_local(cluster, no
     assert [m.split()[1] for m in messages(err)] == ["$MY_TOKEN", "$URL"]
 
 
-@pytest.mark.parametrize(
-    "begin",
-    [
-        ":",
-        "set -a",
-        "set -euo posix",
-        "trap 'echo pipe' PIPE",
-        "trap '' PIPE",
-        "IFS=0; set -C",
-    ],
-)
+SHELL_OPTIONS = [
+    ":",
+    "set -a",
+    "set -euo posix",
+    "trap 'echo pipe' PIPE",
+    "trap '' PIPE",
+    "IFS=0; set -C",
+]
+
+
+@pytest.mark.parametrize("begin", slow_except(SHELL_OPTIONS, "set -euo posix"))
 def test_every_change_of_a_variable_is_seen_whatever_the_shells_options(cluster, begin):
     code, out, err = cluster.sh(
         f"{begin}; before=$(trap -p PIPE); "
@@ -399,6 +407,7 @@ def test_every_change_of_a_variable_is_seen_whatever_the_shells_options(cluster,
     assert (code, out.split()) == (0, "none 1 1 2 3 none f".split()), err
 
 
+@pytest.mark.slow
 def test_the_functions_of_the_latest_release_still_get_their_programs_checked(cluster):
     utilities = checkout(LATEST.commit) / "leoronic_utilities"
     code, out, err = cluster.sh(
@@ -408,7 +417,8 @@ def test_the_functions_of_the_latest_release_still_get_their_programs_checked(cl
     assert (code, out) == (0, "2\n" * 6) and "$A is set here, but is not sent" in err
 
 
-def test_a_line_that_makes_its_venv_anew_works_in_its_workspace(cluster):
+@pytest.mark.slow
+def test_a_line_that_recreates_its_venv_works_in_its_workspace(cluster):
     make = "python3 -m venv --without-pip .venv"
     code, out, err = cluster.sh(
         f"{make}; truncate -s 200M .venv/large; "
@@ -443,14 +453,13 @@ def test_resume_compares_only_the_variables_that_the_job_refers_to(cluster):
     assert out.split() == ["2", "1", "2", "5", "6", "5"], err
 
 
-def test_a_ghost_is_the_last_resort_of_the_tasks_added_there_also_after_a_restart(
-    cluster,
-):
+@pytest.mark.slow
+def test_a_ghost_is_the_last_resort_for_its_own_tasks_also_after_a_restart(cluster):
     ghost, tools = cluster.old2, cluster.old2.top / "tools"
     tools.mkdir()
     shutil.copy(shutil.which("echo"), str(tools / "own"))
     cluster.laptop.call("leoronic_drain", "old2")
-    until("it drains", lambda: len(cluster.laptop.ready()) == 2)
+    until("the ghost drains", lambda: len(cluster.laptop.ready()) == 2)
     code, task, err = ghost.sh("PATH=$HOME/tools:$PATH; leoronic_add own hello")
     assert code == 0 and b"laptop, old1 lack own" in err
     ghost.restart()
