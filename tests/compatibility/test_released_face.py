@@ -12,9 +12,12 @@ test_released_names.py asks each release what it offers, so that nothing is forg
 
 import pytest
 
+from tests.support import released_sessions
 from tests.support.helpers import CHECKOUT
 from tests.support.released_sessions import CURRENT, on_releases, play
 from tests.support.releases import checkout
+
+node_of = released_sessions.node_of
 
 
 @pytest.mark.parametrize("session", CURRENT, ids=lambda session: session.title)

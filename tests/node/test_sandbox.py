@@ -17,8 +17,11 @@ import sandbox
 from node.running import disks, output_capture, resources, slots
 from records.encoding import COMMAND_BYTES_MAX
 from records.record import File
+from tests.support import sandbox_box
 from tests.support.helpers import CHECKOUT, is_alive
 from tests.support.sandbox_box import LASTING, MIB, Box, below, gone
+
+box = sandbox_box.box
 
 
 def test_a_task_has_its_nodes_environment_but_no_option_or_descriptor(

@@ -3,8 +3,6 @@
 from functools import partial
 from queue import SimpleQueue
 
-import pytest
-
 from node.links import streams
 from node.links.streams import Streams
 from node.loop import Loop, Thread
@@ -91,8 +89,3 @@ class Node:
 
         if kind != self.net.drop:
             self.net.call_soon(arrive)
-
-
-@pytest.fixture
-def net(monkeypatch):
-    return Net("abcd", monkeypatch)

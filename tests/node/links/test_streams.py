@@ -5,9 +5,14 @@ import pytest
 from node.futures import spawn
 from node.links import streams
 from node.links.streams import WINDOW_BYTES_MAX
-from tests.support.stream_network import PATIENCE_S
+from tests.support.stream_network import PATIENCE_S, Net
 
 DATA = bytes(range(256)) * 4096 * 3  # 3 MiB
+
+
+@pytest.fixture
+def net(monkeypatch):
+    return Net("abcd", monkeypatch)
 
 
 def read(stream):

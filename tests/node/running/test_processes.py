@@ -10,10 +10,11 @@ import pytest
 
 from node.loop import clock
 from node.running import processes, slots, supervisor
+from tests.support import sandbox_box
 from tests.support.helpers import CHECKOUT, is_alive
-from tests.support.sandbox_box import LASTING, MIB, Box, box, gone  # noqa: F401 (a fixture)
+from tests.support.sandbox_box import LASTING, MIB, Box, gone
 
-# ruff: noqa: F811
+box = sandbox_box.box
 
 DEADLY = "TERM INT HUP QUIT USR1 PIPE TSTP ALRM SEGV RTMIN KILL STOP".split()
 

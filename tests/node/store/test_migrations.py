@@ -18,16 +18,18 @@ from typing import NamedTuple
 import pytest
 
 from node.contents.content_store import digest_of
+from node import disk
+from node.legacy import format1_import
 from node.loop import Loop
 from node.state import database
-from node.store import Store
+from node.store import Store, migrations
 from records.encoding import decode, text_of
 from tests.support.helpers import until
 from tests.support.nodes import Member
 from tests.support.released_state import INPUT, fill
 from tests.support.releases import checkout
 
-MIGRATING = ("migrations.py", "importing.py", "disk.py")
+MIGRATING = {module.__file__ for module in (migrations, format1_import, disk)}
 WRITES = re.compile(
     r"os\.(rename|replace|mkdir|rmdir|\w*link)|db\.execute|\.(create|finish)"
 )
@@ -112,7 +114,7 @@ def start_and_die(top, step):
     seen = []
 
     def trace(frame, event, _):
-        if not frame.f_code.co_filename.endswith(MIGRATING):
+        if frame.f_code.co_filename not in MIGRATING:
             return None
         line = frame.f_code.co_filename, frame.f_lineno
         if (
