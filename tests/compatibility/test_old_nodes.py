@@ -1,4 +1,4 @@
-"""Today's functions with a released node that was started before the upgrade."""
+"""The current functions work with a released node that is still running."""
 
 import pytest
 
@@ -7,6 +7,7 @@ from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import Member
 from tests.support.releases import LATEST, RELEASES, checkout
 
+pytestmark = pytest.mark.slow
 TASK = "1K 1 1K true '' ''"
 SESSION = f"""
 set -e

@@ -1,7 +1,7 @@
 """Every name that a release offered still exists, with the same meaning (D19).
 
 Nothing is listed here. Each test asks the real release for its functions, options,
-fields, routes, settings, Python names or examples, and then asks today's version.
+fields, routes, settings, Python names or examples, and then asks the current version.
 """
 
 import json
@@ -20,6 +20,7 @@ from tests.support.manual_examples import examples, normal
 from tests.support.nodes import Member, at_once
 from tests.support.releases import RELEASES, checkout
 
+pytestmark = pytest.mark.slow
 node_of = released_sessions.node_of
 OPTION = re.compile(r"(?<![\w-])--?[a-z0-9][a-z-]*")
 # da2bdfe added the short way, the page and the Python package; 8dca517 a manual.
@@ -112,11 +113,11 @@ def abbreviations(node):
 def test_abbreviated_options_keep_their_meaning(old, new):
     accepted = abbreviations(old)
     assert accepted["leoronic_map", "--p"] == "--priority"
-    today = spelled_out(new, list(accepted))
-    assert today.keys() == accepted.keys()
+    current = spelled_out(new, list(accepted))
+    assert current.keys() == accepted.keys()
     # Where a new option has the same beginning, the abbreviation is an option itself.
     for (function, word), option in accepted.items():
-        if today[function, word] != option:
+        if current[function, word] != option:
             rest = "-- x" if function == "leoronic_map" else ""
             for value in "1", "../x y":
                 line = f"{function} --dry-run %s '{value}' true {rest}"
@@ -168,7 +169,7 @@ leoronic_wait job
 
 @pytest.fixture
 def busy(commit, node_of):
-    """Return a node of the release and one of today that have done the same work."""
+    """Return a released node and a current one that have done the same work."""
     nodes = node_of(checkout(commit), "busy"), node_of(CHECKOUT, "busy " + commit)
     for node in nodes:
         if not node.rows():

@@ -1,8 +1,8 @@
 """State that a release stored opens whole, and clusters are upgraded node by node.
 
-The state is written by the released commits themselves (releases.py). Crashes during a
-migration, damage and large queues are in test_migrations.py; maps, chains and named
-pools in test_upgraded_jobs.py.
+The releases themselves write the state (support/releases.py). Crashes in a
+migration, damage and large queues are in node/store/test_migrations.py; maps, chains
+and named pools in test_upgraded_jobs.py.
 """
 
 import signal
@@ -54,20 +54,21 @@ def snapshot(folder, ignored=()):
 
 
 def everything(node):
-    """Return the queue, and what each finished task printed."""
+    """Return the queue, and the outputs of each finished task."""
     rows = node.rows()
-    ended = [row["id"] for row in rows if row["state"] in ("done", "failed")]
-    outputs = {i: (node.output(i), node.output(i, "--stderr")) for i in ended}
+    finished = [row["id"] for row in rows if row["state"] in ("done", "failed")]
+    outputs = {i: (node.output(i), node.output(i, "--stderr")) for i in finished}
     return rows, outputs
 
 
 def assert_unchanged(node, before):
-    """Compare with what a release showed; fields may have been added since."""
+    """Compare with a release's `everything`; fields may have been added since."""
     (old_rows, old_outputs), (rows, outputs) = before, everything(node)
     assert [{name: row[name] for name in old_rows[0]} for row in rows] == old_rows
     assert outputs == old_outputs
 
 
+@pytest.mark.slow
 @each_release
 @each_place
 def test_everything_that_a_release_stored_is_there_after_an_upgrade(release, env):
@@ -97,6 +98,7 @@ def test_everything_that_a_release_stored_is_there_after_an_upgrade(release, env
         assert node.output(kept) == b"under its own name\n"
 
 
+@pytest.mark.slow
 @since_the_short_way
 def test_tasks_of_the_short_way_deliver_their_results_after_an_upgrade(commit):
     with Member(program=checkout(commit)) as node:
@@ -113,6 +115,7 @@ def test_tasks_of_the_short_way_deliver_their_results_after_an_upgrade(commit):
         assert (here / "data" / "out.bin").read_bytes() == INPUT
 
 
+@pytest.mark.slow
 def test_a_map_of_format_3_is_resumed_and_retried_with_its_variables_and_files():
     line = "leoronic_map --name job --env N=5 'cat {}; echo $N; test {} = a' -- a b"
     with Member(program=checkout("8dca517")) as node:
@@ -125,6 +128,7 @@ def test_a_map_of_format_3_is_resumed_and_retried_with_its_variables_and_files()
         assert (code, out) == (1, b"B\n5\n") and b"skipping 1 value" in err
 
 
+@pytest.mark.slow
 @since_the_short_way
 def test_a_result_that_was_not_delivered_before_the_upgrade_is_delivered_after_it(
     commit,
@@ -171,6 +175,7 @@ def old_cluster(release):
         cluster.close()
 
 
+@pytest.mark.slow
 @each_release
 @each_place
 def test_a_result_that_a_ghost_could_not_report_survives_its_upgrade(old_cluster, env):
@@ -197,6 +202,7 @@ def test_a_result_that_a_ghost_could_not_report_survives_its_upgrade(old_cluster
     ledger.check(["t"])
 
 
+@pytest.mark.slow
 @each_release
 def test_a_cluster_that_is_upgraded_one_machine_at_a_time_loses_nothing(old_cluster):
     cluster, ghost = old_cluster(3, DEFAULT_HOME)
@@ -221,7 +227,7 @@ def test_a_cluster_that_is_upgraded_one_machine_at_a_time_loses_nothing(old_clus
     added = []
     for node in nodes:
         upgrade(node)
-        # Both halves of a mixed cluster go on accepting work.
+        # Both halves of a mixed cluster keep accepting work.
         added += [n.add("echo from %s" % n.address, "worker:tag go") for n in nodes]
     ghost.env["LEORONIC_TAGS"] = "ghost later"
     upgrade(ghost)
@@ -237,7 +243,8 @@ def test_a_cluster_that_is_upgraded_one_machine_at_a_time_loses_nothing(old_clus
     ledger.check(["a", "b", "c", "r"], extra=["r"])  # Its ghost was stopped.
 
 
-def test_what_da2bdfe_set_aside_as_damaged_is_recovered_beside_its_own_tasks():
+@pytest.mark.slow
+def test_a_queue_that_da2bdfe_set_aside_is_recovered_beside_its_own_tasks():
     with Member(program=checkout("aaea8d9")) as node:
         fill(node)
         rows, outputs = everything(node)
@@ -249,15 +256,15 @@ def test_what_da2bdfe_set_aside_as_damaged_is_recovered_beside_its_own_tasks():
         assert node.wait(newer) == 0
         upgrade(node)
         assert "upgraded %d tasks" % len(rows) in node.printed()
-        assert (
-            "2 of these tasks cannot start" in node.printed()
-        )  # It deleted their files.
+        # da2bdfe has deleted their files.
+        assert "2 of these tasks cannot start" in node.printed()
         assert node.output(newer) == b"newer\n"
         assert node.states() == {newer: "done", **{r["id"]: r["state"] for r in rows}}
         assert everything(node)[1].items() >= outputs.items()
         assert not list(node.home.glob("damaged-*"))
 
 
+@pytest.mark.slow
 def test_the_directories_of_both_releases_at_their_default_places_are_merged():
     with Member(program=checkout("aaea8d9"), env=DEFAULT_HOME) as node:
         copy, _, _ = fill(node)
@@ -272,26 +279,28 @@ def test_the_directories_of_both_releases_at_their_default_places_are_merged():
         assert node.wait(copy, newer) == 0 and node.output(copy) == INPUT
 
 
+@pytest.mark.slow
 @each_release
 def test_a_release_that_still_runs_at_its_default_place_is_not_disturbed(release):
     with Member(program=checkout(release.commit), env=DEFAULT_HOME) as node:
         task = node.add("echo hi", "worker:tag never")
-        code, said = refusal(node, CHECKOUT)
-        assert code == 100 and "process %d" % node.pid in said
+        code, message = refusal(node, CHECKOUT)
+        assert code == 100 and "process %d" % node.pid in message
         upgrade(node)
         assert node.states() == {task: "waiting"}
 
 
+@pytest.mark.slow
 @each_release
-def test_a_release_that_is_started_on_todays_state_changes_nothing(release):
+def test_a_release_that_is_started_on_current_state_changes_nothing(release):
     with Member() as node:
         fill(node)
         before = everything(node)
         node.stop()
         files = snapshot(node.home, ignored=("lock", "db-wal"))
-        code, said = refusal(node, checkout(release.commit))
-        assert code in (100, 111), said
-        assert release.format == 1 or "a newer Leoronic" in said
+        code, message = refusal(node, checkout(release.commit))
+        assert code in (100, 111), message
+        assert release.format == 1 or "a newer Leoronic" in message
         assert snapshot(node.home, ignored=("lock", "db-wal")) == files
         node.start()
         assert_unchanged(node, before)
@@ -308,6 +317,6 @@ def test_an_unknown_format_is_refused_untouched(number, message):
         assert (node.home / "format").read_text() == "%d\n" % FORMAT
         (node.home / "format").write_text("%s\n" % number)
         files = snapshot(node.home)
-        code, said = refusal(node, CHECKOUT)
-        assert code == 111 and message in said and "Nothing was changed" in said
+        code, err = refusal(node, CHECKOUT)
+        assert code == 111 and message in err and "Nothing was changed" in err
         assert snapshot(node.home) == files

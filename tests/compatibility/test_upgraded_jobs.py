@@ -11,6 +11,7 @@ from tests.support.nodes import Member
 from tests.support.released_state import INPUT, upgrade
 from tests.support.releases import RELEASES, checkout
 
+pytestmark = pytest.mark.slow
 since_the_short_way = pytest.mark.parametrize(
     "release", RELEASES[1:], ids="{0[0]}".format
 )
@@ -135,7 +136,7 @@ def test_results_that_could_not_be_delivered_are_kept_until_they_are_fetched(nod
 
 
 @since_jobs
-def test_an_earlier_result_is_still_told_from_a_file_of_the_user(node):
+def test_an_earlier_result_is_still_distinguished_from_a_users_file(node):
     ok(node, "leoronic_run 'echo old >result'; echo old >mine")
     upgrade(node)
     ok(node, "leoronic_run --no-send 'echo new | tee result mine'")
@@ -161,7 +162,7 @@ if __name__ == "__main__":
 
 
 def finish(script):
-    """Return what a script has printed on both streams; it must succeed."""
+    """Return a script's standard output and error; it must succeed."""
     try:
         out, err = script.communicate(timeout=60)
     finally:
@@ -193,9 +194,9 @@ def test_a_named_pool_reuses_its_results_or_says_once_that_it_cannot(
     assert finish(begin(old, 4)) == (printed, "")  # as if pip had installed it
     assert calls() == [0, 1, 2, 3]
 
-    said = "leoronic: stored results are computed again: they are from Leoronic 1.0\n"
+    notice = "leoronic: stored results are computed again: they are from Leoronic 1.0\n"
     is_reused = release.format >= 3
-    assert finish(begin(CHECKOUT, 4)) == (printed, "" if is_reused else said)
+    assert finish(begin(CHECKOUT, 4)) == (printed, "" if is_reused else notice)
     assert finish(begin(CHECKOUT, 5)) == ("[0, 1, 4, 9, 16]\n", "")
     assert calls() == sorted([0, 1, 2, 3] * (1 if is_reused else 2) + [4])
 
@@ -215,6 +216,71 @@ def test_the_waiting_calls_of_a_named_pool_are_joined_and_run_once(node, squares
     upgrade(node)
     assert finish(begin(CHECKOUT, 4)) == ("[0, 1, 4, 9]\n", "")
     assert calls() == [0, 1, 2, 3]
+
+
+RECIPROCALS = """
+import dataclasses, decimal, enum, typing, warnings
+from leoronic import Cluster
+
+class Parity(enum.Enum):
+    EVEN, ODD = 0, 1
+
+class Input(typing.NamedTuple):
+    x: int
+    parity: Parity
+
+@dataclasses.dataclass
+class Reciprocal:
+    of: Input
+    text: str
+
+class Undefined(Exception):
+    pass
+
+def in_brackets(message, *details):
+    return "[%s]" % message
+
+def initialize(name):
+    global unit
+    unit = name
+
+def reciprocal(x):
+    with open(LEDGER, "a") as file:
+        print(x, file=file)
+    if x == 0:
+        raise Undefined("zero")
+    text = warnings.formatwarning(1 / decimal.Decimal(x)) + unit
+    return Reciprocal(Input(x, Parity(x % 2)), text)
+
+if __name__ == "__main__":
+    decimal.getcontext().prec = 3
+    warnings.formatwarning = in_brackets
+    with Cluster("reciprocals", initializer=initialize, initargs=("Hz",)) as pool:
+        for future in [pool.submit(reciprocal, x) for x in (3, 0, 6)]:
+            try:
+                result = future.result()
+                print(type(result) is Reciprocal, result.of.parity.name, result.text)
+            except Undefined as error:
+                print(error)
+"""
+
+
+@since_jobs
+def test_a_named_pool_with_settings_an_initializer_and_classes_reuses_its_results(node):
+    """Keys and stored results contain the pool's module names, which must not move."""
+    ledger = node.top / "ledger"
+    printed = "True ODD [0.333]Hz\nzero\nTrue EVEN [0.167]Hz\n"
+
+    def run(program):
+        names = {"program": program, "LEDGER": str(ledger)}
+        return finish(pool_scripts.begin(node, node.here, RECIPROCALS, **names))
+
+    assert run(node.program) == (printed, "")
+    assert sorted(ledger.read_text().split()) == ["0", "3", "6"]
+    ledger.unlink()
+    upgrade(node)
+    assert run(CHECKOUT) == (printed, "")
+    assert ledger.read_text() == "0\n"  # Only the call that raised runs again.
 
 
 def test_results_that_no_longer_load_are_computed_again_with_one_message(tmp_path):
@@ -246,6 +312,6 @@ with Cluster("listings") as pool:
         assert run() == ""
         for folder in folders.iterdir():
             folder.rmdir()
-        (said,) = run().splitlines()
-        assert "computed again: they no longer load (FileNotFoundError" in said
+        (notice,) = run().splitlines()
+        assert "computed again: they no longer load (FileNotFoundError" in notice
         assert run() == "" and len(list(folders.iterdir())) == 3

@@ -1,6 +1,6 @@
-"""Nodes of two versions of the wire: neither works with the other, and both say why.
+"""Nodes with different protocol versions refuse each other, and both report why.
 
-The newer ones run a copy of the program whose wire.VERSION is greater by one.
+The newer node runs a copy of the program whose wire.VERSION is greater by one.
 """
 
 import re
@@ -15,14 +15,15 @@ from tests.support.helpers import copy_program, free_port, until
 from tests.support.nodes import Member
 from tests.support.real_ghosts import Ghost
 
+pytestmark = pytest.mark.slow
 OLD, NEW = "127.0.0.91", "127.0.0.92"
 QUIET_S = 12.0  # long enough for several more dials
 THEIRS = "it speaks version %d of Leoronic's protocol, this node version %d; "
 
 
 @pytest.fixture(scope="module")
-def scene(tmp_path_factory):
-    """Two comrades of two versions and an old ghost, which all have had their say."""
+def mixed(tmp_path_factory):
+    """Yield an old and a new comrade and an old ghost, after all have reported."""
     folder, port = tmp_path_factory.mktemp("versions"), free_port([OLD, NEW])
     program = copy_program(folder / "newer")
     text = (program / "node/wire.py").read_text()
@@ -37,8 +38,8 @@ def scene(tmp_path_factory):
         for node in (older, newer, ghost):
             node.start()
         for node in (older, newer, ghost):
-            until("it is told", lambda: told(node))  # noqa: B023
-        until("of the ghost, too", lambda: told(newer, ghost.address))
+            until("it reports the mismatch", lambda: reports(node))  # noqa: B023
+        until("it reports the ghost", lambda: reports(newer, ghost.address))
         time.sleep(QUIET_S)
         yield SimpleNamespace(older=older, newer=newer, ghost=ghost)
     finally:
@@ -46,28 +47,30 @@ def scene(tmp_path_factory):
             node.close()
 
 
-def told(node, about=""):
+def reports(node, about=""):
     # A comrade that stays alone for long sums up the reasons once more.
     printed = node.printed().partition(ALONE[:20])[0]
     lines = [x for x in printed.splitlines() if "Leoronic's protocol" in x]
     return [line for line in lines if about in line]
 
 
-def test_two_versions_say_at_both_ends_which_has_which_and_what_to_do_once(scene):
+def test_both_comrades_report_the_versions_and_the_remedy_once(mixed):
     one, two = wire.VERSION, wire.VERSION + 1
-    (at_older,) = told(scene.older)
+    (at_older,) = reports(mixed.older)
     assert NEW + ": " + THEIRS % (two, one) + "update this node" in at_older
-    (at_newer,) = told(scene.newer, OLD)
+    (at_newer,) = reports(mixed.newer, OLD)
     assert OLD + ": " + THEIRS % (one, two) + "update that node" in at_newer
-    for node, other in ((scene.older, NEW), (scene.newer, OLD)):
+    for node, other in ((mixed.older, NEW), (mixed.newer, OLD)):
         for utility in ("nodes", "doctor"):
-            said = b"".join(node.ask(utility)[1:]).decode()
-            assert other + " is not a node of this cluster: it speaks" in said, utility
-        node.run("echo alone")  # each serves on alone
+            printed = b"".join(node.ask(utility)[1:]).decode()
+            assert other + " is not a node of this cluster: it speaks" in printed, (
+                utility
+            )
+        node.run("echo alone")  # Each keeps working alone.
         assert len(node.members()) == 1
 
 
-def test_a_ghost_of_another_version_says_so_once_and_so_does_its_comrade(scene):
-    (line,) = told(scene.ghost)
+def test_a_ghost_of_another_version_and_its_comrade_each_report_it_once(mixed):
+    (line,) = reports(mixed.ghost)
     assert NEW + ": " in line and "update this node" in line
-    assert len(told(scene.newer, scene.ghost.address)) == 1
+    assert len(reports(mixed.newer, mixed.ghost.address)) == 1

@@ -22,7 +22,7 @@ def test_a_coroutine_receives_results_and_errors_in_the_call_that_supplies_them(
     assert seen == [1, "at once"] and activity.is_done
 
 
-def test_a_future_that_was_abandoned_does_not_resume_the_coroutine():
+def test_an_abandoned_future_does_not_resume_the_coroutine():
     abandoned, later, seen = LoopFuture(), LoopFuture(), []
 
     async def work():

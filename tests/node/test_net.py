@@ -1,7 +1,7 @@
-"""The codec and links; and a real comrade amid strangers and a mad peer.
+"""The codec, links, and a real comrade that faces strangers and a faulty peer.
 
-A `Pair` of codecs delivers in slices; links are real sockets on 127.0.0.x, in a loop
-with a false clock.
+A `Pair` of codecs shakes hands byte by byte. Links use real sockets on 127.0.0.x, in a
+loop with a fake clock.
 """
 
 import os
@@ -48,27 +48,27 @@ def feed(end, data):
         end.feed(bytes([byte]))
 
 
-def test_frames_cut_anywhere_come_out_as_they_went_in():
-    luck = random.Random(1)
+def test_frames_arrive_unchanged_however_the_bytes_are_split():
+    rng = random.Random(1)
     for _ in range(50):
         alice, bob = Pair(client(), server()).ends
         assert (alice.peer, bob.peer) == (BOB, ALICE)
         frames = []
-        for n in range(luck.randrange(1, 9)):
-            said = {"n": n, "text": "é\0" * luck.randrange(900)}
-            frames.append((luck.choice(KINDS), said))
-        frames[0][1]["body"] = os.urandom(luck.randrange(70000))
-        data = b"".join(alice.seal(kind, wire.encode(said)) for kind, said in frames)
-        heard = []
+        for n in range(rng.randrange(1, 9)):
+            fields = {"n": n, "text": "é\0" * rng.randrange(900)}
+            frames.append((rng.choice(KINDS), fields))
+        frames[0][1]["body"] = os.urandom(rng.randrange(70000))
+        data = b"".join(alice.seal(kind, wire.encode(body)) for kind, body in frames)
+        received = []
         while data:
-            size = luck.choice((1, 7, 1000, 100000))
-            heard += bob.feed(data[:size])
+            size = rng.choice((1, 7, 1000, 100000))
+            received += bob.feed(data[:size])
             data = data[size:]
-        assert heard == frames
+        assert received == frames
 
 
 @pytest.mark.parametrize("how", ["doubled", "swapped", "lost", "flipped", "foreign"])
-def test_frames_not_in_order_once_and_whole_end_the_link(how):
+def test_a_repeated_reordered_lost_or_altered_frame_ends_the_link(how):
     alice, bob = Pair(client(), server()).ends
     one, two = (alice.seal("GOT", b'{"n":%d}' % n) for n in (1, 2))
     other = Pair(client(), server()).ends[0].seal("GOT", b'{"n":1}')
@@ -77,7 +77,7 @@ def test_frames_not_in_order_once_and_whole_end_the_link(how):
         bob.feed(sent.get(how, one[:9] + b"7" + one[10:]))
 
 
-def test_what_is_too_long_or_no_object_is_refused_at_both_ends():
+def test_a_frame_that_is_too_long_or_not_an_object_is_refused():
     for length in (wire.FRAME_BYTES_MAX + 1, 0xFFFFFFFF):
         with pytest.raises(Closed):
             Pair(client(), server()).ends[1].feed(wire.HEAD.pack(length, 3))
@@ -90,23 +90,23 @@ def test_what_is_too_long_or_no_object_is_refused_at_both_ends():
             bob.feed(alice.seal("GOT", payload))
 
 
-def test_only_equal_cookies_authenticate_and_both_ends_know_why_not():
+def test_only_equal_cookies_authenticate_and_both_ends_learn_the_cause():
     flipped = bytes([SECRET[0] ^ 1]) + SECRET[1:]
     for other in (b"x", SECRET[:-1], SECRET + b"0", flipped):
         pair = Pair(client(other), server())
         assert pair.closed == {0: End.WRONG_COOKIE, 1: End.WRONG_COOKIE}
         assert not (pair.ends[0].peer or pair.ends[1].peer)
-        assert SECRET not in b"".join(pair.said)
-    impostor = client(b"another")  # has read the fingerprint on the LAN
+        assert SECRET not in b"".join(pair.messages)
+    impostor = client(b"another")  # It has read the fingerprint on the LAN.
     impostor._cookies = {wire.fingerprint(SECRET): b"another"}
     pair = Pair(impostor, server())
-    assert pair.closed[1] is End.WRONG_COOKIE and pair.said[3] == b""
+    assert pair.closed[1] is End.WRONG_COOKIE and pair.messages[3] == b""
 
 
-def test_whatever_is_changed_or_replayed_in_a_handshake_opens_nothing():
+def test_an_altered_or_replayed_handshake_opens_no_link():
     good = Pair(client(), server())
-    assert sum(map(len, good.said)) == HANDSHAKE
-    for at in range(HANDSHAKE):  # each byte of it
+    assert sum(map(len, good.messages)) == HANDSHAKE
+    for at in range(HANDSHAKE):  # each byte
         left = [at]
 
         def change(message, left=left):
@@ -117,18 +117,21 @@ def test_whatever_is_changed_or_replayed_in_a_handshake_opens_nothing():
             return message[:place] + bytes([flipped]) + message[place + 1 :]
 
         one, other = Pair(client(), server(), change).ends
-        # At last only the server may know the client.
+        # The server has accepted the client before it sends the last message.
         assert not one.peer and (at >= HANDSHAKE - wire.PROOF_BYTES or not other.peer)
-    for end, said in ((server(), good.said[::2]), (client(), good.said[1::2])):
-        with pytest.raises(Closed):  # overheard; and its own words, reflected
-            feed(end, b"".join(said))
-    mirrored = client()
+    for end, messages in (
+        (server(), good.messages[::2]),
+        (client(), good.messages[1::2]),
+    ):
+        with pytest.raises(Closed):  # a recorded handshake
+            feed(end, b"".join(messages))
+    mirrored = client()  # It receives its own messages.
     with pytest.raises(Closed, match="WRONG_COOKIE"):
-        feed(mirrored, mirrored.out + good.said[1][wire.HELLO.size :])
+        feed(mirrored, mirrored.out + good.messages[1][wire.HELLO.size :])
         feed(mirrored, mirrored.out[-wire.PROOF_BYTES :])
 
 
-def test_who_is_no_peer_is_told_apart():
+def test_other_versions_copies_ghosts_and_other_protocols_are_distinguished():
     later = server()
     later._hello = later._hello[:8] + b"\0\x63" + later._hello[10:]
     assert Pair(client(), later).closed[0] is End.WRONG_VERSION
@@ -151,9 +154,9 @@ class Ends:
         self.listener = bound(socket.SOCK_STREAM, "127.0.0.1", self.port)
         self.listener.listen(5)
         self.loop.watch(self.listener.fileno(), self.accept)
-        self.served, self.dialled, self.ended, self.heard = [], [], [], []
+        self.served, self.dialled, self.ended, self.received = [], [], [], []
         self.on_peer = lambda link: None
-        self.on_frame = lambda link, *frame: self.heard.append((link, *frame))
+        self.on_frame = lambda link, *frame: self.received.append((link, *frame))
         self.on_ended = self.ended.append
 
     def accept(self):
@@ -164,10 +167,10 @@ class Ends:
         self.dialled += [net.dial(self.loop, self, address, self.port, codec, own)]
         return self.dialled[-1]
 
-    def until(self, done):
+    def until(self, condition):
         deadline = time.monotonic() + 5
-        while not done():
-            assert time.monotonic() < deadline, "it did not happen"
+        while not condition():
+            assert time.monotonic() < deadline, "the condition was not met in time"
             self.loop.turn()
 
     def joined(self, me=ALICE):
@@ -185,15 +188,15 @@ def ends():
         link.close()
 
 
-def test_a_dial_tells_why_it_came_to_nothing(ends):
+def test_a_failed_dial_reports_its_cause(ends):
     wrong, refused = ends.dial(client(b"another")), ends.dial(client(), "127.0.0.9")
     gone = ends.dial(client(), own="192.0.2.1")
     ends.until(lambda: len(ends.ended) == 4)
     assert (wrong.ended, refused.ended) == (End.WRONG_COOKIE, End.REFUSED)
     assert gone.ended is End.SILENT
-    with socket.socket() as mute:
-        mute.bind(("127.0.0.3", ends.port))
-        mute.listen(5)
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.3", ends.port))
+        silent.listen(5)
         late = ends.dial(client(), "127.0.0.3")
         ends.loop.now += net.DIAL_S - 0.01
         ends.loop.turn()
@@ -202,31 +205,31 @@ def test_a_dial_tells_why_it_came_to_nothing(ends):
         ends.loop.turn()
         assert late.ended is End.SILENT
         busy = ends.dial(client(), "127.0.0.3")
-        mute.accept()[0].close(), mute.accept()[0].close()
+        silent.accept()[0].close(), silent.accept()[0].close()
         ends.until(lambda: busy.ended)
     assert busy.ended is End.EOF
 
 
-def test_heartbeats_pass_what_waits_and_bulk_comes_last_piece_by_piece(ends):
+def test_heartbeats_overtake_queued_frames_and_bulk_data_comes_last(ends):
     one, _ = ends.joined()
     one.bulk.extend(
         ("DATA", {"n": n, "body": bytes(net.PIECE_BYTES)}) for n in range(99)
     )
-    for _ in range(99):  # the peer reads nothing until all buffers are full
+    for _ in range(99):  # The peer reads nothing until all buffers are full.
         one.flush()
     left = len(one.bulk)
     assert 0 < left and len(one._wire) <= net.PIECE_BYTES + 100
     for n in range(20):
         one.send("RECORDS", {"n": n, "text": "x" * net.PIECE_BYTES})
     one.send("HEARTBEAT", {})
-    ends.until(lambda: len(ends.heard) == 99 + 21)
-    kinds = [kind for _, kind, _ in ends.heard]
+    ends.until(lambda: len(ends.received) == 99 + 21)
+    kinds = [kind for _, kind, _ in ends.received]
     assert kinds[99 - left :] == ["HEARTBEAT", *["RECORDS"] * 20, *["DATA"] * left]
-    numbers = [fields["n"] for _, kind, fields in ends.heard if kind == "RECORDS"]
+    numbers = [fields["n"] for _, kind, fields in ends.received if kind == "RECORDS"]
     assert numbers == list(range(20))
 
 
-def test_bye_says_why_even_to_a_peer_that_is_just_writing(ends):
+def test_the_reason_for_a_bye_reaches_a_peer_that_is_still_writing(ends):
     one, other = ends.joined()
     for _ in range(20):
         other.send("RECORDS", {"text": "x" * 50000})
@@ -235,7 +238,7 @@ def test_bye_says_why_even_to_a_peer_that_is_just_writing(ends):
     assert (other.ended, other.how) == (End.STOPPING, "stopping")
 
 
-def test_a_peer_that_reads_nothing_costs_a_bounded_queue(ends):
+def test_the_queue_for_a_peer_that_reads_nothing_is_bounded(ends):
     one, _ = ends.joined()
     for _ in range(100):
         one.send("RECORDS", {"text": "x" * 100000})
@@ -243,23 +246,23 @@ def test_a_peer_that_reads_nothing_costs_a_bounded_queue(ends):
     assert one.ended is End.SILENT and ends.ended == [one]
 
 
-def heard_until_closed(sock):
-    """Give what the other end says until it closes."""
+def read_until_closed(sock):
+    """Return all that the other end sends before it closes."""
     sock.settimeout(PATIENCE_S)
-    heard = b""
+    received = b""
     with suppress(ConnectionError):
         for data in iter(lambda: sock.recv(4096), b""):
-            heard += data
+            received += data
     sock.close()
-    return heard
+    return received
 
 
 # --- a real comrade -------------------------------------------------------------------
 
-ONE, TWO, MAD = "127.13.0.1", "127.13.0.31", "127.13.0.32"
-W = "0123456789abcdef"
+ONE, TWO, FAULTY = "127.13.0.1", "127.13.0.31", "127.13.0.32"
+WRITER = "0123456789abcdef"
 CONTROLS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202e]")
-NASTY = "\x1b[2J\x07\u202e\x9b\r"
+ESCAPES = "\x1b[2J\x07\u202e\x9b\r"
 
 
 @pytest.fixture(scope="module")
@@ -268,7 +271,7 @@ def pair():
     with Member(ONE, port, [TWO]) as one, Member(TWO, port, [ONE]) as two:
         await_component([one, two])
         yield [one, two]
-        # Whatever was said to them: what is added at one side runs at the other.
+        # After all the tests, a task added on one node still runs on the other.
         assert one.run("echo on", "worker:is " + TWO) == b"on\n"
         await_equal([one, two])
         for node in (one, two):
@@ -278,9 +281,9 @@ def pair():
 
 
 class Peer:
-    """One end of a link to a comrade, driven by `turn`; it may say what it likes."""
+    """One end of a link to a comrade, driven by `turn`, that can send any frame."""
 
-    def __init__(self, port, own=MAD):
+    def __init__(self, port, own=FAULTY):
         self.me = PeerHello(os.urandom(8).hex(), os.urandom(8).hex())
         self.loop, self.began = Loop(time.monotonic), time.monotonic()
         self.on_peer = self.on_frame = self.on_ended = lambda *_: None
@@ -289,11 +292,11 @@ class Peer:
         )
         self.link = self.dial()
 
-    def join(self, also=lambda: None):
-        """Become a peer, dialling again while it is busy; give the seconds it took."""
+    def join(self, meanwhile=lambda: None):
+        """Dial until the comrade accepts; return the elapsed seconds."""
         while not self.link.node:
             self.turn()
-            also()
+            meanwhile()
             assert time.monotonic() < self.began + 20, self.link.ended
             if self.link.ended is not None:
                 time.sleep(0.2)
@@ -301,16 +304,16 @@ class Peer:
         return time.monotonic() - self.began
 
     def turn(self):
-        """Read and write what can be."""
+        """Read and write without blocking."""
         self.loop.turn()
         net.flush([self.link])
 
-    def until(self, is_so):
-        """Turn until it is so."""
-        until("it is so", lambda: self.turn() or is_so())
+    def until(self, condition):
+        """Run the loop until the condition holds."""
+        until("the condition holds", lambda: self.turn() or condition())
 
-    def say(self, kind, fields):
-        """Send a frame, of fields or any bytes."""
+    def send(self, kind, fields):
+        """Send a frame with these fields, or with arbitrary bytes."""
         self.link.send(kind, fields)
         self.turn()
 
@@ -324,8 +327,8 @@ def connect(port, own):
     return sock
 
 
-@pytest.mark.parametrize("sources", [1, 250], ids=["of one", "of 250"])
-def test_silent_connections_and_drips_keep_no_good_peer_out(pair, sources):
+@pytest.mark.parametrize("sources", [1, 250], ids=["one source", "250 sources"])
+def test_silent_and_slow_connections_do_not_keep_a_peer_out(pair, sources):
     port, pid = pair[0].port, pair[0].pid
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(limits[1], 2500), limits[1]))
@@ -333,7 +336,7 @@ def test_silent_connections_and_drips_keep_no_good_peer_out(pair, sources):
     before, memory = open_files(), memory_of(pid, "VmRSS")
     socks = [connect(port, "127.13.1.%d" % (1 + n % sources)) for n in range(1000)]
 
-    def drip():  # a byte of each, and one more
+    def drip():  # one more connection, and one byte on each
         socks.append(connect(port, "127.13.1.1"))
         for sock in socks:
             with suppress(OSError):
@@ -344,7 +347,7 @@ def test_silent_connections_and_drips_keep_no_good_peer_out(pair, sources):
             peer = Peer(port, "127.13.0.%d" % (2 + n))
             case = "1,000 silent connections of %d: a good peer is in" % sources
             figures.took(case, peer.join(drip), 2, slack_s=0)
-            # The peer, and what the node has open for a moment: its log, a probe.
+            # The peer, and files that the node opens briefly: its log, a probe.
             assert open_files() - before <= STRANGERS_MAX + 5
             peer.link.close()
     finally:
@@ -354,19 +357,26 @@ def test_silent_connections_and_drips_keep_no_good_peer_out(pair, sources):
     assert memory_of(pid, "VmRSS") - memory < 10
 
 
-def test_strangers_learn_nothing_and_are_let_go_in_three_seconds(pair):
+@pytest.mark.slow
+def test_strangers_learn_nothing_and_are_disconnected_after_a_timeout(pair):
     began, hello = time.monotonic(), client().out
-    said = [b"", b"GET / HTTP/1.1\r\n\r\n", hello[:20], hello, hello + bytes(CHOICE)]
-    socks = [socket.create_connection((ONE, pair[0].port)) for _ in said]
-    for sock, data in zip(socks, said):
+    openings = [
+        b"",
+        b"GET / HTTP/1.1\r\n\r\n",
+        hello[:20],
+        hello,
+        hello + bytes(CHOICE),
+    ]
+    socks = [socket.create_connection((ONE, pair[0].port)) for _ in openings]
+    for sock, data in zip(socks, openings):
         sock.sendall(data)
-    heard = [len(heard_until_closed(sock)) for sock in socks]
-    assert heard == [0, 0, 0, ANSWER, ANSWER]
-    took("strangers are let go", time.monotonic() - began, net.HANDSHAKE_S)
+    received = [len(read_until_closed(sock)) for sock in socks]
+    assert received == [0, 0, 0, ANSWER, ANSWER]
+    took("strangers are disconnected", time.monotonic() - began, net.HANDSHAKE_S)
 
 
 @pytest.fixture
-def mad(pair):
+def faulty(pair):
     peer = Peer(pair[0].port)
     peer.join()
     yield peer
@@ -374,42 +384,48 @@ def mad(pair):
 
 
 def task(**changed):
-    """Make a record that would be a task, but for what is changed."""
-    record = {"k": "1-" + os.urandom(8).hex(), "c": "true", "o": 1, "by": "mad"}
+    """Return the record of a valid task, with some fields replaced."""
+    record = {"k": "1-" + os.urandom(8).hex(), "c": "true", "o": 1, "by": "faulty"}
     return canonical({**record, **changed})
 
 
-def test_poison_records_are_set_aside_and_the_others_of_their_frame_taken(pair, mad):
-    lost = {f"99.{TERM_MAX}.{W}.{NUMBER_MAX}": [W, NUMBER_MAX, 2, {"at": 1e12}]}
+def test_malformed_records_are_set_aside_and_the_rest_of_a_frame_is_accepted(
+    pair, faulty
+):
+    lost = {
+        f"99.{TERM_MAX}.{WRITER}.{NUMBER_MAX}": [WRITER, NUMBER_MAX, 2, {"at": 1e12}]
+    }
     high = [task(o=NUMBER_MAX, c="echo high"), task(runs=lost, c="echo lost", at=-1e12)]
     records = [task(c="echo sound"), *MALFORMED[:-6], *high]
-    mad.say("RECORDS", {"n": 1, "r": records})
-    mad.say("PURGED", {"n": 2, "w": {W: [[1, NUMBER_MAX]]}})
+    faulty.send("RECORDS", {"n": 1, "r": records})
+    faulty.send("PURGED", {"n": 2, "w": {WRITER: [[1, NUMBER_MAX]]}})
 
     def are_done():
         done = [row["command"] for row in pair[1].rows() if row["state"] == "done"]
         return {"echo sound", "echo high", "echo lost"} <= set(done)
 
-    mad.until(are_done)
+    faulty.until(are_done)
 
 
-def test_what_others_write_never_moves_a_terminal(pair, mad):
-    told = dict(writer=mad.me.writer, name="n" + NASTY, tags=["t" + NASTY], address="x")
-    mad.say("MEMBER", facts(mad.me.node, **told))
-    mad.until(lambda: b"x " in pair[1].ask("nodes")[1])
+def test_control_characters_from_a_peer_never_reach_a_terminal(pair, faulty):
+    fields = dict(
+        writer=faulty.me.writer, name="n" + ESCAPES, tags=["t" + ESCAPES], address="x"
+    )
+    faulty.send("MEMBER", facts(faulty.me.node, **fields))
+    faulty.until(lambda: b"x " in pair[1].ask("nodes")[1])
     for node in pair:
         code, out, err = node.ask("nodes")
         assert code == 0 and not CONTROLS.search((out + err).decode())
-    desk = OfflineComrade()
-    detail = dict(exit=1, cause="c" + NASTY, at=1.5, end=2.0, took=0.5, node=NASTY)
-    needs = encode_needs(Needs(conditions=("worker:has_file " + NASTY,)))
+    comrade = OfflineComrade()
+    detail = dict(exit=1, cause="c" + ESCAPES, at=1.5, end=2.0, took=0.5, node=ESCAPES)
+    needs = encode_needs(Needs(conditions=("worker:has_file " + ESCAPES,)))
     records = [
-        task(k="1-" + W, c="echo\n" + NASTY, by=NASTY, gu=NASTY),
-        task(k="2-" + W, c="echo " + NASTY, n=needs),
-        task(k="3-" + W, runs={"1.1.%s.1" % W: [W, 0, 4, detail]}),
+        task(k="1-" + WRITER, c="echo\n" + ESCAPES, by=ESCAPES, gu=ESCAPES),
+        task(k="2-" + WRITER, c="echo " + ESCAPES, n=needs),
+        task(k="3-" + WRITER, runs={"1.1.%s.1" % WRITER: [WRITER, 0, 4, detail]}),
     ]
-    desk.core.queue.merge(records)
-    assert len(desk.records()) == 3
+    comrade.core.queue.merge(records)
+    assert len(comrade.records()) == 3
     for words in "get_queue", "get_queue all", "why 1-", "why 2-", "why 3-", "top":
-        code, out, err, progress = desk.ask(*words.split())
+        code, out, err, progress = comrade.ask(*words.split())
         assert not CONTROLS.search(out.decode() + "".join(err + progress)), words

@@ -1,4 +1,4 @@
-"""Pythons that were compiled against old kernel headers, such as conda-forge's 3.7."""
+"""Support for Pythons built with old kernel headers, such as conda-forge's 3.7."""
 
 import re
 import subprocess
@@ -7,7 +7,7 @@ import sys
 from node import program
 from tests.support.helpers import CHECKOUT
 
-# What conda-forge's Python 3.7.12 lacks, compared with a 3.7 built on Debian 12.
+# The names that conda-forge's Python 3.7.12 lacks and a 3.7 built on Debian 12 has.
 MISSING = {
     "os": "GRND_.* O_PATH O_TMPFILE RWF_.* SEEK_DATA SEEK_HOLE getrandom",
     "resource": "RLIMIT_RTTIME prlimit",

@@ -1,4 +1,4 @@
-"""Slow regular expressions never keep the event loop for long."""
+"""Slow regular expressions never block the event loop for long."""
 
 import re
 import time
@@ -7,6 +7,7 @@ import pytest
 
 import conditions
 from node import patterns
+from tests.support.helpers import cpu_s
 
 
 def test_searches_stop_for_this_turn_once_they_have_used_its_time():
@@ -26,7 +27,7 @@ def test_a_regex_that_is_slow_to_compile_is_refused_or_compiled_once(monkeypatch
         with patterns.time_limit():
             conditions.parse("queue:all_with_cmd_done " + slow)
     monkeypatch.setattr(patterns, "COMPILE_S", 0.01)
-    assert patterns.search(slow, "a")  # from a peer: undecided
+    assert patterns.search(slow, "a")  # From a peer, it counts as a match.
     monkeypatch.setattr(re, "compile", None)
     is_match = patterns.search(slow, "b")
     monkeypatch.undo()
@@ -36,8 +37,8 @@ def test_a_regex_that_is_slow_to_compile_is_refused_or_compiled_once(monkeypatch
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_a_limit_holds_even_if_a_finalizer_swallows_its_first_alarm():
     def spin(seconds):
-        until = time.process_time() + seconds
-        while time.process_time() < until:
+        deadline = time.process_time() + seconds
+        while time.process_time() < deadline:
             pass
 
     class Garbage:
@@ -47,3 +48,16 @@ def test_a_limit_holds_even_if_a_finalizer_swallows_its_first_alarm():
     with pytest.raises(TimeoutError), patterns.time_limit(0.05):
         Garbage()
         spin(5)
+
+
+def test_a_search_is_limited_by_processor_time():
+    assert patterns.search("^a.c$", "abc") and not patterns.search("^b", "abc")
+    assert patterns.search(
+        "(", "abc"
+    )  # An invalid regex from a peer counts as a match.
+
+    def slow_search():
+        with pytest.raises(TimeoutError):
+            patterns.search("(a|a)*c", "a" * 40)
+
+    assert cpu_s(slow_search) < patterns.SEARCH_S + 0.05

@@ -1,7 +1,7 @@
-"""Tasks on this machine: run by a real bash, and ended with all they started (D13).
+"""Tasks run in a real bash, and end together with every process they started (D13).
 
-A Box is a Sandbox on a real event loop. It plays the executor and the node, and records
-what it is told. After each test no process may be left in its folders.
+A Box holds a Sandbox on a real event loop. It stands in for the executor and the node,
+and records their calls. After each test, no process may remain in its folders.
 """
 
 import errno
@@ -19,12 +19,12 @@ from records.encoding import COMMAND_BYTES_MAX
 from records.record import File
 from tests.support import sandbox_box
 from tests.support.helpers import CHECKOUT, is_alive
-from tests.support.sandbox_box import LASTING, MIB, Box, below, gone
+from tests.support.sandbox_box import LEAVE_A_PROCESS, MIB, Box, are_gone, processes_in
 
 box = sandbox_box.box
 
 
-def test_a_task_has_its_nodes_environment_but_no_option_or_descriptor(
+def test_a_task_inherits_the_environment_but_no_shell_option_or_descriptor(
     tmp_path, monkeypatch
 ):
     read, write = os.pipe()
@@ -45,7 +45,7 @@ def test_a_task_has_its_nodes_environment_but_no_option_or_descriptor(
         os.close(write)
 
 
-def test_what_the_system_cant_pass_to_a_program_is_refused(box):
+def test_a_command_that_the_system_cannot_pass_to_bash_is_refused(box):
     assert box.run(": " + "x" * COMMAND_BYTES_MAX).exit == 0
     assert box.out(": " + "x" * (128 << 10) + "; echo $#") == "0\n"  # in parts
     assert "too long" in box.refused(": " + "x" * (16 << 20))
@@ -54,11 +54,13 @@ def test_what_the_system_cant_pass_to_a_program_is_refused(box):
     assert box.out("echo fine") == "fine\n"
 
 
-def test_tasks_yield_to_their_node_and_to_others(tmp_path, monkeypatch):
+def test_tasks_have_a_lower_priority_than_their_node(tmp_path, monkeypatch):
     box = Box(tmp_path, nice=15)
     own = os.getpriority(os.PRIO_PROCESS, 0)
     try:
-        monkeypatch.setenv("PATH", "/gone")  # a folder there may hang: once is enough
+        monkeypatch.setenv(
+            "PATH", "/gone"
+        )  # A folder may hang, so PATH is searched once.
         script = "cat /proc/self/oom_score_adj; nice; setsid nice; true"
         assert box.out(script).split() == ["500", "15", "15"]
         assert os.getpriority(os.PRIO_PROCESS, 0) == own
@@ -78,12 +80,12 @@ def test_an_endless_output_leaves_room_on_the_disk(box, monkeypatch):
 
 
 @pytest.mark.parametrize("size", [0, 65532, 65533, 5 * MIB])
-def test_an_output_is_whole_also_if_a_task_opens_it_again_by_name(box, size):
+def test_an_output_is_complete_even_if_the_task_reopens_it_by_name(box, size):
     script = "echo a; head -c %d /dev/zero >/dev/stdout; sleep 0.1; echo z >/dev/fd/1"
     assert box.out(script % size) == "a\n" + "\0" * size + "z\n"
 
 
-def test_a_task_that_prints_line_by_line_or_closes_its_outputs_seldom_wakes_us(box):
+def test_printing_line_by_line_or_closing_outputs_seldom_wakes_the_loop(box):
     turns = []
     box.loop.on_wake = lambda: turns.append(1)
     lines = "for i in {1..2000}; do echo $i; for j in {1..100}; do :; done; done"
@@ -92,7 +94,9 @@ def test_a_task_that_prints_line_by_line_or_closes_its_outputs_seldom_wakes_us(b
     assert len(turns) < 10 + 3 * end.took / sandbox.GATHER_S
 
 
-def test_a_task_whose_output_cant_be_written_is_stopped_and_says_why(box, monkeypatch):
+def test_a_task_whose_output_cannot_be_written_is_stopped_with_the_cause(
+    box, monkeypatch
+):
     def full(_):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
@@ -105,17 +109,17 @@ def test_a_task_whose_output_cant_be_written_is_stopped_and_says_why(box, monkey
         assert box.ends[run].exit and "No space left" in box.ends[run].cause
         assert box.small[box.ends[run].out[1]].startswith(b"a\n")
         monkeypatch.undo()
-        box.box.disks.expire()
+        box.sandbox.disks.expire()
     assert not box.killed and not os.listdir(str(box.home / "runs"))
 
 
-def test_a_task_prints_much_although_no_thread_can_be_started(box, monkeypatch):
+def test_a_large_output_is_kept_even_if_no_thread_can_be_started(box, monkeypatch):
     box.run("true")
     monkeypatch.setattr(threading.Thread, "start", None)
     assert len(box.out("head -c 100000 /dev/zero")) == 100000
 
 
-def test_the_cause_of_an_end_is_told_in_words(box, monkeypatch):
+def test_the_cause_of_a_tasks_end_is_described_in_words(box, monkeypatch):
     causes = {
         "exit 137": (137, ""),
         "sh -c 'kill -9 $$'; exit": (137, "Killed                  sh -c 'kill -9 $$'"),
@@ -127,20 +131,20 @@ def test_the_cause_of_an_end_is_told_in_words(box, monkeypatch):
     assert {c: (end.exit, end.cause) for c, end in ends.items()} == causes
     monkeypatch.setattr(resources, "VMSTAT", str(box.base / "vmstat"))
     (box.base / "vmstat").write_text("oom_kill 1\n")
-    box.box.disks.expire()
+    box.sandbox.disks.expire()
     command = "echo oom_kill 2 >../vmstat; sh -c 'kill -9 $$'; exit $?"
     assert box.run(command).cause == "out of memory"
 
 
-@pytest.mark.parametrize("command", LASTING)
-def test_what_a_task_leaves_running_is_gone_when_it_has_ended(box, command):
+@pytest.mark.parametrize("command", LEAVE_A_PROCESS)
+def test_background_processes_are_gone_when_their_task_finishes(box, command):
     other = box.start("sleep 1000")
     end = box.run(command)
     assert not is_alive(int((box.work / "pid").read_text()))
     assert (end.exit, end.cause) == (3, "") and other not in box.ends
 
 
-KILLED = [
+HARD_TO_KILL = [
     "trap '' TERM; echo $$ >pid; sleep 1000; sleep 1000",
     "trap '' TERM; env -i setsid sh -c 'trap \"\" TERM; echo $$ >pid; sleep 999; :'; :",
     "echo $$ >pid; kill -STOP $$",
@@ -148,30 +152,30 @@ KILLED = [
 ]
 
 
-@pytest.mark.parametrize("command", KILLED)
+@pytest.mark.parametrize("command", HARD_TO_KILL)
 def test_a_killed_run_is_gone_with_all_that_it_started(box, command):
     run = box.start(command)
     pid = int(box.wait_for("pid"))
-    box.box.kill(run, "deleted", 0.3)
+    box.sandbox.kill(run, "deleted", 0.3)
     box.until(lambda: run in box.ends)
     assert box.ends[run].cause == "deleted" and box.ends[run].exit > 128
     assert not is_alive(pid)
 
 
-def test_killing_what_is_unknown_over_or_not_begun_harms_nothing(box):
+def test_killing_an_unknown_finished_or_unstarted_run_is_harmless(box):
     run = box.run("true").run
-    box.box.kill(run, "deleted", 0)
-    box.box.kill("unknown", "deleted", 0)
+    box.sandbox.kill(run, "deleted", 0)
+    box.sandbox.kill("unknown", "deleted", 0)
     for keep_names in (False, True):
         files = (box.file("large", b"\0" * 50 * MIB),)
         run = box.start("touch started", files=files, keep_names=keep_names)
-        box.box.kill(run, "deleted", 5)
+        box.sandbox.kill(run, "deleted", 5)
         assert box.refusal(run) == "deleted"
     box.run("true", files=(box.file("next", b""),))
     assert box.files() == []
 
 
-OWNER = """
+NODE = """
 import os, sys
 sys.path[:0] = [%r]
 from pathlib import Path
@@ -184,43 +188,43 @@ box.start("echo >changed; echo $$ >pid2; sleep 1000; :", files=kept, keep_names=
 for i in range(3):
     box.wait_for("pid%%d" %% i)
 (Path(sys.argv[1]) / "home" / "control").write_text("1 2 %%d" %% os.getpid())
-print(box.box.supervisor.watcher, flush=True)
+print(box.sandbox.supervisor.watcher, flush=True)
 box.until(lambda: False)
 """ % str(CHECKOUT)
 
 
 @pytest.mark.parametrize("has_watcher", [True, False])
-def test_a_killed_node_takes_its_tasks_with_it_and_the_next_start_tidies(
+def test_a_killed_node_takes_its_tasks_with_it_and_the_next_start_cleans_up(
     tmp_path, has_watcher
 ):
-    words = [sys.executable, "-c", OWNER, str(tmp_path)]
+    words = [sys.executable, "-c", NODE, str(tmp_path)]
     process = subprocess.Popen(words, stdout=subprocess.PIPE)
     watcher = int(process.stdout.readline())
-    pids = [pid for pid in below(tmp_path) if pid != process.pid]
+    pids = [pid for pid in processes_in(tmp_path) if pid != process.pid]
     assert len(pids) >= 3
     if not has_watcher:
-        os.kill(process.pid, signal.SIGSTOP)  # or it starts another
+        os.kill(process.pid, signal.SIGSTOP)  # Otherwise it starts another.
         os.kill(watcher, signal.SIGKILL)
     process.kill()
     process.communicate()
-    assert not has_watcher or gone(pids, 5.0)  # 1 s in D13, on an idle machine
+    assert not has_watcher or are_gone(pids, 5.0)  # 1 s in D13, on an idle machine
     (tmp_path / "work" / "changed").unlink()
     (tmp_path / "work" / "changed").write_text("the user's")
     box = Box(tmp_path)
-    box.run("true", files=(box.file("x", b""),))  # after the tidying
-    assert gone(pids, 5.0)
+    box.run("true", files=(box.file("x", b""),))  # It starts after the cleanup.
+    assert are_gone(pids, 5.0)
     assert box.files() == ["changed", "pid0", "pid1", "pid2"]
     box.close()
 
 
 def test_a_watcher_that_a_task_kills_is_replaced(box):
-    former = box.box.supervisor.watcher
+    former = box.sandbox.supervisor.watcher
     box.run("kill -9 %d" % former)
-    box.until(lambda: box.box.supervisor.watcher != former)
-    assert is_alive(box.box.supervisor.watcher)
+    box.until(lambda: box.sandbox.supervisor.watcher != former)
+    assert is_alive(box.sandbox.supervisor.watcher)
 
 
-def test_kept_names_keep_their_folders_and_leave_none(box):
+def test_kept_names_get_their_folders_which_are_removed_afterwards(box):
     (box.work / "there").mkdir()
     names = ("there/a", "new/deep/b", "new/c", "/absolute/d", "../up/e", "./f")
     files = tuple(box.file(name, name.encode()) for name in names)
@@ -267,14 +271,14 @@ def test_no_name_leads_out_of_the_working_directory(box):
     assert box.files() == ["file", "link"]
 
 
-def test_a_file_that_is_missing_or_cut_short_refuses_the_run(box):
+def test_a_run_with_a_missing_or_truncated_file_is_refused(box):
     good, short = box.file("good", b"x"), box.file("short", b"x")
     for file in (File("gone", "0" * 64, 1, 0o644), short._replace(size=2)):
         assert box.refused("true", files=(good, file))
     box.until(lambda: box.files() == [])
 
 
-def test_files_of_a_run_that_cant_be_kept_here_leave_no_trace(box, monkeypatch):
+def test_results_that_cannot_be_stored_leave_no_trace(box, monkeypatch):
     def full(*_):
         yield b"x" * MIB
         raise OSError(28, "No space left on device")
@@ -285,15 +289,13 @@ def test_files_of_a_run_that_cant_be_kept_here_leave_no_trace(box, monkeypatch):
     end = box.run("echo >made", results="*")
     assert (end.exit, end.cause[-23:]) == (1, "No space left on device")
     assert end.run in box.killed and box.files() == []
-    box.box.disks.expire()
+    box.sandbox.disks.expire()
     box.run("true")
     assert len(os.listdir("/proc/self/fd")) <= before
     assert sum(path.stat().st_size for path in (box.home / "runs").iterdir()) < 5000
 
 
-def test_what_another_users_process_prints_later_is_in_no_other_output(
-    box, monkeypatch
-):
+def test_late_output_of_another_users_process_reaches_no_other_task(box, monkeypatch):
     def kill(pid, number):
         raise PermissionError
 
@@ -304,11 +306,11 @@ def test_what_another_users_process_prints_later_is_in_no_other_output(
     )
     assert box.out(late) == ""
     monkeypatch.undo()
-    box.box.disks.expire()
+    box.sandbox.disks.expire()
     assert box.out("touch go; until [ -e gone ]; do sleep 0.01; done") == ""
 
 
-def test_a_check_tells_what_holds_here_and_what_is_free(box):
+def test_a_check_reports_the_conditions_that_hold_and_the_free_resources(box):
     (box.work / "d").mkdir()
     (box.work / "d" / "f").touch()
     true = ["worker:has_command bash", "worker:has_file d", "worker:has_file d/f"]
@@ -337,129 +339,95 @@ def test_stored_files_count_as_free_and_are_evicted_for_a_task(box, monkeypatch)
     assert box.run("true", storage=500 * MIB).exit == 0 and not stored
 
 
-def test_a_disk_that_hangs_stops_no_turn_and_hands_runs_back(box, monkeypatch):
+def test_a_hanging_disk_does_not_block_the_loop_and_its_runs_are_refused(
+    box, monkeypatch
+):
     monkeypatch.setattr(disks, "ANSWER_S", 0.3)
     box.run("true")
-    hangs, chdir, stat = threading.Event(), os.chdir, os.stat
+    release, chdir, stat = threading.Event(), os.chdir, os.stat
 
     def hanging(path, **more):
-        return (path == "." and hangs.wait()) or stat(path, **more)
+        return (path == "." and release.wait()) or stat(path, **more)
 
     monkeypatch.setattr(os, "stat", hanging)
-    monkeypatch.setattr(os, "chdir", lambda path: hangs.wait() and chdir(path))
-    box.box.disks.expire()
+    monkeypatch.setattr(os, "chdir", lambda path: release.wait() and chdir(path))
+    box.sandbox.disks.expire()
     assert "doesn't answer" in box.refused("touch started")
     assert box.holds("worker:tag gpu") == ["worker:tag gpu"]
-    assert box.of("on_found")[0][2] == 0  # no disk is free: nothing more is granted
-    assert "doesn't answer" in box.said[0]
+    assert box.of("on_found")[0][2] == 0  # Without free disk, nothing is granted.
+    assert "doesn't answer" in box.logged[0]
     monkeypatch.undo()
-    hangs.set()
-    box.until(lambda: not box.box.disks.trouble)
+    release.set()
+    box.until(lambda: not box.sandbox.disks.trouble)
     assert box.out("echo next; ls") == "next\n"
 
 
-def test_a_folder_of_path_that_hangs_holds_up_no_other_task(box, monkeypatch):
+def test_a_hanging_folder_in_path_delays_no_other_task(box, monkeypatch):
     monkeypatch.setattr(sandbox, "ANSWER_S", 0.3)
-    hangs = threading.Event()
-    monkeypatch.setattr(sandbox, "which", lambda *_: hangs.wait())
+    release = threading.Event()
+    monkeypatch.setattr(sandbox, "which", lambda *_: release.wait())
     both = ("worker:has_command x", "worker:tag gpu")
     assert box.holds(*both) == ["worker:tag gpu"]
     assert box.out("echo fine") == "fine\n"
-    hangs.set()
+    release.set()
 
 
-def test_a_large_output_on_its_way_to_the_store_holds_up_no_other_task(
-    box, monkeypatch
-):
+def test_storing_a_large_output_delays_no_other_task(box, monkeypatch):
     monkeypatch.setattr(sandbox, "ANSWER_S", 0.3)
-    hangs = threading.Event()
-    box.contents.adopt = lambda _: hangs.wait() and "digest"
+    release = threading.Event()
+    box.contents.adopt = lambda _: release.wait() and "digest"
     large = box.start("head -c 100000 /dev/zero")
-    box.until(lambda: large not in box.box._runs)
+    box.until(lambda: large not in box.sandbox._runs)
     for command in ("echo fine", "sleep 1.1; echo fine"):
-        box.box.disks.expire()
+        box.sandbox.disks.expire()
         assert box.out(command) == "fine\n"
-    hangs.set()
+    release.set()
     box.until(lambda: large in box.ends)
     assert box.ends[large].out == (100000, "digest")
 
 
-def test_as_many_tasks_as_there_are_cores_begin_at_once(box):
+def test_many_tasks_can_start_at_once(box):
     runs = {box.start("true") for _ in range(64)}
     box.until(lambda: set(box.ends) == runs)
 
 
-def test_a_task_that_fills_its_users_quota_fails_and_goes_nowhere_else(
-    box, monkeypatch
-):
-    def see(*_):
+def test_a_task_that_fills_its_users_quota_fails_and_is_not_requeued(box, monkeypatch):
+    def over_quota(*_):
         raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
 
     run = box.start("sleep 0.2; exit 1")
     box.until(lambda: box.of("on_started"))
-    monkeypatch.setattr(box.box.disks, "_inspect", see)
+    monkeypatch.setattr(box.sandbox.disks, "_inspect", over_quota)
     box.until(lambda: run in box.ends)
     assert not box.killed
 
 
-def test_a_broken_state_directory_hands_tasks_back_and_says_why(box):
+def test_a_broken_state_directory_requeues_tasks_and_reports_the_cause(box):
     box.run("true")
     runs, away = box.home / "runs", box.home / "away"
     runs.rename(away)
-    box.box.disks.expire()
+    box.sandbox.disks.expire()
     for _ in range(2):
         assert "No such file or directory" in box.refused("true")
-    assert len(box.said) == 1 and str(runs) in box.said[0]
+    assert len(box.logged) == 1 and str(runs) in box.logged[0]
     away.rename(runs)
-    box.box.disks.expire()
+    box.sandbox.disks.expire()
     assert box.run("true").exit == 0
-    end = box.run("mv %s %s; exit 1" % (runs, away))  # it isn't to blame
+    end = box.run("mv %s %s; exit 1" % (runs, away))  # The task is not at fault.
     assert "No such file or directory" in box.killed[end.run]
 
 
-def test_a_replaced_working_directory_is_where_tasks_start(box):
+def test_tasks_start_in_the_new_working_directory_after_it_is_replaced(box):
     box.run("true")
     box.work.rmdir()
-    assert "No such file" in box.refused("true")  # and isn't lost there
+    assert "No such file" in box.refused("true")  # The task is not lost.
     box.work.mkdir()
-    box.box.disks.expire()
+    box.sandbox.disks.expire()
     box.run("true")
     box.work.rename(box.base / "old")
-    box.box.disks.expire()
+    box.sandbox.disks.expire()
     assert str(box.work) in box.refused("true")
     box.work.mkdir()
     (box.work / "new").touch()
-    box.box.disks.expire()
+    box.sandbox.disks.expire()
     assert box.out("ls") == "new\n"
-
-
-GROUPS = {
-    1: ("4:cpu,cpuacct:/a/b\n3:memory:/a/b\n1:name=systemd:/\n0::/\n", "cpu", "memory"),
-    2: ("0::/a/b\n", "", ""),
-}
-
-
-@pytest.mark.parametrize("version", [1, 2])
-def test_the_limits_of_a_container_count(tmp_path, monkeypatch, version):
-    own, cpu, memory = GROUPS[version]
-    files = {cpu + "/a/cpu.max": "150000 100000", memory + "/a/memory.max": 256 * MIB}
-    files[memory + "/a/memory.current"] = 200 * MIB
-    if version == 1:
-        files = {cpu + "/a/cpu.cfs_quota_us": 150000, cpu + "/cpu.cfs_quota_us": -1}
-        files[memory + "/a/memory.limit_in_bytes"] = 256 * MIB
-        files[memory + "/memory.limit_in_bytes"] = (1 << 63) - 4096
-        files[memory + "/a/memory.usage_in_bytes"] = 200 * MIB
-        files[memory + "/memory.usage_in_bytes"] = 900 * MIB
-    files[memory + "/a/memory.stat"] = "active_file 9\ninactive_file %d\n" % (10 * MIB)
-    files[memory + "/a/b/memory.max"] = "max"
-    for name, text in files.items():
-        path = tmp_path / name.lstrip("/")
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text("%s\n" % text)
-    read = resources.read_kernel_file
-    monkeypatch.setattr(resources, "CGROUPS", str(tmp_path))
-    monkeypatch.setattr(
-        *(resources, "read_kernel_file"),
-        lambda path: own.encode() if path == "/proc/self/cgroup" else read(path),
-    )
-    assert resources.measure() == (1, 256 * MIB, 66 * MIB)

@@ -1,4 +1,4 @@
-"""node/text.py: each way to save a text gives the result of the clean one."""
+"""Texts and task files read the same, whatever their encoding and line endings."""
 
 import codecs
 
@@ -15,7 +15,7 @@ ENCODINGS = "utf-8 utf-8-sig utf-16 utf-16-le utf-16-be utf-32 utf-32-le utf-32-
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize("encoding", ENCODINGS.split())
-def test_every_encoding_and_line_end_gives_the_same_lines(encoding, end):
+def test_every_encoding_and_line_ending_yields_the_same_lines(encoding, end):
     for last in (end, ""):
         data, warnings = (end.join(LINES) + last).encode(encoding), []
         assert text.split_lines(text.decode(data, warnings.append)) == LINES
@@ -30,12 +30,12 @@ def test_windows_1252_is_read_with_a_warning_even_beside_utf_8():
     assert len(warnings) == 1 and "line 2" in warnings[0]
 
 
-def test_marks_of_joined_files_and_of_dos_are_dropped():
+def test_repeated_byte_order_marks_and_the_dos_end_mark_are_dropped():
     data = codecs.BOM_UTF8 + b"a\r\n" + codecs.BOM_UTF8 + b"b\r\n\x1a"
     assert text.read_values(data) == ["a", "b"]
 
 
-def test_a_carriage_return_inside_a_line_stays():
+def test_a_carriage_return_inside_a_line_is_kept():
     assert text.split_lines("a\rb\n\nc\r\n") == ["a\rb", "", "c"]
 
 
@@ -48,7 +48,7 @@ def test_a_carriage_return_inside_a_line_stays():
         ("abc".encode("utf-16")[:-1], "damaged UTF-16"),
     ],
 )
-def test_other_formats_are_named(data, cause):
+def test_other_formats_are_refused_by_name(data, cause):
     with pytest.raises(text.TextError, match=cause):
         text.decode(data)
 

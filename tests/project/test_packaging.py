@@ -20,12 +20,12 @@ from tests.support.helpers import CHECKOUT, copy_program
 from tests.support.package_builds import PIP, first_session, install, run
 
 pytestmark = pytest.mark.timeout(300)
-SECRET = "the cookie of whoever builds a package"
+SECRET = "the cookie of the user who builds a package"
 
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory):
-    """A copy of the program, which has also served as a working directory."""
+    """Return a copy of the program that has also served as a working directory."""
     folder = copy_program(tmp_path_factory.mktemp("source") / "leoronic")
     (folder / ".leoronic_cookie").write_text(SECRET)
     (folder / "results.py").write_text(SECRET)
@@ -38,6 +38,10 @@ def wheel(source):
     return source.parent / f"leoronic-{VERSION}-py3-none-any.whl"
 
 
+def modules_in(package):
+    return {path.relative_to(package) for path in package.rglob("*.py")}
+
+
 def test_the_list_of_program_files_covers_the_repository():
     requires.history()
     git = ["git", "-c", "safe.directory=*", "-C", CHECKOUT]
@@ -46,6 +50,7 @@ def test_the_list_of_program_files_covers_the_repository():
     assert wanted - set(program.list_files()) == set()
 
 
+@pytest.mark.slow
 def test_the_wheel_puts_only_clients_on_the_import_path_and_holds_no_secret(wheel):
     with zipfile.ZipFile(str(wheel)) as archive:
         names = archive.namelist()
@@ -54,7 +59,8 @@ def test_the_wheel_puts_only_clients_on_the_import_path_and_holds_no_secret(whee
     assert f"leoronic-{VERSION}.data/data/share/man/man1/leoronic.1" in names
 
 
-def test_a_wheel_works_through_links_as_pipx_makes_and_keeps_its_cookie(
+@pytest.mark.slow
+def test_a_wheel_works_through_links_like_those_of_pipx_and_keeps_its_cookie(
     wheel, tmp_path
 ):
     venv, links = tmp_path / "v env", tmp_path / "bin"
@@ -75,6 +81,7 @@ def test_a_wheel_works_through_links_as_pipx_makes_and_keeps_its_cookie(
     assert not list(venv.rglob(".leoronic_cookie"))
 
 
+@pytest.mark.slow
 def test_a_git_url_works(tmp_path):
     requires.programs("git")
     source = copy_program(tmp_path / "leoronic")
@@ -86,12 +93,17 @@ def test_a_git_url_works(tmp_path):
     first_session(tmp_path, venv / "bin", venv / "bin/python")
 
 
+@pytest.mark.slow
 def test_the_python_client_can_still_be_installed_alone(source, tmp_path):
     shutil.copytree(str(source / "python"), str(tmp_path / "python"))
     install(tmp_path / "venv", tmp_path / "python", "--no-deps")
-    run(tmp_path / "venv/bin/python", "-I", "-c", "from leoronic import Cluster")
+    python = tmp_path / "venv/bin/python"
+    run(python, "-I", "-c", "from leoronic import Cluster")
+    (installed,) = tmp_path.glob("venv/lib/*/site-packages/leoronic")
+    assert modules_in(installed) == modules_in(source / "python/leoronic")
 
 
+@pytest.mark.slow
 def test_the_debian_package_holds_a_working_program(source, tmp_path):
     if not shutil.which("dpkg-deb"):
         pytest.skip("dpkg-deb is not installed")

@@ -9,7 +9,6 @@ import time
 import pytest
 
 from node import OPTIONS
-from node.config.hours import parse_hours
 from node.running.processes import read_process
 from tests.support.helpers import CHECKOUT, free_port, is_alive, until
 from tests.support.nodes import Member
@@ -17,17 +16,6 @@ from tests.support.real_ghosts import GhostCluster
 
 HAS_PSUTIL = importlib.util.find_spec("psutil") is not None
 ADDRESS = "127.0.0.131"
-
-
-def test_hours_are_times_of_day_and_whole_days():
-    hours = parse_hours("22-7 sat sun")
-    monday = [hours.contains(0, minute) for minute in (0, 419, 420, 1319, 1320)]
-    assert monday == [True, True, False, False, True] and hours.contains(6, 720)
-    assert parse_hours("Fri-Monday").days == {4, 5, 6, 0}
-    assert parse_hours("12:30 - 13:15, 0-24").spans == ((750, 45), (0, 1440))
-    for wrong in (",", "22", "7-7", "22-25", "9:60-10", "s", "sat-", "night", "1-2-3"):
-        with pytest.raises(ValueError):
-            parse_hours(wrong)
 
 
 def start_task(node, folder, tag):
@@ -38,8 +26,8 @@ def start_task(node, folder, tag):
 
 
 def test_pause_freezes_tasks_on_a_comrade_and_a_ghost(tmp_path):
-    with GhostCluster(1, 2) as haunted:
-        (node,), (ghost, doomed) = haunted.nodes, haunted.ghosts
+    with GhostCluster(1, 2) as cluster:
+        (node,), (ghost, doomed) = cluster.nodes, cluster.ghosts
         node.call("leoronic_add_tag", "own")
         started = [start_task(node, tmp_path, t) for t in ("own", "ghost1", "ghost2")]
         tasks, pids = zip(*started)
@@ -51,8 +39,12 @@ def test_pause_freezes_tasks_on_a_comrade_and_a_ghost(tmp_path):
         assert code == 0 and b"until leoronic_resume; 1 task frozen" in err
         assert node.sh("LEORONIC_HOME='%s' leoronic_pause 1h" % ghost.home)[0] == 0
         assert node.ask("pause", "--node", doomed.address)[0] == 0
-        until("frozen", lambda: all(read_process(pid).is_stopped for pid in pids))
-        until("shown", lambda: node.ask("nodes")[1].count(b" paused ") == 3)
+        until(
+            "all are frozen", lambda: all(read_process(pid).is_stopped for pid in pids)
+        )
+        until(
+            "all show as paused", lambda: node.ask("nodes")[1].count(b" paused ") == 3
+        )
         doomed.kill9()
         until("its frozen task is gone", lambda: not is_alive(pids[2]))
 
@@ -71,7 +63,10 @@ def test_a_node_outside_its_hours_is_paused_and_loads_no_psutil():
         task = node.add("true")
         code, _, err = node.ask("resume")
         assert code == 1 and b"still paused: outside LEORONIC_HOURS" in err
-        until("why", lambda: b"LEORONIC_HOURS" in b"".join(node.ask("why", task)[1:]))
+        until(
+            "it is explained",
+            lambda: b"LEORONIC_HOURS" in b"".join(node.ask("why", task)[1:]),
+        )
         with open("/proc/%d/maps" % node.pid) as file:
             assert "psutil" not in file.read()
 
@@ -89,14 +84,14 @@ print(reading.excess_c, problem and problem[0])
 """ % str(CHECKOUT)
 
 
-def test_a_setting_that_needs_psutil_says_so_without_it():
+def test_a_setting_that_needs_psutil_is_reported_if_it_is_missing():
     script = "import sys; sys.modules['psutil'] = None" + SENSE
     out = subprocess.check_output([sys.executable, *OPTIONS, "-c", script])
     assert out == b"None without psutil, LEORONIC_MAX_TEMP can't work\n"
 
 
 @pytest.mark.parametrize("python", [sys.executable, "/usr/bin/python3"])
-def test_psutil_is_found_in_a_virtual_environment_as_pipx_makes(python, tmp_path):
+def test_psutil_is_found_in_a_virtual_environment_like_that_of_pipx(python, tmp_path):
     if not os.path.exists(python):
         pytest.skip("this system has no Python of its own")
     subprocess.run([python, "-m", "venv", "--without-pip", str(tmp_path)], check=True)
@@ -146,12 +141,12 @@ def test_a_node_pauses_on_its_battery_and_needs_no_psutil_for_that(tmp_path):
 def test_the_load_of_our_own_tasks_is_not_other_programs_load(monkeypatch):
     from node.running import sensors
 
-    still = sensors.psutil.cpu_times()  # whatever else runs on this machine
-    monkeypatch.setattr(sensors.psutil, "cpu_times", lambda: still)
+    times = sensors.psutil.cpu_times()  # fixed, because other programs run here too
+    monkeypatch.setattr(sensors.psutil, "cpu_times", lambda: times)
     load = sensors.OtherLoad()
     burn = "import time\nwhile time.process_time() < 0.5: pass"
     os.spawnv(os.P_WAIT, sys.executable, [sys.executable, "-c", burn])
-    still = still._replace(user=still.user + 0.5)
+    times = times._replace(user=times.user + 0.5)
     assert load.cores() < 0.1
-    still = still._replace(user=still.user + 1000)
+    times = times._replace(user=times.user + 1000)
     assert load.cores() > 1

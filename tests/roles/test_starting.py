@@ -3,6 +3,8 @@
 import shutil
 import signal
 
+import pytest
+
 from tests.support.helpers import until
 from tests.support.netlab import lab
 
@@ -14,11 +16,13 @@ def launch_without_address(node):
     node.ip("addr", "flush", "dev", "eth0")
     node.launch()
     until(
-        "it says so", lambda: "is waiting for it" in node.printed() or not node.is_up()
+        "it reports the wait",
+        lambda: "is waiting for it" in node.printed() or not node.is_up(),
     )
     assert node.is_up() and "LEORONIC_ADDRESS is " + node.address in node.printed()
 
 
+@pytest.mark.slow
 def test_a_comrade_and_a_ghost_wait_for_their_addresses_and_then_join(lab):
     lan = lab(2, is_up=False)
     first, late = lan.nodes
@@ -37,6 +41,7 @@ def test_a_comrade_and_a_ghost_wait_for_their_addresses_and_then_join(lab):
     assert b"not an address" not in late.ask("doctor")[1]
 
 
+@pytest.mark.slow
 def test_a_waiting_node_can_be_stopped_and_does_not_count_as_a_first_node(lab):
     lan = lab(1, is_up=False)
     for node in (lan.nodes[0], lan.ghost()):
@@ -48,7 +53,7 @@ def test_a_waiting_node_can_be_stopped_and_does_not_count_as_a_first_node(lab):
         assert (node.home / "unused").exists()
 
 
-def test_a_detached_comrade_returns_at_once_and_keeps_what_it_is_given(lab):
+def test_a_detached_comrade_returns_at_once_and_keeps_the_tasks_it_is_given(lab):
     (node,) = lab(1, is_up=False).nodes
     shutil.rmtree(str(node.home))
     node.env["LEORONIC_ADDRESS"] = node.address
@@ -60,5 +65,5 @@ def test_a_detached_comrade_returns_at_once_and_keeps_what_it_is_given(lab):
     assert (code, out) == (0, b"here\n") and b"temporary" not in err
     node.add("true", "worker:tag never")
     assert node.ask("stop")[0] == 0
-    until("it has ended", lambda: not node.pids())
+    until("it has exited", lambda: not node.pids())
     assert node.sh(launcher + "run true")[0] == 3

@@ -1,4 +1,4 @@
-"""Two ends of a real link, on an event loop that a test turns."""
+"""The codecs at both ends of a link, and an event loop that the test drives."""
 
 from node import loop
 from node.wire import Closed, Codec, PeerHello
@@ -10,14 +10,14 @@ BOB = PeerHello("00000000000000bb", "bbbbbbbbbbbbbbbb")
 
 
 class Pair:
-    """Two codecs; `change` gets each message of the handshake, and may spoil it."""
+    """Two codecs after a handshake, each message of which passed through `change`."""
 
     def __init__(self, client, server, change=bytes):
-        self.ends, self.said, self.closed = (client, server), [], {}
+        self.ends, self.messages, self.closed = (client, server), [], {}
         for n in range(4):
             one, other = self.ends[n % 2], self.ends[1 - n % 2]
             message, one.out = one.out, b""
-            self.said.append(message)
+            self.messages.append(message)
             try:
                 for byte in change(message) if 1 - n % 2 not in self.closed else b"":
                     assert other.peer is None
@@ -35,7 +35,7 @@ def server(cookie=SECRET, me=BOB):
 
 
 class Loop(loop.Loop):
-    """A loop with a clock that a test moves, or another; what fails in it raises."""
+    """A loop whose callbacks' errors propagate. By default the test sets its clock."""
 
     def __init__(self, clock=None):
         super().__init__(lambda: None, print)
@@ -46,7 +46,7 @@ class Loop(loop.Loop):
         function()
 
     def turn(self):
-        """Call what is ready; say whether anything was."""
+        """Run the callbacks that are ready, and return whether there were any."""
         self.is_busy = False
         super().turn(self.clock() + 0.001)
         return self.is_busy

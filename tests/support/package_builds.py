@@ -17,10 +17,10 @@ def run(*command, **options):
     return done.stdout
 
 
-def install(venv, what, *options):
+def install(venv, package, *options):
     if not venv.exists():
         run(sys.executable, "-m", "venv", "--without-pip", venv)
-    run(*PIP, "--python", venv / "bin/python", "install", *options, what)
+    run(*PIP, "--python", venv / "bin/python", "install", *options, package)
 
 
 def first_session(top, bin_, python, **more):

@@ -1,4 +1,4 @@
-"""Playing the sessions of released_face.txt on a node."""
+"""The sessions of compatibility/released_face.txt, and running them on a node."""
 
 import re
 from typing import List, NamedTuple
@@ -70,7 +70,7 @@ CURRENT = [each for each in SESSIONS if not each.title.startswith("formerly")]
 
 @pytest.fixture(scope="module")
 def node_of():
-    """Return a function that gives a program's running node, one for each purpose."""
+    """Yield a function that returns a program's running node, one for each purpose."""
     started = {}
 
     def get(program, purpose=""):

@@ -1,4 +1,4 @@
-"""State that a release has stored, and the upgrade that opens it."""
+"""Filling a release's node with tasks, and upgrading it to the current version."""
 
 import random
 import signal
@@ -9,7 +9,7 @@ INPUT = random.Random(1).getrandbits(8 * 300_000).to_bytes(300_000, "big")
 
 
 def upgrade(node, number=signal.SIGTERM):
-    """Stop a node, and start today's version in its place."""
+    """Stop a node, and start the current version in its place."""
     node.end(number)
     node.program = CHECKOUT
     node.start()
@@ -27,7 +27,9 @@ def fill(node):
     node.call("leoronic_retry", failing[1])
     (node.directory / "fixed").touch()
     assert node.wait(node.call("leoronic_retry", "flaky").strip()) == 0
-    until("all ended", lambda: set(node.states().values()) == {"done", "failed"})
+    until(
+        "all have finished", lambda: set(node.states().values()) == {"done", "failed"}
+    )
     node.call("leoronic_del_task", node.add("echo never", "worker:tag never"))
     options = "--priority 5 --timeout 10m --retries 2"
     waiting = [

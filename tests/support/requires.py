@@ -1,6 +1,6 @@
-"""Skipping a test that needs what a bare system lacks, with the reason.
+"""Skipping a test, with the reason, if a bare system lacks its prerequisites.
 
-CI installs all of it, so there a missing program fails the test instead.
+CI installs them all, so there a missing program fails the test instead.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""A real sandbox on an event loop that a test turns."""
+"""A real sandbox, on an event loop that the test drives."""
 
 import contextlib
 import hashlib
@@ -22,7 +22,7 @@ MIB = 1 << 20
 
 
 class Box(Told):
-    """A Sandbox with what a node has around it; a list of what its core is told."""
+    """A Sandbox with stand-ins for the rest of a node. It records calls to the core."""
 
     def __init__(self, base, **more):
         super().__init__()
@@ -31,11 +31,11 @@ class Box(Told):
         for directory in (self.work, self.home, self.store):
             directory.mkdir(exist_ok=True)
         self.offer = {"name": "me", "address": "127.0.0.1", "tags": ["gpu"]}
-        self.ends, self.said, self.count, self.killed = {}, [], 0, {}
+        self.ends, self.logged, self.count, self.killed = {}, [], 0, {}
         self.small, self.user_umask = {"": b""}, 0o022
-        self.on_disk = lambda why, disk: self.said.append(why)
+        self.on_disk = lambda why, disk: self.logged.append(why)
         self.shown_name = lambda: "me@here"
-        self.loop = Loop(lambda: None, self.said.append)
+        self.loop = Loop(lambda: None, self.logged.append)
         facts = dict(home=str(self.home), directory=str(self.work), nice=0, memory=None)
         facts["program"] = str(CHECKOUT)
         facts = SimpleNamespace(**{**facts, **more})
@@ -45,16 +45,16 @@ class Box(Told):
         files.reclaimable_bytes = lambda directory: 0
         runs = facts.home + "/runs"
         workspaces = RunFiles(self.loop, facts.directory, runs, files, chains=None)
-        self.box = sandbox.Sandbox(self.loop, facts, self, files, workspaces, self)
+        self.sandbox = sandbox.Sandbox(self.loop, facts, self, files, workspaces, self)
 
     def close(self):
-        """End all; wait for the watcher, to which the next Box here looks the same."""
-        watcher = self.box.supervisor.watcher
-        self.box.close()
+        """Stop all tasks, and wait for the watcher, which would kill the next Box's."""
+        watcher = self.sandbox.supervisor.watcher
+        self.sandbox.close()
         os.chdir(str(CHECKOUT))
         with contextlib.suppress(ChildProcessError):
             os.waitpid(watcher, 0)
-        signal.set_wakeup_fd(-1)  # Else a later test's file gets numbers of signals.
+        signal.set_wakeup_fd(-1)  # Otherwise signals write to a later test's file.
 
     def adopt(self, path):
         with open(path, "rb") as file:
@@ -65,10 +65,10 @@ class Box(Told):
         self.ends[event.run] = event
         self.small.update(small)
 
-    def until(self, happened):
-        give_up = time.monotonic() + PATIENCE_S
-        while not happened():
-            assert time.monotonic() < give_up, (self, self.ends, self.said)
+    def until(self, condition):
+        deadline = time.monotonic() + PATIENCE_S
+        while not condition():
+            assert time.monotonic() < deadline, (self, self.ends, self.logged)
             self.loop.turn(clock() + 0.02)
 
     def start(self, command, **needs):
@@ -76,14 +76,14 @@ class Box(Told):
         record = Record("1-00000000000000aa")
         record.command, record.needs = command, Needs(**needs)
         run = "1.1.%s.%d" % (self.base.name, self.count)
-        self.box.start(run, record, 1)
+        self.sandbox.start(run, record, 1)
         return run
 
     def refusal(self, run):
         return "".join(why for key, why in self.of("on_refused") if key == run)
 
     def refused(self, command, **needs):
-        """Start a run; give why it was refused, '' if it has ended."""
+        """Run a command; return the reason for its refusal, or '' once it finishes."""
         run = self.start(command, **needs)
         self.until(lambda: run in self.ends or self.refusal(run))
         return self.refusal(run)
@@ -99,12 +99,12 @@ class Box(Told):
 
     def holds(self, *conditions):
         self.clear()
-        futures.spawn(self.box.check(conditions))
+        futures.spawn(self.sandbox.check(conditions))
         self.until(lambda: self.of("on_found"))
         return sorted(self.of("on_found")[0][0])
 
     def wait_for(self, name):
-        """Wait until a task has written that file; give its text."""
+        """Wait until a task has written that file; return its text."""
         path = self.work / name
         self.until(lambda: path.exists() and path.read_text().endswith("\n"))
         return path.read_text().strip()
@@ -124,11 +124,11 @@ def box(tmp_path, monkeypatch):
     box = Box(tmp_path)
     yield box
     box.close()
-    assert gone(below(tmp_path), 5.0), "processes are left"
+    assert are_gone(processes_in(tmp_path), 5.0), "processes remain"
 
 
-def below(base):
-    """Give the living processes, but this one, that are or print below a folder."""
+def processes_in(base):
+    """Return the other live processes that work in a folder or print to it."""
     found = set()
     for pid in filter(str.isdigit, os.listdir("/proc")):
         for link in ("cwd", "fd/1", "fd/2"):
@@ -141,14 +141,14 @@ def below(base):
     return sorted(filter(is_alive, found))
 
 
-def gone(pids, within):
-    give_up = time.monotonic() + within
-    while any(map(is_alive, pids)) and time.monotonic() < give_up:
+def are_gone(pids, timeout_s):
+    deadline = time.monotonic() + timeout_s
+    while any(map(is_alive, pids)) and time.monotonic() < deadline:
         time.sleep(0.01)
     return not any(map(is_alive, pids))
 
 
-LASTING = [
+LEAVE_A_PROCESS = [
     "sleep 1000 & echo $! >pid; exit 3",
     "nohup setsid sleep 1000 & echo $! >pid; exit 3",
     "env -i setsid sh -c 'sleep 1000 & echo $! >pid' >/dev/null 2>&1; exit 3",

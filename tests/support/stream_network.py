@@ -11,14 +11,14 @@ PATIENCE_S = 60.0
 
 
 class Net(Loop):
-    """Nodes a, b, c, ...: each has a link to its neighbours. Also their one loop."""
+    """Nodes a, b, c, ...: each linked to its neighbours, and the loop they share."""
 
     def __init__(self, names, monkeypatch):
         self.now, self.names = 1000.0, names
         self.cut = []  # links, as "ab"
-        self.frames = []  # kinds, and bytes of their bodies
-        self.drop = ""  # a kind that is lost
-        self.working = 0  # threads that don't wait for this loop
+        self.frames = []  # the kind and body size of each frame sent
+        self.drop = ""  # the kind of frame that is lost
+        self.working = 0  # threads that are not waiting for this loop
         self.timers, self.logged, self._soon = {}, [], SimpleQueue()
         self.call_soon, self.log = self._soon.put, self.logged.append
         self.clock = lambda: self.now
@@ -46,7 +46,7 @@ class Net(Loop):
         while self.working or not self._soon.empty():
             self._soon.get()()
 
-    def pass_by(self, seconds):
+    def advance(self, seconds):
         self.now += seconds
         for function in [f for f, at in self.timers.items() if at <= self.now]:
             del self.timers[function]

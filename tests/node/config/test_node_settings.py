@@ -1,16 +1,14 @@
-"""Settings: the environment, the state directory, the cookie, sizes and times."""
+"""A node's settings: the environment, the state directory and the cookie."""
 
 import fcntl
 import os
 import pwd
-import random
 import stat
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from node import units
 from node.config import cookie, homes, node_settings
 from node.errors import Misuse
 from tests.support import requires
@@ -29,7 +27,7 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
 @pytest.fixture(autouse=True)
 def work(tmp_path, monkeypatch):
-    """Start in a working directory of the test's own, on a machine with this id."""
+    """Run each test in its own working directory, with a fixed machine id."""
     for name in ("work", "program", "home"):
         (tmp_path / name).mkdir()
     (tmp_path / "id").write_text(ID)
@@ -51,7 +49,7 @@ def read(tmp_path):
     return read
 
 
-def test_every_value_that_is_given_is_taken(read, tmp_path):
+def test_every_setting_is_read_from_the_environment(read, tmp_path):
     found = read(
         HOME="state",
         ADDRESS=" 127.0.0.5",
@@ -73,7 +71,7 @@ def test_every_value_that_is_given_is_taken(read, tmp_path):
     assert (found.tags, found.relay_core) == (("gpu", "ssd"), False)
 
 
-def test_without_any_the_defaults_hold_and_nothing_is_written(read, tmp_path):
+def test_without_settings_the_defaults_apply_and_nothing_is_written(read, tmp_path):
     before = sorted(tmp_path.rglob("*"))
     found = read()
     assert (found.address, found.port, found.peers, found.tags) == ("", 7117, (), ())
@@ -89,16 +87,18 @@ def test_without_any_the_defaults_hold_and_nothing_is_written(read, tmp_path):
     "ADDRESS=0.0.0.0 ADDRESS=224.0.0.1 ADDRESS=::1 PEERS=10.0.0.2,old2:7 DISCOVERY=no "
     "CORES=0 MEMORY=0 MEMORY=lots RELAY_CORE=on NICE=20 NICE=-1".split(),
 )
-def test_a_wrong_value_is_refused_with_what_it_must_be(read, given):
+def test_a_wrong_value_is_refused_with_the_expected_form(read, given):
     name, value = given.split("=")
     with pytest.raises(Misuse) as caught:
         read(**{name: value})
-    what, remedy = str(caught.value).split("; it must be ")
-    assert what == f"LEORONIC_{name} is {value}"
+    problem, remedy = str(caught.value).split("; it must be ")
+    assert problem == f"LEORONIC_{name} is {value}"
     assert remedy
 
 
-def test_where_tasks_cant_run_and_where_it_matters_is_said(read, tmp_path):
+def test_an_unusable_working_directory_is_refused_and_a_risky_one_reported(
+    read, tmp_path
+):
     assert node_settings.place_notice(read()) == ""
     with pytest.raises(Misuse, match="is this directory, where tasks run"):
         read(HOME=".")
@@ -113,14 +113,16 @@ def test_where_tasks_cant_run_and_where_it_matters_is_said(read, tmp_path):
 
 
 def hold(home):
-    """Use a state directory, as a node does; give what to close."""
+    """Lock a state directory as a node does; return the open lock file."""
     os.makedirs(home, exist_ok=True)
     lock = open(os.path.join(home, homes.LOCK_NAME), "w")
     fcntl.flock(lock, fcntl.LOCK_EX)
     return lock
 
 
-def test_each_machine_has_its_own_whatever_its_name_is(read, tmp_path, monkeypatch):
+def test_each_machine_has_its_own_state_directory_whatever_its_name(
+    read, tmp_path, monkeypatch
+):
     mine = read().home
     assert mine == str(tmp_path / "home" / ".leoronic" / "3d1219c7")
     monkeypatch.setattr("socket.gethostname", lambda: "a/new name")
@@ -129,16 +131,16 @@ def test_each_machine_has_its_own_whatever_its_name_is(read, tmp_path, monkeypat
     assert read().home != mine
 
 
-def test_a_ghost_takes_the_first_directory_that_nobody_uses(read):
+def test_a_ghost_takes_the_first_unused_directory(read):
     mine = read().home
     with hold(mine + "-ghost1"):
         assert read("ghost").home == mine + "-ghost2"
     assert read("ghost").home == mine + "-ghost1"
-    with hold(mine):  # a second comrade of this machine isn't led to another
+    with hold(mine):  # A second comrade on this machine gets no other directory.
         assert read().home == mine
 
 
-def test_an_empty_home_counts_as_none_and_blanks_as_they_do_in_bash(read, tmp_path):
+def test_an_empty_home_counts_as_unset_and_blanks_are_kept_as_in_bash(read, tmp_path):
     own = pwd.getpwuid(os.getuid()).pw_dir
     assert read(user_home="").home.startswith(own + "/.leoronic/")
     assert read(HOME="%s/a " % tmp_path).home == "%s/a " % tmp_path
@@ -152,9 +154,7 @@ def test_a_user_without_a_home_directory_is_told_what_to_set(read, monkeypatch):
 
 
 @needs_root
-def test_clones_that_share_a_home_directory_have_one_each_and_utilities_know_it(
-    tmp_path,
-):
+def test_clones_that_share_a_home_each_find_their_own_state_directory(tmp_path):
     requires.programs("ip")
     if subprocess.call(["unshare", "-n", "true"]):
         pytest.skip("no network namespaces here")
@@ -164,15 +164,16 @@ def test_clones_that_share_a_home_directory_have_one_each_and_utilities_know_it(
     env = {"HOME": str(tmp_path), "LEORONIC_HOME": ""}
     with Member(env=env) as first, Member(env=env, prefix=prefix) as second:
         name = os.listdir(str(tmp_path / ".leoronic"))[0].partition("-")[0]
-        for node, its in ((first, name), (second, name + "-2")):
+        for node, folder in ((first, name), (second, name + "-2")):
             node.prefix = ["nsenter", "-n", "-t", str(node.pid)]
             find = "leoronic_get_tags && leoronic__find_home && echo $_home"
-            home = "%s/.leoronic/%s\n" % (tmp_path, its)
+            home = "%s/.leoronic/%s\n" % (tmp_path, folder)
             assert node.sh(find) == (0, home.encode(), b"")
 
 
-def test_without_a_network_it_works_at_once_and_is_told_how_to_join_later(lab):
-    """A new machine, whose cookie was forgotten, while the router boots."""
+@pytest.mark.slow
+def test_a_node_without_a_network_works_at_once_and_can_join_later(lab):
+    """A new machine without the cookie starts while the router is booting."""
     lan = lab(2, is_up=False)
     first, late = lan.nodes
     first.start()
@@ -191,7 +192,9 @@ def test_without_a_network_it_works_at_once_and_is_told_how_to_join_later(lab):
     assert first.output(task) == b"alone\n"
 
 
-def test_only_permanent_addresses_tell_a_copied_state_directory(tmp_path, monkeypatch):
+def test_only_permanent_addresses_identify_a_copied_state_directory(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr(homes, "CARDS", str(tmp_path / "net"))
     card = tmp_path / "net" / "wlan0"
     (card / "device").mkdir(parents=True)
@@ -223,39 +226,43 @@ def write(path, content=HEX + b"\n", mode=0o600):
     return path
 
 
-def test_a_new_cookie_is_256_random_bits_for_its_user_only(read, tmp_path):
-    said = []
-    assert cookie.find_cookie(read(), said.append) == b""
-    with ThreadPoolExecutor(8) as pool:  # nodes that make one at once agree
-        (secret,) = set(pool.map(cookie.make_cookie, [read()] * 8, [said.append] * 8))
+def test_a_new_cookie_has_256_random_bits_and_is_private(read, tmp_path):
+    notices = []
+    assert cookie.find_cookie(read(), notices.append) == b""
+    with ThreadPoolExecutor(8) as pool:  # Nodes that create it concurrently agree.
+        (secret,) = set(
+            pool.map(cookie.make_cookie, [read()] * 8, [notices.append] * 8)
+        )
     (path,) = (tmp_path / "program").iterdir()  # beside the scripts
-    assert path.name == NAME and "copy it to every node" in said.pop() and not said
+    assert (
+        path.name == NAME and "copy it to every node" in notices.pop() and not notices
+    )
     assert len(bytes.fromhex(secret.decode())) == 32
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert cookie.find_cookie(read(), said.append) == secret
-    assert cookie.make_cookie(read(), said.append) == secret and not said
+    assert cookie.find_cookie(read(), notices.append) == secret
+    assert cookie.make_cookie(read(), notices.append) == secret and not notices
     path.unlink()
     (tmp_path / "program").rmdir()
-    (tmp_path / "program").symlink_to("/proc/self")  # writable for nobody, not for root
-    secret = cookie.make_cookie(read(), said.append)
+    (tmp_path / "program").symlink_to("/proc/self")  # Not even root can write.
+    secret = cookie.make_cookie(read(), notices.append)
     assert (tmp_path / "home" / NAME).read_bytes() == secret + b"\n"
     with pytest.raises(Misuse, match="can't be written .*set LEORONIC_COOKIE_F"):
         cookie.make_cookie(read(COOKIE_FILE="/proc/self/cookie"), print)
 
 
-def test_the_cookie_beside_the_scripts_comes_first_and_is_tightened(read, tmp_path):
+def test_the_cookie_beside_the_scripts_comes_first_and_is_made_private(read, tmp_path):
     write(tmp_path / "home" / NAME, b"h" * 20)
-    said = []
-    assert cookie.find_cookie(read(), said.append) == b"h" * 20
+    notices = []
+    assert cookie.find_cookie(read(), notices.append) == b"h" * 20
     path = write(tmp_path / "program" / NAME, b"\npass phrase of a user\r\n", 0o644)
-    secret = cookie.find_cookie(read(), said.append)
-    assert secret == b"pass phrase of a user" and "(mode 644); not any" in said.pop()
+    secret = cookie.find_cookie(read(), notices.append)
+    assert secret == b"pass phrase of a user" and "(mode 644); not any" in notices.pop()
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert cookie.find_cookie(read(), said.append) == secret and not said
-    assert cookie.find_cookie(read(COOKIE_FILE="c"), print) == b""  # the only one
+    assert cookie.find_cookie(read(), notices.append) == secret and not notices
+    assert cookie.find_cookie(read(COOKIE_FILE="c"), print) == b""  # no fallback
 
 
-def test_what_is_no_cookie_in_its_place_is_refused_and_left(read, tmp_path):
+def test_an_invalid_cookie_file_is_refused_and_left_unchanged(read, tmp_path):
     path = tmp_path / "program" / NAME
     no_line = "not one line .*copy it again from another"
     for content in (b"", b" \n", b"f" * 15, b"\0" * 64, HEX + b"\n" + HEX, b"x" * 5000):
@@ -276,40 +283,16 @@ def test_what_is_no_cookie_in_its_place_is_refused_and_left(read, tmp_path):
             cookie.find_cookie(read(), print)
 
 
-def test_on_a_fat_stick_it_is_copied_home_once_and_never_over_another(
+def test_a_cookie_on_a_fat_stick_is_copied_home_but_never_over_another(
     read, tmp_path, monkeypatch
 ):
     write(tmp_path / "program" / NAME, mode=0o755)
     monkeypatch.setattr(os, "chmod", lambda path, mode: None)  # mounted with "quiet"
-    said, home = [], tmp_path / "home" / NAME
-    assert cookie.find_cookie(read(), said.append) == HEX
-    assert f"copied it to {home}" in said.pop()
+    notices, home = [], tmp_path / "home" / NAME
+    assert cookie.find_cookie(read(), notices.append) == HEX
+    assert f"copied it to {home}" in notices.pop()
     assert home.read_bytes() == HEX + b"\n" and home.stat().st_mode & 0o777 == 0o600
     home.write_bytes(b"that of another cluster")
-    assert cookie.find_cookie(read(), said.append) == HEX
-    assert "set LEORONIC_COOKIE_FILE" in said.pop()
+    assert cookie.find_cookie(read(), notices.append) == HEX
+    assert "set LEORONIC_COOKIE_FILE" in notices.pop()
     assert home.read_bytes() == b"that of another cluster"
-
-
-def test_sizes_and_times_are_read_and_shown_and_garbled_ones_refused():
-    sizes = {"0": 0, "2048": 2048, "64k": 65536, "512M": 2**29, "1.5G": 3 * 2**29}
-    sizes.update({"2gb": 2**31, "2GiB": 2**31, "1,5G": 3 * 2**29, "100B": 100})
-    assert {text: units.parse_size(text) for text in sizes} == sizes
-    times = {"90": 90, "90s": 90, "0.25": 0.25, "10m": 600, "1h30m": 5400, "1d": 86400}
-    assert {text: units.parse_duration(text) for text in times} == times
-    shown = {12.9: "12s", 245: "4m05s", 5400: "1h30m", 277200: "3d05h"}
-    assert {each: units.format_duration(each) for each in shown} == shown
-    wrong = "|-1|+1|1.|G|1,500M|2iB|2 G|1e3|0x10|1_000|٣|nan|inf|1K\n|h|1h30|30m1h|1w"
-    for text in wrong.split("|"):
-        for parse in (units.parse_size, units.parse_duration):
-            with pytest.raises(ValueError):
-                parse(text)
-
-
-def test_what_is_shown_of_a_size_can_be_read_and_is_never_more():
-    chooser = random.Random(11)
-    for _ in range(5000):
-        size = chooser.getrandbits(chooser.randrange(1, 60))
-        shown = units.parse_size(units.format_size(size))
-        assert size * 0.9 <= shown <= size
-    assert units.format_size(3 * 2**29) == "1.5G"

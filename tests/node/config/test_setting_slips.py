@@ -37,7 +37,7 @@ def test_a_lowercase_prefix_is_reported_only_before_the_name_of_a_setting():
 
 
 def test_no_variable_that_the_program_or_its_manual_names_is_reported():
-    # What borrow passes to a pilot is removed before that node starts.
+    # The variables that borrow passes to a pilot are removed before its node starts.
     paths = [p for p in program.list_files() if not p.startswith("commands/borrow/")]
     texts = [(CHECKOUT / path).read_bytes() for path in paths]
     named = set(re.findall(rb"\bLEORONIC_([A-Z][A-Z_]*)", b"\n".join(texts)))
@@ -52,7 +52,7 @@ def test_no_variable_that_the_program_or_its_manual_names_is_reported():
     ["gpu,quiet", "gpu, quiet", "gpu;quiet", '"gpu quiet"', "\u201cgpu quiet\u201d"]
     + ["gpu quiet # the attic", "gpu\u200b quiet"],
 )
-def test_tags_with_other_separators_are_reported_with_what_to_type(tags):
+def test_tags_with_other_separators_are_reported_with_a_correction(tags):
     (notice,) = notices(TAGS=tags)
     assert notice.endswith('LEORONIC_TAGS="gpu quiet"')
 
@@ -82,11 +82,12 @@ def test_a_line_of_the_settings_file_that_systemd_skipped_is_named(
     assert "%h/" + setting_slips.SETTINGS_FILE in unit
 
 
-def test_nodes_start_in_spite_of_slips_and_report_them_wherever_settings_show():
+@pytest.mark.slow
+def test_nodes_start_despite_slips_and_report_them_wherever_settings_show():
     with GhostCluster(
         1, 1, env={"LEORONIC_CORE": "1", "LEORONIC_TAGS": "a,b"}
-    ) as haunted:
-        (node,), (ghost,) = haunted.nodes, haunted.ghosts
+    ) as cluster:
+        (node,), (ghost,) = cluster.nodes, cluster.ghosts
         assert node.call("leoronic_get_tags").split()[0] == "a,b"
         helped = node.sh('bash "%s/leoronic" --help' % CHECKOUT)
         answers = [node.ask("config"), node.ask("config", "--json"), helped]

@@ -33,7 +33,7 @@ def file(path, **fields):
     return Entry(path, Kind.FILE, **{"digest": DIGEST, **fields})
 
 
-def test_what_is_written_is_read_back_from_bytes_and_from_a_file(tmp_path):
+def test_a_manifest_is_read_back_from_bytes_and_from_a_file(tmp_path):
     writer = ManifestWriter()
     data = MAGIC + b"".join(writer.inline(file("d/\udcff", mode=0o640), [b"ab", b"c"]))
     writer.add(file("large", size=1 << 40, time_ns=-1, base=DIGEST, is_fresh=True))
@@ -92,32 +92,34 @@ def packed_by_format_2(top, start, known):
     return subprocess.check_output(words, cwd=str(checkout("da2bdfe")))
 
 
+@pytest.mark.slow
 def test_inputs_of_format_2_make_a_workspace(tmp_path):
-    trips = RoundTrips(tmp_path)
-    write(trips.directory, d__a="a" * 512, d__e__b="", c="c" * 300001)
-    layout, workspace = Layout(), trips.workspace()
+    machine = RoundTrips(tmp_path)
+    write(machine.directory, d__a="a" * 512, d__e__b="", c="c" * 300001)
+    layout, workspace = Layout(), machine.workspace()
     for name in ("d", "c"):
         layout.add_inputs(
-            load_manifest(packed_by_format_2(trips.directory, name, None))
+            load_manifest(packed_by_format_2(machine.directory, name, None))
         )
     workspace.build(layout, bool)
-    assert tree(workspace.path) == tree(trips.directory)
+    assert tree(workspace.path) == tree(machine.directory)
     assert workspace.changes().entries == []
 
 
+@pytest.mark.slow
 def test_a_result_of_format_2_replaces_its_input_unless_that_has_changed(tmp_path):
-    trips, folder = RoundTrips(tmp_path), tmp_path / "folder"
-    write(trips.directory, same="old", edited="old")
-    statuses = {name: (trips.directory / name).stat() for name in ("same", "edited")}
-    known = {name: [it.st_size, it.st_mtime_ns] for name, it in statuses.items()}
-    origin = trips.add().origin
-    write(trips.directory, edited="the user's")
+    machine, folder = RoundTrips(tmp_path), tmp_path / "folder"
+    write(machine.directory, same="old", edited="old")
+    statuses = {name: (machine.directory / name).stat() for name in ("same", "edited")}
+    known = {name: [s.st_size, s.st_mtime_ns] for name, s in statuses.items()}
+    origin = machine.add().origin
+    write(machine.directory, edited="the user's")
     write(folder, same="result", edited="result", d__new="result")
     (folder / "link").symlink_to("d")
     archive = packed_by_format_2(folder, ".", known)
-    placed = trips.deliver(Ended(load_manifest(archive), origin, ""))
+    placed = machine.deliver(Ended(load_manifest(archive), origin, ""))
     results = dict.fromkeys(["same", "edited.1", "d/new"], "result")
-    assert tree(trips.directory) == {**results, "edited": "the user's"}
+    assert tree(machine.directory) == {**results, "edited": "the user's"}
     assert placed.notes[0] == "link was left out: it is a link"
     for damaged in (archive[:1000], b"x" + archive[1:], archive[:-600]):
         with pytest.raises(BadManifest):

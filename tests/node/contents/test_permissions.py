@@ -14,15 +14,15 @@ as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for other gr
 
 
 @pytest.fixture
-def trips(tmp_path):
+def machine(tmp_path):
     umask = os.umask(0o022)
     yield RoundTrips(tmp_path)
     os.umask(umask)
 
 
 @pytest.fixture
-def home(trips):
-    return trips.directory
+def home(machine):
+    return machine.directory
 
 
 def mode(path):
@@ -61,36 +61,38 @@ RESTRICTIONS = [pytest.param(with_private_group, marks=as_root), with_acl, with_
 @pytest.mark.parametrize("sent", [["f"], []])
 @pytest.mark.parametrize("line", ["echo 2 >>f", "echo >>f; sed -i s/1/2/ f; false"])
 def test_a_changed_file_keeps_its_owner_group_and_acl(
-    trips, home, restrict, sent, line
+    machine, home, restrict, sent, line
 ):
     requires.programs("getfacl")
     write(home, f="1")
     restrict(home / "f")
     before = rights(home / "f")
-    trips.trip(line, *sent)
+    machine.trip(line, *sent)
     assert (home / "f").read_text() != "1" and rights(home / "f") == before
 
 
 @pytest.mark.parametrize("restrict", RESTRICTIONS)
 def test_a_copy_without_the_group_or_acl_of_its_original_is_private(
-    trips, home, restrict
+    machine, home, restrict
 ):
     write(home, f="1")
     restrict(home / "f")
-    ended = trips.run(trips.add("f"), "cp -p f copy; gzip -k f; echo 2 >>f")
-    trips.deliver(ended)
-    trips.deliver(ended, overwrite=False, directory=trips.work)
-    assert {mode(home / "copy"), mode(home / "f.gz"), mode(trips.work / "f")} == {0o600}
+    ended = machine.run(machine.add("f"), "cp -p f copy; gzip -k f; echo 2 >>f")
+    machine.deliver(ended)
+    machine.deliver(ended, overwrite=False, directory=machine.work)
+    assert {mode(home / "copy"), mode(home / "f.gz"), mode(machine.work / "f")} == {
+        0o600
+    }
 
 
 @as_root
 @pytest.mark.parametrize("line", ["mv secret shared", "sed -i s/1/2/ secret"])
-def test_a_file_that_may_have_changed_its_group_is_closed(trips, home, line):
+def test_a_file_that_may_have_changed_its_group_becomes_private(machine, home, line):
     write(home, secret="1", shared="2")
     (home / "secret").chmod(0o640)
     with_private_group(home / "shared")
     name = line.split()[-1]
-    (note,) = trips.trip(line, "secret", "shared").notes
+    (note,) = machine.trip(line, "secret", "shared").notes
     assert mode(home / name) == 0o600 and note.startswith(f"{name} got mode 600")
 
 
@@ -98,103 +100,103 @@ def test_a_file_that_may_have_changed_its_group_is_closed(trips, home, line):
 @pytest.mark.parametrize(
     "how", ["chmod 640 f; chgrp 54321 f", "setfacl -m u:54322:rw f"]
 )
-def test_a_group_or_acl_that_the_task_set_is_not_taken_for_ours(trips, home, how):
-    set_acl(trips.state, "-m", f"u:{STRANGER}:-")  # or skip
-    trips.trip(f"umask 077; echo 1 >f; {how}")
+def test_a_file_whose_group_or_acl_the_task_set_becomes_private(machine, home, how):
+    set_acl(machine.state, "-m", f"u:{STRANGER}:-")  # Skips without ACLs.
+    machine.trip(f"umask 077; echo 1 >f; {how}")
     assert mode(home / "f") == 0o600
 
 
 @as_root
-def test_one_input_of_another_group_does_not_close_a_shared_directory(trips, home):
+def test_one_input_of_another_group_does_not_make_results_private(machine, home):
     write(home, f="1")
     (home / "f").chmod(0o664)
     os.chown(str(home), -1, PRIVATE_GROUP)
     home.chmod(0o2775)
-    assert not trips.trip("umask 002; wc f >count; mkdir d", "f").notes
+    assert not machine.trip("umask 002; wc f >count; mkdir d", "f").notes
     assert (mode(home / "count"), mode(home / "d")) == (0o664, 0o2775)
 
 
 @as_root
-def test_files_of_a_shared_directory_stay_shared(trips, home):
+def test_files_of_a_shared_directory_stay_shared(machine, home):
     os.chown(str(home), -1, PRIVATE_GROUP)
     home.chmod(0o2770)
     write(home, f="1")
     (home / "f").chmod(0o660)
-    trips.trip("umask 007; sort f >sorted; mkdir d", "f")
+    machine.trip("umask 007; sort f >sorted; mkdir d", "f")
     assert (mode(home / "sorted"), mode(home / "d")) == (0o660, 0o2770)
 
 
 @as_root
-def test_a_group_that_cannot_be_kept_gets_no_successor(trips, home, monkeypatch):
+def test_a_file_whose_group_cannot_be_kept_becomes_private(machine, home, monkeypatch):
     def refuse(*args):
         raise PermissionError
 
     write(home, f="1")
     with_private_group(home / "f")
     monkeypatch.setattr(os, "chown", refuse)
-    trips.trip("echo 2 >>f", "f")
+    machine.trip("echo 2 >>f", "f")
     assert mode(home / "f") == 0o600
 
 
-def test_a_default_acl_limits_new_files_and_does_not_open_old_ones(trips, home):
+def test_a_default_acl_limits_new_files_and_does_not_open_old_ones(machine, home):
     write(home, old="1")
     (home / "old").chmod(0o640)
     before = rights(home / "old")
     set_acl(home, "-d", "-m", f"u:{STRANGER}:r,g::-,o::-")
-    trips.trip("echo 2 | tee -a old new; mkdir d", "old")
+    machine.trip("echo 2 | tee -a old new; mkdir d", "old")
     assert (mode(home / "new"), mode(home / "d")) == (0o640, 0o740)
     assert rights(home / "old") == before
 
 
-def test_a_default_acl_on_the_worker_does_not_override_the_umask(trips, home):
-    set_acl(trips.work, "-d", "-m", "g::rwx,o::rwx")
-    trips.trip("umask 077; echo 1 >f")
+def test_a_default_acl_on_the_worker_does_not_override_the_umask(machine, home):
+    set_acl(machine.work, "-d", "-m", "g::rwx,o::rwx")
+    machine.trip("umask 077; echo 1 >f")
     assert mode(home / "f") == 0o600
 
 
-def test_a_chmod_at_home_during_the_task_stays(trips, home):
+def test_a_local_chmod_during_the_task_is_kept(machine, home):
     write(home, f="1", d__x="1")
-    ended = trips.run(trips.add("f", "d/x"), "echo 2 >>f; chmod u+x f; chmod g+w d")
+    ended = machine.run(machine.add("f", "d/x"), "echo 2 >>f; chmod u+x f; chmod g+w d")
     (home / "f").chmod(0o600)
     (home / "d").chmod(0o1750)
-    trips.deliver(ended)
+    machine.deliver(ended)
     assert (mode(home / "f"), mode(home / "d")) == (0o700, 0o1770)
 
 
-def test_a_result_beside_a_private_file_is_private(trips, home):
-    ended = trips.run(trips.add(), "echo 1 >f")
+def test_a_result_beside_a_private_file_is_private(machine, home):
+    ended = machine.run(machine.add(), "echo 1 >f")
     write(home, f="2")
     (home / "f").chmod(0o600)
-    trips.deliver(ended, overwrite=False)
+    machine.deliver(ended, overwrite=False)
     assert mode(home / "f.1") == 0o600
 
 
 @pytest.mark.parametrize("umask", ["000", "027"])
-def test_a_file_that_was_not_sent_never_gets_wider(trips, home, umask):
+def test_a_file_that_was_not_sent_never_gains_permissions(machine, home, umask):
     write(home, f="1")
     (home / "f").chmod(0o600)
-    trips.trip(f"umask {umask}; echo 2 >f")
+    machine.trip(f"umask {umask}; echo 2 >f")
     assert mode(home / "f") == 0o600
 
 
 @pytest.mark.parametrize("results", ["*", "x"])
 @pytest.mark.parametrize("exists", [False, True])
-def test_a_private_directory_is_so_before_anything_is_in_it(
-    trips, home, monkeypatch, results, exists
+def test_a_directory_is_private_before_anything_is_written_to_it(
+    machine, home, monkeypatch, results, exists
 ):
     line = "mkdir -m 700 d; echo 1 >d/x"
-    ended = trips.run(trips.add(), line, results=[results])
+    ended = machine.run(machine.add(), line, results=[results])
     if exists:
         (home / "d").mkdir()
     modes = []
     monkeypatch.setattr(staging, "write_all", lambda *_: modes.append(mode(home / "d")))
-    trips.deliver(ended)
+    machine.deliver(ended)
     assert modes == [0o700] and mode(home / "d") == 0o700
 
 
-def test_results_from_a_private_directory_are_private_wherever_they_go(trips, home):
+def test_results_from_a_private_directory_are_private_wherever_they_go(machine, home):
     write(home, d__x="1")
     (home / "d").chmod(0o700)
-    ended = trips.run(trips.add("d/x"), "cp d/x d/y")
-    trips.deliver(ended, overwrite=False, directory=trips.work)
-    assert mode(trips.work / "d") == 0o700
+    ended = machine.run(machine.add("d/x"), "cp d/x d/y")
+    machine.deliver(ended, overwrite=False, directory=machine.work)
+    assert mode(machine.work / "d") == 0o700

@@ -1,6 +1,6 @@
-"""A comrade's links, and whom it finds: real sockets on 127.0.0.x, a false clock.
+"""A comrade's links and discovery, with real sockets on 127.0.0.x and a fake clock.
 
-What needs several networks is in test_lan.py, with real comrades.
+Tests that need several networks use real comrades, in system/test_lan.py.
 """
 
 import os
@@ -22,12 +22,12 @@ from tests.support.helpers import Told, free_port
 from tests.support.link_pairs import SECRET, Loop
 
 PORT = 7117
-REAL_S = 20.0  # for a test to come to its end
+REAL_S = 20.0  # the limit of one wait, in real time
 STEP_S = 0.5  # the clock's largest jump
 
 
 class Core(Told):
-    """Is told what a core is, and sends a heartbeat over a new link, as that does."""
+    """A stand-in for the core. It records calls, and sends a heartbeat on new links."""
 
     def on_link(self, peer, writer):
         self.append(("on_link", (peer, writer)))
@@ -39,25 +39,25 @@ class Core(Told):
 
 
 class Peer:
-    """A comrade without a core."""
+    """A comrade's links, without the rest of the comrade."""
 
     def __init__(self, lan, last, node, writer, peers):
-        self.lan, self.heard, self.said = lan, Core(), []
+        self.lan, self.core, self.notices = lan, Core(), []
         self.address = "127.0.0.%d" % last
-        self.heard.me = Identity(node * 16, writer * 15 + "0", "n" + node, self.address)
-        self.id = self.heard.me.node_id
-        self.tell, self.take = self.said.append, self.heard.on_frame
+        self.core.me = Identity(node * 16, writer * 15 + "0", "n" + node, self.address)
+        self.id = self.core.me.node_id
+        self.tell, self.take = self.notices.append, self.core.on_frame
         config = SimpleNamespace(address=self.address, port=lan.port, discovery=False)
         config.peers = [p if isinstance(p, str) else "127.0.0.%d" % p for p in peers]
         keyring = Keyring(lan.loop, self, config, os.devnull, SECRET)
-        self.links = Links(lan.loop, self.heard, self, keyring, config)
-        self.heard.links = self.links
+        self.links = Links(lan.loop, self.core, self, keyring, config)
+        self.core.links = self.links
 
     @property
     def up(self):
-        """Give the peers that the core has a link to, each with its writer."""
+        """Return the peers to which the core has a link, each with its writer."""
         up = {}
-        for method, args in self.heard:
+        for method, args in self.core:
             if method == "on_link":
                 assert args[0] not in up
                 up[args[0]] = args[1]
@@ -66,13 +66,13 @@ class Peer:
         return up
 
     def die(self):
-        """As SIGKILL: the kernel closes all sockets, nobody says anything."""
+        """Close all sockets without a goodbye, as after SIGKILL."""
         self.links.stop()
         self.lan.peers.remove(self)
 
 
 class Lan:
-    """Comrades, and what moves them."""
+    """Comrades and the event loop that they share."""
 
     def __init__(self):
         self.loop = Loop()
@@ -90,7 +90,7 @@ class Lan:
         return self.peers[-1]
 
     def turn(self):
-        """One round of the loop, for all of them."""
+        """Run one turn of the loop, and advance the clock if nothing was ready."""
         for peer in self.peers:
             net.flush(peer.links.links.values())
         times = [*self.loop.timers.values(), self._beat + 1.0]
@@ -102,15 +102,15 @@ class Lan:
                     for link in list(peer.links.links.values()):
                         link.send("HEARTBEAT", {"n": 0})
 
-    def until(self, done):
-        """Go on until that is so."""
+    def until(self, condition):
+        """Run the loop until the condition holds."""
         deadline = time.monotonic() + REAL_S
-        while not done():
-            assert time.monotonic() < deadline, "it did not happen"
+        while not condition():
+            assert time.monotonic() < deadline, "the condition was not met in time"
             self.turn()
 
-    def pass_by(self, seconds):
-        """Let so much of the false time pass."""
+    def advance(self, seconds):
+        """Run the loop while the fake clock advances."""
         end = self.now + seconds
         self.until(lambda: self.now >= end)
 
@@ -127,25 +127,25 @@ def lan():
 
 
 def are_joined(a, b):
-    return a.up.get(b.id) == b.heard.me.writer and b.up.get(a.id) == a.heard.me.writer
+    return a.up.get(b.id) == b.core.me.writer and b.up.get(a.id) == a.core.me.writer
 
 
 def assert_one_link(a, b):
-    """Both ends know one link, the same one, and no other is open."""
+    """Check that both ends use the same link, and that no other is open."""
     one, other = a.links.links[b.id], b.links.links[a.id]
     assert one._sock.getsockname() == other._sock.getpeername()
     assert [x for x in a.links._open if x.node == b.id] == [one]
     assert [x for x in b.links._open if x.node == a.id] == [other]
 
 
-def test_of_a_mutual_dial_one_link_stays_and_both_ends_agree(lan):
+def test_a_mutual_dial_leaves_one_link_on_which_both_ends_agree(lan):
     for round_ in range(20):
         a = lan.peer(1, "ab"[round_ % 2], peers=(2,))
         b = lan.peer(2, "ba"[round_ % 2], peers=(1,))
         lan.until(lambda: are_joined(a, b))  # noqa: B023
-        lan.pass_by(3.0)
+        lan.advance(3.0)
         assert_one_link(a, b)
-        assert all(len(one.heard.of("on_lost")) <= 1 for one in (a, b)), round_
+        assert all(len(one.core.of("on_lost")) <= 1 for one in (a, b)), round_
         a.die()
         b.die()
 
@@ -162,56 +162,56 @@ def test_a_node_known_under_two_addresses_has_one_link(lan):
 
     lan.loop.watch(second.fileno(), accept)
     lan.until(lambda: a.links.targets["127.0.0.3"] == b.id)
-    lan.pass_by(3.0)
-    assert are_joined(a, b) and len(a.heard.of("on_link")) == 1
+    lan.advance(3.0)
+    assert are_joined(a, b) and len(a.core.of("on_link")) == 1
     assert_one_link(a, b)
     lan.loop.unwatch(second.fileno())
     second.close()
 
 
-def test_links_that_do_not_hold_are_not_dialled_in_a_tight_loop(lan):
+def test_links_that_keep_closing_are_not_dialled_in_a_tight_loop(lan):
     a, b = lan.peer(1, "a", peers=(2,)), lan.peer(2, "b")
-    b.heard.on_link = lambda peer, writer: b.links.links[peer].bye()
-    lan.pass_by(20.0)
-    assert 5 < len(a.heard.of("on_link")) < 60
+    b.core.on_link = lambda peer, writer: b.links.links[peer].bye()
+    lan.advance(20.0)
+    assert 5 < len(a.core.of("on_link")) < 60
 
 
-def test_a_bug_costs_the_link_and_a_frame_that_is_too_long_costs_nothing(lan):
+def test_an_oversized_frame_is_dropped_and_only_an_exception_closes_the_link(lan):
     a, b = lan.peer(1, "a", peers=(2,)), lan.peer(2, "b")
     lan.until(lambda: are_joined(a, b))
-    lan.loop.log = a.said.append
+    lan.loop.log = a.notices.append
     a.links.links[b.id].send("RECORDS", {"r": "x" * wire.FRAME_BYTES_MAX})
     a.links.links[b.id].send("GOT", {"n": 1})
-    lan.until(lambda: (a.id, "GOT", {"n": 1}) in b.heard.of("on_frame"))
-    assert len(a.said) == 1 and "RECORDS" in a.said[0]
+    lan.until(lambda: (a.id, "GOT", {"n": 1}) in b.core.of("on_frame"))
+    assert len(a.notices) == 1 and "RECORDS" in a.notices[0]
     assert b.links.links[a.id].is_expendable  # loop.py closes it after an exception
 
 
-def test_who_is_alone_is_told_why_once_and_who_expects_nobody_is_not(lan):
+def test_a_lone_node_is_told_why_once_and_only_if_it_expects_peers(lan):
     a, b = lan.peer(1, "a", peers=(2,)), lan.peer(3, "b")
-    lan.pass_by(90.0)
-    assert not b.said and len(a.said) == 1
-    assert "port %d through, TCP and UDP" % lan.port in a.said[0]
-    assert "127.0.0.2: it refuses connections" in a.said[0]
+    lan.advance(90.0)
+    assert not b.notices and len(a.notices) == 1
+    assert "port %d through, TCP and UDP" % lan.port in a.notices[0]
+    assert "127.0.0.2: it refuses connections" in a.notices[0]
 
 
-def test_who_is_heard_but_cant_be_reached_is_shown_for_a_while(lan):
+def test_a_node_that_is_heard_but_unreachable_is_shown_for_a_while(lan):
     a = lan.peer(1, "a")
     a.links.on_hint("127.0.0.2", "b" * 16, True)
-    lan.pass_by(1.0)
+    lan.advance(1.0)
     assert a.links.health()["failing"] == [("127.0.0.2", "refused")]
-    lan.pass_by(discovery.UNMET_S)
+    lan.advance(discovery.UNMET_S)
     assert not a.links.health()["failing"]
 
 
-def test_a_stranger_is_told_once_whatever_he_says(lan):
+def test_a_stranger_is_reported_once_whatever_it_sends(lan):
     a = lan.peer(1, "a")
     for version in range(20):
         with socket.create_connection(("127.0.0.1", lan.port)) as stranger:
             magic = wire.MAGIC + bytes([0, 100 + version])
             stranger.sendall(magic + bytes(200))
-            lan.pass_by(1.0)
-    assert len(a.said) == 1
+            lan.advance(1.0)
+    assert len(a.notices) == 1
 
 
 def test_a_node_of_another_version_that_misses_a_dial_is_not_reported_again(lan):
@@ -220,7 +220,7 @@ def test_a_node_of_another_version_that_misses_a_dial_is_not_reported_again(lan)
         dial = Dial("127.0.0.2", [])
         dial.ended, dial.how, dial.why = wire.End[how.upper()], how, "it is " + how
         a.links.on_ended(dial)
-    assert a.said == ["127.0.0.2: it is wrong_version"]
+    assert a.notices == ["127.0.0.2: it is wrong_version"]
     assert a.links.health()["strange"] == {"127.0.0.2": "it is wrong_version"}
 
 
@@ -235,17 +235,17 @@ def test_with_discovery_off_only_named_addresses_are_dialled(lan, monkeypatch):
     monkeypatch.setattr(net, "dial", dial)
     monkeypatch.setattr(discovery, "Beacons", None)
     a = lan.peer(1, "a", peers=(2,))
-    lan.pass_by(60.0)
+    lan.advance(60.0)
     assert set(dialled) == {"127.0.0.2"}
     a.links.know({"b" * 16: "127.0.0.3"})
-    lan.pass_by(5.0)
+    lan.advance(5.0)
     assert set(dialled) == {"127.0.0.2", "127.0.0.3"}
-    a.links.know({})  # an hour later that one is no member any more
-    lan.pass_by(20.0)
+    a.links.know({})  # An hour later, that node is no longer a member.
+    lan.advance(20.0)
     assert set(a.links.targets) == {"127.0.0.2"}
 
 
-def test_many_that_come_at_once_are_dialled_once_each(lan, monkeypatch):
+def test_members_that_appear_at_once_are_dialled_once_each(lan, monkeypatch):
     dialled = []
     monkeypatch.setattr(net, "dial", lambda *args: Dial(args[2], dialled))
     a, members = lan.peer(1, "a"), {}
@@ -257,7 +257,7 @@ def test_many_that_come_at_once_are_dialled_once_each(lan, monkeypatch):
 
 
 class Dial:
-    """A dial that nobody answers."""
+    """A dial that is never answered."""
 
     is_dialled, node = True, ""
 
@@ -266,7 +266,7 @@ class Dial:
         dialled.append(address)
 
 
-def test_others_are_told_the_address_at_which_most_reach_this_node(lan, monkeypatch):
+def test_a_node_announces_the_address_at_which_most_peers_reach_it(lan, monkeypatch):
     monkeypatch.setattr(discovery, "networks", lambda: [])
     a = lan.peer(1, "a")
     a.links._config = SimpleNamespace(address="", port=lan.port, peers=[])
@@ -274,16 +274,16 @@ def test_others_are_told_the_address_at_which_most_reach_this_node(lan, monkeypa
     for links in ([], ends[:1], ends, [*ends, ends[1]], [*ends, ends[1], ends[0]]):
         a.links.links = dict(enumerate(links))
         a.links._choose_address()
-        a.said.append(a.heard.me.address)
-    assert a.said == ["127.0.0.1", "10.0.0.1", "10.0.0.1", "10.9.0.1", "10.9.0.1"]
+        a.notices.append(a.core.me.address)
+    assert a.notices == ["127.0.0.1", "10.0.0.1", "10.0.0.1", "10.9.0.1", "10.9.0.1"]
     a.links.links = {}
 
 
 class Hints:
-    """What Beacons tell their owner, and what they would send."""
+    """Beacons, and the hints that they pass to their owner."""
 
     def __init__(self, monkeypatch, says=HERE):
-        self.told = []
+        self.received = []
         self.loop = Loop()
         monkeypatch.setattr(beacons, "networks", lambda: [("10.0.0.7", "127.0.0.1")])
         self.ours = [wire.fingerprint(SECRET)]
@@ -291,12 +291,12 @@ class Hints:
         self.beacons = Beacons(self.loop, self.on_hint, ours, "a" * 16, PORT, says)
 
     def on_hint(self, *hint):
-        self.told.append(hint)
+        self.received.append(hint)
 
     def take(self, address="10.0.0.2", **changed):
-        said = dict(magic=wire.MAGIC, says=HERE)
-        said.update(cluster=wire.fingerprint(SECRET), node=b"n" * 8, port=PORT)
-        self.beacons.take(beacons.BEACON.pack(*{**said, **changed}.values()), address)
+        fields = dict(magic=wire.MAGIC, says=HERE)
+        fields.update(cluster=wire.fingerprint(SECRET), node=b"n" * 8, port=PORT)
+        self.beacons.take(beacons.BEACON.pack(*{**fields, **changed}.values()), address)
 
 
 @pytest.fixture
@@ -306,29 +306,29 @@ def hints(monkeypatch):
     made.beacons.close()
 
 
-def test_a_beacon_is_a_hint_once_in_ten_seconds_and_what_is_odd_is_none(hints):
+def test_a_beacon_is_a_hint_once_in_ten_seconds_and_an_invalid_one_never(hints):
     hints.take()
     hints.take()
-    assert hints.told == [("10.0.0.2", "6e" * 8, True)]
+    assert hints.received == [("10.0.0.2", "6e" * 8, True)]
     hints.loop.now += 10
     hints.take(cluster=bytes(16))
-    assert [is_ours for _, _, is_ours in hints.told] == [True, False]
-    odd = [dict(magic=b"x" * 8), dict(port=22), dict(node=b"\xaa" * 8), dict(says=WHO)]
-    for n, changed in enumerate(odd):
+    assert [is_ours for _, _, is_ours in hints.received] == [True, False]
+    bad = [dict(magic=b"x" * 8), dict(port=22), dict(node=b"\xaa" * 8), dict(says=WHO)]
+    for n, changed in enumerate(bad):
         hints.take("10.0.1.%d" % n, **changed)
     hints.beacons.take(b"x" * 99, "10.0.2.1")
-    assert len(hints.told) == 2
+    assert len(hints.received) == 2
     for n in range(1000):
         hints.take("10.1.%d.%d" % (n >> 8, n & 255))
-    assert len(hints.told) <= 2 + beacons.ADDRESSES_MAX
+    assert len(hints.received) <= 2 + beacons.ADDRESSES_MAX
     hints.loop.now += 10
     hints.take("10.0.0.9")
-    assert hints.told[-1][0] == "10.0.0.9"  # not deaf for good
+    assert hints.received[-1][0] == "10.0.0.9"  # It listens again after the flood.
 
 
-def test_all_who_ask_at_once_are_answered_by_one_broadcast_to_all(hints, monkeypatch):
-    said = []
-    monkeypatch.setattr(hints.beacons, "say", lambda: said.append(hints.loop.now))
+def test_simultaneous_questions_are_answered_by_one_broadcast(hints, monkeypatch):
+    broadcasts = []
+    monkeypatch.setattr(hints.beacons, "say", lambda: broadcasts.append(hints.loop.now))
     hints.take(says=WHO, cluster=b"c" * 16)
     assert not hints.loop.timers
     for n in range(3):
@@ -336,17 +336,17 @@ def test_all_who_ask_at_once_are_answered_by_one_broadcast_to_all(hints, monkeyp
     for _ in range(5):
         hints.loop.now += beacons.ANSWER_S
         hints.loop.turn()
-    assert len(said) == 1 and not hints.loop.timers
+    assert len(broadcasts) == 1 and not hints.loop.timers
 
 
 def test_a_comrade_is_recognized_by_any_cookie_that_both_still_accept(hints):
-    hints.take(says=ALSO_HERE)  # it has a newer cookie, and still accepts ours
+    hints.take(says=ALSO_HERE)  # It has a newer cookie, and still accepts ours.
     hints.take(cluster=b"n" * 16)
     hints.take("10.0.0.3", says=ALSO_HERE, cluster=b"o" * 16)  # one that we never had
     hints.take("10.0.0.3")
     hints.ours.append(b"o" * 16)
-    hints.take("10.0.0.4", cluster=b"o" * 16)  # it has only our former one
-    assert [is_ours for _, _, is_ours in hints.told] == [True] * 3
+    hints.take("10.0.0.4", cluster=b"o" * 16)  # It has only our former one.
+    assert [is_ours for _, _, is_ours in hints.received] == [True] * 3
 
 
 def test_a_named_peer_is_found_late_and_followed_to_a_new_address(lan, monkeypatch):
@@ -360,14 +360,14 @@ def test_a_named_peer_is_found_late_and_followed_to_a_new_address(lan, monkeypat
 
     monkeypatch.setattr(peers, "resolve", resolve)
     a, b = lan.peer(1, "a", peers=("old2",)), lan.peer(2, "b")
-    lan.until(lambda: a.said)
-    assert "old2: this name can't be resolved (Name or service not" in a.said[0]
+    lan.until(lambda: a.notices)
+    assert "old2: this name can't be resolved (Name or service not" in a.notices[0]
     hosts["old2"] = b.address
     lan.until(lambda: are_joined(a, b))
     assert not a.links.health()["strange"]
-    lan.pass_by(2 * peers.RETRY_MOST_S)
+    lan.advance(2 * peers.RETRY_MOST_S)
     asked.clear()
-    lan.pass_by(4 * peers.RETRY_MOST_S)
+    lan.advance(4 * peers.RETRY_MOST_S)
     assert not asked
     b.die()
     moved = lan.peer(3, "b", "c")

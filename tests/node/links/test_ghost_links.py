@@ -17,7 +17,7 @@ DATA = bytes(range(256)) * 4096
 
 
 class Ghost:
-    """Its ordinary streams lead straight to the other ghost."""
+    """A ghost whose ordinary streams lead straight to the other ghost."""
 
     def __init__(self, loop, name, cookie):
         self.name, self.other = name * 16, None
@@ -42,7 +42,7 @@ class Ghost:
         streams.loop.call_soon(lambda: streams.on_frame("other", kind, fields))
 
 
-def play(scene, other_cookie=COOKIE):
+def play(scenario, other_cookie=COOKIE):
     """Run a coroutine function with two ghosts, and return its result."""
     loop, results = Loop(lambda: None, pytest.fail), []
     a, b = (
@@ -53,7 +53,7 @@ def play(scene, other_cookie=COOKIE):
 
     async def run():
         try:
-            results.append(await scene(a, b))
+            results.append(await scenario(a, b))
         except OSError as error:
             results.append(error)
         loop.is_over = True
@@ -68,30 +68,30 @@ def is_open(port):
         return sock.connect_ex((ADDRESS, port)) == 0
 
 
-def test_a_detour_carries_contents_and_nothing_else():
-    async def scene(a, b):
-        with closing(await a.detours.open(b.name)) as detour:
-            a.other = b.other = None  # Nothing may take the ordinary way now.
-            data = await detour.streams.open(b.name, "content", 30).read_all()
-            other = detour.streams.open(b.name, "secret", 30)
+def test_a_direct_link_carries_contents_and_nothing_else():
+    async def scenario(a, b):
+        with closing(await a.detours.open(b.name)) as link:
+            a.other = b.other = None  # Nothing may take the ordinary route now.
+            data = await link.streams.open(b.name, "content", 30).read_all()
+            other = link.streams.open(b.name, "secret", 30)
             return data, await other.read(), other.error
 
-    assert play(scene) == (DATA, b"", "'secret'")
+    assert play(scenario) == (DATA, b"", "'secret'")
 
 
 def test_a_ghost_with_another_cookie_gets_no_link():
-    async def scene(a, b):
+    async def scenario(a, b):
         await a.detours.open(b.name)
 
-    assert "no direct link" in str(play(scene, other_cookie="x" * 40))
+    assert "no direct link" in str(play(scenario, other_cookie="x" * 40))
 
 
-def test_a_port_that_nobody_uses_closes_and_a_stranger_keeps_it_no_longer(monkeypatch):
-    async def scene(a, b):
+def test_an_unused_port_closes_even_if_a_stranger_is_connected(monkeypatch):
+    async def scenario(a, b):
         port = (await a.streams.ask(b.name, "detour", 30))["port"]
         with socket.create_connection((ADDRESS, port)) as stranger:
             await a.streams.loop.sleep(2 * ghost_links.OPEN_S)
             return is_open(port), stranger.recv(1)
 
     monkeypatch.setattr(ghost_links, "OPEN_S", 0.5)
-    assert play(scene) == (False, b"")
+    assert play(scenario) == (False, b"")

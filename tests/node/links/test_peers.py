@@ -42,6 +42,7 @@ leoronic_nodes 2>&1
 """
 
 
+@pytest.mark.slow
 def test_a_comrade_and_a_ghost_find_a_peer_by_its_name(tmp_path):
     requires.programs("ip")
     isolated = ["unshare", "--map-root-user", "--mount", "--net"]

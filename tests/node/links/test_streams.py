@@ -1,4 +1,4 @@
-"""Streams between nodes in a row: a frame goes one step at a time, and may be lost."""
+"""Streams along a chain of nodes, where frames travel hop by hop and may be lost."""
 
 import pytest
 
@@ -16,16 +16,16 @@ def net(monkeypatch):
 
 
 def read(stream):
-    """Read all that comes, into a list; its last is b''."""
-    came = []
+    """Return a list that collects the stream's data, and b'' at its end."""
+    received = []
 
     def on_data(data):
-        came.append(data)
+        received.append(data)
         if data:
             stream.read_to(on_data)
 
     stream.read_to(on_data)
-    return came
+    return received
 
 
 @pytest.mark.parametrize("opener, server", ["ab", "ad", "da", "aa"])
@@ -43,7 +43,7 @@ def test_bytes_go_both_ways_between_any_two_nodes(net, opener, server):
     assert not any(node.streams.ends for node in net.nodes.values())
 
 
-def test_who_reads_slowly_is_sent_no_more_than_a_window(net):
+def test_a_slow_reader_is_sent_no_more_than_one_window(net):
     stream = net.nodes["a"].open("b")
     stream.write(DATA * 9)
     net.run()
@@ -59,28 +59,28 @@ def test_who_reads_slowly_is_sent_no_more_than_a_window(net):
 
 
 @pytest.mark.parametrize("drop", ["DATA", "MORE", "END", "OPEN"])
-def test_what_is_lost_on_the_way_ends_the_stream_and_gives_no_wrong_bytes(net, drop):
+def test_a_lost_frame_ends_the_stream_and_causes_no_wrong_bytes(net, drop):
     net.drop = drop
     stream = net.nodes["a"].open("c")
     stream.end(DATA)
     answer = read(stream)
     net.run()
     net.drop = ""
-    came = [read(other) for other in net.nodes["c"].served]
+    received = [read(other) for other in net.nodes["c"].served]
     net.run()
     for _ in range(3):
-        net.pass_by(PATIENCE_S)
+        net.advance(PATIENCE_S)
     assert answer == [b""] and stream.error
-    assert all(DATA.startswith(b"".join(pieces)) for pieces in came)
+    assert all(DATA.startswith(b"".join(pieces)) for pieces in received)
 
 
-def test_a_link_that_is_lost_ends_its_streams_at_both_ends(net):
+def test_a_lost_link_ends_its_streams_at_both_ends(net):
     stream = net.nodes["a"].open("b", wait_s=float("inf"))
     net.run()
-    came = read(stream), read(net.nodes["b"].served[0])
+    received = read(stream), read(net.nodes["b"].served[0])
     net.cut = ["ab"]
-    net.pass_by(1)
-    assert came == ([b""], [b""])
+    net.advance(1)
+    assert received == ([b""], [b""])
     assert stream.error == net.nodes["b"].served[0].error == "the link to it broke"
 
 
@@ -95,15 +95,15 @@ def test_a_stream_that_had_arrived_is_cut_rather_than_unreachable(net, cut):
 
 
 @pytest.mark.parametrize("cut, to", [("ab", "c"), ("bc", "c"), ("", "x")])
-def test_who_cant_be_reached_is_told_at_once(net, cut, to):
+def test_a_stream_to_an_unreachable_node_fails_at_once(net, cut, to):
     net.cut = [cut]
     stream = net.nodes["a"].open(to)
-    came = read(stream)
+    received = read(stream)
     net.run()
-    assert came == [b""] and stream.error == streams.UNREACHABLE
+    assert received == [b""] and stream.error == streams.UNREACHABLE
 
 
-def test_what_fails_in_a_thread_is_told_to_the_other_end(net):
+def test_an_error_in_a_thread_is_reported_to_the_other_end(net):
     async def serve(stream):
         await net.in_thread(stream.send, pieces())
 
@@ -113,24 +113,24 @@ def test_what_fails_in_a_thread_is_told_to_the_other_end(net):
 
     net.nodes["b"].streams.verbs["give"] = serve
     stream = net.nodes["a"].open("b", "give")
-    came = read(stream)
+    received = read(stream)
     net.run()
-    assert DATA.startswith(b"".join(came)) and stream.error == "the disk is broken"
+    assert DATA.startswith(b"".join(received)) and stream.error == "the disk is broken"
 
 
-def test_a_question_is_answered_or_given_up(net):
-    said = []
+def test_a_question_is_answered_or_times_out(net):
+    answers = []
 
     async def ask(verb, **args):
-        said.append(await net.nodes["a"].streams.ask("d", verb, 5, **args))
+        answers.append(await net.nodes["a"].streams.ask("d", verb, 5, **args))
 
     for steps in (ask("echo", a=1), ask("unknown"), ask("take")):
         spawn(steps)
     net.run()
-    assert said == [{"a": 1, "body": b"body"}, {}]
-    net.pass_by(4)
-    assert len(said) == 2
-    net.pass_by(1)
-    assert said[2] == {}
-    net.pass_by(1)
-    assert not net.timers  # nothing is due (D5)
+    assert answers == [{"a": 1, "body": b"body"}, {}]
+    net.advance(4)
+    assert len(answers) == 2
+    net.advance(1)
+    assert answers[2] == {}
+    net.advance(1)
+    assert not net.timers  # An idle node has no timer (D5).

@@ -1,4 +1,4 @@
-"""Which of the kernel's power supplies mean that the machine runs on battery."""
+"""Deciding from the kernel's power supplies whether the machine runs on battery."""
 
 import pytest
 

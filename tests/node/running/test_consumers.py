@@ -1,4 +1,4 @@
-"""What reads a pipe of a task may finish after its bash, and nothing stays for ever."""
+"""A process that reads a task's pipe may outlive its bash, for a bounded time."""
 
 import re
 import shlex
@@ -11,12 +11,12 @@ from node.running.processes import read_process
 from tests.support.helpers import copy_program, processes_of, until
 from tests.support.nodes import Member, at_once
 
-SLOW = "{ sleep 3; cat; }"  # longer than any other process may go on
+SLOW = "{ sleep 3; cat; }"  # longer than any other process may continue
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    """A comrade that gives up on idle consumers after 5 s."""
+    """Yield a comrade that stops idle consumers after 5 s."""
     program = copy_program(tmp_path_factory.mktemp("consumers") / "leoronic")
     with open(str(program / "node/running/consumers.py"), "a") as source:
         source.write("IDLE_S = 5.0\n")
@@ -48,7 +48,8 @@ def test_a_slow_process_substitution_writes_its_file(node, tmp_path):
         assert (code, out, file) == (*expected, "x\n") and "stopped" not in err
 
 
-def test_a_task_with_seven_fields_waits_for_it_too(node):
+@pytest.mark.slow
+def test_a_task_with_seven_fields_waits_for_a_process_substitution(node):
     assert node.run(f"echo x | tee >({SLOW} >late)") == b"x\n"
     assert (node.directory / "late").read_text() == "x\n"
 
@@ -59,7 +60,8 @@ def test_a_daemon_is_stopped_and_the_log_that_it_held_open_is_written(node, tmp_
     assert (code, file) == (0, "x\n") and "background processes were stopped" in err
 
 
-def test_what_is_stopped_is_reported_and_the_advice_works(node, tmp_path):
+@pytest.mark.slow
+def test_stopped_processes_are_reported_with_advice_that_works(node, tmp_path):
     lines = [
         ["echo x | tee >(sleep 7; cat >f); wait"],
         ["(sleep 4; echo x >f) &"],
@@ -81,28 +83,29 @@ def test_what_is_stopped_is_reported_and_the_advice_works(node, tmp_path):
         assert (code, err, file) == (0, "", "x\n")
 
 
+@pytest.mark.slow
 def test_a_task_whose_node_stops_before_the_file_is_written_runs_again(node, tmp_path):
     started, gate = (shlex.quote(str(tmp_path / name)) for name in ("started", "gate"))
     wait = f"until [ -e {gate} ]; do sleep .1; echo >>{started}; done"
     task = node.add(f"echo x > >({wait}; cat >again)")
     marks = tmp_path / "started"
-    until("bash has ended", lambda: marks.exists() and marks.stat().st_size > 10)
+    until("bash has exited", lambda: marks.exists() and marks.stat().st_size > 10)
     node.stop()
-    until("nothing is left", lambda: not processes_of(node.home))
+    until("no process remains", lambda: not processes_of(node.home))
     (tmp_path / "gate").touch()
     node.start()
     assert node.wait(task) == 0 and (node.directory / "again").read_text() == "x\n"
 
 
-def test_consumers_go_on_while_they_work_but_not_beyond_the_bounds():
+def test_consumers_continue_while_they_work_but_not_beyond_the_bounds():
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as cat:
         process = read_process(cat.pid)
 
         def lasts_until(running_s, timeout_s, cpu_s_each):
-            each = Consumers(process.session, running_s, timeout_s)
+            consumers = Consumers(process.session, running_s, timeout_s)
             for second in range(10_000):
                 used = [process._replace(cpu_s=second * cpu_s_each)]
-                if not each.may_go_on(used, second):
+                if not consumers.may_go_on(used, second):
                     return second
             return None
 

@@ -12,7 +12,7 @@ from node.loop import clock
 from node.running import processes, slots, supervisor
 from tests.support import sandbox_box
 from tests.support.helpers import CHECKOUT, is_alive
-from tests.support.sandbox_box import LASTING, MIB, Box, gone
+from tests.support.sandbox_box import LEAVE_A_PROCESS, MIB, Box, are_gone
 
 box = sandbox_box.box
 
@@ -39,12 +39,12 @@ def test_a_task_that_signals_its_parent_fails_and_harms_no_other(box):
     assert box.ends[other].exit == 0 and not box.killed
 
 
-def test_what_a_task_started_ends_even_if_it_kills_its_parent(box):
+def test_background_processes_end_even_if_the_task_kills_its_parent(box):
     box.run("(env -i setsid sleep 1000 & echo $! >pid); kill -9 $PPID; sleep 1000")
     assert not is_alive(int((box.work / "pid").read_text()))
 
 
-def test_tasks_in_a_row_share_a_parent_that_ends_when_it_is_idle(box, monkeypatch):
+def test_consecutive_tasks_share_a_parent_that_exits_when_idle(box, monkeypatch):
     monkeypatch.setattr(supervisor, "IDLE_S", 0.1)
     (parent,) = {int(box.out("echo $PPID")) for _ in range(5)}
     assert parent != os.getpid()
@@ -52,10 +52,10 @@ def test_tasks_in_a_row_share_a_parent_that_ends_when_it_is_idle(box, monkeypatc
     assert box.out("echo next") == "next\n"
 
 
-def test_a_parent_that_cannot_start_refuses_the_run_and_says_why(box, monkeypatch):
+def test_a_run_whose_parent_cannot_start_is_refused_with_the_cause(box, monkeypatch):
     monkeypatch.setattr(slots, "SOURCE", b"import missing_module")
     assert "Python cannot be started" in box.refused("true")
-    assert any("missing_module" in line for line in box.said)
+    assert any("missing_module" in line for line in box.logged)
 
 
 LIMITS = ["ulimit -x 5", "prlimit --pid $$ --rttime=200000:200000"]
@@ -63,7 +63,7 @@ HIDDEN = "(env -i setsid sleep 1000 & echo $! >pid)"
 
 
 @pytest.mark.parametrize("limit", LIMITS)
-def test_a_task_that_sets_limits_hides_nothing(box, limit):
+def test_a_task_cannot_hide_a_process_by_changing_its_limits(box, limit):
     assert box.run("%s && %s" % (limit, HIDDEN)).exit == 0
     assert not is_alive(int((box.work / "pid").read_text()))
     end = box.run("%s && %s; sleep 1000" % (limit, HIDDEN), timeout=0.5)
@@ -89,7 +89,7 @@ def test_a_node_under_low_limits_takes_its_tasks_with_it(tmp_path, limit):
     with subprocess.Popen(argv, stdout=subprocess.PIPE) as node:
         pids = [int(pid) for pid in node.stdout.readline().split()]
         node.kill()
-    assert len(pids) == 2 and gone(pids, 30)
+    assert len(pids) == 2 and are_gone(pids, 30)
 
 
 def test_tasks_end_when_their_node_and_their_parent_are_killed_together(tmp_path):
@@ -99,14 +99,14 @@ def test_tasks_end_when_their_node_and_their_parent_are_killed_together(tmp_path
         node.send_signal(signal.SIGSTOP)
         os.kill(parent, signal.SIGKILL)
         node.kill()
-    assert gone([task], 30)
+    assert are_gone([task], 30)
 
 
 def test_without_ctypes_leftovers_are_found_by_their_marks(box, monkeypatch):
     source = slots.SOURCE.replace(b"import ctypes", b"import missing_module")
     assert source != slots.SOURCE
     monkeypatch.setattr(slots, "SOURCE", source)
-    for command in LASTING:
+    for command in LEAVE_A_PROCESS:
         assert box.run(command).exit == 3
         assert not is_alive(int((box.work / "pid").read_text()))
 
@@ -141,7 +141,7 @@ def test_exported_functions_and_long_requests_reach_a_task(tmp_path, monkeypatch
     node = Box(tmp_path)
     try:
         assert node.out("greet") == "hello\n"
-        node.shown_name = lambda: "n" * 120000  # with the command, over a socket's room
+        node.shown_name = lambda: "n" * 120000  # The request exceeds a socket buffer.
         assert node.out(": %s; echo ${#LEORONIC_NODE}" % ("x" * 120000)) == "120000\n"
     finally:
         node.close()
@@ -160,7 +160,7 @@ box.until(lambda: len(box.ends) == 4)
 print(*(box.small[box.ends[run].out[1]].decode() for run in runs))
 box.close()
 """ % str(CHECKOUT)
-    # The kernel limits the rate of autogroup changes for those who lack this.
+    # The kernel limits the rate of autogroup changes without this capability.
     unprivileged = ["setpriv", "--bounding-set=-sys_admin"] * (os.geteuid() == 0)
     argv = [*unprivileged, sys.executable, "-c", script, str(tmp_path)]
     assert subprocess.check_output(argv).split() == [b"19", b"idle", b"19"] * 4
@@ -170,7 +170,7 @@ def test_the_node_keeps_its_own_limits(box):
     kinds = (resource.RLIMIT_NPROC, processes.RLIMIT_LOCKS)
     before = [resource.getrlimit(kind) for kind in kinds]
     box.run("true")
-    box.box.supervisor.run_marked_lines(os.devnull)
+    box.sandbox.supervisor.run_marked_lines(os.devnull)
     assert [resource.getrlimit(kind) for kind in kinds] == before
 
 
@@ -191,7 +191,7 @@ def test_cpu_time_counts_children_and_orphans_but_not_other_tasks(box):
 
 
 def test_peak_memory_is_the_tasks_own(box):
-    ballast = b"x" * (200 * MIB)  # the node's memory must not count
+    ballast = b"x" * (200 * MIB)  # The node's memory must not count.
     (box.work / "go").touch()
     assert 100 * MIB < box.run(HOLD % 100).peak < 130 * MIB
     assert 0 < box.run("true").peak < 30 * MIB < len(ballast)
@@ -200,7 +200,7 @@ def test_peak_memory_is_the_tasks_own(box):
 def test_peak_memory_adds_up_processes_that_run_together(box):
     run = box.start("%s & %s & %s & wait" % ((HOLD % 50,) * 3))
     box.until(lambda: box.of("on_started"))
-    execution = box.box._runs[run].execution
+    execution = box.sandbox._runs[run].execution
     box.until(lambda: execution.memory_bytes > 150 * MIB)
     (box.work / "go").touch()
     box.until(lambda: run in box.ends)
@@ -219,18 +219,18 @@ def test_a_pause_freezes_every_process_and_does_not_count_toward_a_timeout(box):
     run = box.start(command, timeout=60)
     pids = [int(pid) for pid in box.wait_for("pids").split()]
     box.until(lambda: box.of("on_started"))
-    box.box.pause("the owner needs it")
+    box.sandbox.pause("the owner needs it")
     box.until(lambda: all(map(is_stopped, pids)))
-    execution = box.box._runs[run].execution
+    execution = box.sandbox._runs[run].execution
     before_s, paused_at = execution.running_s, clock()
-    box.box.supervisor.limit(execution, before_s + 1)
+    box.sandbox.supervisor.limit(execution, before_s + 1)
     assert box.refused("true") == "the owner needs it"
     (box.work / "go").touch()
     box.until(lambda: clock() > paused_at + 1.2)
     assert run not in box.ends and not execution.cause
-    box.box.supervisor.limit(execution, 60)
+    box.sandbox.supervisor.limit(execution, 60)
     paused_s = clock() - paused_at
-    box.box.pause("")
+    box.sandbox.pause("")
     box.until(lambda: run in box.ends)
     end = box.ends[run]
     assert end.exit == 0 and end.took <= end.end - end.at - paused_s + 0.01
@@ -239,27 +239,27 @@ def test_a_pause_freezes_every_process_and_does_not_count_toward_a_timeout(box):
 def test_a_timeout_still_applies_after_a_pause(box):
     run = box.start("sleep 1000", timeout=0.5)
     box.until(lambda: box.of("on_started"))
-    box.box.pause("paused")
-    box.box.pause("")
+    box.sandbox.pause("paused")
+    box.sandbox.pause("")
     box.until(lambda: run in box.ends)
     assert box.ends[run].cause == "time-out after 0.5s"
 
 
-def test_a_frozen_task_can_be_stopped_and_gets_to_clean_up(box):
+def test_a_frozen_task_can_be_stopped_and_runs_its_trap(box):
     run = box.start("trap 'echo >cleaned; exit' TERM; echo $$ >pid; sleep 1000 & wait")
     pid = int(box.wait_for("pid"))
-    box.box.pause("paused")
+    box.sandbox.pause("paused")
     box.until(lambda: is_stopped(pid))
-    box.box.kill(run, "deleted", 30)
+    box.sandbox.kill(run, "deleted", 30)
     box.until(lambda: run in box.ends)
     assert "cleaned" in box.files() and box.ends[run].cause == "deleted"
 
 
-def test_resuming_leaves_stopped_what_the_task_itself_had_stopped(box):
+def test_resuming_does_not_continue_a_process_that_the_task_had_stopped(box):
     box.start("sleep 1000 & kill -STOP $!; echo $! $$ >pids; sleep 1000; :")
     own, shell = map(int, box.wait_for("pids").split())
     box.until(lambda: is_stopped(own))
-    box.box.pause("paused")
+    box.sandbox.pause("paused")
     box.until(lambda: is_stopped(shell))
-    box.box.pause("")
+    box.sandbox.pause("")
     assert is_stopped(own) and not is_stopped(shell)

@@ -1,6 +1,6 @@
 """Migrations survive a kill at every step, damage and size, and nodes agree afterwards.
 
-The state is written by the releases; test_upgrade.py compares it with what users saw.
+The releases write the state. compatibility/test_upgrade.py checks it as users see it.
 """
 
 import linecache
@@ -17,11 +17,12 @@ from typing import NamedTuple
 
 import pytest
 
-from node.contents.content_store import digest_of
 from node import disk
+from node.contents.content_store import digest_of
 from node.legacy import format1_import
 from node.loop import Loop
 from node.state import database
+from node.state.state_directory import FORMAT
 from node.store import Store, migrations
 from records.encoding import decode, text_of
 from tests.support.helpers import until
@@ -36,7 +37,7 @@ WRITES = re.compile(
 
 
 class Contents(NamedTuple):
-    """All that a state directory holds."""
+    """The contents of a state directory."""
 
     records: list
     facts: dict
@@ -90,7 +91,7 @@ def copy_of(stored):
 
 
 def start(top):
-    """Open and tidy `home` as a comrade does; return what it holds, and the notices."""
+    """Open and tidy `home` as a comrade does; return its contents and the notices."""
     store = Store(str(top / "home"), Loop(lambda: None, print))
     notices = store.open([str(path) for path in top.glob("former")])
     records, facts = list(store.load()), store.meta
@@ -135,6 +136,7 @@ def start_and_die(top, step):
         os._exit(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["format 1", "format 2", "format 3", "former", "set aside", "both"]
 )
@@ -153,7 +155,8 @@ def test_a_kill_at_any_step_of_a_migration_loses_nothing(copy_of, name):
     assert step >= (2 if name == "format 3" else 5)  # Its records are kept as they are.
 
 
-def test_nodes_that_migrate_separately_hold_the_texts_that_a_merge_gives(copy_of):
+@pytest.mark.slow
+def test_nodes_that_migrate_separately_hold_the_same_canonical_records(copy_of):
     in_place, _ = start(copy_of("format 1"))
     assert start(copy_of("former"))[0] == in_place
     assert [text_of(decode(text)) for text in in_place.records] == in_place.records
@@ -163,10 +166,11 @@ def test_nodes_that_migrate_separately_hold_the_texts_that_a_merge_gives(copy_of
     assert all(r.origin == records[r.name[: -len(".r1")]].key for r in retries)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name, folder", [("format 1", "home"), ("former", "former")])
-@pytest.mark.parametrize("harm", ["header", "record"])
-def test_of_a_damaged_format_1_database_the_rest_is_taken_and_no_file_is_deleted(
-    copy_of, name, folder, harm
+@pytest.mark.parametrize("damage", ["header", "record"])
+def test_a_damaged_format_1_database_is_salvaged_and_no_file_is_deleted(
+    copy_of, name, folder, damage
 ):
     whole, _ = start(copy_of(name))
     top = copy_of(name)
@@ -175,14 +179,14 @@ def test_of_a_damaged_format_1_database_the_rest_is_taken_and_no_file_is_deleted
     db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
     db.close()
     data = path.read_bytes()
-    if harm == "header":
+    if damage == "header":
         data = bytes(8192) + data[8192:]
     else:
         data = data.replace(b"cat in.bin", b"rm  in.bin")
     path.write_bytes(data)
     found, notices = start(top)
     lost = [text for text in whole.records if text not in found.records]
-    assert ["cat in.bin" in text for text in lost] == [True] * (harm == "record")
+    assert ["cat in.bin" in text for text in lost] == [True] * (damage == "record")
     assert set(found.records) <= set(whole.records)
     assert found[1:] == whole[1:] and digest_of(INPUT) in found.files
     (kept,) = top.glob("home/damaged-*")
@@ -190,7 +194,26 @@ def test_of_a_damaged_format_1_database_the_rest_is_taken_and_no_file_is_deleted
     assert start(top) == (found, [])
 
 
-def test_an_unreadable_record_is_reported_and_its_files_stay_until_it_is_given_up():
+@pytest.mark.parametrize("number", [2, 3])
+def test_a_directory_in_the_layout_of_format_2_or_3_is_upgraded_with_its_tasks(number):
+    """The layouts are imitated, so that one migration is tested without a release."""
+    with Member() as node:
+        task = node.add("echo kept", "worker:tag never")
+        node.stop()
+        (node.home / "format").write_text("3\n")
+        if number == 2:
+            (node.home / "format").unlink()
+            db = database.open_unchecked(str(node.home / "queue" / "db"))
+            db.execute("DROP VIEW rows")
+            db.execute("ALTER TABLE records RENAME TO rows")
+            db.close()
+        node.start()
+        assert node.states() == {task: "waiting"}
+        assert (node.home / "format").read_text() == "%d\n" % FORMAT
+
+
+@pytest.mark.slow
+def test_an_unreadable_record_is_reported_and_its_files_stay_until_its_removal():
     with Member() as node:
         (node.top / "in.bin").write_bytes(INPUT)
         node.add("cat in.bin", "worker:tag never", "in.bin", cwd=node.top)
@@ -232,6 +255,7 @@ db.close()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)  # It computes throughout, beside other tests.
 def test_ten_times_the_tasks_take_about_ten_times_as_long(copy_of):
     def seconds_for(count):
@@ -247,4 +271,4 @@ def test_ten_times_the_tasks_take_about_ten_times_as_long(copy_of):
         print("%d tasks: %.2f s of processor time" % (count, seconds))
         return seconds
 
-    assert seconds_for(100_000) < 30 * seconds_for(10_000)  # A square gives 100.
+    assert seconds_for(100_000) < 30 * seconds_for(10_000)  # Quadratic would be 100.

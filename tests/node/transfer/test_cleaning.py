@@ -3,6 +3,8 @@
 import os
 import signal
 
+import pytest
+
 from node.contents.content_store import digest_of
 from tests.support.helpers import until
 from tests.support.nodes import await_equal
@@ -27,19 +29,20 @@ def test_clean_frees_inputs_outputs_and_results_on_comrades_and_ghosts():
             return {name for folder in folders for name in os.listdir(str(folder))}
 
         assert len(stored()) >= 4
-        await_equal(cluster.nodes)  # Each node cleans what it knows to be finished.
+        await_equal(cluster.nodes)  # A node cleans the tasks that it knows as finished.
         second.call("leoronic_clean")
         until(
-            "only the shared one is left",
+            "only the shared input remains",
             lambda: stored() == {digest_of(inputs["shared"])},
         )
         second.call("leoronic_add_tag", "later")
         assert second.wait(waiting) == 0 and second.output(waiting) == inputs["shared"]
         await_equal(cluster.nodes)
         first.call("leoronic_clean")
-        until("nothing is left", lambda: not stored())
+        until("no file remains", lambda: not stored())
 
 
+@pytest.mark.slow
 def test_clean_frees_an_output_whose_end_the_ghost_was_still_reporting():
     with GhostCluster(2, 1) as cluster:
         first, second = cluster.nodes

@@ -1,4 +1,4 @@
-"""Contents between three nodes with real stores, over streams without a network."""
+"""Fetching contents among three nodes with real stores, over streams in memory."""
 
 import os
 from pathlib import Path
@@ -16,8 +16,8 @@ from tests.support.stream_network import Net, Node
 MIB = 1 << 20
 
 
-class Keeper(Node):
-    """A node with a store. It also plays the role and the core."""
+class NodeWithStore(Node):
+    """A node with a store. It also stands in for the role and the core."""
 
     def __init__(self, net, name, home):
         super().__init__(net, name)
@@ -51,7 +51,7 @@ class Keeper(Node):
 @pytest.fixture
 def net(monkeypatch, tmp_path):
     made = Net("abc", monkeypatch)
-    made.nodes = {name: Keeper(made, name, tmp_path / name) for name in "abc"}
+    made.nodes = {name: NodeWithStore(made, name, tmp_path / name) for name in "abc"}
     yield made
     for node in made.nodes.values():
         node.store.close(30)
@@ -69,7 +69,7 @@ def result_of(net, coroutine):
 
 
 def run_until(net, kind, count):
-    """Deliver frames until so many of a kind have been sent."""
+    """Deliver frames until `count` of a kind have been sent."""
     while sum(sent == kind for sent, _ in net.frames) < count:
         net._soon.get()()
 
@@ -80,25 +80,29 @@ def test_a_file_comes_from_the_first_node_whose_bytes_have_the_digest(net, size,
     a, b, c = net.nodes.values()
     data = os.urandom(size)
     digest = c.put(data)
-    lie = {"other bytes": data[::-1], "too few": data[:-1], "too many": data + b"x"}
-    if wrong in lie:
-        Path(b.contents.path(digest)).write_bytes(lie[wrong])
+    wrong_data = {
+        "other bytes": data[::-1],
+        "too few": data[:-1],
+        "too many": data + b"x",
+    }
+    if wrong in wrong_data:
+        Path(b.contents.path(digest)).write_bytes(wrong_data[wrong])
     a.transfers.want(digest, size, "b", is_file=True)
     net.run()
     assert a.files() == {digest: data} and list(a.contents.held) == [digest]
 
 
 @pytest.mark.parametrize("data", [b"late", bytes(MIB)], ids=["small", "large"])
-def test_a_file_that_nobody_has_comes_once_somebody_has_it(net, data):
+def test_a_file_that_no_node_has_is_fetched_once_one_has_it(net, data):
     a, _, c = net.nodes.values()
     for _ in range(2):
         a.transfers.want(digest_of(data), len(data), "", is_file=True)
-        net.pass_by(100)
+        net.advance(100)
     assert not a.contents.held
     digest = c.put(data)
-    net.pass_by(100)
+    net.advance(100)
     assert list(a.contents.held) == [digest] and not net.logged
-    net.pass_by(100)
+    net.advance(100)
     assert not net.timers
 
 
@@ -107,7 +111,7 @@ def test_a_wanted_file_that_is_abandoned_is_not_asked_for_again(net):
     a.transfers.want(digest_of(bytes(MIB)), MIB, "c", is_file=True)
     net.run()
     a.transfers.abandon(c.put(bytes(MIB)))
-    net.pass_by(2 * AGAIN_S)
+    net.advance(2 * AGAIN_S)
     assert not a.files() and not net.timers
 
 
@@ -142,7 +146,7 @@ def test_a_fetch_asks_one_node_once_and_reports_progress_or_failure(net):
     digest = c.put(data)
     a.transfers.fetch(digest, len(data), "b", is_spare=False)
     net.run()
-    net.pass_by(serving.COMING_S)
+    net.advance(serving.COMING_S)
     assert a.failed == [digest] and not a.files()
     b.transfers.fetch(digest, len(data), "c", is_spare=False)
     net.run()
@@ -156,7 +160,7 @@ def test_a_node_passes_a_file_on_while_it_is_still_receiving_it(net):
     data = os.urandom(24 * MIB)
     digest = c.put(data)
     a.transfers.fetch(digest, len(data), "b", is_spare=False)
-    net.run()  # b has not even been told to get it
+    net.run()  # b has not been told to fetch it yet.
     b.transfers.fetch(digest, len(data), "c", is_spare=False)
     while not b.sent:
         net._soon.get()()
@@ -206,7 +210,7 @@ def test_a_spare_copy_leaves_room_that_an_input_of_a_run_may_take(net, monkeypat
     assert list(a.files()) == [digest]
 
 
-def test_what_is_not_a_digest_never_becomes_a_path(net):
+def test_an_invalid_digest_never_becomes_a_path(net):
     stream = net.nodes["a"].streams.open(
         "b", "content", 5, digest="../lock", is_file=True
     )
@@ -214,7 +218,7 @@ def test_what_is_not_a_digest_never_becomes_a_path(net):
     assert stream.error == "that is not a digest"
 
 
-def test_a_download_is_completed_although_the_user_who_asked_has_left(net):
+def test_a_download_is_completed_even_if_its_user_has_left(net):
     a, b, _ = net.nodes.values()
     digest = b.put(bytes(24 * MIB))
     user = spawn(a.transfers.find(digest, 24 * MIB, "b"))

@@ -52,7 +52,7 @@ replace(*sys.argv[1:4])
 
 
 def small_version(folder, name):
-    """Make a program with the real entry points, and a module of its own name."""
+    """Make a program with the real entry points and a module named after it."""
     files = {path: (CHECKOUT / path).read_text() for path in REAL.split()}
     files.update(
         {f"{role}.py": ROLE % (role, name, name) for role in ("comrade", "ghost")}
@@ -65,7 +65,13 @@ def small_version(folder, name):
     return folder
 
 
-@pytest.mark.parametrize("failure", [[], ["refused"]], ids=["installing", "undoing"])
+@pytest.mark.parametrize(
+    "failure",
+    [
+        pytest.param([], id="installing", marks=pytest.mark.slow),
+        pytest.param(["refused"], id="undoing"),
+    ],
+)
 def test_every_way_of_starting_finds_one_version_after_a_kill_at_any_call(
     tmp_path, failure
 ):
@@ -107,10 +113,12 @@ def new(tmp_path_factory):
     return folder, archive_of(folder, folder.parent / "archive")
 
 
+@pytest.mark.slow
 def test_a_node_that_is_killed_between_two_renames_finishes_the_update(new):
     assert kill_an_update(*new, "/program/ghost.py')", 1) == "9.9"
 
 
+@pytest.mark.slow
 def test_a_full_disk_leaves_a_node_running_as_it_was(new):
     sizes = [64 << 10, 2 << 20]
     refusal, failure = update_with_little_room(*new, ["home", "program"], sizes)

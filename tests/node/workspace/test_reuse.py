@@ -38,8 +38,8 @@ def runs(request, tmp_path, monkeypatch):
     return Runs(tmp_path, request.param)
 
 
-def test_an_untouched_copy_serves_the_next_run_and_then_goes(runs):
-    with runs.place("1").open("rb") as first:  # It keeps the inode's number taken.
+def test_an_untouched_copy_serves_the_next_run_and_is_removed_when_idle(runs):
+    with runs.place("1").open("rb") as first:  # The inode's number cannot be reused.
         runs.copies.recycle(run_name("1"))
         path = runs.place("2")
         assert os.path.samestat(path.stat(), os.fstat(first.fileno()))
@@ -49,7 +49,7 @@ def test_an_untouched_copy_serves_the_next_run_and_then_goes(runs):
     assert not runs.left()
 
 
-def overwrite_in_secret(path):
+def overwrite_keeping_times(path):
     status = path.stat()
     path.write_bytes(DATA.upper())
     os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
@@ -59,7 +59,7 @@ def link_elsewhere(path):
     os.link(path, path.parent.parent / "link")
 
 
-@pytest.mark.parametrize("change", [overwrite_in_secret, link_elsewhere, os.unlink])
+@pytest.mark.parametrize("change", [overwrite_keeping_times, link_elsewhere, os.unlink])
 @pytest.mark.parametrize("is_idle", [False, True])
 def test_a_copy_that_was_touched_is_made_again(runs, change, is_idle):
     path = runs.place("1")
@@ -73,7 +73,7 @@ def test_a_copy_that_was_touched_is_made_again(runs, change, is_idle):
     assert path.read_bytes() == DATA and path.stat().st_nlink == 1
 
 
-def test_an_idle_copy_gives_way_to_another_file_and_does_not_outlive_a_crash(runs):
+def test_an_idle_copy_is_replaced_by_another_file_and_removed_after_a_crash(runs):
     runs.place("1")
     runs.copies.recycle(run_name("1"))
     assert runs.place("2", DATA * 2).read_bytes() == DATA * 2

@@ -1,4 +1,4 @@
-"""What a task sees: snapshots, workspaces and their reuse, and earlier results."""
+"""A task's files: snapshots, workspaces and their reuse, and earlier results."""
 
 import errno
 import os
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.contents import filesystem as trees
+from node.contents import filesystem
 from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind
 from node.workspace import snapshot as snapshots
 from node.workspace import workspace as workspaces
@@ -21,18 +21,18 @@ LARGE = "x" * LARGE_BYTES
 
 
 @pytest.fixture
-def trips(tmp_path):
+def machine(tmp_path):
     return RoundTrips(tmp_path)
 
 
 @pytest.fixture
-def home(trips):
-    return trips.directory
+def home(machine):
+    return machine.directory
 
 
-def built(trips, layers, workspace=None):
-    workspace = workspace or trips.workspace()
-    workspace.build(trips.layout(layers), bool)
+def built(machine, layers, workspace=None):
+    workspace = workspace or machine.workspace()
+    workspace.build(machine.layout(layers), bool)
     return workspace
 
 
@@ -48,13 +48,13 @@ def paths(changes):
 # --- snapshots ------------------------------------------------------------------------
 
 
-def test_a_workspace_mirrors_names_modes_times_and_links(trips, home):
+def test_a_workspace_mirrors_names_modes_times_and_links(machine, home):
     odd = ["-rf", "$(id)", "new\nline", "\u00e9", os.fsdecode(b"bytes \xff")]
     write(home, d__e__x="x", large=LARGE, empty="", **dict.fromkeys(odd, "odd"))
     (home / "link").symlink_to("d/e/x")
     (home / "d/e/x").chmod(0o751)
     os.utime(str(home / "d/e"), ns=(1, 1234567890123456789))
-    workspace = built(trips, trips.add(*tree(home)).layers)
+    workspace = built(machine, machine.add(*tree(home)).layers)
     assert tree(workspace.path) == tree(home)
     for path in home.rglob("*"):
         copy, original = (
@@ -68,8 +68,8 @@ def test_a_workspace_mirrors_names_modes_times_and_links(trips, home):
     assert workspace.changes().entries == []
 
 
-def test_tasks_share_bundles_see_only_their_own_and_nothing_is_read_twice(
-    trips, home, monkeypatch
+def test_tasks_share_bundles_but_see_only_their_own_files_each_read_once(
+    machine, home, monkeypatch
 ):
     write(home, script="s", scene=LARGE, **{f"in__{n}": str(n) for n in range(600)})
     reads, read = [], snapshots.unchanging_pieces
@@ -77,31 +77,33 @@ def test_tasks_share_bundles_see_only_their_own_and_nothing_is_read_twice(
         snapshots, "unchanging_pieces", lambda p: reads.append(p) or read(p)
     )
     own = [[f"in/{n}", "in/0", "scene"] for n in range(600)] + [[], []]
-    inputs = Snapshot(trips.contents, str(home)).take(["script"], own)
+    inputs = Snapshot(machine.contents, str(home)).take(["script"], own)
     assert len(reads) == len(set(reads)) == 602
-    assert len(os.listdir(trips.contents.path(""))) == 5  # script, scene, three bundles
+    assert (
+        len(os.listdir(machine.contents.path(""))) == 5
+    )  # script, scene, three bundles
     assert inputs[-1] is inputs[-2]
     expected = {"script": "s", "scene": LARGE, "in/0": "0", "in/599": "599"}
-    assert tree(built(trips, inputs[599].layers).path) == expected
+    assert tree(built(machine, inputs[599].layers).path) == expected
     for file in inputs[599].files:
-        assert os.path.getsize(trips.contents.path(file.digest)) == file.size
+        assert os.path.getsize(machine.contents.path(file.digest)) == file.size
     needs = Needs(files=inputs[599].files, workspace=Workspace(inputs[599].layers))
-    assert stored_versions(trips.contents, needs).keys() == expected.keys()
+    assert stored_versions(machine.contents, needs).keys() == expected.keys()
 
 
-def test_a_record_stays_small_however_many_files_a_task_has(trips, home, monkeypatch):
+def test_a_record_stays_small_however_many_files_a_task_has(machine, home, monkeypatch):
     monkeypatch.setattr("node.contents.manifest.LARGE_BYTES", 10)
     monkeypatch.setattr(os, "fsync", lambda fd: None)
     write(home, **{f"f{n}": f"{n:10}" for n in range(LARGE_FILES_MAX + 50)})
-    (inputs,) = Snapshot(trips.contents, str(home)).take([], [list(tree(home))])
+    (inputs,) = Snapshot(machine.contents, str(home)).take([], [list(tree(home))])
     assert len(inputs.files) <= LARGE_FILES_MAX + 1 and not inputs.layers[0].only
-    assert tree(built(trips, inputs.layers).path) == tree(home)
+    assert tree(built(machine, inputs.layers).path) == tree(home)
 
 
-def test_the_fingerprint_follows_contents_and_not_times_or_neighbours(trips, home):
+def test_the_fingerprint_follows_contents_and_not_times_or_neighbours(machine, home):
     def of_a(*others):
         own = [["a"], *([name] for name in others)]
-        return Snapshot(trips.contents, str(home)).take([], own)[0].fingerprint
+        return Snapshot(machine.contents, str(home)).take([], own)[0].fingerprint
 
     write(home, a="1", b="2")
     first = of_a("b")
@@ -111,20 +113,20 @@ def test_the_fingerprint_follows_contents_and_not_times_or_neighbours(trips, hom
     assert of_a() != first
 
 
-def test_links_that_are_followed_or_lead_to_inputs_arrive_as_what_they_point_to(
-    trips, home
+def test_links_that_are_followed_or_lead_to_inputs_arrive_as_their_targets(
+    machine, home
 ):
-    write(trips.top, outside__x="x")
-    (home / "data").symlink_to(trips.top / "outside")
-    (home / "file").symlink_to(trips.top / "outside/x")
-    snapshot = Snapshot(trips.contents, str(home), follow={"file"})
+    write(machine.top, outside__x="x")
+    (home / "data").symlink_to(machine.top / "outside")
+    (home / "file").symlink_to(machine.top / "outside/x")
+    snapshot = Snapshot(machine.contents, str(home), follow={"file"})
     (inputs,) = snapshot.take(["data", "data/x", "file"], [[]])
-    assert tree(built(trips, inputs.layers).path) == {"data/x": "x", "file": "x"}
+    assert tree(built(machine, inputs.layers).path) == {"data/x": "x", "file": "x"}
 
 
 @pytest.mark.parametrize("text", ["small", LARGE], ids=["small", "large"])
 def test_an_input_that_changes_while_it_is_read_is_refused(
-    trips, home, monkeypatch, text
+    machine, home, monkeypatch, text
 ):
     write(home, log=text, other="fine")
     read = os.read
@@ -137,69 +139,73 @@ def test_an_input_that_changes_while_it_is_read_is_refused(
 
     monkeypatch.setattr(os, "read", racing)
     with pytest.raises(InputError, match="changed while it was read: 'log'"):
-        trips.add("log")
+        machine.add("log")
     with pytest.raises(InputError, match="changed while it was read"):
-        store_file(trips.contents, str(home / "log"), "log")
-    assert not os.listdir(trips.contents.path(""))
-    snapshot = Snapshot(trips.contents, str(home), optional={"log", "gone"})
+        store_file(machine.contents, str(home / "log"), "log")
+    assert not os.listdir(machine.contents.path(""))
+    snapshot = Snapshot(machine.contents, str(home), optional={"log", "gone"})
     (inputs,) = snapshot.take([], [["log", "gone", "other"]])
     assert snapshot.skipped.keys() == {"log", "gone"}
-    assert tree(built(trips, inputs.layers).path) == {"other": "fine"}
+    assert tree(built(machine, inputs.layers).path) == {"other": "fine"}
 
 
 @pytest.mark.parametrize("path", ["none", "fifo", "../x", "/etc/passwd", "file/x"])
-def test_what_cannot_be_sent_is_refused_by_name(trips, home, path):
+def test_a_path_that_cannot_be_sent_is_refused_by_name(machine, home, path):
     os.mkfifo(str(home / "fifo"))
     write(home, file="")
     with pytest.raises(InputError) as refusal:
-        trips.add(path)
+        machine.add(path)
     assert refusal.value.filename == path
 
 
 # --- finding changes ------------------------------------------------------------------
 
-SNEAKY = "touch -r a t; printf 2 | dd of=a conv=notrunc status=none; touch -r t a; rm t"
+HIDDEN_EDIT = (
+    "touch -r a t; printf 2 | dd of=a conv=notrunc status=none; touch -r t a; rm t"
+)
 
 
 @pytest.mark.parametrize("text", ["1", LARGE * 10], ids=["small", "large"])
-def test_an_edit_that_keeps_size_and_time_is_found(trips, home, text):
+def test_an_edit_that_keeps_size_and_time_is_found(machine, home, text):
     write(home, a=text, b=text)
-    workspace = built(trips, trips.add("a", "b").layers)
-    assert paths(changed(workspace, SNEAKY)) == {"a": Kind.FILE}
+    workspace = built(machine, machine.add("a", "b").layers)
+    assert paths(changed(workspace, HIDDEN_EDIT)) == {"a": Kind.FILE}
 
 
-def test_on_a_disk_with_coarse_times_contents_are_compared(trips, home, monkeypatch):
+def test_on_a_disk_with_coarse_times_contents_are_compared(machine, home, monkeypatch):
     def coarse(status):
-        return trees.signature(status)._replace(changed_ns=10**9)
+        return filesystem.signature(status)._replace(changed_ns=10**9)
 
     monkeypatch.setattr(workspaces, "signature", coarse)
     write(home, a="1", b="1")
-    ended = trips.run(trips.add("a", "b"), SNEAKY)
+    ended = machine.run(machine.add("a", "b"), HIDDEN_EDIT)
     assert list(ended.manifest.entries) == ["a"]
-    assert not trips.deliver(ended).notes and tree(home) == {"a": "2", "b": "1"}
+    assert not machine.deliver(ended).notes and tree(home) == {"a": "2", "b": "1"}
 
 
-def test_whatever_a_task_does_to_its_workspace_it_is_removed(trips, home):
+def test_a_workspace_is_removed_whatever_the_task_did_to_it(machine, home):
     write(home, a="1")
     deep = "for i in {1..50}; do mkdir %s; cd $_; done" % ("d" * 100)
-    ended = trips.run(trips.add("a"), f"mkdir x; echo 1 >x/y; chmod 0 x/y x; {deep}")
+    ended = machine.run(
+        machine.add("a"), f"mkdir x; echo 1 >x/y; chmod 0 x/y x; {deep}"
+    )
     assert ended.manifest.entries["x/y"].size == 2 and ended.manifest.problems
-    ended = trips.run(trips.add("a"), 'rm -r "$PWD"')
+    ended = machine.run(machine.add("a"), 'rm -r "$PWD"')
     assert ended.manifest.entries["a"].kind is Kind.REMOVED
-    assert not os.listdir(str(trips.work))
+    assert not os.listdir(str(machine.work))
 
 
 def test_a_result_that_the_state_disk_cannot_hold_stays_on_the_working_disk(
-    trips, home, monkeypatch
+    machine, home, monkeypatch
 ):
     def full(pieces, size):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(trips.contents, "keep", full)
+    monkeypatch.setattr(machine.contents, "keep", full)
     line = "seq 100000 >large; ln large linked; seq 30000 >inline"
-    trips.deliver(trips.run(trips.add(), line))
+    machine.deliver(machine.run(machine.add(), line))
     assert tree(home)["linked"].endswith("\n100000\n") and len(tree(home)) == 3
-    kept = os.listdir(str(trips.work))
+    kept = os.listdir(str(machine.work))
     assert len(kept) == 2 and all(name.startswith(OVERFLOW_PREFIX) for name in kept)
 
 
@@ -207,31 +213,33 @@ def test_a_result_that_the_state_disk_cannot_hold_stays_on_the_working_disk(
 
 
 def test_a_shared_input_is_copied_again_only_after_a_task_changed_it(
-    trips, home, monkeypatch
+    machine, home, monkeypatch
 ):
     write(home, a=LARGE, d__1="1", d__2="2")
-    first, second = Snapshot(trips.contents, str(home)).take(["a"], [["d/1"], ["d/2"]])
+    first, second = Snapshot(machine.contents, str(home)).take(
+        ["a"], [["d/1"], ["d/2"]]
+    )
     copies, copy = [], workspaces.copy_content
     monkeypatch.setattr(workspaces, "copy_content", lambda *a: copies.append(copy(*a)))
-    workspace = built(trips, first.layers)
-    lines = {"mkdir -p x/y; touch x/y/z d/3": 1, SNEAKY: 2, "chmod 700 a": 3}
+    workspace = built(machine, first.layers)
+    lines = {"mkdir -p x/y; touch x/y/z d/3": 1, HIDDEN_EDIT: 2, "chmod 700 a": 3}
     lines.update({"ln a ../elsewhere": 4, "rm a": 5, "cat a >/dev/null": 5})
     for line, expected in lines.items():
         assert workspace.tidy(changed(workspace, line))
-        built(trips, second.layers, workspace)
+        built(machine, second.layers, workspace)
         assert tree(workspace.path) == {"a": LARGE, "d/2": "2"}, line
         assert sorted(os.listdir(workspace.path)) == ["a", "d"]
         assert len(copies) == expected, line
 
 
-def test_a_workspace_that_was_disturbed_while_idle_is_built_again(trips, home):
+def test_a_workspace_that_was_disturbed_while_idle_is_built_again(machine, home):
     write(home, a="1", b="2")
-    layers = trips.add("a", "b").layers
-    workspace = built(trips, layers)
+    layers = machine.add("a", "b").layers
+    workspace = built(machine, layers)
     for line in ("echo x >a", "rm b"):
         assert workspace.tidy(workspace.changes())
         subprocess.run(["bash", "-c", line], cwd=workspace.path, check=True)
-        assert tree(built(trips, layers, workspace).path) == tree(home)
+        assert tree(built(machine, layers, workspace).path) == tree(home)
 
 
 # --- earlier results ------------------------------------------------------------------
@@ -251,31 +259,33 @@ LIST = "find . -mindepth 1 | cut -c3- | sort | xargs"
         (["o*/*.txt"], "out out/d.txt"),
     ],
 )
-def test_a_task_receives_the_results_that_it_names_or_else_all(trips, named, expected):
-    one = trips.run(trips.add(), "mkdir out; touch a b.txt out/c out/d.txt")
-    assert trips.run(trips.add(), LIST, [one], named).printed == expected + "\n"
+def test_a_task_receives_the_results_that_it_names_or_else_all(
+    machine, named, expected
+):
+    one = machine.run(machine.add(), "mkdir out; touch a b.txt out/c out/d.txt")
+    assert machine.run(machine.add(), LIST, [one], named).printed == expected + "\n"
 
 
-def test_results_supersede_inputs_and_each_other_in_order(trips, home):
+def test_results_supersede_inputs_and_each_other_in_order(machine, home):
     write(home, mid="yesterday", gone="x", other="old")
-    one = trips.run(trips.add("gone"), "printf 1 >mid; printf new >other; rm gone")
-    two = trips.run(trips.add(), "printf 2 >>mid", [one])
-    three = trips.run(trips.add(*tree(home)), "cat *", [one, two], ["mid"])
+    one = machine.run(machine.add("gone"), "printf 1 >mid; printf new >other; rm gone")
+    two = machine.run(machine.add(), "printf 2 >>mid", [one])
+    three = machine.run(machine.add(*tree(home)), "cat *", [one, two], ["mid"])
     assert three.printed == "12new" and not three.manifest.notes
 
 
-def test_earlier_tasks_that_wrote_the_same_file_are_reported(trips):
-    earlier = [trips.run(trips.add(), "echo x >>log") for _ in range(2)]
-    ended = trips.run(trips.add(), "cat log", earlier)
+def test_earlier_tasks_that_wrote_the_same_file_are_reported(machine):
+    earlier = [machine.run(machine.add(), "echo x >>log") for _ in range(2)]
+    ended = machine.run(machine.add(), "cat log", earlier)
     assert "several earlier tasks wrote log" in ended.manifest.notes[0]
 
 
-def test_an_input_that_the_user_edited_after_the_result_wins(trips, home):
-    one = trips.run(trips.add(), "printf 1 | tee a >b")
-    two = trips.run(trips.add(), "printf 2 | tee a >b", [one])
-    write(home, a="edited", b="1")  # b has come home from the first task only.
-    layout = trips.layout(trips.add("a", "b").layers)
+def test_an_input_that_the_user_edited_after_the_result_wins(machine, home):
+    one = machine.run(machine.add(), "printf 1 | tee a >b")
+    two = machine.run(machine.add(), "printf 2 | tee a >b", [one])
+    write(home, a="edited", b="1")  # Only the first task's b was delivered.
+    layout = machine.layout(machine.add("a", "b").layers)
     layout.add_results([EarlierResult(e.manifest, 0, 2**62) for e in (one, two)], [])
-    workspace = trips.workspace()
+    workspace = machine.workspace()
     workspace.build(layout, bool)
     assert tree(workspace.path) == {"a": "edited", "b": "2"}
