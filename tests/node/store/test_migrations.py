@@ -30,7 +30,8 @@ from tests.support.nodes import Member
 from tests.support.released_state import INPUT, fill
 from tests.support.releases import checkout
 
-MIGRATING = {module.__file__ for module in (migrations, format1_import, disk)}
+# `start` in this file supplies the last step: a kill just after the migration.
+MIGRATING = {migrations.__file__, format1_import.__file__, disk.__file__, __file__}
 WRITES = re.compile(
     r"os\.(rename|replace|mkdir|rmdir|\w*link)|db\.execute|\.(create|finish)"
 )
