@@ -1,4 +1,4 @@
-"""How a call travels: requests in any slices, answers, and clients that misbehave."""
+"""The control port: requests in any slices, answers, and clients that misbehave."""
 
 import os
 import random
@@ -25,11 +25,11 @@ WORDS = ["", "a", "two words", "x\ny", "\t", "é", "\udcff\udc80", "'\"\\$", "\r
 
 
 def served(verb, **head):
-    """Return a desk with this one verb, and a client that has called it."""
-    desk = OfflineComrade(verb=verb)
-    client = desk.client("verb", **head)
-    desk.settle()
-    return desk, client
+    """Return a comrade with this one verb, and a client that has called it."""
+    comrade = OfflineComrade(verb=verb)
+    client = comrade.client("verb", **head)
+    comrade.settle()
+    return comrade, client
 
 
 def test_a_request_is_the_same_in_any_slices():
@@ -40,12 +40,12 @@ def test_a_request_is_the_same_in_any_slices():
         terminals = [caller.is_terminal(descriptor) for descriptor in range(3)]
         seen.append((call.args, call.cwd, caller.columns, terminals, caller.shell))
 
-    desk = OfflineComrade(verb=verb)
-    token = desk.control.token
+    comrade = OfflineComrade(verb=verb)
+    token = comrade.control.token
     for seed in range(30):
-        dice, connection = random.Random(seed), desk.control.connect()
-        args = ["verb", *(dice.choice(WORDS) for _ in range(dice.randrange(6)))]
-        for piece in slices(request(token, args, "/a b\n\udcfe", "132", "02"), dice):
+        rng, connection = random.Random(seed), comrade.control.connect()
+        args = ["verb", *(rng.choice(WORDS) for _ in range(rng.randrange(6)))]
+        for piece in slices(request(token, args, "/a b\n\udcfe", "132", "02"), rng):
             assert len(seen) == seed
             connection.feed(piece)
         expected = (args[1:], "/a b\n\udcfe", 132, [True, False, True], "shell")
@@ -53,34 +53,34 @@ def test_a_request_is_the_same_in_any_slices():
 
 
 def test_a_wrong_token_is_refused_in_any_slices_and_only_as_a_whole():
-    desk = OfflineComrade()
-    desk.control.connect().feed(b"x" * len(desk.control.token))
-    for place in range(len(desk.control.token) + 1):
-        token = bytearray(desk.control.token + b"\0")
+    comrade = OfflineComrade()
+    comrade.control.connect().feed(b"x" * len(comrade.control.token))
+    for place in range(len(comrade.control.token) + 1):
+        token = bytearray(comrade.control.token + b"\0")
         token[place] ^= 1
         with pytest.raises(ValueError):
-            connection = desk.control.connect()
+            connection = comrade.control.connect()
             for piece in slices(bytes(token) + b"1\0/\0" * 5, random.Random(place)):
                 connection.feed(piece)
 
 
 @pytest.mark.parametrize("argc", [b"0", b"-1", b"x", b""])
 def test_a_request_without_a_verb_is_refused(argc):
-    desk = OfflineComrade()
+    comrade = OfflineComrade()
     with pytest.raises(ValueError):
-        desk.control.connect().feed(desk.control.token + b"\0" + argc + b"\0/\0")
+        comrade.control.connect().feed(comrade.control.token + b"\0" + argc + b"\0/\0")
 
 
 @pytest.mark.parametrize("option", ["--help", "-h"])
 def test_each_verb_has_its_help_and_does_nothing_else(option):
-    desk = OfflineComrade()
-    for name in desk.control.verbs:
-        answer = desk.ask(name, option)
+    comrade = OfflineComrade()
+    for name in comrade.control.verbs:
+        answer = comrade.ask(name, option)
         assert (answer.code, answer.err) == (0, [])
         assert answer.lines[0].startswith("leoronic_" + name[:3])
         assert max(map(len, answer.lines)) <= 80, name
-    assert not desk.is_stopped and not desk.asked
-    assert "Restart it" in desk.ask("fly").err[0]  # the functions are newer
+    assert not comrade.is_stopped and not comrade.asked
+    assert "Restart it" in comrade.ask("fly").err[0]  # the functions are newer
 
 
 @pytest.mark.parametrize(
@@ -107,22 +107,22 @@ def test_a_refusal_and_a_bug_cost_one_call_and_one_line():
         err = ["leoronic: bad\\n\\x1b[2J\\udcff"]
         assert served(verb)[1].answer == (code, b"", err, [])
     problem = ZeroDivisionError()
-    desk, client = served(verb)
+    comrade, client = served(verb)
     assert client.answer.code == 1 and "is a bug in Leoronic" in client.answer.err[0]
-    assert "ZeroDivisionError" in desk.logged[0]
+    assert "ZeroDivisionError" in comrade.logged[0]
 
 
-def test_a_client_that_does_not_read_holds_up_a_bounded_buffer():
+def test_a_client_that_does_not_read_fills_only_a_bounded_buffer():
     async def verb(call):
         await call.print_all("x" * 999 + "\n" for _ in range(20000))
 
-    desk = OfflineComrade(verb=verb)
-    client = desk.client("verb")
+    comrade = OfflineComrade(verb=verb)
+    client = comrade.client("verb")
     client.reads = False
-    desk.settle()
+    comrade.settle()
     assert BUFFER_BYTES <= len(client.connection.outbox) < 2 * BUFFER_BYTES
     client.reads = True
-    desk.settle()
+    comrade.settle()
     assert client.answer.code == 0 and len(client.answer.out) == 20000 * 1000
 
 
@@ -136,13 +136,13 @@ def test_a_client_that_goes_away_cancels_its_verb():
         finally:
             events.append("cancelled")
 
-    desk = OfflineComrade(verb=verb)
-    desk.disk = "later"
-    client = desk.client("verb")
+    comrade = OfflineComrade(verb=verb)
+    comrade.disk = "later"
+    client = comrade.client("verb")
     client.close()
-    desk.settle()
-    desk.written()
-    desk.settle()
+    comrade.settle()
+    comrade.written()
+    comrade.settle()
     assert events == ["cancelled"] and client.answer == (None, b"", [], [])
 
 
@@ -162,7 +162,7 @@ def test_a_progress_line_is_cleared_before_a_line_is_printed_and_at_the_end():
     [(b"hello\n", True), (b"a\n\n  b \\ 'x'\t\n", True), (b"L X 0\nX 0\n", True)]
     + [(b, False) for b in (b"hello", b"\0\n", b"\xc3\xa4\n", b"x" * 600 + b"\n")],
 )
-def test_a_short_text_goes_as_lines_and_other_bytes_raw(data, is_short):
+def test_a_short_text_is_sent_as_lines_and_other_bytes_as_a_block(data, is_short):
     outbox = UnsentAnswer(bool)
     outbox.put_raw("O", data)
     sent = outbox.take()
@@ -229,7 +229,7 @@ def port(tmp_path):
     assert os.listdir(str(tmp_path)) == []
 
 
-def test_an_answer_ends_the_connection_and_one_that_is_not_read_blocks_nobody(port):
+def test_an_answer_ends_the_connection_and_an_unread_one_blocks_no_other(port):
     with port.connect("verb", "20000000") as slow, port.connect("verb", "3") as sock:
         assert sock.recv(100) == b"O 3\nxxxX 0\n" and sock.recv(100) == b""
         got = 0
@@ -274,7 +274,9 @@ def test_a_client_without_the_token_or_that_has_gone_is_dropped(port):
     assert not port.control.clients and port.waits
 
 
-def test_silent_strangers_get_few_descriptors_and_push_no_caller_out(port, monkeypatch):
+def test_silent_connections_get_few_descriptors_and_displace_no_caller(
+    port, monkeypatch
+):
     monkeypatch.setattr(control, "STRANGERS_MAX", 3)
     socks = [port.connect("verb", "0", "wait"), *(port.connect() for _ in range(9))]
     have_token = [client.connection.has_token for client in port.control.clients]
@@ -285,14 +287,14 @@ def test_silent_strangers_get_few_descriptors_and_push_no_caller_out(port, monke
         sock.close()
 
 
-def test_a_node_stops_well_although_its_control_file_is_gone(port, tmp_path):
+def test_a_node_stops_cleanly_although_its_control_file_is_gone(port, tmp_path):
     (tmp_path / "control").unlink()
     waiter = spawn(port.control.stopped.wait())
     port.control.close()
     assert waiter.is_done
 
 
-def test_words_are_shown_harmlessly_and_in_bounds():
+def test_text_is_escaped_and_cut_to_a_width():
     shown = printable("\x1b[1m\n\u202e\udcff\ud800é")
     assert shown == "\\x1b[1m\\n\\u202e\\udcff\\ud800é"
     assert quoted("") == '""' and len(quoted("\n" * 10**6)) == 200

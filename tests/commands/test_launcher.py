@@ -27,7 +27,7 @@ def main(arguments):
         sys.stdout.buffer.write(b"|\\0")
 """
 FAKE = """#!/bin/sh
-# An interpreter that answers the launcher's question with what it is told
+# An interpreter that prints a fixed answer to the launcher's probe
 case "$*" in
 *import*) printf 'ANSWER' ;;
 *) echo "$0 $*" ;;
@@ -65,7 +65,7 @@ def launch(program, *arguments, **more):
 
 
 def fake(folder, name, *answer, text=FAKE):
-    """Create a fake interpreter that gives this answer to the launcher's probe."""
+    """Create a fake interpreter that prints this answer to the launcher's probe."""
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / name
     path.write_text(text.replace("ANSWER", "".join(line + "\\n" for line in answer)))
@@ -82,7 +82,7 @@ def fake(folder, name, *answer, text=FAKE):
         {"PYTHONHOME": "/x", "BASH_ENV": "/x", "SHELLOPTS": "braceexpand:hashall"},
     ],
 )
-def test_it_becomes_the_comrade_whose_tasks_inherit_what_it_was_given(
+def test_the_launcher_becomes_the_comrade_and_keeps_the_environment(
     options, given, program
 ):
     given = environment(program, LEORONIC_PYTHON=PYTHON, **given)
@@ -102,7 +102,7 @@ def test_it_becomes_the_comrade_whose_tasks_inherit_what_it_was_given(
     assert found == dict(given, PATH=found["PATH"])
 
 
-def test_it_starts_through_links_and_from_a_folder_that_cant_be_written(
+def test_the_launcher_starts_through_links_and_from_a_read_only_folder(
     program, tmp_path
 ):
     (tmp_path / "leo").symlink_to("pro gram/leoronic")
@@ -169,7 +169,7 @@ def test_git_never_writes_windows_line_ends(tmp_path):
     assert b"\r" not in (tmp_path / "leoronic").read_bytes()
 
 
-def test_without_psutil_nothing_is_said_or_fetched(program, tmp_path):
+def test_without_psutil_nothing_is_printed_or_installed(program, tmp_path):
     venv = tmp_path / "venv"
     subprocess.run([PYTHON, "-m", "venv", "--without-pip", str(venv)], check=True)
     code, _, err = launch(program, LEORONIC_PYTHON=str(venv / "bin/python"))
@@ -178,7 +178,7 @@ def test_without_psutil_nothing_is_said_or_fetched(program, tmp_path):
 
 
 def test_a_signal_that_was_ignored_stays_ignored():
-    # nohup at a terminal that closes; beside a script that Ctrl-C hits
+    # Under nohup when the terminal closes, and in the background of a script at Ctrl-C.
     for how, number in (("nohup", signal.SIGHUP), ("", signal.SIGINT)):
         with Member(prefix=["bash", "-c", how + ' "$@" & wait', "bash"]) as node:
             node.prefix = []
@@ -187,10 +187,10 @@ def test_a_signal_that_was_ignored_stays_ignored():
             assert node.sh("leoronic_get_tags; leoronic_stop") == (0, b"", b"")
 
 
-def test_what_tasks_write_into_the_programs_folder_is_not_imported(tmp_path):
+def test_files_that_tasks_write_into_the_programs_folder_are_not_imported(tmp_path):
     program = copy_program(tmp_path / "program")
     for name in ("re.py", "signal.py", "json.py", "settings.py"):
-        (program / name).write_text("raise SystemExit('that of a task')")
+        (program / name).write_text("raise SystemExit('written by a task')")
     node = Member(program=program, env={"PYTHONPATH": str(program)})
     node.directory.rmdir()
     node.directory.symlink_to(program)
@@ -200,14 +200,14 @@ def test_what_tasks_write_into_the_programs_folder_is_not_imported(tmp_path):
         assert out.startswith(b"usage: python3 ghost.py")
 
 
-def test_in_the_background_it_keeps_no_descriptor_of_its_caller():
+def test_a_background_node_keeps_no_descriptor_of_its_caller():
     node = Member()
     ours, theirs = os.pipe()
     command = [*node.command(), "--background"]
     try:
         subprocess.run(command, env=node.env, pass_fds=[theirs], check=True)
         os.close(theirs)
-        assert os.read(ours, 1) == b""  # nobody has it open
+        assert os.read(ours, 1) == b""  # No process has it open.
         assert node.sh("leoronic_get_tags; leoronic_stop")[0] == 0
     finally:
         node.close()
@@ -253,7 +253,7 @@ def test_where_python_is_missing_the_package_manager_is_offered(
     line = b"apt-get update; apt-get install -y python3"
     code, out, err = launch(program, PATH=str(bin_))  # without a terminal
     assert b"Python 3.7 or newer is needed, with sqlite3; found none\n" in err
-    if user == "0":  # at once
+    if user == "0":  # Root is not asked.
         assert (code, out.startswith(bytes(bin_ / "python3"))) == (0, True)
         return
     assert (code, out) == (111, b"") and err.endswith(b"with: sudo sh -c '%s'\n" % line)
@@ -264,6 +264,6 @@ def test_where_python_is_missing_the_package_manager_is_offered(
         command = [BASH, str(launcher)]
         code = subprocess.call(command, env=env, stdin=theirs, stderr=theirs)
         assert code == expected
-        told = b""
-        while b"install it now with: sudo" not in told:
-            told += os.read(ours, 10000)
+        printed = b""
+        while b"install it now with: sudo" not in printed:
+            printed += os.read(ours, 10000)

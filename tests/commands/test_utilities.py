@@ -28,7 +28,7 @@ ODD = (
 NOT_RUNNING = b"leoronic: Leoronic is not running on this machine "
 CUT_SHORT = b"may or may not have been carried out"
 
-# Those that call the node; the others run the script `leoronic`.
+# The functions that call the node; the others run the script `leoronic`.
 FUNCTIONS = re.findall(r"leoronic__ask ([a-z_]+) \"\$@\"", UTILITIES.read_text())
 STATE = r"""
 state() {
@@ -80,14 +80,14 @@ def test_another_shell_is_pointed_to_the_command(shell):
 
 def test_each_function_passes_all_its_arguments_on(control):
     odd = b"--flag '' ' a  b ' '*' $'new\\nline\\n' '$(id)' '\\' -- -n '%s' '\xff\xe9'"
-    given = [b"--flag", b"", b" a  b ", b"*", b"new\nline\n", b"$(id)", b"\\", b"--"]
-    given += [b"-n", b"%s", b"\xff\xe9"]
+    words = [b"--flag", b"", b" a  b ", b"*", b"new\nline\n", b"$(id)", b"\\", b"--"]
+    words += [b"-n", b"%s", b"\xff\xe9"]
     assert len(FUNCTIONS) > 30
     for name in FUNCTIONS:
         call, verb = b"leoronic_" + name.encode(), name.encode()
         control.requests.clear()
         assert ask(control, call + b" " + odd + b"; " + call) == (0, b"", b"")
-        assert [r.arguments for r in control.requests] == [[verb] + given, [verb]]
+        assert [r.arguments for r in control.requests] == [[verb] + words, [verb]]
 
 
 def test_requests_of_all_sizes_arrive_whole(control):
@@ -100,7 +100,7 @@ def test_requests_of_all_sizes_arrive_whole(control):
     assert large == b"\n" * 1500000 + b"."
 
 
-def test_the_comrade_is_told_where_the_caller_is(control, tmp_path):
+def test_the_comrade_is_told_the_callers_directory(control, tmp_path):
     (tmp_path / "real one").mkdir()
     (tmp_path / "link").symlink_to("real one")
     script = 'cd "$T/link"; N; PWD=/elsewhere; N; unset PWD; N; rmdir "$T/real one"; N'
@@ -114,7 +114,7 @@ def test_the_comrade_is_told_where_the_caller_is(control, tmp_path):
 @pytest.mark.parametrize("locale", ["C", "C.UTF-8", "xx_XX.UTF-8"])
 def test_lines_are_passed_on_byte_by_byte_and_the_code_returned(locale, control):
     lines = [ODD, b"", *(bytes([n]) for n in range(1, 256) if n != 10)]
-    # bash itself complains of a locale that isn't there, once.
+    # bash itself warns once about a missing locale.
     _, _, complaint = ask(control, ":", LC_ALL=locale)
     text = b"".join(line + b"\n" for line in lines)
     for code in (0, 1, 2, 3, 124):
@@ -194,7 +194,7 @@ def test_an_add_forks_nothing(control):
 @pytest.mark.parametrize(
     "lines", [b"L a line\n" * 20000, b"O 3000000\n" + b"x\n" * 1500000]
 )
-def test_a_reader_that_has_seen_enough_makes_no_noise(lines, control):
+def test_a_reader_that_exits_early_causes_no_error_message(lines, control):
     for options in ("", "set -o pipefail;"):
         script = options + "leoronic_get_queue | head -n 1; echo ${PIPESTATUS[0]}"
         code, out, err = ask(control, script, lines + b"X 0\n")
@@ -230,7 +230,7 @@ def test_without_a_comrade_the_message_says_how_to_start_one(control, tmp_path):
     assert_unreachable(ran, b"%d" % control.port, b"bash leoronic")
 
 
-def test_an_answer_cut_short_anywhere_may_have_been_done(control):
+def test_an_answer_cut_short_anywhere_says_that_the_call_may_have_been_done(control):
     whole = b"E a\nO 3\nb\0\nP c\nL d\nX 0"
     for length in range(len(whole) + 1):
         ran = ask(control, "leoronic_del_task x 2>&1 >/dev/null", whole[:length])
@@ -262,7 +262,7 @@ def hurried(tmp_path):
     return str(tmp_path / "hurried")
 
 
-def test_a_silent_port_of_a_comrade_that_is_gone_is_given_up(control, hurried):
+def test_a_call_gives_up_on_the_silent_port_of_a_comrade_that_is_gone(control, hurried):
     gone = subprocess.Popen(["true"])
     gone.wait()
     control.write_control(gone.pid)
@@ -272,7 +272,7 @@ def test_a_silent_port_of_a_comrade_that_is_gone_is_given_up(control, hurried):
 
 
 def test_a_silent_but_living_comrade_is_waited_for(control, hurried):
-    # The second time a byte comes just as the time is up.
+    # In the second case, a byte arrives just as the timeout expires.
     for control.pause_s, control.early in ((2.5, 0), (1.5, 1)):
         ran = ask(control, "set -e; leoronic_wait", b"L x\nX 0\n", U=hurried)
         assert ran == (0, b"x\n", b"")
@@ -299,16 +299,16 @@ def test_the_default_home_is_the_comrades_or_else_a_ghosts(tmp_path):
         server.answer = b"L from%s\nX 0\n" % name.encode()
         env = environment(None, HOME=str(tmp_path), HOSTNAME="another")
         ran = bash('set -f; . "$U"; leoronic_nodes', env)
-        server.close()  # and its control file stays: it is passed over from now on
+        server.close()  # Its control file stays, and is skipped from now on.
         assert ran == (0, b"from%s\n" % name.encode(), b"")
 
 
-def test_an_empty_home_directory_is_as_good_as_none():
-    for change in ("HOME=", "unset HOME"):  # then it is the user's, as to Python
+def test_an_empty_home_variable_is_treated_as_unset():
+    for change in ("HOME=", "unset HOME"):  # The account's home is used, as in Python.
         script = '. "$U"; %s; leoronic_nodes; [[ -n ${HOME+x} ]]' % change
         code, _, err = bash(script, environment(None))
         assert pwd.getpwuid(os.getuid()).pw_dir.encode() + b"/.leoronic/" in err
-        assert code == (change != "HOME=")  # and it stays what it was
+        assert code == (change != "HOME=")  # HOME is unchanged.
 
 
 def test_a_given_home_is_the_only_one_asked_with_or_without_a_tilde(control, tmp_path):
@@ -336,11 +336,11 @@ def test_ctrl_c_ends_the_wait_and_closes_the_connection(control):
         shell.expect(b"PROMPT")
         shell.type(descriptors)
         shell.expect(b"\n=")
-        assert shell.expect(b"=")[-3:] in (b"130", b"128")  # 128: as 4.0 returns
+        assert shell.expect(b"=")[-3:] in (b"130", b"128")  # bash 4.0 returns 128.
         assert shell.expect(b"==") == before
 
 
-def test_the_comrade_is_told_which_are_terminals_and_how_wide(control):
+def test_the_comrade_is_told_which_streams_are_terminals_and_their_width(control):
     ask(control, "leoronic_nodes; COLUMNS=132; leoronic_nodes")
     with terminal(control) as shell:
         shell.type(b"COLUMNS=99; leoronic_nodes </dev/null; leoronic_nodes | cat\n")
@@ -349,7 +349,7 @@ def test_the_comrade_is_told_which_are_terminals_and_how_wide(control):
     assert told == [(b"80", b""), (b"132", b""), (b"99", b"12"), (b"99", b"02")]
 
 
-def test_a_shell_is_known_as_one_also_in_its_subshells(control):
+def test_a_shell_and_its_subshells_have_the_same_identity(control):
     script = "leoronic_nodes; x=$(leoronic_nodes); (leoronic_nodes) | cat"
     ask(control, script)
     first = {request.shell for request in control.requests}

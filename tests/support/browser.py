@@ -18,7 +18,7 @@ FLAGS.append("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
 
 
 def request(url, body=None, **headers):
-    """Ask a server; give the code and what it said."""
+    """Send an HTTP request; return the status and the body."""
     data = (
         body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
     )
@@ -42,7 +42,7 @@ class Browser:
             env={"HOME": str(folder), "PATH": "/usr/bin:/bin", "TMPDIR": str(folder)},
         )
         self.url = "http://127.0.0.1:%d" % port
-        until("a driver", self._is_ready)
+        until("the driver is ready", self._is_ready)
         options = {"goog:chromeOptions": {"args": FLAGS}}
         made = self._call("/session", {"capabilities": {"alwaysMatch": options}})
         self.url += "/session/" + made["sessionId"]
@@ -63,11 +63,11 @@ class Browser:
         self._call("/url", {"url": url})
 
     def run(self, script, *args):
-        """Give what a script returns."""
+        """Run a script in the page, and return its result."""
         return self._call("/execute/sync", {"script": script, "args": args})
 
     def text(self):
-        """Give what can be read on the page."""
+        """Return the visible text of the page."""
         return self.run("return document.body.innerText")
 
     def show(self, view, *texts):
@@ -76,14 +76,14 @@ class Browser:
         until("%s in %s" % (texts, view), lambda: all(t in self.text() for t in texts))
 
     def click(self, text):
-        """Click the first button that says so."""
+        """Click the first button with this label."""
         script = "return Array.from(document.querySelectorAll('button')).filter("
         script += "b => b.textContent === arguments[0]).slice(0, 1)"
         script += ".map(b => setTimeout(() => b.click()))"
         assert self.run(script, text), "there is no button " + text
 
     def close(self):
-        """End it."""
+        """Stop the browser and its driver."""
         for pid in children_of(self.driver.pid):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)

@@ -50,7 +50,7 @@ class FakePilot(FakeGhost):
         super().on_ended(link)
 
     def ask(self, to, verb, data=b"", **args):
-        """Open a stream; return what comes back, and the error or ''."""
+        """Open a stream; return the reply, and the error or ''."""
         asking, answers = [], []
 
         async def converse():
@@ -76,7 +76,7 @@ class FakePilot(FakeGhost):
 
 
 class FakePilots(FakeGhosts):
-    """They have what a pilot has: the files in borrow's directory on the cluster."""
+    """Pilots that know only the files in borrow's directory on the cluster."""
 
     def __init__(self, lab, count, cookie=b""):
         def find_address():

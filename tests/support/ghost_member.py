@@ -1,10 +1,10 @@
-"""A ghost's control port in front of an offline comrade."""
+"""A real ghost with the interface of `Member`, for calling utilities on its machine."""
 
 from tests.support.nodes import Member
 
 
 class Ghost(Member):
-    """A ghost in a folder of its own; its utilities ask its control port."""
+    """A ghost in a folder of its own; utilities call its own control port."""
 
     def command(self):
         return [self.env["LEORONIC_PYTHON"], str(self.program / "ghost.py")]

@@ -1,8 +1,8 @@
 """A comrade without sockets, disk or processes, for the tests of the utilities.
 
-`OfflineComrade` drives a real Control and a real Core: what the core wants written is
-answered at once, with an error, or when the test says so; what it wants run ends when
-the test says so. The clock is a number. `Client` is what leoronic_utilities would see.
+`OfflineComrade` drives a real Control and a real Core. A write succeeds at once, fails,
+or waits for the test; a run ends when the test ends it. The clock is a number. `Client`
+takes the place of leoronic_utilities.
 """
 
 import os
@@ -24,11 +24,11 @@ from node.futures import LoopFuture
 from records.ended import Ended
 
 GIB = 1 << 30
-PIECE_BYTES = 4  # of an output in one letter
+PIECE_BYTES = 4  # of an output in one reply
 
 
 class Answer(NamedTuple):
-    """What a utility got: exit code (None: none), stdout, stderr, progress."""
+    """A utility's exit code (None until it ends), stdout, stderr and progress lines."""
 
     code: Optional[int]
     out: bytes
@@ -41,16 +41,16 @@ class Answer(NamedTuple):
 
 
 def request(token, args, cwd="/", columns="80", tty="", caller=" shell 24 3 none"):
-    """Give the bytes that a utility sends."""
+    """Return the bytes that a utility sends."""
     words = [token, str(len(args)), cwd, columns, tty + caller, *args]
     return b"".join(os.fsencode(word) + b"\0" for word in words)
 
 
 def parse(data):
     """Read an answer as leoronic_utilities does."""
-    code, out, said = None, b"", {b"E": [], b"P": []}
+    code, out, messages = None, b"", {b"E": [], b"P": []}
     while data:
-        assert code is None, "something follows the end"
+        assert code is None, "data follows the exit code"
         head, _, data = data.partition(b"\n")
         kind, _, rest = head.partition(b" ")
         if kind == b"O":
@@ -62,19 +62,19 @@ def parse(data):
             code = int(rest)
         elif kind == b"R":
             text, data = data[: int(rest)], data[int(rest) :]
-            said[b"E"] += text.decode("utf-8", "surrogateescape").splitlines()
-        elif kind in said:
-            said[kind].append(rest.decode("utf-8", "surrogateescape"))
-    return Answer(code, out, said[b"E"], said[b"P"])
+            messages[b"E"] += text.decode("utf-8", "surrogateescape").splitlines()
+        elif kind in messages:
+            messages[kind].append(rest.decode("utf-8", "surrogateescape"))
+    return Answer(code, out, messages[b"E"], messages[b"P"])
 
 
 class Client:
     """One call of a utility; `reads` is False for one that doesn't read."""
 
-    def __init__(self, desk, data):
-        self.connection, self.got = desk.control.connect(), bytearray()
+    def __init__(self, comrade, data):
+        self.connection, self.got = comrade.control.connect(), bytearray()
         self.close, self.reads = self.connection.close, True
-        desk.clients.append(self)
+        comrade.clients.append(self)
         self.connection.feed(data)
 
     def read(self):
@@ -88,7 +88,7 @@ class Client:
 
 
 class OfflineComrade:
-    """Plays comrade.py, its loop, its log, its store and its post."""
+    """A fake of comrade.py with its event loop, log, store and streams."""
 
     def __init__(self, cores=4, memory=4 * GIB, **verbs):
         self.now = 1000.0
@@ -100,8 +100,8 @@ class OfflineComrade:
         self.directory = Path(self._state.name)  # for the user's files, too
         (self.directory / "files").mkdir()
         self.outputs = {}  # digest -> bytes, a path, or None
-        self.live = {}  # run and out or err -> so far
-        self.asked = []  # of nodes: whom, verb, arguments
+        self.live = {}  # (run, "out" or "err") -> the output so far
+        self.asked = []  # requests to nodes: node, verb, arguments
         self.is_stopped = False
         self.logged, self.clients, self._soon = [], [], []
         self._woke = perf_counter()
@@ -122,7 +122,7 @@ class OfflineComrade:
         self.control, self._version = Control(self, verbs or modules), -1
 
     def clock(self):
-        """Give the time, which goes on within a turn as the machine's does."""
+        """Return the time; within one turn of the loop it advances as real time."""
         return self.now + perf_counter() - self._woke
 
     def call_soon(self, then):
@@ -147,7 +147,7 @@ class OfflineComrade:
         return self.outputs.get(digest[0])
 
     async def ask_node(self, to, verb, patience=0.0, **args):
-        """Answer as roles/machine.py does where a run goes on."""
+        """Answer as roles/machine.py does on the node that runs a task."""
         self.asked.append((to, verb, args))
         if verb == "drain":
             self.core.executor.offer["draining"] = args["is_on"]
@@ -180,7 +180,7 @@ class OfflineComrade:
                 self.is_stopped = True
 
     def written(self, error=""):
-        """Answer what waits for the disk."""
+        """Complete the pending writes, or fail them with this error."""
         pending, self.pending = self.pending, []
         for effect in pending:
             self.core.on_written(effect.number, error)
@@ -200,14 +200,14 @@ class OfflineComrade:
         self._version = version
         for client in self.clients:
             client.read()
-        effects, due = self.core.tick(self.now)  # it may have been told something
+        effects, due = self.core.tick(self.now)  # A client may have changed it.
         self.perform(effects)
         if effects or self._soon:
             return self.now
         return min([due, *self.timers.values()])
 
     def settle(self):
-        """Turn the loop until nothing is due now; give when something is."""
+        """Run the loop until nothing is due now; return the next due time."""
         for _ in range(100000):
             due = self.tick()
             if due is None or due > self.now:
@@ -228,20 +228,20 @@ class OfflineComrade:
         return Client(self, request(self.control.token, args, **head))
 
     def ask(self, *args, **head):
-        """Call a utility that answers without anything else happening."""
+        """Call a utility that does not wait, and return its answer."""
         client = self.client(*args, **head)
         self.settle()
         assert not self.logged, self.logged
         return client.answer
 
     def add(self, command="true", *options, **fields):
-        """Add a task; give its id."""
+        """Add a task and return its id."""
         answer = self.ask("add_task", *options, *task(COMMANDS=command, **fields))
         assert answer.code == 0, answer
         return answer.lines[-1]
 
     def run_of(self, text):
-        """Give the key of the run of a task that was started and isn't over."""
+        """Return the key of a task's live run."""
         (record,) = self.core.queue.find(text)
         return record.living()[0]
 
@@ -249,7 +249,7 @@ class OfflineComrade:
         self.core.executor.on_started(self.run_of(text), 1.7e9)
 
     def end(self, text, code=0, cause="", **more):
-        """End the run of a task; `out`, `err`: a size and a letter of a digest."""
+        """End a task's run. `out` and `err` are a size and one letter of a digest."""
         outputs = [more.get(which, (0, "")) for which in ("out", "err")]
         both = [[size, 64 * digest] for size, digest in outputs]
         ended = Ended(self.run_of(text), code, cause, 1.7e9, 1.7e9 + 5, 5.0, *both)
@@ -257,7 +257,7 @@ class OfflineComrade:
         self.settle()
 
     def records(self):
-        """Give all tasks, oldest first."""
+        """Return all tasks, oldest first."""
         return sorted(self.core.queue.records.values())
 
     def states(self):
@@ -265,7 +265,7 @@ class OfflineComrade:
 
 
 def task(**fields):
-    """Give the fields of a task that is sound, but for what is said."""
+    """Return the fields of a valid task, with the given ones replaced."""
     names = "MEMORY CORES STORAGE CONCURRENCY CONDITIONS FILES COMMANDS ID".split()
-    sound = dict(zip(names, ["1K", "1", "1K", "true", "", "", "true", ""]))
-    return list(dict(sound, **fields).values())
+    valid = dict(zip(names, ["1K", "1", "1K", "true", "", "", "true", ""]))
+    return list(dict(valid, **fields).values())

@@ -47,7 +47,7 @@ class Request(NamedTuple):
 
 
 class FakeControl:
-    """A control port that answers every request with `answer`, and remembers it."""
+    """A control port that answers every request with `answer`, and records it."""
 
     def __init__(self, home):
         self.home = home
@@ -55,7 +55,7 @@ class FakeControl:
         self.questions = []  # (kind, argument); asked before the answer
         self.replies = []  # (data, status)
         self.reads_request = True
-        self.early = 0  # so many bytes of the answer come before the pause
+        self.early = 0  # bytes of the answer that are sent before the pause
         self.pause_s = 0.0
         self.stays_open = False  # after the answer, until the client hangs up
         self.hung_up = threading.Event()
@@ -152,6 +152,8 @@ def ask(control, script, answer=b"X 0\n", stdin=b"", **more):
 
 
 class Terminal:
+    """An interactive bash on a pseudo-terminal."""
+
     def __init__(self, env):
         self.seen = b""
         self.pid, self.fd = pty.fork()
@@ -162,7 +164,7 @@ class Terminal:
         os.write(self.fd, keys)
 
     def expect(self, text):
-        """Return what is seen up to the text, which must come."""
+        """Wait for the text, and return the output before it."""
         deadline = time.monotonic() + PATIENCE_S
         while text not in self.seen:
             ready, _, _ = select.select([self.fd], [], [], deadline - time.monotonic())

@@ -1,8 +1,9 @@
 """Cutting bytes into slices, as a network may."""
 
 
-def slices(data, dice):
+def slices(data, rng):
+    """Yield the data in slices of random sizes."""
     while data:
-        size = dice.choice([1, 2, 3, 10, 50, len(data)])
+        size = rng.choice([1, 2, 3, 10, 50, len(data)])
         yield data[:size]
         data = data[size:]

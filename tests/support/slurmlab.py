@@ -124,7 +124,7 @@ class SlurmLab:
         return self
 
     def __exit__(self, *problem):
-        for pid in self._pids.values():  # A machine's first process takes the others.
+        for pid in self._pids.values():  # The others end with the first process.
             os.kill(pid, signal.SIGKILL)
         for holder in self._holders:
             holder.wait()
@@ -172,7 +172,7 @@ class SlurmLab:
         )
 
     def logins(self):
-        """Count how often somebody has authenticated to sshd."""
+        """Count the successful logins to sshd."""
         return self.on("login", "cat /run/sshd.log").count("Accepted publickey")
 
     def bytes_from_home(self):
@@ -186,9 +186,9 @@ class SlurmLab:
         return [line for line in found if "leoronic" in line]
 
     def await_starts(self, count):
-        """Wait until so many tasks have run `touch ~/started{}`, and count anew."""
+        """Wait until `count` tasks have run `touch ~/started{}`; reset the count."""
         started = self.shared.glob
-        until("starts", lambda: len(list(started("started*"))) == count, PATIENCE_S)
+        until("they start", lambda: len(list(started("started*"))) == count, PATIENCE_S)
         for path in started("started*"):
             path.unlink()
 
@@ -305,7 +305,7 @@ class SlurmLab:
         output(*self.prefix(machine, "-n"), "ip", *words.split())
 
     def _start_accounting(self):
-        """Start what must run before the controller; this cluster needs nothing."""
+        """Start the services that the controller needs; this cluster has none."""
 
     def _start_services(self):
         quiet = " </dev/null >/dev/null 2>&1"
@@ -319,11 +319,11 @@ class SlurmLab:
         for name in ("n1", "n2"):
             self.on(name, "slurmd -L /run/slurm.log" + quiet)
         state = "sinfo -h -p short -o %D%t || :"
-        until("idle nodes", lambda: "2idle" in self.on("login", state), PATIENCE_S)
+        until("nodes are idle", lambda: "2idle" in self.on("login", state), PATIENCE_S)
 
 
 class Borrowing:
-    """leoronic borrow, running beside a comrade from `with` on."""
+    """leoronic borrow, running beside a comrade until the `with` block ends."""
 
     def __init__(self, comrade, *words):
         self._log = comrade.top / "borrow.log"

@@ -1,4 +1,4 @@
-"""What the tests of `leoronic update` share: versions, kill points and a small disk."""
+"""Versions, kill points and a small disk for the tests of `leoronic update`."""
 
 import json
 import os
@@ -49,6 +49,8 @@ _arm()
 
 
 class Ghost(Member):
+    """A ghost that is started by the launcher, so that it can be updated."""
+
     def command(self):
         return [*super().command(), "--ghost"]
 
@@ -91,7 +93,7 @@ def version_of(node):
 
 
 def archive_of(folder, path):
-    """Write what `update` sends for `newer_version`."""
+    """Write the archive that `update` sends for `newer_version`."""
     extra = {"zoo/__init__.py": program.read(f"{folder}/zoo/__init__.py")}
     path.write_bytes(program.archive(str(folder), extra))
     return path
@@ -106,7 +108,7 @@ def order_update(node, archive):
 
 @contextmanager
 def adding(node):
-    """Add tasks in a loop meanwhile. Yields the acknowledged ids, and the errors."""
+    """Add tasks in the background. Yield the acknowledged ids and the errors."""
     ids, errors, is_over = [], [], threading.Event()
 
     def loop():
@@ -126,7 +128,10 @@ def adding(node):
 
 
 def kill_an_update(new, archive, word, times):
-    """Kill a real node's update there, and start it. Return its version, or None."""
+    """Kill a node during an update, restart it, and return its version.
+
+    Return None if the update finishes without reaching the kill point.
+    """
     node = Member()
     node.program = copy_program(node.top / "program")
     append(node.program / "node/update/restart.py", KILLER)
@@ -144,7 +149,7 @@ def kill_an_update(new, archive, word, times):
         node.start()
         version = version_of(node)
         expected = files_of(new) if version == "9.9" else old
-        until("one version, whole", lambda: files_of(node.program) == expected)
+        until("one version is complete", lambda: files_of(node.program) == expected)
         kept = {"outcome", "outcome.part", "previous"}
         until("no leftovers", lambda: {*os.listdir(f"{node.home}/update")} <= kept)
         node.call("leoronic_add_tag", "later")

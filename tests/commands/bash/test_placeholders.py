@@ -1,4 +1,4 @@
-"""Values stay text wherever their placeholder is. A real bash is the judge."""
+"""Values stay text wherever their placeholder is. A real bash runs the commands."""
 
 import os
 import random
@@ -104,10 +104,10 @@ def test_a_value_stays_text_among_a_programs_arguments(words, tmp_path):
 
 
 def test_random_values_stay_text(tmp_path):
-    random_ = random.Random(57)
+    rng = random.Random(57)
     pieces = [*"'\"\\`$(){}[] \t\n;&|<>#!*?~,=", "$(touch ran)", "${", "x"]
     cases = [
-        (command, "".join(random_.choices(pieces, k=random_.randint(1, 8))))
+        (command, "".join(rng.choices(pieces, k=rng.randint(1, 8))))
         for command in PLACES * 10
     ]
     commands = [filled(command, value) for command, value in cases]
@@ -129,7 +129,7 @@ def test_random_values_stay_text(tmp_path):
         "bash -c 'echo ${}'",
     ],
 )
-def test_where_bash_would_evaluate_a_value_only_a_harmless_one_is_taken(command):
+def test_only_a_harmless_value_is_accepted_where_bash_would_evaluate_it(command):
     assert filled(command, "12") == command.replace("{}", "12")
     with pytest.raises(PlaceholderError):
         filled(command, "a[$(id)]")
@@ -141,7 +141,7 @@ def test_a_value_cannot_end_a_here_document():
             filled("cat <<'END'\n{}\nEND", value)
 
 
-def test_values_that_stand_for_a_shells_command_are_commands(tmp_path):
+def test_a_value_that_is_the_whole_command_of_a_shell_is_run(tmp_path):
     lines = [join_words(["bash", "-c", "{}"], Fields()), "eval {}", "sh -c '{} | cat'"]
     commands = [filled(line, "echo a; echo b") for line in lines]
     assert printed(commands, tmp_path) == ["a\nb\n"] * 3
@@ -157,7 +157,7 @@ def test_values_that_stand_for_a_shells_command_are_commands(tmp_path):
         ("d.x/.rc", "d.x/.rc .rc d.x .rc 7"),
     ],
 )
-def test_the_parts_of_a_value(value, parts):
+def test_placeholders_select_the_parts_of_a_path(value, parts):
     assert filled("{.} {/} {//} {/.} {#}", value) == parts
 
 
@@ -169,7 +169,7 @@ def test_numbers_and_names_are_placeholders_only_with_lists_or_columns():
     assert filled(command, "a 1", "b/c.d", fields=fields) == expected
 
 
-def test_what_only_looks_like_a_placeholder_is_left_alone():
+def test_text_that_only_looks_like_a_placeholder_is_left_alone():
     assert filled("find -exec x \\{} ${#} \\; #{}", "v").endswith("\\{} ${#} \\; #{}")
     assert filled("awk '{print ${}}'", "2") == "awk '{print $2}'"
     assert filled("echo {1..{}}", "3") == "echo {1..3}"

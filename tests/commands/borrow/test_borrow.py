@@ -1,7 +1,7 @@
 """leoronic borrow against a real Slurm behind a real sshd.
 
-No step has a deadline of the product's to meet: pilots stay for minutes unless a test
-is about their end, and each step waits for the one before it.
+No step races against one of the product's timeouts: pilots stay for minutes unless a
+test is about their end, and each step waits for the one before it.
 """
 
 import json
@@ -20,7 +20,7 @@ from tests.support.helpers import COOKIE, until
 from tests.support.offline_comrade import request
 from tests.support.slurmlab import PATIENCE_S, Borrowing, SlurmLab
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 NEVER_STARTING = ("--", "--begin=now+1hour")
 
 
@@ -84,9 +84,12 @@ def test_results_come_home_despite_a_scancel_and_a_cut_tunnel(lab, home):
 
         add(home, "long", "--timeout", "30m", "echo", "--", "1")
         home.add("true", "worker:tag borrowed")  # in a node's own directory
-        heir = "leoronic_run --on borrowed --timeout 5m --after job "
-        heir += "'echo $LEORONIC_BORROWED; wc -c <copy1'"
-        assert shell(home, "rm copy1; " + heir).split() == ["1", str(len(data) + 2)]
+        successor = "leoronic_run --on borrowed --timeout 5m --after job "
+        successor += "'echo $LEORONIC_BORROWED; wc -c <copy1'"
+        assert shell(home, "rm copy1; " + successor).split() == [
+            "1",
+            str(len(data) + 2),
+        ]
         assert list(home.states().values()).count("waiting") == 2
         assert borrow.interrupt() == 130
     lab.await_clean()
@@ -107,15 +110,15 @@ def test_a_pilots_results_stay_inside_the_directory(lab, home):
         run --on "$HOME_NODE" --after link 'test -L fine && ! test -L d'
     """
     with Borrowing(home):
-        told = shell(home, f"set -e; HOME_NODE={home.address}\n{script}")
+        printed = shell(home, f"set -e; HOME_NODE={home.address}\n{script}")
     lab.await_clean()
-    assert not os.listdir(str(keys)) and "d stayed behind" in told
-    assert "may not write to mine; the result is in mine.1" in told
+    assert not os.listdir(str(keys)) and "d stayed behind" in printed
+    assert "may not write to mine; the result is in mine.1" in printed
     for name in ("d/x", "mine.1/x"):
         assert (home.directory / name).read_text() == "1\n"
 
 
-def test_an_idle_pilot_ends_and_is_missed_by_nobody(lab, home):
+def test_an_idle_pilot_ends_and_is_not_reported_as_lost(lab, home):
     with Borrowing(home, "--idle", "5s") as borrow:
         assert shell(home, "leoronic_run -n --on borrowed hostname") in ("n1\n", "n2\n")
         borrow.await_saying("ended: it was idle for 5")
@@ -126,7 +129,7 @@ def test_an_idle_pilot_ends_and_is_missed_by_nobody(lab, home):
     lab.await_clean()
 
 
-def test_a_pilot_gets_no_variables_and_none_is_started_for_what_pilots_lack(lab, home):
+def test_pilots_get_no_variables_and_none_starts_for_a_task_it_cannot_run(lab, home):
     tools = home.top / "tools"
     tools.mkdir()
     shutil.copy("/bin/echo", str(tools / "own"))
@@ -162,7 +165,7 @@ def test_a_host_without_slurm_is_refused_at_once(lab, home):
     lab.await_clean()
 
 
-def test_it_says_why_it_asks_for_none_and_ctrl_c_cancels_pending_pilots(lab, home):
+def test_borrow_says_why_it_submits_no_pilot_and_ctrl_c_cancels_pending_ones(lab, home):
     with Borrowing(home, *NEVER_STARTING) as borrow:
         home.add("true", "worker:tag borrowed")
         borrow.await_saying("1 task needing a node's own working directory")

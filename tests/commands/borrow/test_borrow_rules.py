@@ -41,9 +41,9 @@ def request(verb, by=PILOT, **args):
 
 @pytest.fixture
 def guard():
-    made = Guard(PILOT, {"pi-7"}.__contains__)
-    made.from_home("RECORDS", records(granted()))
-    return made
+    guard = Guard(PILOT, {"pi-7"}.__contains__)
+    guard.from_home("RECORDS", records(granted()))
+    return guard
 
 
 def test_a_pilot_cannot_add_a_task(guard):
@@ -91,7 +91,7 @@ def test_a_pilot_reads_its_inputs_under_its_own_name(guard):
         guard.from_pilot("OPEN", {**asked, "by": COMRADE})
 
 
-def test_of_an_earlier_result_a_pilot_reads_the_files_but_not_what_they_mention(guard):
+def test_a_pilot_reads_an_earlier_result_but_not_the_digests_in_its_files(guard):
     manifest, large = "3" * 64, "4" * 64
     writer = ManifestWriter()
     mention = b'["%s"]' % SECRET.encode()
@@ -186,7 +186,7 @@ def test_a_pilot_gets_only_tasks_that_fit_its_time_and_have_their_own_directory(
     assert bench.pick(bench.worker(1, lease=400)) is None
 
 
-def test_as_many_pilots_as_the_tasks_fill_within_the_limit():
+def test_as_many_pilots_are_submitted_as_the_tasks_fill_within_the_limit():
     pilots = Pilots(parse(["-c", "4", "--at-most", "3"]))
     assert pilots.plan(Demand(5, 5, ""), NOTHING_SEEN) == BorrowStep(submit=2)
     assert pilots.plan(Demand(99, 99, ""), NOTHING_SEEN) == BorrowStep(submit=3)
@@ -199,7 +199,7 @@ def test_as_many_pilots_as_the_tasks_fill_within_the_limit():
     ]
 
 
-def test_it_gives_up_after_three_pilots_that_never_arrive():
+def test_borrow_gives_up_after_three_pilots_that_never_arrive():
     pilots = Pilots(parse([]))
     for job in "123":
         assert not pilots.failure()
@@ -227,7 +227,7 @@ def test_every_spelling_of_the_cluster_is_understood(line):
     assert parse(words).clusters == "b"
 
 
-def test_slurms_times():
+def test_the_time_left_is_parsed_in_each_format_of_slurm():
     times = ["0:59\n", "1:00:00", "2-00:00:01"]
     assert list(map(parse_time_left, times)) == [59, 3600, 172801]
     with pytest.raises(ValueError, match="UNLIMITED"):

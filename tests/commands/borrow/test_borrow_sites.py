@@ -1,4 +1,4 @@
-"""leoronic borrow on sites with their own shells, sshd and habits of Slurm."""
+"""leoronic borrow on sites with unusual shells and settings of sshd and Slurm."""
 
 import subprocess
 
@@ -7,7 +7,7 @@ import pytest
 from tests.support.helpers import until
 from tests.support.slurmlab import PATIENCE_S, Borrowing, SlurmLab
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 NEVER = "--begin=now+1hour"
 MODULE = """module() {
     test -e /nowhere
@@ -55,7 +55,7 @@ def on_a_pilot(home, line):
 
 
 def refusal(lab, home, *words):
-    """Return what borrow says when it refuses after a single login."""
+    """Check that borrow refuses after a single login, and return its message."""
     logins = lab.logins()
     code, _, err = home.ask("borrow", "guest@login", *words, timeout=PATIENCE_S)
     assert (code, lab.logins()) == (1, logins + 1)
@@ -87,7 +87,7 @@ def test_a_directory_that_has_taken_the_place_of_its_own_is_not_removed(lab, hom
     directory.rmdir()
 
 
-def test_the_limit_holds_and_all_are_cancelled_whatever_slurm_is_told(lab, home):
+def test_the_limit_holds_and_all_are_cancelled_despite_slurm_variables(lab, home):
     variables = (
         "export SQUEUE_STATES=all SQUEUE_PARTITION=closed SQUEUE_USERS=root "
         "SCANCEL_PARTITION=closed SCANCEL_STATE=SUSPENDED SCANCEL_INTERACTIVE=true "
@@ -136,8 +136,8 @@ def test_a_setup_of_two_lines_works_with_tcsh_and_one_session_in_one_login(lab, 
 
 def test_a_setup_that_fails_on_the_login_node_is_shown(lab, home):
     with lab.customs(home={".bash_profile": MODULE + "; echo welcome"}):
-        said = refusal(lab, home, "--setup", "module load other\nmodule load tool")
-    assert said.endswith(": --setup failed on guest@login: no module other\n")
+        message = refusal(lab, home, "--setup", "module load other\nmodule load tool")
+    assert message.endswith(": --setup failed on guest@login: no module other\n")
 
 
 def test_a_setup_that_fails_in_the_job_stops_the_pilot_and_is_shown(lab, home):
@@ -177,6 +177,6 @@ def test_the_site_does_not_get_the_users_ssh_agent(lab, home):
 def test_ctrl_c_cancels_pilots_although_the_connection_has_just_broken(lab, home):
     with Borrowing(home, "--", NEVER):
         add(home, 1)
-        until("a job", lab.jobs, PATIENCE_S)
+        until("a job is submitted", lab.jobs, PATIENCE_S)
         lab.cut_ssh()
     assert lab.jobs() == {}

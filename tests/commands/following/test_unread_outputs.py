@@ -1,4 +1,4 @@
-"""Output that a command has yet to print is kept, and what is gone is named."""
+"""Output that a command has yet to print is kept, and lost output is reported."""
 
 import json
 import shlex
@@ -36,7 +36,7 @@ class SmallDisk(Member):
 
 
 def printed(values, size):
-    """Return what the tasks of `mapping` print."""
+    """Return the output of these tasks of `mapping`."""
     return b"".join(b"%*d\n" % (size - 1, value) for value in values)
 
 
@@ -97,8 +97,8 @@ def test_a_map_whose_first_task_is_slow_prints_everything():
 
 @pytest.mark.parametrize("size", [100, 300_000])
 def test_a_map_prints_the_output_of_a_ghost_that_has_left_and_of_cleaned_tasks(size):
-    with GhostCluster(2, 1) as haunted:
-        (first, second), (ghost,) = haunted.nodes, haunted.ghosts
+    with GhostCluster(2, 1) as cluster:
+        (first, second), (ghost,) = cluster.nodes, cluster.ghosts
         with mapping(second, 20, size, "--on", "spooky") as finish:
             await_done(first, 19)
             code, _, err = first.ask("clean")
@@ -166,15 +166,15 @@ def test_a_map_names_the_tasks_whose_output_is_gone_and_can_be_repeated():
 
 
 def test_get_output_prints_the_rest_and_names_each_task_with_a_gap():
-    desk = OfflineComrade(cores=9)
+    comrade = OfflineComrade(cores=9)
     tasks = [NewTask("x", Needs(), f"t{n}", "job") for n in range(1, 10)]
-    desk.core.add(bool, tasks, 0.0)
-    desk.settle()
+    comrade.core.add(bool, tasks, 0.0)
+    comrade.settle()
     for number in range(1, 10):
-        desk.end(f"t{number}", out=(1, str(number)))
-    desk.outputs = {"5": b"5", "8": b"8"}
+        comrade.end(f"t{number}", out=(1, str(number)))
+    comrade.outputs = {"5": b"5", "8": b"8"}
     for flags in ([], ["--follow"]):
-        answer = desk.ask("get_output", *flags, "job")
+        answer = comrade.ask("get_output", *flags, "job")
         assert (answer.code, answer.out) == (1, b"58")
         assert [line[len("leoronic: ") :] for line in answer.err] == [
             "the output of 7 tasks is gone: it was dropped to free disk space",
@@ -187,44 +187,44 @@ def test_get_output_prints_the_rest_and_names_each_task_with_a_gap():
 
 
 def test_get_output_waits_for_an_end_that_another_comrade_knows_of():
-    desk = OfflineComrade()
-    task = desk.add()
-    key, ask_node = desk.records()[0].key, desk.streams.ask
+    comrade = OfflineComrade()
+    task = comrade.add()
+    key, ask_node = comrade.records()[0].key, comrade.streams.ask
 
     async def ask(to, verb, patience, **args):
         is_asked = (to, verb) == ("other", "ended")
         return {"keys": [key]} if is_asked else await ask_node(to, verb, **args)
 
-    desk.streams.ask = ask
-    desk.core.members.component.add("other")
-    client = desk.client("get_output", task)
-    desk.settle()
+    comrade.streams.ask = ask
+    comrade.core.members.component.add("other")
+    client = comrade.client("get_output", task)
+    comrade.settle()
     assert client.answer.code is None
-    desk.outputs["a"] = b"all of it"
-    desk.end(task, out=(9, "a"))
+    comrade.outputs["a"] = b"all of it"
+    comrade.end(task, out=(9, "a"))
     assert client.answer[:3] == (0, b"all of it", [])
 
 
 def test_a_task_that_is_removed_before_its_end_arrives_is_not_taken_for_silent():
-    desk = OfflineComrade()
-    task = desk.add(CONDITIONS="worker:tag nobody")
-    client = desk.client("get_output", "--follow", task)
-    desk.settle()
-    desk.core.queue.purge([desk.records()[0].key])
-    desk.settle()
+    comrade = OfflineComrade()
+    task = comrade.add(CONDITIONS="worker:tag nobody")
+    client = comrade.client("get_output", "--follow", task)
+    comrade.settle()
+    comrade.core.queue.purge([comrade.records()[0].key])
+    comrade.settle()
     assert client.answer.code == 1 and "removed from the queue" in client.answer.err[0]
 
 
 def test_the_output_of_the_run_that_wins_is_printed_while_another_still_runs():
-    desk = OfflineComrade()
-    task = desk.add()
-    desk.begin(task)
-    client = desk.client("get_output", "--follow", task)
-    desk.settle()
-    key, queue = desk.records()[0].key, desk.core.queue
-    rival = "2" + desk.run_of(task)[1:]
-    desk.outputs["a"] = b"won"
+    comrade = OfflineComrade()
+    task = comrade.add()
+    comrade.begin(task)
+    client = comrade.client("get_output", "--follow", task)
+    comrade.settle()
+    key, queue = comrade.records()[0].key, comrade.core.queue
+    rival = "2" + comrade.run_of(task)[1:]
+    comrade.outputs["a"] = b"won"
     queue.grant(key, rival, "b" * 16, "old2")
     queue.advance(key, rival, Phase.ENDED, exit=0, out=[3, "a" * 64])
-    desk.settle()
+    comrade.settle()
     assert client.answer[:2] == (0, b"won")

@@ -1,4 +1,4 @@
-"""leoronic_new_cookie, on real nodes and in a keyring with a false clock."""
+"""leoronic_new_cookie, on real nodes and in a keyring with a fake clock."""
 
 import os
 import time
@@ -27,8 +27,8 @@ class Node:
         self.file, self.list = folder / "cookie", folder / "cookies"
         if not self.file.exists():
             cookie.write_private(str(self.file), secret + b"\n")
-        self.loop, self.sent, self.told = Loop(), [], []
-        self.tell, self.peers = self.told.append, lambda: ["peer"]
+        self.loop, self.sent, self.messages = Loop(), [], []
+        self.tell, self.peers = self.messages.append, lambda: ["peer"]
         self.places = SimpleNamespace(cookie_file=str(self.file), user_home="")
         secret = cookie.find_cookie(self.places, self.tell)
         self.ring = Keyring(self.loop, self, self.places, str(folder), secret)
@@ -60,7 +60,7 @@ def meet(one, other):
     return True
 
 
-def test_a_node_that_was_away_gets_the_new_cookie_only_within_the_grace(tmp_path):
+def test_an_absent_node_gets_the_new_cookie_only_within_the_grace_period(tmp_path):
     first, dials, is_dialled, late = (Node(tmp_path / name) for name in "abcd")
     first.ring.rotate(100)
     first.settle(99)
@@ -74,7 +74,7 @@ def test_a_node_that_was_away_gets_the_new_cookie_only_within_the_grace(tmp_path
     assert not meet(late, Node(tmp_path / "a"))  # nor after a restart
 
 
-def test_two_sides_of_a_partition_that_each_made_one_agree_afterwards(tmp_path):
+def test_two_sides_of_a_partition_that_each_made_a_cookie_agree_afterwards(tmp_path):
     one, other = Node(tmp_path / "a"), Node(tmp_path / "b")
     best = max(one.ring.rotate(100), other.ring.rotate(100))
     assert meet(one, other)
@@ -83,7 +83,7 @@ def test_two_sides_of_a_partition_that_each_made_one_agree_afterwards(tmp_path):
 
 
 @pytest.mark.parametrize("age_s, left_s", [(100, 900), (10**6, 500), (-(10**6), 500)])
-def test_a_rotation_stored_by_aaea8d9_goes_on_whatever_the_clock(
+def test_a_rotation_stored_by_the_first_release_continues_whatever_the_clock(
     tmp_path, age_s, left_s
 ):
     # It was killed before it replaced the cookie file, or could not write that.
@@ -115,7 +115,7 @@ def test_a_cookie_file_that_cannot_be_replaced_is_reported(tmp_path, monkeypatch
     monkeypatch.setattr(os, "replace", read_only)
     node.ring.rotate(100)
     node.settle()
-    assert "Read-only file system" in node.told[-1] and node.ring.problems()
+    assert "Read-only file system" in node.messages[-1] and node.ring.problems()
     assert Node(tmp_path).ring.newest == node.ring.newest
     assert sorted(os.listdir(tmp_path)) == ["cookie", "cookies"]
 
@@ -164,7 +164,7 @@ def cookie_of(node):
         return file.read()
 
 
-def test_comrades_and_ghosts_get_it_also_if_they_were_off(tmp_path):
+def test_comrades_and_ghosts_get_the_new_cookie_even_if_they_were_off(tmp_path):
     port = free_port(ADDRESSES)
     comrades = [Member(address, port, ADDRESSES) for address in ADDRESSES]
     first, second, away = comrades
@@ -178,7 +178,7 @@ def test_comrades_and_ghosts_get_it_also_if_they_were_off(tmp_path):
     try:
         for node in nodes[:4]:
             node.start()
-        until("all are there", lambda: len(first.ready()) == 4)
+        until("all are ready", lambda: len(first.ready()) == 4)
         old = cookie_of(first)
         for wrong in ("1s", "400d", "soon", ""):
             assert first.ask("new_cookie", "--grace", wrong)[0] == 2
@@ -192,7 +192,7 @@ def test_comrades_and_ghosts_get_it_also_if_they_were_off(tmp_path):
         assert new.startswith("1-")
 
         away.kill9()
-        until("it is missed", lambda: len(first.ready()) == 3)
+        until("it is lost", lambda: len(first.ready()) == 3)
         code, out, _ = first.ask("new_cookie")
         assert code == 1 and out.startswith(b"3 of 4 nodes have the new cookie, not ")
         second.restart()

@@ -1,4 +1,4 @@
-"""Nodes as users see them: listed, tagged, drained, stopped, watched, examined."""
+"""The commands about nodes: nodes, tags, drain, stop, top and doctor."""
 
 import json
 import socket
@@ -15,15 +15,15 @@ from tests.support.real_ghosts import GhostCluster
 
 
 @pytest.fixture
-def desk():
+def comrade():
     return OfflineComrade()
 
 
-def test_nodes_are_a_table_or_json(desk):
-    desk.add()
-    desk.ask("add_tag", "gpu", "big")
-    clients = desk.client("nodes"), desk.client("nodes", "--json")
-    desk.advance(1)
+def test_nodes_are_listed_as_a_table_or_as_json(comrade):
+    comrade.add()
+    comrade.ask("add_tag", "gpu", "big")
+    clients = comrade.client("nodes"), comrade.client("nodes", "--json")
+    comrade.advance(1)
     (head, line), whole = (client.answer.lines for client in clients)
     assert head.split() == HEADINGS
     assert line.split()[:5] == ["127.0.0.2", "old1", "comrade", "ready", "3/4"]
@@ -36,61 +36,64 @@ def test_nodes_are_a_table_or_json(desk):
     assert (node["cores_free"], node["disk_free"] >> 20) == (3, 100 * 1024 - 1)
 
 
-def test_tags_are_added_and_taken_away_and_a_wrong_one_changes_nothing(desk):
-    assert desk.ask("add_tag", "b", "a", "é").code == 0
-    answer = desk.ask("del_tag", "a", "nope")
+def test_tags_are_added_and_removed_and_an_invalid_one_changes_nothing(comrade):
+    assert comrade.ask("add_tag", "b", "a", "é").code == 0
+    answer = comrade.ask("del_tag", "a", "nope")
     assert answer.code == 1 and "no tag nope" in answer.err[0]
     for tag in ("", "a b", "a\nb", "\x1b", "-x", "x" * 201):
-        codes = [desk.ask(verb, "new", tag).code for verb in ("add_tag", "del_tag")]
-        assert codes == [2, 2] and desk.ask("get_tags").lines == ["b", "é"]
+        codes = [comrade.ask(verb, "new", tag).code for verb in ("add_tag", "del_tag")]
+        assert codes == [2, 2] and comrade.ask("get_tags").lines == ["b", "é"]
 
 
 @pytest.mark.parametrize("name", [[], ["old1"], ["OLD1"], ["127.0.0.2"]])
-def test_a_drained_node_takes_no_new_task_until_it_is_undrained(desk, name):
-    assert desk.ask("drain", *name).code == 0
-    text = desk.add()
-    assert not desk.started and "the node is draining" in desk.ask("why", text).lines[1]
-    assert desk.ask("undrain", *name).code == 0 and desk.started
-    assert "there is no node x. See: leoronic_nodes" in desk.ask("drain", "x").err[0]
+def test_a_drained_node_takes_no_new_task_until_it_is_undrained(comrade, name):
+    assert comrade.ask("drain", *name).code == 0
+    text = comrade.add()
+    assert (
+        not comrade.started
+        and "the node is draining" in comrade.ask("why", text).lines[1]
+    )
+    assert comrade.ask("undrain", *name).code == 0 and comrade.started
+    assert "there is no node x. See: leoronic_nodes" in comrade.ask("drain", "x").err[0]
 
 
-def test_a_paused_node_says_why_in_nodes_top_and_why(desk):
-    desk.core.pausing.pause(None)
-    desk.settle()
-    why = desk.core.executor.offer["paused"]
-    task = desk.add()
-    shown = [desk.client(verb, tty="1") for verb in ("nodes", "top")]
-    piped = desk.client("nodes")
-    desk.advance(0.5)
+def test_a_paused_node_says_why_in_nodes_top_and_why(comrade):
+    comrade.core.pausing.pause(None)
+    comrade.settle()
+    why = comrade.core.executor.offer["paused"]
+    task = comrade.add()
+    shown = [comrade.client(verb, tty="1") for verb in ("nodes", "top")]
+    piped = comrade.client("nodes")
+    comrade.advance(0.5)
     assert why and all(f"  paused: {why}" in x.answer.out.decode() for x in shown)
     assert len(piped.answer.lines) == 2 and piped.answer.lines[1].split()[3] == "paused"
     assert piped.answer.err == [f"leoronic: old1 is paused: {why}"]
-    assert f"old1: it is paused ({why})" in desk.ask("why", task).lines[1]
+    assert f"old1: it is paused ({why})" in comrade.ask("why", task).lines[1]
 
 
-def test_drain_waits_for_running_tasks_or_returns_124_and_keeps_draining(desk):
-    task = desk.add()
-    hasty, patient = (desk.client("drain", "--timeout", t) for t in ("10", "1h"))
-    desk.advance(9.9)
-    assert hasty.answer.code is None
-    desk.advance(0.2)
-    assert hasty.answer.code == 124 and "1 task still running" in hasty.answer.err[0]
-    assert patient.answer.code is None and desk.core.executor.offer["draining"]
-    desk.end(task)
-    desk.advance(2)
-    assert patient.answer == (0, b"", [], [])
+def test_drain_waits_for_running_tasks_or_returns_124_and_keeps_draining(comrade):
+    task = comrade.add()
+    short, long = (comrade.client("drain", "--timeout", t) for t in ("10", "1h"))
+    comrade.advance(9.9)
+    assert short.answer.code is None
+    comrade.advance(0.2)
+    assert short.answer.code == 124 and "1 task still running" in short.answer.err[0]
+    assert long.answer.code is None and comrade.core.executor.offer["draining"]
+    comrade.end(task)
+    comrade.advance(2)
+    assert long.answer == (0, b"", [], [])
 
 
-def test_a_wrong_timeout_drains_nothing(desk):
-    assert desk.ask("drain", "--timeout", "soon").code == 2
-    assert not desk.core.executor.offer["draining"]
+def test_a_wrong_timeout_drains_nothing(comrade):
+    assert comrade.ask("drain", "--timeout", "soon").code == 2
+    assert not comrade.core.executor.offer["draining"]
 
 
-def test_the_live_view_fits_the_screen_and_is_drawn_each_second(desk):
+def test_the_live_view_fits_the_screen_and_is_drawn_each_second(comrade):
     for n in range(40):
-        desk.add(f"echo {n} " + "日" * 50)
-    client = desk.client("top", tty="1", columns="70")
-    desk.advance(3.5)
+        comrade.add(f"echo {n} " + "日" * 50)
+    client = comrade.client("top", tty="1", columns="70")
+    comrade.advance(3.5)
     frames = client.answer.out.decode().split("\033[H")[1:]
     assert len(frames) == 4
     lines = frames[-1].replace("\033[J\n", "").split("\033[K\n")
@@ -98,11 +101,11 @@ def test_the_live_view_fits_the_screen_and_is_drawn_each_second(desk):
     assert lines[0] == "40 tasks: 36 waiting, 4 running"
     assert [lines[n].split()[0] for n in (2, 3, 5)] == ["ADDRESS", "127.0.0.2", "ID"]
     assert lines[6].split()[:2] == ["1-aaaaaaaa", "running"]
-    assert len(desk.ask("top").lines) == 6 + 28 + 1
+    assert len(comrade.ask("top").lines) == 6 + 28 + 1
 
 
 def node(number):
-    """Make a comrade that is well, and hears all three."""
+    """Return the health report of a comrade that has links to all three."""
     found = dict(id=f"id{number}", name=f"old{number}", address=f"10.0.0.{number}")
     found.update(version="1.0", wall=1.0, ahead=0.0, port=7117)
     found.update(stuck="")
@@ -136,14 +139,14 @@ def node(number):
         ("strange", {"10.0.0.9": "it is old; update"}, "not a node of this", "update"),
     ],
 )
-def test_each_problem_is_told_once_with_what_mends_it(name, value, text, remedy):
+def test_doctor_reports_each_problem_once_with_its_fix(name, value, text, remedy):
     nodes = [node(1), node(2), node(3)]
     nodes[0].update({name: value})
     if value is ...:
         del nodes[0][name]
     assert not list(findings(nodes[1], nodes))
-    ((said, typed),) = findings(nodes[0], nodes)
-    assert text in said and remedy in typed
+    ((problem, fix),) = findings(nodes[0], nodes)
+    assert text in problem and remedy in fix
 
 
 def test_versions_are_compared_as_numbers():
@@ -151,22 +154,22 @@ def test_versions_are_compared_as_numbers():
     assert len(findings(old, [old, new])) == 1 and not findings(new, [old, new])
 
 
-def test_the_one_wrong_clock_is_told_of_whoever_asks_and_of_two_neither():
+def test_doctor_blames_the_one_wrong_clock_of_three_but_neither_of_two():
     clocks = [node(1), node(2), node(3)]
     clocks[1]["ahead"], clocks[2]["ahead"] = -90.0, -91.0
-    told = [list(findings(one, clocks)) for one in clocks]
-    assert told[1:] == [[], []] and "1m30s ahead of old2's" in told[0][0][0]
-    (found,) = findings(clocks[0], clocks[:2])
-    assert "on the one that is wrong: sudo date" in found[1]
+    found = [list(findings(one, clocks)) for one in clocks]
+    assert found[1:] == [[], []] and "1m30s ahead of old2's" in found[0][0][0]
+    ((_, fix),) = findings(clocks[0], clocks[:2])
+    assert "on the one that is wrong: sudo date" in fix
 
 
-def test_a_real_cluster_is_well_until_one_is_killed_and_can_be_stopped_at_once():
-    with GhostCluster(2, 1, first=61) as haunted:
-        first, second = haunted.nodes
-        (ghost,) = haunted.ghosts
+def test_doctor_notices_a_killed_node_and_stop_all_ends_a_real_cluster():
+    with GhostCluster(2, 1, first=61) as cluster:
+        first, second = cluster.nodes
+        (ghost,) = cluster.ghosts
         for env in ({}, {"LEORONIC_HOME": str(ghost.home)}):
-            told = first.sh("leoronic_doctor", env=env)
-            assert told == (0, b"3 nodes, all is well\n", b"")
+            answer = first.sh("leoronic_doctor", env=env)
+            assert answer == (0, b"3 nodes, all is well\n", b"")
         assert first.sh(f"leoronic_stop {ghost.address}") == (0, b"", b"")
         assert ghost.process.wait(PATIENCE_S) == 0
         second.kill9()

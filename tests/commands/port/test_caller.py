@@ -156,7 +156,7 @@ def test_questions_and_keys_need_a_terminal(control):
         shell.type(b"leoronic_top\n")
         shell.expect(b"leoronic: delete? [y/N] ")
         shell.type(b"yes\n")
-        until("the first wait for a key is over", lambda: control.replies[1:])
+        until("the first wait for a key has ended", lambda: control.replies[1:])
         shell.type(b"q")
         shell.expect(b"PROMPT")
     assert control.replies == [(b"yes", COMPLETE), (b"", COMPLETE), (b"q", COMPLETE)]
@@ -184,7 +184,7 @@ def test_ctrl_c_prints_the_nodes_note_and_leaves_no_trap(control):
     assert script.returncode == -signal.SIGINT
 
 
-def test_a_note_is_not_printed_otherwise_and_the_users_trap_stays(control):
+def test_the_note_is_not_printed_without_ctrl_c_and_the_users_trap_stays(control):
     script = "leoronic_map x; trap -p INT; trap : INT; leoronic_map x; trap -p INT"
     assert ask(control, script, b"N note\nX 0\n") == (0, b"trap -- ':' SIGINT\n", b"")
     control.answer = b"N note\nL out\nX 7\n"

@@ -13,36 +13,36 @@ from tests.support.helpers import free_port, until
 from tests.support.nodes import Member
 from tests.support.real_ghosts import Ghost
 
-COMRADE, CABLE = "127.0.0.191", "127.0.0.192"
+COMRADE, PROXY = "127.0.0.191", "127.0.0.192"
 CUT_AFTER_BYTES = 400_000  # within the second block of output
 
 
-def carry_until_cut(cable, port):
-    """Join the ghost to the comrade, and cut once enough has reached the ghost."""
-    carried = 0
-    while carried < CUT_AFTER_BYTES:  # On a busy machine, the ghost may dial again.
-        with cable.accept()[0] as ghost, socket.socket() as comrade:
+def forward_until_cut(proxy, port):
+    """Forward between the ghost and the comrade until the ghost has enough data."""
+    forwarded = 0
+    while forwarded < CUT_AFTER_BYTES:  # On a busy machine, the ghost may dial again.
+        with proxy.accept()[0] as ghost, socket.socket() as comrade:
             comrade.connect((COMRADE, port))
             data = b"."
-            while data and carried < CUT_AFTER_BYTES:
+            while data and forwarded < CUT_AFTER_BYTES:
                 source = select.select([ghost, comrade], [], [])[0][0]
                 data = source.recv(4096)
                 (ghost if source is comrade else comrade).sendall(data)
-                carried += len(data) if source is comrade else 0
+                forwarded += len(data) if source is comrade else 0
 
 
 def test_the_error_of_a_broken_link_is_not_part_of_the_output(tmp_path):
-    data, port = os.urandom(2 << 20), free_port([COMRADE, CABLE])
-    with Member(COMRADE, port) as comrade, socket.socket() as cable:
+    data, port = os.urandom(2 << 20), free_port([COMRADE, PROXY])
+    with Member(COMRADE, port) as comrade, socket.socket() as proxy:
         (comrade.directory / "data").write_bytes(data)
         assert comrade.wait(comrade.add("cat data", name="big")) == 0
-        cable.bind((CABLE, port))
-        cable.listen()
+        proxy.bind((PROXY, port))
+        proxy.listen()
         threading.Thread(
-            target=carry_until_cut, args=(cable, port), daemon=True
+            target=forward_until_cut, args=(proxy, port), daemon=True
         ).start()
         with closing(Ghost(tmp_path, comrade, 163, [])) as ghost:
-            ghost.start(CABLE)
+            ghost.start(PROXY)
             until("the ghost is attached", lambda: "is ready" in ghost.printed())
             at_ghost = {"LEORONIC_HOME": str(ghost.home)}
             code, out, err = comrade.ask("get_output", "big", env=at_ghost)

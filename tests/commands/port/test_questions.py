@@ -34,12 +34,12 @@ def mark_in(line):
 
 @pytest.mark.parametrize("seed", range(40))
 def test_a_reply_is_the_same_in_any_slices(seed):
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     client, line, results = asking(lambda caller: caller.stdin().read_all(1 << 20))
     mark = mark_in(line)
     parts = [b"", b"\0", b"\xff\n", b"X 0\n", mark[:-1] + b"!", mark[:5], b"y" * 90]
-    data = b"".join(dice.choice(parts) for _ in range(dice.randrange(6)))
-    for piece in slices(data + mark + b"0", dice):
+    data = b"".join(rng.choice(parts) for _ in range(rng.randrange(6)))
+    for piece in slices(data + mark + b"0", rng):
         assert not results
         client.connection.feed(piece)
     assert results == [data] and client.answer.code == 0
@@ -104,10 +104,10 @@ async def probe(call):
 
 
 @pytest.fixture(scope="module")
-def haunted(tmp_path_factory):
+def cluster(tmp_path_factory):
     """A ghost, and a comrade that has one more verb."""
     program = copy_program(tmp_path_factory.mktemp("questions") / "program")
-    with open(str(program / "commands" / "jobs.py"), "a") as module:
+    with open(str(program / "commands/tasks/jobs.py"), "a") as module:
         module.write(PROBE_VERB)
     cluster = GhostCluster(1, 1, first=161)
     cluster.nodes[0].program = program
@@ -116,9 +116,9 @@ def haunted(tmp_path_factory):
 
 
 @pytest.mark.parametrize("through_ghost", [False, True])
-def test_a_shell_supplies_stdin_files_and_variables(haunted, through_ghost):
-    node = haunted.nodes[0]
-    env = haunted.ghosts[0].env if through_ghost else None
+def test_a_shell_supplies_stdin_files_and_variables(cluster, through_ghost):
+    node = cluster.nodes[0]
+    env = cluster.ghosts[0].env if through_ghost else None
     data = os.urandom(12 << 20)  # several times every buffer on the way
     script = "mine='a b'; leoronic__ask probe <(printf 'x\\0y') 20000000"
     code, out, err = node.sh(script, stdin=data, env=env)
@@ -175,15 +175,15 @@ def on_terminal(env, functions, command):
 
 
 @pytest.fixture(params=["comrade", "ghost", "first release's functions"])
-def user(request, haunted):
+def user(request, cluster):
     """Return the environment and the functions of a user's shell."""
-    node = haunted.ghosts[0] if request.param == "ghost" else haunted.nodes[0]
+    node = cluster.ghosts[0] if request.param == "ghost" else cluster.nodes[0]
     is_old = request.param.startswith("first")
     return node.env, checkout("aaea8d9") if is_old else CHECKOUT
 
 
-def test_deleting_everything_asks_first(haunted, user):
-    node = haunted.nodes[0]
+def test_deleting_everything_asks_first(cluster, user):
+    node = cluster.nodes[0]
     task = node.add("true", "worker:tag nobody")
     for typed, code, state in (("\n", 1, "waiting"), ("y\n", 0, "deleted")):
         with on_terminal(*user, "leoronic_del_task all") as terminal:
@@ -201,8 +201,8 @@ def test_q_quits_top_and_other_keys_do_not(user):
         terminal.expect("code 0")
 
 
-def test_a_ghost_answers_for_its_own_settings_and_drains_itself(haunted):
-    node, ghost = haunted.nodes[0], haunted.ghosts[0]
+def test_a_ghost_answers_for_its_own_settings_and_drains_itself(cluster):
+    node, ghost = cluster.nodes[0], cluster.ghosts[0]
     assert "ghost1 spooky (environment)" in node.call("leoronic_config", env=ghost.env)
     node.call("leoronic_drain", "--timeout", "0.1", env=ghost.env)
     states = lambda: [row["state"] for row in node.members().values()]  # noqa: E731

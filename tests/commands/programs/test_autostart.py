@@ -24,7 +24,7 @@ OTHERS = "# mine\n\n@reboot  other  # leoronic\n5 * * * * echo 'a\\b'\n"
 
 
 class User:
-    """Someone in a directory with an awkward name, on a machine with these tools."""
+    """A user in a directory with an awkward name, on a machine with these tools."""
 
     def __init__(self, home, **tools):
         self.home, self.directory = home, home / "it's 100% $work"
@@ -33,18 +33,7 @@ class User:
         self.directory.mkdir()
         bin_ = home / "bin"
         bin_.mkdir()
-        for name in [
-            "bash",
-            "cat",
-            "id",
-            "ls",
-            "mkdir",
-            "mv",
-            "readlink",
-            "rm",
-            "sh",
-            "tr",
-        ]:
+        for name in "bash cat id ls mkdir mv readlink rm sh tr".split():
             (bin_ / name).symlink_to(shutil.which(name))
         for name, text in tools.items():
             (bin_ / name).write_text(text)
@@ -193,7 +182,9 @@ def test_systemd_gets_a_unit_and_only_our_own_is_replaced_or_removed(tmp_path):
     ],
     ids=["no tool", "option", "line break", "length"],
 )
-def test_what_cannot_be_installed_is_refused(tools, words, tags, code, cause, tmp_path):
+def test_an_impossible_install_is_refused_with_the_cause(
+    tools, words, tags, code, cause, tmp_path
+):
     user = User(tmp_path, **tools)
     user.env["LEORONIC_TAGS"] = tags
     done = user.run("--install", "--yes", *words)

@@ -9,11 +9,11 @@ import pytest
 
 from tests.support.helpers import copy_program, processes_of, until
 
-PATIENCE_S = 60.0  # some 5 s on two cores with nothing else to do
+PATIENCE_S = 60.0  # The demo takes about 5 s on two idle cores.
 
 
 class Demo:
-    """A demo in folders of its own; what it starts has a mark in its environment."""
+    """A demo in folders of its own; its processes have DEMO_OF in their environment."""
 
     def __init__(self, top):
         program = copy_program(top / "pro gram")
@@ -28,17 +28,17 @@ class Demo:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            start_new_session=True,  # a group of its own, as a terminal gives
+            start_new_session=True,  # a process group of its own, as on a terminal
         )
 
     def read_until(self, text=""):
-        """Read what is printed until a line has the text; to the end, if it is ''."""
+        """Read the output up to a line with the text, or to the end if it is ''."""
         for line in iter(self.process.stdout.readline, b""):
             self.printed += line.decode()
             if text and text in line.decode():
                 return
 
-    def ends(self, code):
+    def assert_ends(self, code):
         """Check its exit code, and that no process and no file is left."""
         self.process.stdout.close()
         assert self.process.wait(PATIENCE_S) == code, self.printed
@@ -49,7 +49,7 @@ class Demo:
 def test_the_demo_shows_a_cluster_at_work_and_leaves_nothing(tmp_path):
     demo = Demo(tmp_path)
     demo.read_until()
-    demo.ends(0)
+    demo.assert_ends(0)
     text = demo.printed
     assert text.count(" is ready") == 5 and "users" not in text
     for printed in ("hello world", "hi there\nfolks", "bash: -c: line .*matching.*"):
@@ -64,7 +64,7 @@ def test_the_demo_shows_a_cluster_at_work_and_leaves_nothing(tmp_path):
         ("Three comrades", signal.SIGINT, 130),
         ("field by field", signal.SIGINT, 130),
         ("Two ghosts", signal.SIGHUP, 143),
-        ("Three comrades", 0, 143),  # nobody reads on, as with `| head`
+        ("Three comrades", 0, 143),  # The reader exits, as with `| head`
     ],
 )
 def test_a_demo_that_is_interrupted_leaves_nothing(seen, number, code, tmp_path):
@@ -73,4 +73,4 @@ def test_a_demo_that_is_interrupted_leaves_nothing(seen, number, code, tmp_path)
     if number:
         os.killpg(demo.process.pid, number)  # as a terminal does
         demo.read_until()
-    demo.ends(code)
+    demo.assert_ends(code)

@@ -14,6 +14,8 @@ from tests.support.helpers import CHECKOUT, PATIENCE_S, free_port, processes_of,
 
 
 class Newcomer:
+    """A user with an empty home directory."""
+
     def __init__(self, top):
         self.home, self.tmp, self.work = top / "home", top / "t m p", top / "work"
         for folder in (self.home, self.tmp, self.work):

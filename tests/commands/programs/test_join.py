@@ -14,6 +14,7 @@ from tests.support.netlab import lab  # noqa: F401
 
 SSHD = shutil.which("sshd", path="/usr/sbin:/sbin")
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.timeout(300),
     pytest.mark.skipif(not SSHD, reason="needs openssh-server"),
 ]
@@ -51,7 +52,7 @@ ExitOnForwardFailure yes
 def network(lab, tmp_path, request):  # noqa: F811
     """Yield a function that joins, a running node, and two machines with only sshd.
 
-    A parameter gives a further line for the configuration of each sshd.
+    A parameter is a further line for the configuration of each sshd.
     """
     keygen = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f"]
     subprocess.run([*keygen, str(tmp_path / "key")], check=True)
@@ -103,14 +104,14 @@ def test_a_comrade_and_a_ghost_join_and_run_tasks(network):
     assert join(host) == (0, f"{host}: has joined already\n", "")
     first.call("leoronic_stop", second.address)
     until("it has stopped", lambda: not (second.home / "control").exists())
-    until("it is missed", lambda: second.address not in first.ready())
+    until("it is lost", lambda: second.address not in first.ready())
     assert join(host) == (0, f"{host}: joined as a comrade\n", "")
 
 
 @pytest.mark.parametrize(
     "network", [["MaxSessions 1", "ForceCommand timeout 1 cat >~/got"]], indirect=True
 )
-def test_the_habits_of_a_login_do_not_matter_or_are_named(network, tmp_path):
+def test_unusual_login_settings_do_not_matter_or_are_reported(network, tmp_path):
     join, first, (second, third) = network
     with (tmp_path / "client").open("a") as client:
         client.write(INTERACTIVE_HOST)

@@ -30,7 +30,7 @@ def test_only_whole_lines_that_begin_with_the_mark_are_answers():
 
 
 def set_up(home, line):
-    """Return how the setup failed, and what the program after it printed."""
+    """Return the setup's error, and the output of the program after it."""
     (home / ".bash_profile").write_text(PROFILE)
     (home / "lenient").write_text("false; true")
     script = setup.with_setup(line, "~", 'read word; echo "$word ${PATH%%:*}"')

@@ -100,12 +100,12 @@ def test_a_running_cluster_of_the_latest_release_is_updated_with_its_ghost():
         # A ghost of that release may stop after its comrade, and so lose its run.
         attempts = {line.task: line.attempt for line in cluster.ledger.lines("end")}
         assert attempts.pop(on_ghost) <= 2 and set(attempts.values()) == {1}
-        until("it is put back", (first.program / "commands/mine.py").exists)
+        until("it is restored", (first.program / "commands/mine.py").exists)
         installed = set(program.list_files(str(first.program)))
         assert installed == {*program.list_files(), "commands/mine.py"}
 
 
-def test_the_latest_release_loses_no_task_to_a_trial_that_it_takes_back(tmp_path):
+def test_the_latest_release_loses_no_task_when_its_trial_of_a_version_fails(tmp_path):
     new, node = copy_program(tmp_path / "new"), Member()
     of_latest_release(node)
     edit(new / "leoronic", r"^prepare$", SLOW_TRIAL)

@@ -1,4 +1,4 @@
-"""What a user writes to add tasks: each field, lists, sweeps, and running again."""
+"""Adding tasks with the seven fields: each field, lists, sweeps and retries."""
 
 import os
 import random
@@ -17,43 +17,43 @@ from tests.support.offline_comrade import OfflineComrade, task
 
 
 @pytest.fixture
-def desk():
+def comrade():
     return OfflineComrade()
 
 
-def refused(desk, *args, code=2, **head):
-    """Check that a call is refused and changes nothing; give what is said."""
-    before = desk.core.queue.root
-    answer = desk.ask(*args, **head)
+def refused(comrade, *args, code=2, **head):
+    """Check that a call is refused and changes nothing; return the message."""
+    before = comrade.core.queue.root
+    answer = comrade.ask(*args, **head)
     assert (answer.code, answer.out, len(answer.err)) == (code, b"", 1), answer
     assert answer.err[0].startswith("leoronic: ") and answer.err[0].isprintable()
-    assert desk.core.queue.root == before and len(answer.err[0]) < 1050
+    assert comrade.core.queue.root == before and len(answer.err[0]) < 1050
     return answer.err[0][len("leoronic: ") :]
 
 
-def write(desk, *names):
-    """Make files for the user; return the arguments for calling from there."""
+def write(comrade, *names):
+    """Create the user's files; return the arguments for a call from their directory."""
     for name in names:
-        (desk.directory / name).parent.mkdir(exist_ok=True)
-        (desk.directory / name).write_text(name)
-    return {"cwd": str(desk.directory)}
+        (comrade.directory / name).parent.mkdir(exist_ok=True)
+        (comrade.directory / name).write_text(name)
+    return {"cwd": str(comrade.directory)}
 
 
-def stored(desk):
-    return os.listdir(desk.store.contents.folder)
+def stored(comrade):
+    return os.listdir(comrade.store.contents.folder)
 
 
 def line(command="x", name="", needed=""):
     return f'1K 1 1K true "{needed}" "" "{command}" {name}\n'
 
 
-def test_a_sound_task_is_read_field_by_field(desk):
-    here = write(desk, "x", "y;z")
+def test_a_valid_task_is_read_field_by_field(comrade):
+    here = write(comrade, "x", "y;z")
     options = ["--retries=3", "--timeout", "1h30m", "--priority", "-5"]
     words = ["64K", "2", "1G", "false", "worker:tag a; queue:is_first", "x; y\\;z"]
-    answer = desk.ask("add_task", *options, *words, "cat x 'y;z'", "me-1", **here)
+    answer = comrade.ask("add_task", *options, *words, "cat x 'y;z'", "me-1", **here)
     assert answer == (0, b"me-1\n", [], [])
-    (record,) = desk.records()
+    (record,) = comrade.records()
     wanted = (65536, 2, 1 << 30, False, ("worker:tag a", "queue:is_first"), ())
     assert record.needs._replace(files=()) == Needs(*wanted, False, 5400.0, 3, -5)
     assert [found.name for found in record.needs.files] == ["x", "y;z"]
@@ -73,105 +73,110 @@ WRONG = {
 
 
 @pytest.mark.parametrize("name", WRONG)
-def test_a_wrong_field_changes_nothing_and_is_named(desk, name):
+def test_a_wrong_field_changes_nothing_and_is_named(comrade, name):
     for text in WRONG[name]:
-        assert name in refused(desk, "add_task", *task(**{name: text}))
+        assert name in refused(comrade, "add_task", *task(**{name: text}))
 
 
-def test_a_wrong_option_is_named(desk):
-    assert "MEMORY can't be -5" in refused(desk, "add_task", *task(MEMORY="-5"))
+def test_a_wrong_option_is_named(comrade):
+    assert "MEMORY can't be -5" in refused(comrade, "add_task", *task(MEMORY="-5"))
     for text in ("--retries -1", "--timeout soon", "--priority 1.5", "--fast"):
-        assert text.split()[0] in refused(desk, "add_task", *text.split(), *task())
+        assert text.split()[0] in refused(comrade, "add_task", *text.split(), *task())
 
 
-def test_more_than_a_record_can_hold_is_refused_the_short_way_too(desk):
+def test_add_also_refuses_a_task_that_is_too_large_for_a_record(comrade):
     for options in ("--results", "x" * 6000), ("--if", "worker:tag " + "x" * 10001):
-        assert "is too large" in refused(desk, "add", *options, "true")
+        assert "is too large" in refused(comrade, "add", *options, "true")
 
 
-def test_who_gives_only_a_command_is_told_what_to_type(desk):
-    said = refused(desk, "add_task", "echo", "a b")
+def test_add_task_with_only_a_command_suggests_add(comrade):
+    message = refused(comrade, "add_task", "echo", "a b")
     typed = "leoronic_add echo 'a b'"
-    assert said.endswith("Type: " + typed)
+    assert message.endswith("Type: " + typed)
 
 
-def test_forgotten_quotes_are_noticed(desk, tmp_path):
+def test_forgotten_quotes_are_noticed(comrade, tmp_path):
     (tmp_path / "train.py").write_text("")
     args = task(COMMANDS="python3", ID="train.py")
-    said = refused(desk, "add_task", *args, cwd=str(tmp_path))
-    assert said.endswith("Quote all of COMMANDS: 'python3 train.py'")
-    assert refused(desk, "add_task", *args, "--lr").endswith("and COMMANDS in quotes")
+    message = refused(comrade, "add_task", *args, cwd=str(tmp_path))
+    assert message.endswith("Quote all of COMMANDS: 'python3 train.py'")
+    assert refused(comrade, "add_task", *args, "--lr").endswith(
+        "and COMMANDS in quotes"
+    )
     two_words = task(COMMANDS="python3 train.py", ID="train.py")
-    assert desk.ask("add_task", *two_words, cwd=str(tmp_path)).code == 0
+    assert comrade.ask("add_task", *two_words, cwd=str(tmp_path)).code == 0
     assert OfflineComrade().ask("add_task", *args, cwd="/").code == 0
 
 
-def test_the_format_shows_examples_that_are_taken(desk):
-    text = desk.ask("task_format").out.decode()
+def test_the_examples_of_task_format_are_accepted(comrade):
+    text = comrade.ask("task_format").out.decode()
     examples = re.findall(r"^ *leoronic_add_task (.*)$", text, re.MULTILINE)
-    here = write(desk, "a.csv")
-    answers = [desk.ask("add_task", *shlex.split(each), **here) for each in examples]
+    here = write(comrade, "a.csv")
+    answers = [comrade.ask("add_task", *shlex.split(each), **here) for each in examples]
     assert [answer.code for answer in answers] == [0, 0]
     assert all(usage in text for usage in conditions.HELP)
 
 
-def test_the_same_task_under_the_same_id_is_one_task_and_another_one_is_refused(desk):
-    assert desk.add(ID="mine") == desk.add(ID="mine") == "mine"
-    assert "mine" in refused(desk, "add_task", *task(CORES="2", ID="mine"))
+def test_an_id_may_be_reused_for_the_same_task_but_not_for_another(comrade):
+    assert comrade.add(ID="mine") == comrade.add(ID="mine") == "mine"
+    assert "mine" in refused(comrade, "add_task", *task(CORES="2", ID="mine"))
     twice = line("a", "x") + line("a", "x") + line("b", "x")
-    assert refused(desk, "add_tasks", twice).startswith("line 3: the ID x belongs")
-    desk.end("mine", 3, cause="oh")
-    answer = desk.ask("add_task", *task(ID="mine"))
+    assert refused(comrade, "add_tasks", twice).startswith("line 3: the ID x belongs")
+    comrade.end("mine", 3, cause="oh")
+    answer = comrade.ask("add_task", *task(ID="mine"))
     again = "To repeat it: leoronic_retry mine"
     err = [f"leoronic: mine failed on old1 (exit 3): oh. {again}"]
-    assert answer == (0, b"mine\n", err, []) and desk.states() == ["failed"]
+    assert answer == (0, b"mine\n", err, []) and comrade.states() == ["failed"]
 
 
-def test_an_id_that_was_cleaned_away_is_free_for_the_same_task_and_others(desk):
+def test_an_id_is_free_for_any_task_after_clean(comrade):
     for command in ("true", "true", "false", "true"):
-        assert desk.add(command, ID="daily") == "daily"
-        assert desk.states() == ["running"]
-        after = desk.add(CONDITIONS="queue:done daily", CORES="9")
+        assert comrade.add(command, ID="daily") == "daily"
+        assert comrade.states() == ["running"]
+        after = comrade.add(CONDITIONS="queue:done daily", CORES="9")
         assert (
-            "queue:done daily: daily is running" in desk.ask("why", after).out.decode()
+            "queue:done daily: daily is running"
+            in comrade.ask("why", after).out.decode()
         )
-        desk.end("daily")
-        desk.ask("del_task", after)
-        assert desk.ask("clean") == (0, b"", [], [])
+        comrade.end("daily")
+        comrade.ask("del_task", after)
+        assert comrade.ask("clean") == (0, b"", [], [])
 
 
-def test_conditions_name_tasks_by_prefixes_and_earlier_lines(desk):
-    first = desk.add()
+def test_conditions_name_tasks_by_prefixes_and_earlier_lines(comrade):
+    first = comrade.add()
     text = line("a", "x") + line("b", "", "queue:done x; queue:after 1-")
-    assert desk.ask("add_tasks", text).code == 0
-    shown = desk.ask("get_queue", "--json").out.decode()
+    assert comrade.ask("add_tasks", text).code == 0
+    shown = comrade.ask("get_queue", "--json").out.decode()
     assert f'["queue:done x", "queue:after {first}"]' in shown
     early = line("b", "", "queue:done y") + line("a", "y")
-    assert refused(desk, "add_tasks", early).startswith("line 1: CONDITIONS")
+    assert refused(comrade, "add_tasks", early).startswith("line 1: CONDITIONS")
 
 
-def test_files_are_read_once_from_the_callers_directory(desk):
-    here = write(desk, "a.csv")
+def test_files_are_read_once_from_the_callers_directory(comrade):
+    here = write(comrade, "a.csv")
     text = '1K 1 1K true "" a.csv "cat a.csv"\n' * 3
-    assert desk.ask("add_tasks", text, **here).code == 0
-    assert [r.needs.files[0].name for r in desk.records()] == ["a.csv"] * 3
-    assert "no longer exists" in refused(desk, "add_tasks", text, cwd="")
+    assert comrade.ask("add_tasks", text, **here).code == 0
+    assert [r.needs.files[0].name for r in comrade.records()] == ["a.csv"] * 3
+    assert "no longer exists" in refused(comrade, "add_tasks", text, cwd="")
 
 
-def test_a_full_disk_refuses_the_add(desk, monkeypatch):
+def test_a_full_disk_refuses_the_add(comrade, monkeypatch):
     monkeypatch.setattr("node.contents.content_store.free_bytes", lambda folder: 0)
-    here = write(desk, "a")
-    assert "No space" in refused(desk, "add_task", *task(FILES="a"), code=1, **here)
+    here = write(comrade, "a")
+    assert "No space" in refused(comrade, "add_task", *task(FILES="a"), code=1, **here)
 
 
-def test_nothing_is_copied_for_a_list_that_is_refused(desk):
-    here = write(desk, "a")
+def test_nothing_is_copied_for_a_list_that_is_refused(comrade):
+    here = write(comrade, "a")
     good = '1K 1 1K true "" a "cat a"\n'
-    said = refused(desk, "add_tasks", good + good.replace(" a ", " 'a;b' "), **here)
-    assert said.startswith("line 2: FILES cannot include b: No such file")
+    message = refused(
+        comrade, "add_tasks", good + good.replace(" a ", " 'a;b' "), **here
+    )
+    assert message.startswith("line 2: FILES cannot include b: No such file")
     many = ";".join(["a", *(f"f{n}" for n in range(10_000))])
-    assert "is about 6,000" in refused(desk, "add_task", *task(FILES=many), **here)
-    assert not stored(desk)
+    assert "is about 6,000" in refused(comrade, "add_task", *task(FILES=many), **here)
+    assert not stored(comrade)
 
 
 @pytest.mark.parametrize(
@@ -182,35 +187,37 @@ def test_nothing_is_copied_for_a_list_that_is_refused(desk):
         ("cat 'my file.txts'", "my file.txt is also replaced inside"),
     ],
 )
-def test_a_name_that_is_not_replaced_as_meant_is_told(desk, command, warning):
-    here = write(desk, "my file.txt")
+def test_a_file_name_that_is_not_replaced_as_meant_causes_a_warning(
+    comrade, command, warning
+):
+    here = write(comrade, "my file.txt")
     words = task(FILES="my file.txt", COMMANDS=command)
-    answer = desk.ask("add_task", *words, **here)
+    answer = comrade.ask("add_task", *words, **here)
     assert answer.code == 0 and len(answer.err) == bool(warning)
     assert warning in "".join(answer.err)
-    assert desk.ask("add_task", "--keep-names", *words, **here).err == []
+    assert comrade.ask("add_task", "--keep-names", *words, **here).err == []
 
 
-def test_keep_names_asks_for_room_for_the_name_but_tells_no_digest(desk):
-    here = write(desk, "a", "b/a")
+def test_keep_names_needs_the_name_to_be_free_and_shows_no_digest(comrade):
+    here = write(comrade, "a", "b/a")
     keep = ["add_task", "--keep-names"]
-    (text,) = desk.ask(*keep, *task(FILES="./a"), **here).lines
-    shown = desk.ask("why", text).out + desk.ask("get_queue", "--json").out
-    digest = desk.records()[0].needs.files[0].digest.encode()
+    (text,) = comrade.ask(*keep, *task(FILES="./a"), **here).lines
+    shown = comrade.ask("why", text).out + comrade.ask("get_queue", "--json").out
+    digest = comrade.records()[0].needs.files[0].digest.encode()
     assert digest not in shown and b"a is free or has the same content" in shown
-    two = refused(desk, *keep, *task(FILES=f"./a;{desk.directory}/b/a"), **here)
+    two = refused(comrade, *keep, *task(FILES=f"./a;{comrade.directory}/b/a"), **here)
     assert "two FILES have the same name" in two
-    assert "FILES cannot include /: " in refused(desk, *keep, *task(FILES="/"))
+    assert "FILES cannot include /: " in refused(comrade, *keep, *task(FILES="/"))
 
 
-def test_a_list_gives_the_tasks_that_its_lines_give_one_by_one():
-    """Lines that are alike are read once; names and options are read another way."""
-    dice, lines = random.Random(5), ["1K 1 1K true '' '' 'a#b # c'\r"]
+def test_a_list_adds_the_same_tasks_as_its_lines_one_by_one():
+    """Similar lines are parsed once; lines with names or options take another path."""
+    rng, lines = random.Random(5), ["1K 1 1K true '' '' 'a#b # c'\r"]
     choices = ["1K", "--retries 2 '1K'", "2K"], ["1"], ["1K"], ["true", '"false"']
     choices += ["''", "'worker:tag x'"], ['""'], ["'a \"b\"'", '"a\\"b"', "it\\'s", "c"]
     for n in range(400):
-        words = [*map(dice.choice, choices), dice.choice(["", f"n{n}"])]
-        lines.append(dice.choice([" ", "\t "]).join(words))
+        words = [*map(rng.choice, choices), rng.choice(["", f"n{n}"])]
+        lines.append(rng.choice([" ", "\t "]).join(words))
     together, alone = OfflineComrade(), OfflineComrade()
     text = "# c\n\n\t\r\n" + "\n".join(lines)
     assert len(together.ask("add_tasks", text).lines) == len(lines)
@@ -222,10 +229,10 @@ def test_a_list_gives_the_tasks_that_its_lines_give_one_by_one():
     assert found[0] == found[1]
 
 
-def test_one_wrong_line_of_many_adds_nothing_and_is_named(desk):
+def test_one_wrong_line_of_many_adds_nothing_and_is_named(comrade):
     text = line() * 9999 + '1K 1 1K true "" "" "echo what\n'
-    said = refused(desk, "add_tasks", text)
-    assert said.startswith("line 10000: a quote is not closed")
+    message = refused(comrade, "add_tasks", text)
+    assert message.startswith("line 10000: a quote is not closed")
 
 
 CLEAN = '2G 1 1K true "" "" "echo a b" one\n1K 1 1K false "queue:done one" "" date\n'
@@ -265,22 +272,22 @@ def test_a_task_file_means_the_same_however_it_was_saved(form):
     assert tasks_of(SAVED[form]) == tasks_of(CLEAN.encode())
 
 
-def test_a_spreadsheet_without_commands_is_refused(desk):
+def test_a_spreadsheet_without_commands_is_refused(comrade):
     text = (HEADER.replace("Commands|", "") + "1K|1|1K|true|||id\n").replace("|", ",")
-    assert "no column named COMMANDS" in refused(desk, "add_tasks", text)
+    assert "no column named COMMANDS" in refused(comrade, "add_tasks", text)
 
 
-def test_typography_inside_quotes_is_kept_and_named(desk):
-    answer = desk.ask("add_tasks", line("echo l\u2019\u00e9t\u00e9"))
-    assert desk.records()[0].command == "echo l\u2019\u00e9t\u00e9"
+def test_typography_inside_quotes_is_kept_and_named(comrade):
+    answer = comrade.ask("add_tasks", line("echo l\u2019\u00e9t\u00e9"))
+    assert comrade.records()[0].command == "echo l\u2019\u00e9t\u00e9"
     assert "line 1 has a curly quote (U+2019)" in answer.err[0]
     assert tasks_of(line("echo \u00e9").encode("latin-1"))[0].command == "echo \u00e9"
 
 
 def test_words_are_split_as_a_shell_would():
-    random_ = random.Random(3)
+    rng = random.Random(3)
     for _ in range(3000):
-        text = "".join(random_.choices("ab \t'\"\\$", k=random_.randint(0, 12)))
+        text = "".join(rng.choices("ab \t'\"\\$", k=rng.randint(0, 12)))
         try:
             expected = shlex.split(text)
         except ValueError:
@@ -288,9 +295,9 @@ def test_words_are_split_as_a_shell_would():
         assert task_files.split_words(text) == expected, text
 
 
-def test_a_line_past_the_limit_is_refused_and_not_cut(desk):
-    said = refused(desk, "add_tasks", line() + line()[:-1] + " " * 10**6 + "id")
-    assert said == "line 2 is too long: the limit is 1,000,000 characters"
+def test_a_line_past_the_limit_is_refused_and_not_cut(comrade):
+    message = refused(comrade, "add_tasks", line() + line()[:-1] + " " * 10**6 + "id")
+    assert message == "line 2 is too long: the limit is 1,000,000 characters"
 
 
 @pytest.mark.parametrize(
@@ -304,140 +311,147 @@ def test_the_time_for_a_line_grows_no_faster_than_its_length(piece):
     assert cost(30_000) < 30 * cost(3000)
 
 
-def commands_of(desk):
-    return [record.command for record in desk.records()]
+def commands_of(comrade):
+    return [record.command for record in comrade.records()]
 
 
-def test_a_sweep_adds_a_task_for_each_value(desk):
+def test_a_sweep_adds_a_task_for_each_value(comrade):
     words = task(COMMANDS='echo "{}" {.}', ID="t-{#}")
-    answer = desk.ask("add_sweep", "--retries=2", *words, "--", "$(id)", ".rc")
+    answer = comrade.ask("add_sweep", "--retries=2", *words, "--", "$(id)", ".rc")
     assert answer.lines == ["t-1", "t-2"]
-    assert commands_of(desk) == ["echo \"\"'$(id)'\"\" '$(id)'", "echo \".rc\" ''"]
-    assert {(r.needs.retries, r.needs.results) for r in desk.records()} == {(2, None)}
-    assert "every task" in refused(desk, "add_sweep", *task(ID="x"), "--", "a", "b")
-    said = refused(desk, "add_sweep", *task(ID="x{}"), "--", "a", "b c")
-    assert said.startswith("value 2: ID")
+    assert commands_of(comrade) == ["echo \"\"'$(id)'\"\" '$(id)'", "echo \".rc\" ''"]
+    assert {(r.needs.retries, r.needs.results) for r in comrade.records()} == {
+        (2, None)
+    }
+    assert "every task" in refused(comrade, "add_sweep", *task(ID="x"), "--", "a", "b")
+    message = refused(comrade, "add_sweep", *task(ID="x{}"), "--", "a", "b c")
+    assert message.startswith("value 2: ID")
 
 
-def test_a_sweep_can_send_each_value(desk):
-    here = write(desk, "d/a b.txt", "common")
+def test_a_sweep_can_send_each_value(comrade):
+    here = write(comrade, "d/a b.txt", "common")
     words = [*task(FILES="common", COMMANDS="cat common {} >{/.}"), "--", "d/a b.txt"]
-    assert desk.ask("add_sweep", "--send", *words, **here).err == []
-    assert desk.ask("add_sweep", "--send", "--keep-names", *words, **here).err == []
-    renamed, kept = desk.records()
+    assert comrade.ask("add_sweep", "--send", *words, **here).err == []
+    assert comrade.ask("add_sweep", "--send", "--keep-names", *words, **here).err == []
+    renamed, kept = comrade.records()
     names = [file.name for file in renamed.needs.files]
     assert renames(renamed.command, names, str)[0] == "cat 0 1 >'a b'"
     assert kept.command == "cat common 'd/a b.txt' >'a b'"
     assert [file.name for file in kept.needs.files] == ["common", "d/a b.txt"]
-    missing = refused(desk, "add_sweep", "--send", *words, "none", **here)
+    missing = refused(comrade, "add_sweep", "--send", *words, "none", **here)
     assert missing.startswith("value 2: FILES cannot include none")
 
 
-def test_an_add_is_answered_once_it_is_on_disk_or_refused(desk):
-    desk.disk = "later"
-    client = desk.client("add_task", *task())
-    desk.settle()
-    assert client.answer.code is None and not desk.started
-    desk.written()
-    desk.settle()
+def test_an_add_is_answered_once_it_is_on_disk_or_refused(comrade):
+    comrade.disk = "later"
+    client = comrade.client("add_task", *task())
+    comrade.settle()
+    assert client.answer.code is None and not comrade.started
+    comrade.written()
+    comrade.settle()
     assert client.answer.out == b"1-aaaaaaaa\n"
-    desk.written()  # A lone node knows on disk what it starts first.
-    desk.settle()
-    assert desk.started
-    desk.disk = "no space left"
-    assert "nothing was added: no space" in refused(desk, "add_task", *task(), code=1)
+    comrade.written()  # A lone node stores a run before it starts it.
+    comrade.settle()
+    assert comrade.started
+    comrade.disk = "no space left"
+    assert "nothing was added: no space" in refused(
+        comrade, "add_task", *task(), code=1
+    )
 
 
-def test_each_placeholder_becomes_one_quoted_word(desk):
+def test_each_placeholder_becomes_one_quoted_word(comrade):
     values = ["a b.tar.gz", "/d/it's $(id)", "x;y", "-n"]
     words = ["{} {.} {/} {//} {/.} {#}", "--", *values]
-    desk.client("map", "--no-send", *words), desk.settle()
+    comrade.client("map", "--no-send", *words), comrade.settle()
     expected = [
         ["a b.tar.gz", "a b.tar", "a b.tar.gz", ".", "a b.tar", "1"],
         ["/d/it's $(id)", "/d/it's $(id)", "it's $(id)", "/d", "it's $(id)", "2"],
         ["x;y", "x;y", "x;y", ".", "x;y", "3"],
         ["-n", "-n", "-n", ".", "-n", "4"],
     ]
-    assert [shlex.split(record.command) for record in desk.records()] == expected
+    assert [shlex.split(record.command) for record in comrade.records()] == expected
 
 
-def test_what_is_missing_or_none_of_a_users_options_is_told(desk):
-    assert "the command is missing" in refused(desk, "map", "--", "--", "b")
+def test_a_missing_command_and_an_internal_option_are_refused(comrade):
+    assert "the command is missing" in refused(comrade, "map", "--", "--", "b")
     for verb in ("run", "add", "map"):
         words = [verb, "--id", "build", "make", "--", "x"]
-        assert "--id not recognized" in refused(desk, *words)
-    assert "too many options" in refused(desk, "add", *["--alone"] * 9000, "true")
+        assert "--id not recognized" in refused(comrade, *words)
+    assert "too many options" in refused(comrade, "add", *["--alone"] * 9000, "true")
 
 
-def test_what_is_being_added_when_its_caller_goes_is_stopped(desk):
-    pool = desk.client("results", "pool-1")
-    desk.settle()
-    desk.disk = "later"
+def test_tasks_being_added_are_deleted_when_their_caller_disconnects(comrade):
+    pool = comrade.client("results", "pool-1")
+    comrade.settle()
+    comrade.disk = "later"
     words = ["--name", "pool-1", "--no-send", "--ids", "f {}", "--", "pool-1-a-1"]
-    clients = [desk.client("submit", *words), desk.client("run", "--no-send", "x")]
-    desk.settle()
+    clients = [
+        comrade.client("submit", *words),
+        comrade.client("run", "--no-send", "x"),
+    ]
+    comrade.settle()
     for client in [*clients, pool]:
         client.close()
-    desk.disk = "at once"
-    desk.written()
-    desk.settle()
-    assert desk.states() == ["deleted"] * 2
+    comrade.disk = "at once"
+    comrade.written()
+    comrade.settle()
+    assert comrade.states() == ["deleted"] * 2
 
 
 @pytest.mark.parametrize("error", ["", "No space left on device"])
-def test_two_pools_that_add_the_same_id_at_once_share_its_task(desk, error):
-    desk.disk = "later"
+def test_two_pools_that_add_the_same_id_at_once_share_its_task(comrade, error):
+    comrade.disk = "later"
     words = ["submit", "--name", "p", "--no-send", "--ids"]
-    first = desk.client(*words, "f {}", "--", "a", "b")
-    desk.settle()
-    second = desk.client(*words, "g {}", "--", "b", "c")
-    desk.settle()
-    desk.disk = "at once"
-    desk.written(error)
-    desk.advance(1)
+    first = comrade.client(*words, "f {}", "--", "a", "b")
+    comrade.settle()
+    second = comrade.client(*words, "g {}", "--", "b", "c")
+    comrade.settle()
+    comrade.disk = "at once"
+    comrade.written(error)
+    comrade.advance(1)
     assert (first.answer.code, second.answer.code) == (1 if error else 0, 0)
     expected = ["g b", "g c"] if error else ["f a", "f b", "g c"]
-    assert sorted(record.command for record in desk.records()) == expected
+    assert sorted(record.command for record in comrade.records()) == expected
 
 
-def test_a_pool_may_not_give_two_tasks_the_same_id(desk):
+def test_a_pool_may_not_give_two_tasks_the_same_id(comrade):
     words = ["pool_add", "--no-send", "f", "{}", "--", "a:1", "a:2"]
-    assert "belongs to another task" in refused(desk, *words)
-    assert not desk.records()
+    assert "belongs to another task" in refused(comrade, *words)
+    assert not comrade.records()
 
 
-def test_a_retry_is_another_task_and_what_waits_waits_for_it(desk):
-    desk.end(desk.add("p", ID="p"), 3)
-    second = desk.add("q", CONDITIONS="queue:done p")
-    desk.end(second, 4)
-    assert desk.ask("retry", "all").lines == ["p.r1", second + ".r1"]
-    assert desk.states() == ["failed", "failed", "running", "waiting"]
-    desk.end("p.r1", 5)
-    assert desk.states()[2:] == ["failed", "running"]
-    assert desk.ask("retry", "p").lines == ["p.r2"]  # its newest try counts
-    assert "p.r2 is running already" in refused(desk, "retry", "p", code=1)
-    assert desk.ask("why", "p").lines[-1] == "  retried as p.r2, which is running"
+def test_a_retry_is_a_new_task_and_dependent_tasks_wait_for_it(comrade):
+    comrade.end(comrade.add("p", ID="p"), 3)
+    second = comrade.add("q", CONDITIONS="queue:done p")
+    comrade.end(second, 4)
+    assert comrade.ask("retry", "all").lines == ["p.r1", second + ".r1"]
+    assert comrade.states() == ["failed", "failed", "running", "waiting"]
+    comrade.end("p.r1", 5)
+    assert comrade.states()[2:] == ["failed", "running"]
+    assert comrade.ask("retry", "p").lines == ["p.r2"]  # Its newest attempt counts.
+    assert "p.r2 is running already" in refused(comrade, "retry", "p", code=1)
+    assert comrade.ask("why", "p").lines[-1] == "  retried as p.r2, which is running"
 
 
-def test_ids_are_all_run_again_and_of_a_job_or_of_all_those_that_failed(desk):
+def test_retry_repeats_each_named_task_but_only_the_failures_of_a_job_or_all(comrade):
     for name, code in (("bad", 1), ("good", 0), ("gone", 1)):
-        desk.end(desk.add(ID=name), code)
-    assert desk.ask("retry", "good", "bad", "good").lines == ["good.r1", "bad.r1"]
-    desk.end("bad.r1", 1)
-    assert desk.ask("retry", "all").lines == ["gone.r1", "bad.r2"]
+        comrade.end(comrade.add(ID=name), code)
+    assert comrade.ask("retry", "good", "bad", "good").lines == ["good.r1", "bad.r1"]
+    comrade.end("bad.r1", 1)
+    assert comrade.ask("retry", "all").lines == ["gone.r1", "bad.r2"]
     nothing = (0, b"", ["leoronic: there is nothing to add"], [])
-    assert desk.ask("retry", "all") == nothing
-    assert "there is no task" in refused(desk, "retry", "bad", "no", code=1)
+    assert comrade.ask("retry", "all") == nothing
+    assert "there is no task" in refused(comrade, "retry", "bad", "no", code=1)
 
-    desk = OfflineComrade()
-    desk.ask("map", "--no-wait", "--no-send", "--name", "job", "x", "--", "a", "b")
-    desk.end("1-"), desk.end("2-", 1)
-    assert desk.ask("retry", "job").lines == ["2-aaaaaaaa.r1"]
-    assert [record.value for record in desk.records()] == ["a", "b", "b"]
+    comrade = OfflineComrade()
+    comrade.ask("map", "--no-wait", "--no-send", "--name", "job", "x", "--", "a", "b")
+    comrade.end("1-"), comrade.end("2-", 1)
+    assert comrade.ask("retry", "job").lines == ["2-aaaaaaaa.r1"]
+    assert [record.value for record in comrade.records()] == ["a", "b", "b"]
 
 
-def test_a_task_whose_files_are_gone_is_not_run_again(desk):
-    write(desk, "a")
-    desk.end(desk.add("cat a", FILES=f"{desk.directory}/a", ID="f"), 1)
-    desk.core.executor.files.clear()
-    assert "a, which f needs, is no longer" in refused(desk, "retry", "f", code=1)
+def test_a_task_whose_files_are_gone_is_not_retried(comrade):
+    write(comrade, "a")
+    comrade.end(comrade.add("cat a", FILES=f"{comrade.directory}/a", ID="f"), 1)
+    comrade.core.executor.files.clear()
+    assert "a, which f needs, is no longer" in refused(comrade, "retry", "f", code=1)

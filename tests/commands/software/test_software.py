@@ -1,4 +1,4 @@
-"""What a line calls, which variables travel, and what a machine has: without nodes."""
+"""A line's programs, the variables that are sent, and a machine's software."""
 
 import os
 import shutil
@@ -42,7 +42,7 @@ from tests.support.helpers import until
         ("echo 'convert'; [[ -e x ]]; ~/bin/tool", "~/bin/tool"),
     ],
 )
-def test_the_programs_of_a_line(line, expected):
+def test_the_programs_that_a_line_calls_are_found(line, expected):
     called = Called(line, {"CC": "clang", "TWO": "gcc -O2"})
     assert [
         name + "!" * sure for name, sure in called.names.items()
@@ -54,18 +54,18 @@ def test_the_programs_of_a_line(line, expected):
     "GITHUB_TOKEN AWS_SECRET_ACCESS_KEY api_key OPENAI_APIKEY PGPASSWORD MYSQL_PWD "
     "DB_PASS SSHPASS SSH_AUTH_SOCK DISPLAY TMPDIR LEORONIC_HOME PWD _".split(),
 )
-def test_secrets_and_variables_of_a_login_stay(name):
+def test_secrets_and_variables_of_a_login_are_not_sent(name):
     assert travelling({name: "x"}) == {}
 
 
 @pytest.mark.parametrize(
     "value", ["postgres://ann:p@ss@db/x", "redis://:hush@db", "Server=a;Password=b"]
 )
-def test_a_value_with_a_password_stays(value):
+def test_a_value_with_a_password_is_not_sent(value):
     assert travelling({"WHERE": value}) == {}
 
 
-def test_variables_that_only_resemble_secrets_travel():
+def test_variables_that_only_resemble_secrets_are_sent():
     names = "PATH AUTHOR KEYBOARD MONKEY PASSES TOKENIZERS_PARALLELISM _JAVA_OPTIONS"
     variables = dict.fromkeys(names.split(), "https://ann@example.org:8080/a")
     assert travelling(variables) == variables

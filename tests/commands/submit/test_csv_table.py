@@ -1,4 +1,4 @@
-"""leoronic_map --csv: a table is read as it was meant, or refused with the remedy."""
+"""leoronic_map --csv: a table is read as it was meant, or refused with the fix."""
 
 import csv
 import io
@@ -35,7 +35,7 @@ def read(saved, keys="", encoding="utf-8", **options):
         'Sizes\nname, size,,\n"a, b", "1,5",,\né,,,\n"two\nlines", 3,,\n',
     ],
 )
-def test_every_form_of_a_table_gives_the_same_rows(saved, wanted):
+def test_every_form_of_a_table_has_the_same_rows(saved, wanted):
     for encoding in ("utf-8", "utf-16"):
         assert read(saved, wanted, encoding)[0] == "a, b/1,5 é/ two\nlines/3"
 
@@ -117,15 +117,15 @@ def test_rows_that_only_their_header_keeps_whole_are_reported():
     assert read("name\nann,30\n", "name", separator=NO_SEPARATOR)[1] == []
 
 
-def test_what_a_spreadsheet_wrote_is_read_right_or_refused():
+def test_random_spreadsheets_are_read_correctly_or_refused():
     cells = ["0,5", "1.234,5", "7", "a.txt", "Doe, Jo", "x;y", "a|b", 'say "hi"', "z"]
     understood = 0
     for seed in range(2000):
-        dice, saved = random.Random(seed), io.StringIO()
-        width, has_header = dice.randint(2, 4), dice.random() < 0.5
-        rows = [dice.choices(cells, k=width) for _ in range(dice.randint(3, 6))]
+        rng, saved = random.Random(seed), io.StringIO()
+        width, has_header = rng.randint(2, 4), rng.random() < 0.5
+        rows = [rng.choices(cells, k=width) for _ in range(rng.randint(3, 6))]
         header = [list("abcd"[:width])] * has_header
-        csv.writer(saved, delimiter=dice.choice(",;\t")).writerows(header + rows)
+        csv.writer(saved, delimiter=rng.choice(",;\t")).writerows(header + rows)
         wanted = TableSpec(["a"]) if has_header else TableSpec([str(width)], "", False)
         try:
             table = read_table(saved.getvalue().encode(), wanted, len)
@@ -237,7 +237,7 @@ def test_a_misspelt_column_is_refused_with_the_nearest_name(command, meant):
         "echo \\{rates\\} {\"\"rates} '{''colour}'",
     ],
 )
-def test_braces_that_are_meant_for_a_program_pass_without_a_word(command):
+def test_braces_that_are_meant_for_a_program_pass_without_a_warning(command):
     assert warnings_of(command) == []
 
 

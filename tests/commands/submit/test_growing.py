@@ -76,7 +76,7 @@ class Job:
     def await_first(self):
         until("two tasks are done", lambda: self.count("done") == 2)
 
-    def let_go(self):
+    def release(self):
         (self.directory / "c.hold").unlink()
 
     def end(self):
@@ -93,38 +93,38 @@ def job(request, nodes, tmp_path):
     job = Job(nodes[getattr(request, "param", "comrade")], tmp_path, name)
     yield job
     if (tmp_path / "c.hold").exists():
-        job.let_go()
+        job.release()
     if job.process.poll() is None:
         os.killpg(job.process.pid, signal.SIGKILL)
         job.end()
 
 
-anywhere = pytest.mark.parametrize("job", ["comrade", "ghost"], indirect=True)
+on_both = pytest.mark.parametrize("job", ["comrade", "ghost"], indirect=True)
 
 
-@anywhere
-def test_tasks_run_meanwhile_and_their_results_wait(job):
+@on_both
+def test_the_first_tasks_run_during_the_adding_and_their_results_wait(job):
     job.start()
     job.await_first()
     code, _, err = job.node.ask("add", "--after", job.name, "true")
     assert code == 1 and b"still being added" in err
     assert job.node.ask("wait", "--timeout", "0.2", job.name)[0] == 124
     assert (job.ran(), job.results()) == ("ab", "")
-    job.let_go()
+    job.release()
     assert job.end()[:2] == (0, "a\nb\nc\n")
     assert (job.ran(), job.results(), job.count("done")) == ("abc", "abc", 3)
 
 
-@anywhere
+@on_both
 def test_after_ctrl_c_the_same_line_adds_the_rest(job):
     wait = 'until [ -e "$LOG.go" ]; do sleep 0.1; done'
     command = "head -1 {} | tee {}.out; [ {#} != 2 ] || " + wait
     job.start(command)
-    until("two tasks have begun", lambda: job.ran() == "ab")
+    until("two tasks have started", lambda: job.ran() == "ab")
     os.killpg(job.process.pid, signal.SIGINT)
     assert "only the first tasks of %s were added" % job.name in job.end()[2]
     until("the result is released", lambda: job.results() == "a")
-    job.let_go()
+    job.release()
     job.start(command)
     until("the third has run", lambda: job.ran() == "abc")
     job.log.with_suffix(".log.go").touch()
@@ -132,12 +132,12 @@ def test_after_ctrl_c_the_same_line_adds_the_rest(job):
     assert (job.ran(), job.results()) == ("abc", "abc")
 
 
-@anywhere
-def test_a_file_that_vanishes_meanwhile_is_an_error_that_says_what_runs(job):
+@on_both
+def test_a_file_that_vanishes_is_an_error_that_counts_the_added_tasks(job):
     job.start()
     job.await_first()
     (job.directory / "c").unlink()
-    job.let_go()
+    job.release()
     code, out, err = job.end()
     assert (code, out) == (1, "")
     assert "No such file or directory. Only the first 2 of 3 tasks were added" in err
@@ -146,9 +146,9 @@ def test_a_file_that_vanishes_meanwhile_is_an_error_that_says_what_runs(job):
 
 def test_deleting_the_job_stops_the_adding(job):
     job.start("sleep 600")
-    until("two tasks have begun", lambda: job.ran() == "ab")
+    until("two tasks have started", lambda: job.ran() == "ab")
     job.node.call("leoronic_del_task", job.name)
-    job.let_go()
+    job.release()
     code, _, err = job.end()
     assert code == 1 and "was deleted while its tasks were being added" in err
     assert (job.count("waiting"), job.count("running"), job.ran()) == (0, 0, "ab")

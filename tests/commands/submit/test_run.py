@@ -1,4 +1,4 @@
-"""The short way: files go along, results come home, whatever dies meanwhile."""
+"""run, add and map: files are sent and results are delivered, despite crashes."""
 
 import os
 import signal
@@ -12,17 +12,17 @@ from tests.support.real_ghosts import GhostCluster
 
 
 @pytest.fixture(scope="module")
-def three():
+def cluster():
     with Cluster(3, first=61) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def user(three, tmp_path):
-    """Call a utility from a folder of the first node's user: code, stdout, stderr."""
+def user(cluster, tmp_path):
+    """Return a function that runs a script and returns its code, stdout and stderr."""
 
     def call(script, node=0, **more):
-        code, out, err = three.nodes[node].sh(script, cwd=tmp_path, **more)
+        code, out, err = cluster.nodes[node].sh(script, cwd=tmp_path, **more)
         return code, out.decode(), err.decode()
 
     return call
@@ -47,11 +47,11 @@ def test_a_command_runs_as_if_it_ran_here(user):
     assert code and "time-out after 1s" in err
 
 
-def test_files_go_along_and_what_is_made_or_changed_comes_home(three, user, tmp_path):
+def test_files_are_sent_and_new_or_changed_ones_are_delivered(cluster, user, tmp_path):
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "a b.txt").write_text("pear\napple\n")
     (tmp_path / "run.sh").write_text('sort "$1" > sorted; mkdir new; date > new/when')
-    far = three.addresses[1]
+    far = cluster.addresses[1]
     line = (
         "leoronic_run --on %s 'bash ./run.sh \"in/a b.txt\"; sed -i s/e/E/ run.sh; ls'"
     )
@@ -63,10 +63,10 @@ def test_files_go_along_and_what_is_made_or_changed_comes_home(three, user, tmp_
     ]
     assert (tmp_path / "sorted").read_text() == "apple\npear\n"
     assert (tmp_path / "run.sh").read_text().startswith('sort "$1" > sortEd')
-    assert all(not os.listdir(str(node.directory)) for node in three.nodes)
+    assert all(not os.listdir(str(node.directory)) for node in cluster.nodes)
 
 
-def test_nothing_of_the_users_is_overwritten(user, tmp_path):
+def test_no_file_of_the_users_is_overwritten(user, tmp_path):
     (tmp_path / "x").write_text("first")
     script = """
         leoronic_add --if 'worker:tag edited' 'echo task >> x'
@@ -81,7 +81,7 @@ def test_nothing_of_the_users_is_overwritten(user, tmp_path):
     assert found == {"1\n", "2\n", "3\n"}
 
 
-def test_what_is_sent_and_what_comes_back_can_be_chosen(user, tmp_path):
+def test_inputs_and_results_can_be_chosen(user, tmp_path):
     (tmp_path / "lib" / "empty").mkdir(parents=True)
     (tmp_path / "lib" / "m.py").write_text("print('found')")
     (tmp_path / "lib" / "link.py").symlink_to("m.py")
@@ -111,7 +111,7 @@ def test_a_map_prints_in_the_order_of_its_values(user, tmp_path):
     assert user("leoronic_wait m && leoronic_get_queue --csv | grep -c echo")[0] == 0
 
 
-def test_a_command_waits_for_all_of_a_name(user):
+def test_a_command_waits_for_all_tasks_of_a_job(user):
     script = """
         leoronic_map --no-wait --name a --no-send 'sleep 0.5; test {} != 2' -- 1 2
         leoronic_add --after a true; leoronic_wait $LEORONIC_ID; echo $?
@@ -120,21 +120,21 @@ def test_a_command_waits_for_all_of_a_name(user):
     assert out.endswith("\n1\n") and "can't start" in err
 
 
-def test_files_can_be_fetched_again_from_any_node(three, user, tmp_path):
+def test_files_can_be_fetched_again_from_any_node(cluster, user, tmp_path):
     (id_,) = user("leoronic_add --name mine 'seq 100000 > numbers'")[1].split()
     assert user("leoronic_wait mine; ls")[1] == "numbers\n"
-    until("known", lambda: three.nodes[2].state(id_) == "done")
+    until("known", lambda: cluster.nodes[2].state(id_) == "done")
     assert user("leoronic_get mine new/folder", node=2)[0] == 0
     assert (tmp_path / "new/folder/numbers").read_text().endswith("\n100000\n")
     assert "has left no files" in user("leoronic_run true; leoronic_get last")[2]
 
 
-def test_of_each_try_is_seen_what_it_prints(user):
+def test_the_output_of_each_attempt_is_printed(user):
     code, out, err = user("leoronic_run --retries 2 'echo $LEORONIC_ATTEMPT; exit 4'")
     assert (code, out) == (4, "1\n2\n3\n") and err.count("runs again") == 2
 
 
-def test_globs_and_whole_directories_go_along(user, tmp_path):
+def test_globs_and_whole_directories_are_sent(user, tmp_path):
     for name in ("a.txt", "b.txt", "d/c.txt"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(name + "\n")
@@ -143,21 +143,21 @@ def test_globs_and_whole_directories_go_along(user, tmp_path):
     assert user("leoronic_run ls d")[1] == "c.txt\n"
 
 
-def test_programs_that_want_one_link_can_work_on_kept_names(user, tmp_path):
+def test_a_program_that_refuses_hard_links_works_on_kept_names(user, tmp_path):
     (tmp_path / "x.txt").write_text("a\n")
     script = "gzip x.txt; leoronic_add_task --keep-names 1K 1 1K true '' x.txt.gz "
     script += "'gunzip x.txt.gz; cat x.txt; rm x.txt' >/dev/null; leoronic_wait last"
     assert user(script + "; leoronic_get_output last")[1] == "a\n"
 
 
-def test_a_failure_is_known_to_a_script_that_calls_the_program(three, user):
-    program = "bash '%s/leoronic' " % three.nodes[0].program
+def test_a_script_that_calls_the_launcher_learns_of_a_failure(cluster, user):
+    program = "bash '%s/leoronic' " % cluster.nodes[0].program
     script = program + "add 'exit 1'; sleep 1; " + program + "wait && echo deploy"
     code, out, err = user(script)
     assert (code, out.count("\n")) == (1, 1) and "(exit 1)" in err
 
 
-def test_a_failed_match_that_others_wait_for_can_be_forgotten(user):
+def test_cleaning_a_failed_task_releases_the_tasks_that_wait_for_it(user):
     script = "T() { leoronic_add_task 1K 1 1K true \"$@\"; }; T '' '' 'eco prep' bad;"
     script += "leoronic_wait bad; T 'queue:all_with_cmd_ok ^e.*prep' '' true behind;"
     code, _, err = user(script + "leoronic_wait behind")
@@ -172,7 +172,7 @@ def test_a_node_without_its_directory_says_so_and_works_again_once_it_is_back():
         node.directory.rename(away)
         task = node.sh("leoronic_add 'echo here'", cwd=away)[1].decode().strip()
         doctor = lambda: node.sh("leoronic_doctor", cwd=away)[1].decode()  # noqa: E731
-        until("it is told", lambda: "it takes no task: No such file" in doctor())
+        until("it is reported", lambda: "it takes no task: No such file" in doctor())
         assert "No such file" in node.sh("leoronic_why " + task, cwd=away)[1].decode()
         away.rename(node.directory)
         assert node.wait(task) == 0
@@ -187,7 +187,7 @@ def free_bytes(directory, _free=free_bytes):
 """
 
 
-def test_doctor_tells_of_a_directory_that_hangs_and_nobody_waits_for_it(tmp_path):
+def test_doctor_reports_a_directory_that_hangs_and_other_nodes_take_the_tasks(tmp_path):
     program, hang = copy_program(tmp_path / "program"), tmp_path / "hang"
     with open(str(program / "node/running/disks.py"), "a") as file:
         file.write(HANG % str(hang))
@@ -199,7 +199,7 @@ def test_doctor_tells_of_a_directory_that_hangs_and_nobody_waits_for_it(tmp_path
         await_component(cluster.nodes)
         hang.write_text("")
         doctor = lambda: first.sh("leoronic_doctor", timeout=PATIENCE_S)[1]  # noqa: E731
-        until("it is told", lambda: b"no task: a disk doesn't answer" in doctor())
+        until("it is reported", lambda: b"no task: a disk doesn't answer" in doctor())
         assert len(first.ready()) == len(second.ready()) == 2
         task = first.add("echo elsewhere")
         assert first.wait(task) == 0
@@ -207,10 +207,10 @@ def test_doctor_tells_of_a_directory_that_hangs_and_nobody_waits_for_it(tmp_path
         until("it works again", lambda: b"all is well" in doctor())
 
 
-def test_ctrl_c_stops_it(three, user):
+def test_ctrl_c_deletes_the_task_of_run(cluster, user):
     process = subprocess.Popen(
-        ["bash", str(three.nodes[0].program / "leoronic"), "run", "sleep 77"],
-        env=three.nodes[0].env,
+        ["bash", str(cluster.nodes[0].program / "leoronic"), "run", "sleep 77"],
+        env=cluster.nodes[0].env,
         start_new_session=True,
     )
     until("running", lambda: "running" in user("leoronic_get_queue running")[1])
@@ -232,7 +232,7 @@ WRONG = {
 }
 
 
-def test_wrong_words_are_named_and_change_nothing(user):
+def test_invalid_arguments_are_named_and_change_nothing(user):
     before = user("leoronic_get_queue all | wc -l")[1]
     for script, named in WRONG.items():
         code, out, err = user(script)
@@ -243,7 +243,7 @@ def test_wrong_words_are_named_and_change_nothing(user):
     assert user("leoronic_get_queue all | wc -l")[1] == before
 
 
-def test_a_node_dies_in_the_middle_and_all_results_are_here(tmp_path):
+def test_all_results_are_delivered_although_a_node_dies_during_a_map(tmp_path):
     with Cluster(3, first=71) as cluster:
         first, _, third = cluster.nodes
         for n in range(40):
@@ -256,7 +256,9 @@ def test_a_node_dies_in_the_middle_and_all_results_are_here(tmp_path):
             third.program / "leoronic_utilities",
         ]
         process = subprocess.Popen(words, cwd=str(tmp_path), env=first.env)
-        until("some", lambda: len(list(tmp_path.glob("*.png"))) > 5)
+        until(
+            "some results are delivered", lambda: len(list(tmp_path.glob("*.png"))) > 5
+        )
         third.kill9()
         assert process.wait(60) == 0
         found = {path.stem: path.read_text() for path in tmp_path.glob("*.png")}
@@ -264,10 +266,10 @@ def test_a_node_dies_in_the_middle_and_all_results_are_here(tmp_path):
         assert found == {str(n): str(n).translate(letters) for n in range(40)}
 
 
-def test_results_wait_for_a_home_that_is_off_and_lost_ones_are_made_again(tmp_path):
+def test_results_wait_for_a_submitter_that_is_off_and_lost_ones_are_remade(tmp_path):
     with Cluster(3, first=81) as cluster:
         first, second, third = cluster.nodes
-        # It is on the third's disk alone: too large to be kept by all.
+        # The result is too large to be replicated, so only the third node has it.
         line = "leoronic_add --on %s 'until test -e \"%s\"; do sleep 0.1; done; %s'"
         words = line % (third.address, cluster.ledger.gate, "seq 300000 > n")
         id_ = first.sh(words, cwd=tmp_path)[1].decode().strip()
@@ -277,14 +279,14 @@ def test_results_wait_for_a_home_that_is_off_and_lost_ones_are_made_again(tmp_pa
         until("done", lambda: second.state(id_) == "done")
         assert not (tmp_path / "n").exists()
         assert b"still on their way" in second.sh("leoronic_clean")[2]
-        assert second.sh("leoronic_drain " + first.address)[0] == 1  # it hears nothing
+        assert second.sh("leoronic_drain " + first.address)[0] == 1  # It is off.
         first.start()
-        until("here", (tmp_path / "n").exists)
+        until("it is delivered", (tmp_path / "n").exists)
         assert len((tmp_path / "n").read_bytes()) > 1 << 20
 
         (tmp_path / "n").unlink()
         cluster.ledger.gate.unlink()
-        # Another content: the first node still has the previous one.
+        # Other content, because the first node still has the previous one.
         words = line % (third.address, cluster.ledger.gate, "seq 2 300000 > n")
         id_ = first.sh(words)[1].decode().strip()
         until("running", lambda: second.state(id_) == "running")
@@ -294,15 +296,15 @@ def test_results_wait_for_a_home_that_is_off_and_lost_ones_are_made_again(tmp_pa
         third.kill9()
         (third.home / "files").rename(third.top / "lost")
         first.start()
-        until("to be made again", lambda: first.state(id_) == "waiting")
+        until("it is requeued", lambda: first.state(id_) == "waiting")
         third.start()
-        until("here", lambda: list(first.directory.glob("n")))
+        until("it is delivered", lambda: list(first.directory.glob("n")))
         assert first.rows()[-1]["attempt"] == 2
 
 
-def test_a_ghosts_machine_is_a_home_too(tmp_path):
-    with GhostCluster(2, 1) as haunted:
-        (ghost,), (first, _) = haunted.ghosts, haunted.nodes
+def test_results_are_delivered_to_a_ghosts_machine_too(tmp_path):
+    with GhostCluster(2, 1) as cluster:
+        (ghost,), (first, _) = cluster.ghosts, cluster.nodes
         (tmp_path / "in").write_text("a\nb\n")
         there = {"LEORONIC_HOME": str(ghost.home)}
         for node in (first, ghost):
@@ -313,9 +315,9 @@ def test_a_ghosts_machine_is_a_home_too(tmp_path):
             code, _, err = first.sh(script, cwd=tmp_path, env=there)
             assert (code, err) == (0, b"leoronic: sends in (4 bytes)\n")
             assert (tmp_path / node.address).read_text() == "2\n"
-        # At a comrade that isn't the ghost's: small files take two ways to there.
+        # Small files reach a comrade other than the ghost's clairvoyant in two ways.
         for n in range(5):
             script = "leoronic_run --on %s 'echo > %d'" % (ghost.address, n)
-            assert haunted.nodes[1].sh(script, cwd=tmp_path)[0] == 0
+            assert cluster.nodes[1].sh(script, cwd=tmp_path)[0] == 0
             assert (tmp_path / str(n)).exists()
         assert {row["attempt"] for row in first.rows()} == {1}

@@ -1,4 +1,4 @@
-"""leoronic_run and leoronic_map as a user meets them, on a node that is far away."""
+"""leoronic_run and leoronic_map with a worker that cannot see the user's files."""
 
 import json
 import os
@@ -20,13 +20,13 @@ def cluster(tmp_path_factory):
 
 
 class User:
-    """Types commands in a directory of their own."""
+    """A user who runs scripts in a directory of their own."""
 
     def __init__(self, cluster, name, from_ghost=False):
         self.cluster, self.from_ghost = cluster, from_ghost
         self.directory = cluster.top / name
         self.directory.mkdir()
-        # The node can see these: tasks wait for the one, and log to the other.
+        # The node can see these: tasks wait for the gate, and write to the log.
         self.gate = cluster.worker.top / f"{name} gate"
         self.log = cluster.worker.top / f"{name} log"
         self.log.touch()
@@ -54,7 +54,7 @@ class User:
         return sorted(path.name for path in self.directory.glob(pattern))
 
     def logged(self):
-        """Return what tasks have logged since the last look."""
+        """Return the words that tasks have logged since the last call."""
         lines = sorted(self.log.read_text().split())
         self.log.write_text("")
         return lines
@@ -69,7 +69,7 @@ def user(cluster, request):
 
 
 @pytest.fixture(params=["comrade", "ghost"])
-def anywhere(cluster, request):
+def any_user(cluster, request):
     """A user at a comrade, and one at a ghost."""
     name = request.node.originalname[:60] + request.param
     return User(cluster, name, from_ghost=request.param == "ghost")
@@ -84,24 +84,24 @@ def needs(*programs):
 
 
 @needs("convert", "identify")
-def test_photos_from_subfolders_are_resized_into_one(anywhere):
-    anywhere.ok(
+def test_photos_from_subfolders_are_resized_into_one(any_user):
+    any_user.ok(
         "mkdir 2023 '2024 trip' out; for f in 2023/a 2023/b '2024 trip/IMG (1)'; do "
         'convert -size 900x600 plasma: "$f.jpg"; done'
     )
-    anywhere.ok("leoronic_map 'convert {} -resize 50% out/{/}' -- */*.jpg")
-    sizes = anywhere.ok("identify -format '%f %w;' out/*")
+    any_user.ok("leoronic_map 'convert {} -resize 50% out/{/}' -- */*.jpg")
+    sizes = any_user.ok("identify -format '%f %w;' out/*")
     assert sizes == "IMG (1).jpg 450;a.jpg 450;b.jpg 450;"
 
 
 @needs("ffmpeg", "ffprobe")
-def test_clips_are_encoded_and_then_joined(anywhere):
-    anywhere.write({"list.txt": "file 'small/a.mp4'\nfile 'small/b.mp4'\n"})
-    anywhere.ok(
+def test_clips_are_encoded_and_then_joined(any_user):
+    any_user.write({"list.txt": "file 'small/a.mp4'\nfile 'small/b.mp4'\n"})
+    any_user.ok(
         "mkdir small; ffmpeg -v error -f lavfi -i testsrc=d=1:s=64x64:r=5 a.avi\n"
         "cp a.avi b.avi"
     )
-    out = anywhere.ok(
+    out = any_user.ok(
         "leoronic_map --no-wait --name clips$$ "
         "'ffmpeg -v error -i {} -vf scale=32:-1 small/{.}.mp4' -- *.avi >/dev/null\n"
         "leoronic_run --after clips$$ ffmpeg -v error -f concat -i list.txt all.mp4\n"
@@ -110,38 +110,38 @@ def test_clips_are_encoded_and_then_joined(anywhere):
     assert out == "32,10\n"
 
 
-def test_a_sweep_from_a_table_fails_is_fixed_and_retried(anywhere):
+def test_a_sweep_from_a_table_fails_is_fixed_and_retried(any_user):
     rows = "".join(f"run {n};{n % 3}\r\n" for n in range(9))
     script = (
         "import sys, lib\nprint(lib.f(int(sys.argv[1])), file=open(sys.argv[2], 'w'))"
     )
-    anywhere.write({"runs.csv": "Name;Rate\r\n" + rows, "sim.py": script, "out/x": ""})
-    anywhere.write({"lib.py": "def f(n): return 6 // n"})
-    code, _, err = anywhere(
+    any_user.write({"runs.csv": "Name;Rate\r\n" + rows, "sim.py": script, "out/x": ""})
+    any_user.write({"lib.py": "def f(n): return 6 // n"})
+    code, _, err = any_user(
         "leoronic_map --csv runs.csv 'python3 sim.py {rate} out/{name}.txt'"
     )
     assert code == 1 and "3 of 9 tasks failed" in err
     assert err.count(" failed on ") == 1 and " and 2 more failed on " in err
     name = err.split()[-1]
-    anywhere.write({"lib.py": "def f(n): return 6 // n if n else 0"})
-    code, out, err = anywhere(f"leoronic_retry {name} && leoronic_wait {name}")
+    any_user.write({"lib.py": "def f(n): return 6 // n if n else 0"})
+    code, out, err = any_user(f"leoronic_retry {name} && leoronic_wait {name}")
     assert (code, len(out.split())) == (0, 3), err
     assert "using the current version of lib.py" in err
-    results = [anywhere.read(f"out/run {n}.txt") for n in range(9)]
+    results = [any_user.read(f"out/run {n}.txt") for n in range(9)]
     assert results == ["0\n", "6\n", "3\n"] * 3
-    assert len(anywhere.names("out/*")) == 10
+    assert len(any_user.names("out/*")) == 10
 
 
-def test_a_chain_hands_on_its_results_and_not_yesterdays(anywhere):
-    anywhere.write({"mid": "old\n"})
+def test_a_later_task_gets_the_new_result_and_not_the_old_file(any_user):
+    any_user.write({"mid": "old\n"})
     script = (
         "leoronic_add --name one$$ 'sleep 0.3; seq 7 >mid' >/dev/null\n"
         "leoronic_run --after one$$ wc -l mid"
     )
-    assert anywhere.ok(script) == "7 mid\n"
+    assert any_user.ok(script) == "7 mid\n"
 
 
-def test_what_outlives_its_bash_for_a_moment_is_finished_and_more_is_reported(user):
+def test_a_brief_background_process_finishes_and_a_long_one_is_reported(user):
     # The last process ends as soon as the task's bash is gone.
     late = "while kill -0 $$ 2>/dev/null; do :; done; cat >late"
     assert user(f"leoronic_run 'echo x | tee >({late})'") == (0, "x\n", "")
@@ -150,31 +150,31 @@ def test_what_outlives_its_bash_for_a_moment_is_finished_and_more_is_reported(us
     assert code == 0 and "background processes were stopped" in err
 
 
-# --- what is sent, and what is said about it ------------------------------------------
+# --- sent files and variables, and messages about them --------------------------------
 
 
-def test_a_variable_that_only_the_caller_has_is_pointed_out(anywhere):
-    def said(line):
-        code, _, err = anywhere(f"size=5; printf -v huge %200000s; leoronic_{line}")
+def test_a_variable_that_only_the_caller_has_is_pointed_out(any_user):
+    def stderr(line):
+        code, _, err = any_user(f"size=5; printf -v huge %200000s; leoronic_{line}")
         assert code == 0, err
         return err
 
     warning = "leoronic: $size is set here, but is not sent. Add: --env size\n"
-    assert said("run 'echo \"[$size]\"'") == warning
-    assert said("map 'echo ${size} {}' -- a") == warning
-    assert said("run 'echo $huge $size'") == warning.replace("size", "huge") + warning
-    assert said("run 'echo --size $size size >size.txt'") == warning
-    assert said("run 'echo 1 | while read -r size; do echo $size; done'") == ""
-    assert said("run 'export size=1; huge=2; echo $size $huge'") == ""
-    assert said("run --env size 'echo $size'") == ""
-    assert said("run 'for size in 1; do echo $size; done'") == ""
-    assert said("run 'echo \\$size $unset $HOME $RANDOM $1 $π'") == ""
-    assert said("run echo '$size'") == ""
+    assert stderr("run 'echo \"[$size]\"'") == warning
+    assert stderr("map 'echo ${size} {}' -- a") == warning
+    assert stderr("run 'echo $huge $size'") == warning.replace("size", "huge") + warning
+    assert stderr("run 'echo --size $size size >size.txt'") == warning
+    assert stderr("run 'echo 1 | while read -r size; do echo $size; done'") == ""
+    assert stderr("run 'export size=1; huge=2; echo $size $huge'") == ""
+    assert stderr("run --env size 'echo $size'") == ""
+    assert stderr("run 'for size in 1; do echo $size; done'") == ""
+    assert stderr("run 'echo \\$size $unset $HOME $RANDOM $1 $π'") == ""
+    assert stderr("run echo '$size'") == ""
     for use in "${size:-1}", "${#size}", "${size%.x}", "$((2 * size))", "${size[0]}":
-        assert said(f"run 'echo {use}'") == warning
-    assert said("run '((size > 1)) || true'") == warning
-    assert said("run 'for ((size = 0; size < 2; size++)); do echo $size; done'") == ""
-    assert said("run 'echo $(($(echo size | wc -l) + 1))'") == ""
+        assert stderr(f"run 'echo {use}'") == warning
+    assert stderr("run '((size > 1)) || true'") == warning
+    assert stderr("run 'for ((size = 0; size < 2; size++)); do echo $size; done'") == ""
+    assert stderr("run 'echo $(($(echo size | wc -l) + 1))'") == ""
 
 
 def unsent(user, line):
@@ -184,20 +184,20 @@ def unsent(user, line):
     return [text.split()[-1] for text in err.splitlines() if "is set here" in text]
 
 
-def test_a_variable_that_is_set_for_the_call_is_sent_or_pointed_out(anywhere):
+def test_a_variable_that_is_set_for_the_call_is_sent_or_pointed_out(any_user):
     line = "A='x y' B=$(echo C=1) leoronic_map 'printenv A B; :' -- D=1"
-    assert anywhere(line) == (0, "x y\nC=1\n", "")
-    assert unsent(anywhere, "LC_ALL=C leoronic_run --no-send sort /dev/null") == [
+    assert any_user(line) == (0, "x y\nC=1\n", "")
+    assert unsent(any_user, "LC_ALL=C leoronic_run --no-send sort /dev/null") == [
         "LC_ALL"
     ]
-    assert unsent(anywhere, "set -eu; A_KEY=1 leoronic_add true | cat") == ["A_KEY"]
-    assert unsent(anywhere, "A_KEY=1 COLUMNS=90 leoronic_run --env A_KEY true") == []
-    assert unsent(anywhere, "A=1; leoronic_run true B=2") == []
-    assert unsent(anywhere, "A=$(leoronic_run true)") == []
+    assert unsent(any_user, "set -eu; A_KEY=1 leoronic_add true | cat") == ["A_KEY"]
+    assert unsent(any_user, "A_KEY=1 COLUMNS=90 leoronic_run --env A_KEY true") == []
+    assert unsent(any_user, "A=1; leoronic_run true B=2") == []
+    assert unsent(any_user, "A=$(leoronic_run true)") == []
 
 
-def test_a_secret_that_the_code_reads_is_pointed_out(anywhere):
-    anywhere.write(
+def test_a_secret_that_the_code_reads_is_pointed_out(any_user):
+    any_user.write(
         {
             "run.sh": "# $NOTE\nN=${N:-1}; OWN=2; echo $N $OWN $PLAIN $HOME\n",
             "main.py": "import config\n",
@@ -218,35 +218,35 @@ def test_a_secret_that_the_code_reads_is_pointed_out(anywhere):
         "'N=3 bash run.sh'": [],
         "wc run.sh config.py": [],
     }.items():
-        assert unsent(anywhere, start + command) == names, command
-    err = anywhere(start + "python3 main.py")[2]
+        assert unsent(any_user, start + command) == names, command
+    err = any_user(start + "python3 main.py")[2]
     assert "$SEED is set here and read by config.py, but is not sent." in err
 
 
-def test_a_task_that_succeeds_without_a_file_from_here_is_pointed_out(anywhere):
-    anywhere.write({"a.txt": "1\n"})
+def test_a_task_that_succeeds_without_a_file_from_here_is_pointed_out(any_user):
+    any_user.write({"a.txt": "1\n"})
     hint = "leoronic: the result may be wrong: a.txt was not sent. Add: --send a.txt\n"
     line = "'echo txt.a | rev | xargs cat | wc -l'"
     for call in f"run {line}", f"map {line}'; : {{}}' -- 1 2":
-        code, _, err = anywhere("leoronic_" + call)
+        code, _, err = any_user("leoronic_" + call)
         assert code == 0 and err.endswith(hint), err
-    assert anywhere.ok(f"leoronic_run --send a.txt {line}") == "1\n"
+    assert any_user.ok(f"leoronic_run --send a.txt {line}") == "1\n"
     for other in (
         "cat nowhere | wc",
         "cat new || echo 1 >new",
         "rm a.txt; cat a.txt | wc",
     ):
-        code, _, err = anywhere(f"leoronic_run '{other}'")
+        code, _, err = any_user(f"leoronic_run '{other}'")
         assert code == 0 and "No such file" in err and "may be wrong" not in err
 
 
-def test_what_exists_only_in_the_callers_shell_is_explained(anywhere):
+def test_shell_functions_and_process_substitutions_are_explained(any_user):
     hint = 'f is a function of this shell. To send it, write: "$(declare -f f); f ..."'
     for call, code in ("run f", 127), ("map f -- 1", 1), ("run 'f | cat || :'", 0):
-        answer = anywhere("f() { :; }; leoronic_" + call)
+        answer = any_user("f() { :; }; leoronic_" + call)
         assert answer[0] == code and hint in answer[2], answer
-    assert "function" not in anywhere("leoronic_run f")[2]
-    assert "Put the whole line in quotes" in anywhere("leoronic_run cat <(echo 1)")[2]
+    assert "function" not in any_user("leoronic_run f")[2]
+    assert "Put the whole line in quotes" in any_user("leoronic_run cat <(echo 1)")[2]
 
 
 def test_one_line_says_what_is_sent_and_left_out(user):
@@ -282,15 +282,15 @@ def test_a_dry_run_prints_commands_and_files_and_adds_nothing(user):
     assert user.tasks() == before
 
 
-def test_standard_input_is_sent_only_where_it_is_meant(anywhere):
-    anywhere.write({"list": "a\nb\n"})
-    code, out, err = anywhere("while read x; do leoronic_run cat; echo $x; done <list")
+def test_standard_input_is_sent_only_where_it_is_meant(any_user):
+    any_user.write({"list": "a\nb\n"})
+    code, out, err = any_user("while read x; do leoronic_run cat; echo $x; done <list")
     assert (code, out) == (0, "a\nb\n") and "add -i to send it" in err
-    assert anywhere("{ read x; leoronic_run -i cat; } <list")[1] == "b\n"
-    assert anywhere("leoronic_run -n cat <list") == (0, "", "")
-    assert anywhere.ok("leoronic_map -i 'grep {}' -- b a <list") == "b\na\n"
+    assert any_user("{ read x; leoronic_run -i cat; } <list")[1] == "b\n"
+    assert any_user("leoronic_run -n cat <list") == (0, "", "")
+    assert any_user.ok("leoronic_map -i 'grep {}' -- b a <list") == "b\na\n"
     long = "head -c 3500000 /dev/urandom >r; md5sum <r; leoronic_run md5sum <r"
-    here, there = anywhere.ok(long).splitlines()
+    here, there = any_user.ok(long).splitlines()
     assert here == there
 
 
@@ -384,7 +384,7 @@ GATED = (
 
 
 def interrupt(user, script):
-    """Start a script, press Ctrl-C once the first result is here; return stderr."""
+    """Start a script, press Ctrl-C after the first result, and return its stderr."""
     home, at_ghost = user.cluster.home, user.cluster.at_ghost
     script = 'source "$0"; ' + script.replace("VARIABLES", user.variables)
     process = subprocess.Popen(
@@ -397,7 +397,7 @@ def interrupt(user, script):
         start_new_session=True,
     )
     assert process.stdout.readline() == b"A\n"
-    until("the first result", (user.directory / "a.out").exists)
+    until("the first result is delivered", (user.directory / "a.out").exists)
     os.killpg(process.pid, signal.SIGINT)
     return process.communicate()[1].decode()
 
@@ -410,20 +410,20 @@ def open_gate_after_attaching(user):
     return user(f"set -o pipefail; {{ {GATED} 2>&1 >&3 | {notes}; }} 3>&1")
 
 
-def test_after_ctrl_c_the_tasks_continue_and_the_same_line_attaches(anywhere):
-    anywhere.write({"a": "A\n", "b": "B\n"})
-    err = interrupt(anywhere, GATED)
+def test_after_ctrl_c_the_tasks_continue_and_the_same_line_attaches(any_user):
+    any_user.write({"a": "A\n", "b": "B\n"})
+    err = interrupt(any_user, GATED)
     assert "continue" in err and "leoronic_del_task" in err
-    code, out, err = open_gate_after_attaching(anywhere)
+    code, out, err = open_gate_after_attaching(any_user)
     assert (code, out) == (0, "A\nB\n"), err
-    assert anywhere.logged() == ["a", "b"]
-    assert anywhere.ok(GATED) == "A\nB\n"  # The job has ended, so this is a new one.
-    assert anywhere.logged() == ["a", "b"]
-    assert anywhere.names() == ["a", "a.out", "b", "b.out"]
+    assert any_user.logged() == ["a", "b"]
+    assert any_user.ok(GATED) == "A\nB\n"  # The job has ended, so this is a new one.
+    assert any_user.logged() == ["a", "b"]
+    assert any_user.names() == ["a", "a.out", "b", "b.out"]
 
 
 @pytest.mark.parametrize("change, result", [("echo C >a", "C\n"), ("rm a.out", "A\n")])
-def test_attaching_runs_again_what_is_no_longer_valid(user, change, result):
+def test_attaching_reruns_the_tasks_whose_results_are_stale(user, change, result):
     user.write({"a": "A\n", "b": "B\n"})
     interrupt(user, GATED)
     user.ok(change)
@@ -432,25 +432,25 @@ def test_attaching_runs_again_what_is_no_longer_valid(user, change, result):
     assert user.read("a.out") == result
 
 
-def test_resume_runs_only_what_failed_changed_or_is_new(anywhere):
+def test_resume_runs_only_failed_changed_and_new_values(any_user):
     script = 'echo "$1" >>"$LOG"; grep ok "$1" >"$1.out" && sed -i s/$/!/ "$1"'
-    anywhere.write(
+    any_user.write(
         {"f.sh": script, "a": "ok\n", "b": "bad\n", "c": "ok\n", "d": "ok\n"}
     )
-    anywhere.write({"values": "a\nb\nc\n", "a.out": "stale"})
+    any_user.write({"values": "a\nb\nc\n", "a.out": "stale"})
     line = "leoronic_map --resume VARIABLES 'bash f.sh {}' <values"
-    assert anywhere(line)[0] == 1
-    assert anywhere.logged() == ["a", "b", "c"]
-    anywhere.write({"b": "ok\n", "c": "ok too\n", "values": "a\nb\nc\nd\n"})
-    code, _, err = anywhere(line)
+    assert any_user(line)[0] == 1
+    assert any_user.logged() == ["a", "b", "c"]
+    any_user.write({"b": "ok\n", "c": "ok too\n", "values": "a\nb\nc\nd\n"})
+    code, _, err = any_user(line)
     assert code == 0 and "skipping 1 value" in err, err
-    assert anywhere.logged() == ["b", "c", "d"]
-    code, _, err = anywhere(line)
-    assert (code, anywhere.logged()) == (0, []), err
-    assert [anywhere.read(name) for name in "abd"] == ["ok!\n"] * 3
-    anywhere.write({"f.sh": script + " # edited"})
-    anywhere.ok(line)
-    assert anywhere.logged() == ["a", "b", "c", "d"]
+    assert any_user.logged() == ["b", "c", "d"]
+    code, _, err = any_user(line)
+    assert (code, any_user.logged()) == (0, []), err
+    assert [any_user.read(name) for name in "abd"] == ["ok!\n"] * 3
+    any_user.write({"f.sh": script + " # edited"})
+    any_user.ok(line)
+    assert any_user.logged() == ["a", "b", "c", "d"]
 
 
 def test_no_wait_prints_a_name_that_means_this_job_alone(user):

@@ -50,23 +50,23 @@ def test_unique_names_keep_the_extension():
 
 
 @pytest.fixture(scope="module")
-def haunted():
+def nodes():
     with Cluster(2, first=71) as cluster:
         cluster.node("127.0.0.73", Ghost, {"LEORONIC_TAGS": "spooky"}).start()
-        until("here", lambda: len(cluster.nodes[1].members()) == 3)
+        until("the ghost is listed", lambda: len(cluster.nodes[1].members()) == 3)
         yield cluster.all
 
 
 @pytest.fixture
-def all_three(haunted):
-    """Give the nodes, with empty working directories."""
-    for node in haunted:
+def all_three(nodes):
+    """Return the nodes, with empty working directories."""
+    for node in nodes:
         shutil.rmtree(str(node.directory), ignore_errors=True)
         node.directory.mkdir()
-    return haunted
+    return nodes
 
 
-def test_all_is_collected_from_any_node_and_nothing_twice(all_three):
+def test_files_are_collected_from_any_node_and_none_twice(all_three):
     for node in all_three:
         fill(node.directory)
     for asked in all_three:
@@ -76,7 +76,7 @@ def test_all_is_collected_from_any_node_and_nothing_twice(all_three):
             assert out.count(": 9 files, %d new, " % count) == 3
         for node in all_three:
             (part,) = dest.glob("*@" + node.address)
-            # Without what was collected there.
+            # Leave out the files that were collected there.
             found, wanted = (
                 {p: f for p, f in tree(top).items() if not p.startswith("all of them")}
                 for top in (part, node.directory)
@@ -84,10 +84,10 @@ def test_all_is_collected_from_any_node_and_nothing_twice(all_three):
             assert found == wanted
 
 
-def test_a_sent_file_is_everywhere_and_a_task_waits_for_it(all_three):
+def test_a_sent_file_reaches_every_node_and_a_task_waits_for_it(all_three):
     first, second, ghost = all_three
     task = first.add("cat 'data set'", "worker:tag spooky; worker:has_file data set")
-    for text in ("one", "another"):  # what was sent may be sent anew
+    for text in ("one", "another"):  # A file may be sent again.
         (ghost.directory / "data set").write_text(text)
         out = ghost.call("leoronic_send_file", "data set")
         assert out.count(" has data set, %d bytes" % len(text)) == 3
@@ -104,7 +104,7 @@ def test_a_sent_file_is_everywhere_and_a_task_waits_for_it(all_three):
     assert (second.directory / "data set.~1~").read_text() == "its own"
 
 
-def test_files_of_a_ghosts_machine_come_to_where_the_task_runs(all_three):
+def test_files_from_a_ghosts_machine_reach_the_node_that_runs_the_task(all_three):
     first, second, ghost = all_three
     large = os.urandom(20 * MIB)
     (ghost.directory / "large").write_bytes(large)
@@ -117,7 +117,7 @@ def test_files_of_a_ghosts_machine_come_to_where_the_task_runs(all_three):
         assert node.output(task) == b"small\nran\n" + large
 
 
-def asking(node, script):
+def start_utility(node, script):
     """Start a utility and don't wait for it."""
     utilities = str(node.program / "leoronic_utilities")
     words = ["bash", "--norc", "-c", 'source "$0"\n' + script, utilities]
@@ -130,7 +130,7 @@ def test_an_output_is_followed_from_any_node_wherever_it_runs(all_three):
     for runner in all_three:
         task = all_three[2].add(text, "worker:is " + runner.address)
         follow = "leoronic_get_output --follow " + task
-        calls = [asking(node, follow) for node in all_three]
+        calls = [start_utility(node, follow) for node in all_three]
         assert {call.stdout.readline() for call in calls} == {b"one\n"}
         (runner.directory / "gate").write_text("")
         for call in calls:
@@ -156,7 +156,7 @@ REFUSED = [
 ]
 
 
-def test_what_is_wrong_is_refused_in_the_same_words_everywhere(all_three):
+def test_mistakes_are_refused_in_the_same_words_on_every_node(all_three):
     for node in all_three:
         (node.directory / "bad list").write_text("# one\n1K 1 1K maybe '' '' true\n")
         for words, code, text in REFUSED:
@@ -164,10 +164,10 @@ def test_what_is_wrong_is_refused_in_the_same_words_everywhere(all_three):
             assert found == code and text in err.decode(), (words, err)
 
 
-def test_a_ghost_adds_asks_and_leaves_and_its_own_calls_are_its_own(all_three):
+def test_a_ghost_forwards_large_or_abandoned_calls_and_answers_local_ones(all_three):
     first, _, ghost = all_three
     task = ghost.add("true", "worker:tag never")
-    waiting = asking(ghost, "leoronic_wait " + task)
+    waiting = start_utility(ghost, "leoronic_wait " + task)
     time.sleep(0.3)
     waiting.kill()
     waiting.communicate()
@@ -180,23 +180,23 @@ def test_a_ghost_adds_asks_and_leaves_and_its_own_calls_are_its_own(all_three):
     assert "Traceback" not in first.told() + ghost.told()
 
 
-def test_a_clairvoyant_that_is_killed_ends_a_call_with_3_and_the_next_serves(all_three):
+def test_a_killed_clairvoyant_ends_a_call_with_3_and_the_next_one_takes_over(all_three):
     first, second, ghost = all_three
     task = ghost.add("echo begun; sleep 600", "worker:is " + second.address)
-    waiting = asking(ghost, "leoronic_get_output --follow " + task)
+    waiting = start_utility(ghost, "leoronic_get_output --follow " + task)
     assert waiting.stdout.readline() == b"begun\n"
     first.kill9()
     _, err = waiting.communicate(timeout=PATIENCE_S)
     assert waiting.returncode == 3 and b"the link to the comrade broke" in err
-    until("the next", lambda: ghost.ask("get_queue")[0] == 0)
+    until("another comrade serves it", lambda: ghost.ask("get_queue")[0] == 0)
     until("it is lost", lambda: second.members()[first.address]["state"] == "lost")
     code, out, err = second.ask("get_all_files", "all")
     assert code == 1 and out.count(b" new, ") == 2
     assert b"%s: it can't be reached" % first.address.encode() in err
     second.kill9()
-    until("alone", lambda: ghost.ask("get_all_files")[0] == 3)
+    until("it has no comrade", lambda: ghost.ask("get_all_files")[0] == 3)
 
 
-def test_what_comes_at_once_over_64_kbit_s_does_not_look_like_a_stall():
+def test_parallel_downloads_on_a_64_kbit_link_do_not_look_like_a_stall():
     round_s = 2 * COMING_MAX * streams.PIECE_BYTES / 8000
     assert round_s < STALL_S

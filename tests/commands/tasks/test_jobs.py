@@ -17,11 +17,11 @@ DIGEST = "d" * 64
 
 
 @pytest.fixture
-def desk():
+def comrade():
     return OfflineComrade(cores=2)
 
 
-def merge(desk, number, job="resize", value="", end=None, took=5.0, **fields):
+def merge(comrade, number, job="resize", value="", end=None, took=5.0, **fields):
     """Add a task of a job, as if from another node. `end` is its exit code, if any."""
     task = {"k": f"{number}-{WRITER}", "o": number, "c": "convert", **fields}
     task.update(label=f"{job}/1-{WRITER}", val=value, home="elsewhere:/photos")
@@ -35,109 +35,112 @@ def merge(desk, number, job="resize", value="", end=None, took=5.0, **fields):
         if "fail" in fields:
             detail["left"] = [10, DIGEST]
         task["runs"] = {f"1.1.{WRITER}.{number}": [WRITER, 0, Phase.ENDED, detail]}
-    assert desk.core.queue.merge([canonical({k: v for k, v in task.items() if v})])
-    desk.settle()
+    assert comrade.core.queue.merge([canonical({k: v for k, v in task.items() if v})])
+    comrade.settle()
     return f"{number}-bbbbbbbb"
 
 
-def jobs(desk):
-    return {job["name"]: job for job in json.loads(desk.ask("jobs", "--json").out)}
+def jobs(comrade):
+    return {job["name"]: job for job in json.loads(comrade.ask("jobs", "--json").out)}
 
 
-def counts(desk, name="resize"):
-    job = jobs(desk)[name]
+def counts(comrade, name="resize"):
+    job = jobs(comrade)[name]
     return [job[state] for state in ("waiting", "running", "done", "failed")]
 
 
-def test_a_job_counts_each_task_once_by_its_newest_try(desk):
-    merge(desk, 1, value="a.jpg", end=0)
-    first = merge(desk, 2, value="b.jpg", end=1)
-    second = merge(desk, 3, value="c.jpg", end=1)
-    assert counts(desk) == [0, 0, 1, 2]
-    retry = desk.ask("retry", first).lines[0]
-    assert counts(desk) == [0, 1, 1, 1]
-    desk.end(retry)
-    assert counts(desk) == [0, 0, 2, 1]
-    answer = desk.ask("wait", "resize")
+def test_a_job_counts_each_task_once_by_its_newest_attempt(comrade):
+    merge(comrade, 1, value="a.jpg", end=0)
+    first = merge(comrade, 2, value="b.jpg", end=1)
+    second = merge(comrade, 3, value="c.jpg", end=1)
+    assert counts(comrade) == [0, 0, 1, 2]
+    retry = comrade.ask("retry", first).lines[0]
+    assert counts(comrade) == [0, 1, 1, 1]
+    comrade.end(retry)
+    assert counts(comrade) == [0, 0, 2, 1]
+    answer = comrade.ask("wait", "resize")
     assert answer.code == 1 and len(answer.err) == 1
     assert answer.err[0].startswith(
         f"leoronic: resize[c.jpg] ({second}) failed on old2"
     )
-    desk.end(desk.ask("retry", "resize").lines[0])
-    assert desk.ask("wait", "resize") == (0, b"", [], [])
-    assert desk.ask("wait", first).code == 1  # An id still means that one try.
-    assert desk.ask("clean", "resize").code == 0 and not desk.records()
+    comrade.end(comrade.ask("retry", "resize").lines[0])
+    assert comrade.ask("wait", "resize") == (0, b"", [], [])
+    assert comrade.ask("wait", first).code == 1  # An id still means that one attempt.
+    assert comrade.ask("clean", "resize").code == 0 and not comrade.records()
 
 
-def test_a_wait_for_a_job_follows_a_retry_that_is_added_meanwhile(desk):
-    failed, slow = merge(desk, 1, end=1), merge(desk, 2)
-    client = desk.client("wait", "resize")
-    desk.settle()
-    retry = desk.ask("retry", failed).lines[0]
-    desk.end(slow)
+def test_a_wait_for_a_job_follows_a_retry_that_is_added_meanwhile(comrade):
+    failed, slow = merge(comrade, 1, end=1), merge(comrade, 2)
+    client = comrade.client("wait", "resize")
+    comrade.settle()
+    retry = comrade.ask("retry", failed).lines[0]
+    comrade.end(slow)
     assert client.answer.code is None
-    desk.end(retry)
+    comrade.end(retry)
     assert client.answer.code == 0
 
 
-def test_a_job_keeps_the_order_of_its_values_after_a_retry(desk):
-    first = merge(desk, 1, value="a", end=1)
-    merge(desk, 2, value="b", end=0)
-    desk.ask("retry", first)
-    names = [line for line in desk.ask("why", "resize").lines if "job" in line]
+def test_a_job_keeps_the_order_of_its_values_after_a_retry(comrade):
+    first = merge(comrade, 1, value="a", end=1)
+    merge(comrade, 2, value="b", end=0)
+    comrade.ask("retry", first)
+    names = [line for line in comrade.ask("why", "resize").lines if "job" in line]
     assert names == ["  job resize[a]", "  job resize[b]"]
 
 
-def test_a_whole_id_beats_a_name_and_a_name_beats_a_prefix(desk):
-    desk.add(ID="sync-db", CORES="9")
-    merge(desk, 11, job="sync", end=0)
-    merge(desk, 12, job="sync")
-    assert desk.ask("del_task", "sync") == (0, b"", [], [])
-    assert desk.states() == ["waiting", "done", "deleted"]
-    assert "the job sync has already finished" in desk.ask("del_task", "sync").err[0]
-    merge(desk, 13, job="sync-db")
-    assert desk.ask("del_task", "sync-db").code == 0
-    assert desk.states() == ["deleted", "done", "deleted", "running"]
+def test_a_whole_id_beats_a_name_and_a_name_beats_a_prefix(comrade):
+    comrade.add(ID="sync-db", CORES="9")
+    merge(comrade, 11, job="sync", end=0)
+    merge(comrade, 12, job="sync")
+    assert comrade.ask("del_task", "sync") == (0, b"", [], [])
+    assert comrade.states() == ["waiting", "done", "deleted"]
+    assert "the job sync has already finished" in comrade.ask("del_task", "sync").err[0]
+    merge(comrade, 13, job="sync-db")
+    assert comrade.ask("del_task", "sync-db").code == 0
+    assert comrade.states() == ["deleted", "done", "deleted", "running"]
 
 
-def test_a_lack_of_memory_comes_with_a_suggestion(desk):
-    merge(desk, 1, end=137)
+def test_a_lack_of_memory_comes_with_a_suggestion(comrade):
+    merge(comrade, 1, end=137)
     advice = "out of memory after using 600M. Ask for more, such as -m 1.1G"
-    assert desk.ask("wait", "resize").err[0].endswith(advice)
-    assert desk.ask("why", "resize").lines[-1] == "  " + advice
+    assert comrade.ask("wait", "resize").err[0].endswith(advice)
+    assert comrade.ask("why", "resize").lines[-1] == "  " + advice
 
 
-def test_the_time_left_follows_from_finished_tasks(desk):
+def test_the_time_left_follows_from_finished_tasks(comrade):
     for number in range(2, 12):
-        merge(desk, number)
-    assert jobs(desk)["resize"]["time_left"] is None
-    assert desk.ask("jobs").lines[1].split()[5] == "?"
-    merge(desk, 1, end=0, took=60.0)
-    assert jobs(desk)["resize"]["time_left"] == 300.0  # ten of 60 s on two cores
-    assert (jobs(desk)["resize"]["safe"], jobs(desk)["resize"]["tasks"]) == (1, 11)
-    heading, line = (text.split() for text in desk.ask("jobs").lines)
+        merge(comrade, number)
+    assert jobs(comrade)["resize"]["time_left"] is None
+    assert comrade.ask("jobs").lines[1].split()[5] == "?"
+    merge(comrade, 1, end=0, took=60.0)
+    assert jobs(comrade)["resize"]["time_left"] == 300.0  # ten of 60 s on two cores
+    assert (jobs(comrade)["resize"]["safe"], jobs(comrade)["resize"]["tasks"]) == (
+        1,
+        11,
+    )
+    heading, line = (text.split() for text in comrade.ask("jobs").lines)
     assert heading[:5] == ["NAME", "WAITING", "RUNNING", "DONE", "FAILED"]
     assert line[:6] == ["resize", "8", "2", "1", "0", "5m00s"]
 
 
-def test_failed_on_a_terminal_lists_only_what_needs_attention(desk):
-    fixed = merge(desk, 1, value="a.jpg", end=1)
-    merge(desk, 2, value="holidays/2023/summer/IMG_0002.jpg", end=1)
-    desk.end(desk.ask("retry", fixed).lines[0])
-    heading, task, reason, note, _ = desk.ask("get_queue", "failed", tty="1").lines
+def test_failed_on_a_terminal_lists_only_tasks_that_were_not_retried(comrade):
+    fixed = merge(comrade, 1, value="a.jpg", end=1)
+    merge(comrade, 2, value="holidays/2023/summer/IMG_0002.jpg", end=1)
+    comrade.end(comrade.ask("retry", fixed).lines[0])
+    heading, task, reason, note, _ = comrade.ask("get_queue", "failed", tty="1").lines
     assert heading.split() == ["TASK", "ID", "STATE", "NODE", "TIME", "REASON"]
     assert task.split()[:2] == ["resize[..mer/IMG_0002.jpg]", "2-bbbbbbbb"]
     assert reason == "  convert: no decode delegate for this image format"
     assert note == ".. and 1 retried: leoronic_get_queue all"
-    piped = desk.ask("get_queue", "failed").lines
+    piped = comrade.ask("get_queue", "failed").lines
     assert [line.split()[0] for line in piped] == ["ID", fixed, "2-bbbbbbbb"]
 
 
-def test_the_new_fields_follow_the_old_ones(desk):
-    merge(desk, 1, value="a.jpg", end=0)
-    desk.add("true", "--timeout", "1m")
+def test_the_new_fields_follow_the_old_ones(comrade):
+    merge(comrade, 1, value="a.jpg", end=0)
+    comrade.add("true", "--timeout", "1m")
     done, plain = (
-        list(x.items())[17:] for x in json.loads(desk.ask("get_queue", "--json").out)
+        list(x.items())[17:] for x in json.loads(comrade.ask("get_queue", "--json").out)
     )
     assert done == [
         ("name", "resize"),
@@ -151,48 +154,55 @@ def test_the_new_fields_follow_the_old_ones(desk):
 
 
 @pytest.mark.parametrize("text", ["=1+1", "+x", "-x", "@SUM(A1)", " =1", "\t=1", "\rx"])
-def test_a_spreadsheet_evaluates_no_cell_and_json_stays_exact(desk, text):
-    merge(desk, 1, value=text, c=text)
-    merge(desk, 2, value="-1.5")
-    table = desk.ask("get_queue", "--csv").out.decode()
+def test_a_spreadsheet_evaluates_no_cell_and_json_stays_exact(comrade, text):
+    merge(comrade, 1, value=text, c=text)
+    merge(comrade, 2, value="-1.5")
+    table = comrade.ask("get_queue", "--csv").out.decode()
     formula, number = csv.DictReader(io.StringIO(table, newline=""))
     assert formula["command"] == formula["value"] == "'" + text
     assert number["value"] == "-1.5"
-    assert json.loads(desk.ask("get_queue", "--json").out)[0]["command"] == text
+    assert json.loads(comrade.ask("get_queue", "--json").out)[0]["command"] == text
 
 
-def test_an_undelivered_result_is_a_failure_that_every_command_shows(desk):
+def test_an_undelivered_result_is_a_failure_that_every_command_shows(comrade):
     why = "can't write to /photos: No space left on device"
-    task = merge(desk, 1, value="a.jpg", end=0, fail=why)
+    task = merge(comrade, 1, value="a.jpg", end=0, fail=why)
     for word in (task, "resize"):
-        answer = desk.ask("wait", word)
+        answer = comrade.ask("wait", word)
         assert answer.code == 1 and why in answer.err[0]
         assert f"leoronic_get {task}" in answer.err[0]
-    (row,) = json.loads(desk.ask("get_queue", "--json").out)
+    (row,) = json.loads(comrade.ask("get_queue", "--json").out)
     assert (row["delivered"], row["reason"]) == (False, "not delivered: " + why)
     for words in (["get_queue", "failed"], ["why", task], ["top"]):
-        client = desk.client(*words, tty="1")
-        desk.settle()
+        client = comrade.client(*words, tty="1")
+        comrade.settle()
         assert why in client.answer.out.decode(), words
-    assert counts(desk) == [0, 0, 0, 1]
-    assert why in health_of_core(desk.core)["undelivered"][task]
+    assert counts(comrade) == [0, 0, 0, 1]
+    assert why in health_of_core(comrade.core)["undelivered"][task]
     for words in ([], [task], ["resize"]):
-        answer = desk.ask("clean", *words)
+        answer = comrade.ask("clean", *words)
         assert answer.code == 1 and "were not delivered" in answer.err[0]
-    assert desk.ask("clean", "--force", task).code == 0 and not desk.records()
+    assert comrade.ask("clean", "--force", task).code == 0 and not comrade.records()
 
 
-def test_a_result_that_was_delivered_later_is_no_failure(desk):
-    task = merge(desk, 1, end=0, fail="the disk is full", got="home")
-    assert desk.ask("wait", task) == (0, b"", [], []) and counts(desk) == [0, 0, 1, 0]
+def test_a_result_that_was_delivered_later_is_no_failure(comrade):
+    task = merge(comrade, 1, end=0, fail="the disk is full", got="home")
+    assert comrade.ask("wait", task) == (0, b"", [], []) and counts(comrade) == [
+        0,
+        0,
+        1,
+        0,
+    ]
 
 
-def test_top_shows_jobs_and_the_reason_of_a_failure_at_80_by_24(desk):
-    merge(desk, 1, value="broken.jpg", end=1)
+def test_top_shows_jobs_and_the_reason_of_a_failure_at_80_by_24(comrade):
+    merge(comrade, 1, value="broken.jpg", end=1)
     for number in range(2, 60):
-        merge(desk, number, job=("resize", "encode")[number % 2], value=f"{number}.jpg")
-    client = desk.client("top", tty="1")
-    desk.settle()
+        merge(
+            comrade, number, job=("resize", "encode")[number % 2], value=f"{number}.jpg"
+        )
+    client = comrade.client("top", tty="1")
+    comrade.settle()
     screen = client.answer.out.decode()[len("\033[H") : -len("\033[J\n")]
     lines = screen.split("\033[K\n")
     assert len(lines) == 23 and max(map(width_of, lines)) <= 80

@@ -1,4 +1,4 @@
-"""Who gets what from the page's server, and where its key may appear."""
+"""Access control of the page's server, and the places where its key may appear."""
 
 import json
 import os
@@ -36,7 +36,7 @@ client.connect((host, int(port)))
 client.sendall(text.encode())
 print(client.makefile().read())
 """
-# Stands in for xdg-open, and notes all that it was given.
+# A fake xdg-open that records its arguments and environment.
 OPENER = '#!/bin/sh\nprintf %s "$*" >"$0.arguments"; env >"$0.environment"\n'
 
 
@@ -89,16 +89,16 @@ def has_mapped_addresses():
 
 @pytest.fixture(scope="module")
 def node():
-    with Member() as made:
-        made.call("leoronic_run", "echo GIF89a >a.gif")
-        yield made
+    with Member() as started:
+        started.call("leoronic_run", "echo GIF89a >a.gif")
+        yield started
 
 
 @pytest.fixture(scope="module")
 def owned():
     """The node of an ordinary account."""
-    with of_user(OWNER, as_user(OWNER)) as made:
-        yield made
+    with of_user(OWNER, as_user(OWNER)) as started:
+        yield started
 
 
 # --- other users ----------------------------------------------------------------------
@@ -164,7 +164,7 @@ def test_the_key_is_in_no_argument_list_environment_or_log(node, options):
 
 @needs_root
 @pytest.mark.parametrize("options", ["", "--lan"])
-def test_a_ticket_buys_the_key_once_and_only_for_the_owner(owned, options):
+def test_a_ticket_is_exchanged_for_the_key_once_and_only_for_the_owner(owned, options):
     printed, opened = open_browser(owned, "leoronic_web " + options)
     url, _, key = printed.partition("?key=")
     ticket = opened.partition("?ticket=")[2]
@@ -187,7 +187,7 @@ def test_a_ticket_expires(node, monkeypatch):
 
 
 @pytest.mark.parametrize("release", ["da2bdfe", "8dca517"])
-def test_the_functions_of_a_release_print_the_key_but_pass_it_to_nobody(node, release):
+def test_the_functions_of_a_release_print_the_key_but_open_no_browser(node, release):
     script = 'source "%s/leoronic_utilities"; leoronic_web' % checkout(release)
     assert open_browser(node, script) == ("?key=".join(page_of(node)), "")
 

@@ -61,8 +61,8 @@ def status_of(client):
 
 @pytest.fixture(scope="module")
 def node():
-    with Member() as made:
-        yield made
+    with Member() as started:
+        yield started
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def page(node):
 
 
 @pytest.mark.parametrize("size", [0, 3 << 20])
-def test_what_is_piped_to_curl_is_stored(page, size):
+def test_data_that_is_piped_to_curl_is_stored(page, size):
     requires.programs("curl")
     data = os.urandom(size)
     words = ["curl", "-fsS", "--noproxy", "*", "-H", "X-Leoronic-Key: " + page.key]
@@ -118,7 +118,7 @@ def test_chunks_that_are_cut_at_any_byte_change_nothing(page):
         assert page.files() == {"f": b"old"}
 
 
-def test_the_body_is_invited_only_if_the_request_is_acceptable(page):
+def test_continue_is_sent_only_if_the_request_is_acceptable(page):
     headers = ["Content-Length: 3", "Expect: 100-continue"]
     with page.begin(headers) as client:
         assert status_of(client) == 100

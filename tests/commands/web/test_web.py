@@ -1,4 +1,4 @@
-"""The page in a real browser, on a real cluster; and who is refused."""
+"""The page in a real browser, on a real cluster, and the requests that it refuses."""
 
 import json
 import os
@@ -44,15 +44,15 @@ GIF = r"printf 'GIF89a\1\0\1\0\200\0\0\0\0\0\0\0\0,\0\0\0\0\1\0\1\0\0\2\2D\1\0;'
 
 
 @pytest.fixture(scope="module")
-def three():
+def cluster():
     with Cluster(3, first=91) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
-def address(three):
+def address(cluster):
     """The page's address and key."""
-    url, _, key = three.nodes[0].call("leoronic_web").strip().partition("?key=")
+    url, _, key = cluster.nodes[0].call("leoronic_web").strip().partition("?key=")
     return url, key
 
 
@@ -60,17 +60,17 @@ def address(three):
 def browser(address, tmp_path_factory):
     if not shutil.which("chromedriver"):
         pytest.skip("there is no browser: apt install chromium chromium-driver")
-    made = Browser(tmp_path_factory.mktemp("browser"))
+    started = Browser(tmp_path_factory.mktemp("browser"))
     try:
-        made.open("?key=".join(address))
-        yield made
+        started.open("?key=".join(address))
+        yield started
     finally:
-        made.close()
+        started.close()
 
 
-def test_a_failed_task_is_red_and_a_click_runs_it_again(three, browser):
-    first = three.nodes[0]
-    gate = three.ledger.gate
+def test_a_failed_task_is_red_and_a_click_runs_it_again(cluster, browser):
+    first = cluster.nodes[0]
+    gate = cluster.ledger.gate
     first.add("test -e '%s'" % gate, name="red")
     first.wait("red")
     browser.show("now", "red", "failed", "3 nodes")
@@ -78,25 +78,29 @@ def test_a_failed_task_is_red_and_a_click_runs_it_again(three, browser):
     assert browser.run(colour + ".backgroundColor") == "rgb(214, 69, 69)"
     gate.write_text("")
     browser.click("Retry")
-    until("run again", lambda: first.states().get("red.r1") == "done")
+    until("the retry is done", lambda: first.states().get("red.r1") == "done")
 
 
-def test_what_a_task_prints_is_text_and_its_files_can_be_had(three, browser, address):
+def test_output_is_shown_as_text_and_result_files_can_be_downloaded(
+    cluster, browser, address
+):
     script = "<script>document.title = 'evil'</script><img src=x onerror=alert(1)>"
-    first = three.nodes[0]
+    first = cluster.nodes[0]
     id_ = first.call("leoronic_add", 'echo "%s"; seq 3 > "a b"' % script).strip()
     first.wait(id_)
     browser.show("task/" + id_, script, "Result files")
     assert browser.run("return document.title") == "Leoronic"
     assert not browser.run("return document.querySelectorAll('main img').length")
     browser.click("Show")
-    until("the file", lambda: "a b 6 bytes" in " ".join(browser.text().split()))
+    until(
+        "the file is listed", lambda: "a b 6 bytes" in " ".join(browser.text().split())
+    )
     assert request("%sapi/file/%s/a%%20b" % (address[0], id_)) == (200, "1\n2\n3\n")
     assert request("%sapi/file/%s/../../a" % (address[0], id_))[0] == 404
 
 
-def test_all_views_show_what_there_is(three, browser):
-    first = three.nodes[0]
+def test_every_view_shows_its_tasks_and_nodes(cluster, browser):
+    first = cluster.nodes[0]
     first.call("leoronic_map", "--name", "many", "echo {}", "--", *"abcde")
     first.add("sleep 30", name="before")
     first.add("true", "queue:done before", name="behind")
@@ -118,25 +122,28 @@ def test_all_views_show_what_there_is(three, browser):
     first.call("leoronic_del_task", "before", "behind", "huge", "lonely")
 
 
-def test_a_job_shows_failures_and_thumbnails_and_retries_them_all(three, browser):
-    first, gate = three.nodes[0], three.nodes[0].top / "fixed"
+def test_a_job_shows_failures_and_thumbnails_and_retries_them_all(cluster, browser):
+    first, gate = cluster.nodes[0], cluster.nodes[0].top / "fixed"
     line = "test {} -lt 3 -o -e '%s' || { echo too big >&2; exit 1; }; " % gate
     line += GIF + " >{}.gif"
     assert first.ask("map", "--name", "pics", line, "--", *"1234")[0] == 1
     browser.show("jobs", "pics", "2 done", "2 failed", "too big")
     loaded = "return Array.from(document.images).filter(i => i.naturalWidth).length"
-    until("thumbnails", lambda: browser.run(loaded) == 2)
+    until("two thumbnails", lambda: browser.run(loaded) == 2)
     gate.write_text("")
     browser.show("job/pics", "Failures")
     browser.click("Retry all")
     until("all done", lambda: "4 done" in browser.text())
     until("all thumbnails", lambda: browser.run(loaded) == 4)
     browser.run("document.querySelector('.thumbs a').click()")
-    until("one in full", lambda: "1.gif" in browser.text() and browser.run(loaded) == 1)
+    until(
+        "one is enlarged",
+        lambda: "1.gif" in browser.text() and browser.run(loaded) == 1,
+    )
 
 
-def test_top_and_the_page_follow_the_memory_of_a_task_on_another_node(three, browser):
-    first, _, third = three.nodes
+def test_top_and_the_page_follow_the_memory_of_a_task_on_another_node(cluster, browser):
+    first, _, third = cluster.nodes
     gate = first.top / "grow"
     hold = "{ head -c %dM /dev/zero; %s; } | tail >/dev/null"  # tail keeps the line
     wait = "until [ -e '%s' ]; do sleep 0.2; done" % gate
@@ -156,8 +163,8 @@ def test_top_and_the_page_follow_the_memory_of_a_task_on_another_node(three, bro
     first.call("leoronic_del_task", task)
 
 
-def test_a_waiting_job_says_why_and_is_one_box_of_the_graph(three, browser, address):
-    first = three.nodes[0]
+def test_a_waiting_job_says_why_and_is_one_box_of_the_graph(cluster, browser, address):
+    first = cluster.nodes[0]
     words = ["--no-wait", "--name", "big", "-c", "99", "echo {}", "--", *"abc"]
     first.call("leoronic_map", *words)
     first.call("leoronic_add", "--name", "then", "--after", "big", "echo then")
@@ -171,8 +178,11 @@ def test_a_waiting_job_says_why_and_is_one_box_of_the_graph(three, browser, addr
 
 
 @pytest.mark.parametrize("width", [1280, 390])
-def test_nothing_overflows_and_no_word_is_broken(three, browser, width):
-    first, job = three.nodes[0], "a-job-with-a-very-long-name-" + "x" * 30 + str(width)
+def test_nothing_overflows_and_no_word_is_broken(cluster, browser, width):
+    first, job = (
+        cluster.nodes[0],
+        "a-job-with-a-very-long-name-" + "x" * 30 + str(width),
+    )
     command = "echo %s >&2; exit 1 # {}" % ("y" * 150)
     first.ask("map", "--name", job, command, "--", "some/long-path/" * 6)
     name = "an-id-that-is-long-" + "z" * 35 + str(width)
@@ -197,8 +207,8 @@ def test_nothing_overflows_and_no_word_is_broken(three, browser, width):
     first.call("leoronic_del_task", waiting, running)
 
 
-def test_a_refresh_keeps_the_selection_the_focus_and_typed_text(three, browser):
-    first = three.nodes[0]
+def test_a_refresh_keeps_the_selection_the_focus_and_typed_text(cluster, browser):
+    first = cluster.nodes[0]
     first.wait(first.add("echo select me"))
     browser.show("tasks", "echo select me")
     browser.run("const s = document.getElementById('search'); s.focus(); s.value = 'x'")
@@ -216,9 +226,9 @@ def test_a_refresh_keeps_the_selection_the_focus_and_typed_text(three, browser):
     browser.run("getSelection().removeAllRanges()")
 
 
-def test_pause_really_pauses_a_node(three, browser):
+def test_pause_really_pauses_a_node(cluster, browser):
     def states():
-        return sorted(row["state"] for row in three.nodes[1].members().values())
+        return sorted(row["state"] for row in cluster.nodes[1].members().values())
 
     browser.show("nodes", "Pause")
     browser.click("Pause")
@@ -228,8 +238,8 @@ def test_pause_really_pauses_a_node(three, browser):
     until("resumed", lambda: states() == ["ready"] * 3)
 
 
-def test_delete_asks_first(three, browser):
-    first = three.nodes[0]
+def test_delete_asks_first(cluster, browser):
+    first = cluster.nodes[0]
     first.add("sleep 60", name="precious")
     browser.show("task/precious", "running")
     browser.click("Delete")
@@ -242,7 +252,7 @@ def test_delete_asks_first(three, browser):
     until("deleted", lambda: first.state("precious") == "deleted")
 
 
-def test_files_that_are_dropped_are_worked_on(three, browser):
+def test_dropped_files_become_the_inputs_of_a_job(cluster, browser):
     browser.show("add", "Drop files here")
     script = """const bag = new DataTransfer();
     for (const name of ["a b.txt", "c.txt"]) bag.items.add(new File([name], name));
@@ -252,16 +262,19 @@ def test_files_that_are_dropped_are_worked_on(three, browser):
     document.getElementById("name").value = "dropped";
     document.getElementById("go").click();"""
     browser.run(script)
-    until("both", lambda: "2 done" in browser.text())
-    folder = three.nodes[0].top / "leoronic-page" / "dropped"
-    until("here", lambda: (folder / "a b.up").exists() and (folder / "c.up").exists())
+    until("both are done", lambda: "2 done" in browser.text())
+    folder = cluster.nodes[0].top / "leoronic-page" / "dropped"
+    until(
+        "both are delivered",
+        lambda: (folder / "a b.up").exists() and (folder / "c.up").exists(),
+    )
     assert (folder / "a b.up").read_text() == "A B.TXT"
 
 
 @pytest.fixture
-def picture(three, browser, address):
+def picture(cluster, browser, address):
     """A task with an image. Afterwards the browser returns to the page."""
-    first = three.nodes[0]
+    first = cluster.nodes[0]
     task = first.call("leoronic_add", GIF + " >one.gif").strip()
     first.wait(task)
     yield task
@@ -270,9 +283,9 @@ def picture(three, browser, address):
 
 @pytest.mark.parametrize("options", [(), ("--lan",)])
 def test_a_ticket_opens_the_page_and_its_links_carry_no_key_that_can_change_things(
-    three, browser, picture, options
+    cluster, browser, picture, options
 ):
-    printed = three.nodes[0].call("leoronic_web", *options).strip()
+    printed = cluster.nodes[0].call("leoronic_web", *options).strip()
     port, key = re.fullmatch(r".*:(\d+)/\?key=(.*)", printed).groups()
     url = "http://127.0.0.1:%s/" % port
     browser.run("sessionStorage.clear()")
@@ -309,10 +322,10 @@ def test_a_page_of_another_origin_can_embed_nothing(
     until("a link leads to the page", lambda: "3 nodes" in browser.text())
 
 
-def test_who_may_not_is_refused(three, address):
+def test_requests_without_the_right_host_or_key_are_refused(cluster, address):
     url, key = address
     port = url.split(":")[2].strip("/")
-    first = three.nodes[0]
+    first = cluster.nodes[0]
     first.add("exit 1", name="bad")
     first.wait("bad")
     assert request(url + "api/nodes", Host="evil.example:" + port)[0] == 403
@@ -373,17 +386,17 @@ def test_the_metrics_token_outlasts_a_restart_and_opens_nothing_else():
         assert scrape()[0] == 403
 
 
-def test_a_long_queue_does_not_make_it_slow(three, address):
-    three.nodes[1].add_all(["true"] * 20000, "worker:tag nobody")
+def test_a_long_queue_does_not_slow_down_the_page(cluster, address):
+    cluster.nodes[1].add_all(["true"] * 20000, "worker:tag nobody")
     until("known", lambda: '"waiting": 200' in request(address[0] + "api/now")[1])
     with within(1, "the page lists 50 of 20,000 tasks", slack_s=0):
         found = json.loads(request(address[0] + "api/tasks?state=waiting&most=50")[1])
     assert (found["count"], len(found["tasks"])) == (20000, 50)
-    three.nodes[1].call("leoronic_del_task", "--yes", "all", timeout=60.0)
+    cluster.nodes[1].call("leoronic_del_task", "--yes", "all", timeout=60.0)
 
 
-def test_a_killed_node_is_lost_and_the_page_says_where_to_go_on(three, browser):
-    first, _, third = three.nodes
+def test_a_killed_node_is_lost_and_the_page_says_where_to_continue(cluster, browser):
+    first, _, third = cluster.nodes
     browser.show("now", "3 nodes")
     third.kill9()
     until("lost", lambda: "lost" in browser.text())
