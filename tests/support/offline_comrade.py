@@ -269,3 +269,18 @@ def task(**fields):
     names = "MEMORY CORES STORAGE CONCURRENCY CONDITIONS FILES COMMANDS ID".split()
     valid = dict(zip(names, ["1K", "1", "1K", "true", "", "", "true", ""]))
     return list(dict(valid, **fields).values())
+
+
+def with_each_state():
+    """Return a comrade with one core and a task in each state, named t-STATE."""
+    comrade = OfflineComrade(cores=1)
+    for name in ("done", "failed", "deleted", "running", "waiting"):
+        comrade.add("echo " + name, ID="t-" + name)
+    comrade.begin("t-done")
+    comrade.end("t-done", out=(3, "d"))
+    comrade.begin("t-failed")
+    comrade.end("t-failed", 7, cause="oh no", err=(4, "e"))
+    assert comrade.ask("del_task", "t-deleted").code == 0
+    comrade.end("t-deleted", 143)
+    comrade.begin("t-running")
+    return comrade
