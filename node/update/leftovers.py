@@ -17,6 +17,9 @@ from node.update import BY_RELEASE_1_2, FOLDER, PREVIOUS, switching
 from node.update.replacing import journal_of
 from node.update.sources import Sources
 
+# The installer of version 1.2 removes only obsolete Python files.
+SCRIPTS_OF_1_2 = "commands/autostart.bash", "commands/demo", "commands/temporary.bash"
+
 
 def main(arguments: Sequence[str]) -> None:
     """Remove these names, and a journal that was not committed."""
@@ -24,6 +27,8 @@ def main(arguments: Sequence[str]) -> None:
     previous = f"{home}/{FOLDER}/{PREVIOUS}"
     if BY_RELEASE_1_2 in names:
         _restore_users_modules(previous)
+        for script in SCRIPTS_OF_1_2:
+            discard(f"{program.FOLDER}/{script}")
     switching.drop(journal_of(program.FOLDER, previous))
     for path in (f"{home}/{FOLDER}/{name}" for name in names):
         if os.path.isdir(path):
