@@ -225,6 +225,7 @@ def test_the_first_suitable_python_is_used(program, tmp_path):
     assert out.decode() == start % (tmp_path / "real python", program)
 
 
+@pytest.mark.slow
 def test_every_installed_python_is_judged_by_its_version(program):
     pyenv = (Path.home() / ".pyenv/versions").glob("*/bin/python")
     for python in [*map(str, pyenv), "/usr/bin/python2", "/nowhere"]:

@@ -82,6 +82,7 @@ def assert_prints(answer, expected):
     assert (code, len(out), is_equal) == (0, len(expected), True), err
 
 
+@pytest.mark.slow
 def test_a_map_whose_first_task_is_slow_prints_everything():
     expected = printed(range(1, 1201), 60_000)
     with Member(env=CORES) as node:
@@ -95,7 +96,7 @@ def test_a_map_whose_first_task_is_slow_prints_everything():
         until("the space is free", lambda: archive.stat().st_size < 1 << 20)
 
 
-@pytest.mark.parametrize("size", [100, 300_000])
+@pytest.mark.parametrize("size", [pytest.param(100, marks=pytest.mark.slow), 300_000])
 def test_a_map_prints_the_output_of_a_ghost_that_has_left_and_of_cleaned_tasks(size):
     with GhostCluster(2, 1) as cluster:
         (first, second), (ghost,) = cluster.nodes, cluster.ghosts
@@ -119,6 +120,7 @@ def test_a_map_prints_the_output_of_a_ghost_that_has_left_and_of_cleaned_tasks(s
             assert_prints(finish(), printed(range(1, 21), size))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size"), [(80, 1_000_000), (700, 65_000)])
 def test_on_a_small_disk_tasks_wait_until_the_output_has_been_read(count, size):
     with SmallDisk(env=CORES) as node:
@@ -135,6 +137,7 @@ def test_on_a_small_disk_tasks_wait_until_the_output_has_been_read(count, size):
         assert kept == sorted(set(range(1, count + 1)) - values)
 
 
+@pytest.mark.slow
 def test_an_output_that_is_larger_than_the_readers_disk_is_printed():
     class TinyDisk(SmallDisk):
         size = "40M"

@@ -1,7 +1,9 @@
 """The commands about nodes: nodes, tags, drain, stop, top and doctor."""
 
 import json
+import select
 import socket
+from collections import Counter
 
 import pytest
 
@@ -9,7 +11,7 @@ from commands.machines.nodes import HEADINGS
 from commands.port.columns import width_of
 from commands.tasks.doctor import findings
 from tests.support.helpers import PATIENCE_S, until
-from tests.support.nodes import Cluster
+from tests.support.nodes import Cluster, await_component
 from tests.support.offline_comrade import OfflineComrade
 from tests.support.real_ghosts import GhostCluster
 
@@ -182,20 +184,34 @@ def test_doctor_notices_a_killed_node_and_stop_all_ends_a_real_cluster():
         assert second.process.wait(PATIENCE_S) == first.process.wait(PATIENCE_S) == 0
 
 
+def listening(address):
+    listener = socket.socket()
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    listener.bind(address)
+    listener.listen()
+    listener.settimeout(PATIENCE_S)
+    return listener
+
+
+@pytest.mark.slow
 def test_an_address_that_a_comrade_has_left_is_not_dialled_for_ever():
     with Cluster(2) as cluster:
         here, moved = cluster.nodes
         old = moved.address, moved.port
         for node in cluster.nodes:
             node.stop()
-        here.env["LEORONIC_PEERS"] = ""
+        # Each round of dials includes this peer, which never answers.
+        witness = "127.0.0.48", cluster.port
+        here.env["LEORONIC_PEERS"] = witness[0]
         here.start()
         moved.address = moved.env["LEORONIC_ADDRESS"] = "127.0.0.49"
+        moved.env["LEORONIC_PEERS"] += " " + witness[0]
         moved.start()
-        until("both are met", lambda: len(here.members()) == 2)
-        with socket.socket() as left:
-            left.bind(old)
-            left.listen(5)
-            left.settimeout(PATIENCE_S)
-            with pytest.raises(socket.timeout):
-                left.accept()
+        await_component(cluster.nodes)
+        with listening(old) as left, listening(witness) as peer:
+            rounds = Counter()
+            while min(rounds[here.address], rounds[moved.address]) < 2:
+                link, (source, _) = peer.accept()
+                link.close()
+                rounds[source] += 1
+            assert not select.select([left], [], [], 0)[0]

@@ -174,7 +174,10 @@ def on_terminal(env, functions, command):
         os.close(theirs)
 
 
-@pytest.fixture(params=["comrade", "ghost", "first release's functions"])
+FIRST_RELEASE = pytest.param("first release's functions", marks=pytest.mark.slow)
+
+
+@pytest.fixture(params=["comrade", "ghost", FIRST_RELEASE])
 def user(request, cluster):
     """Return the environment and the functions of a user's shell."""
     node = cluster.ghosts[0] if request.param == "ghost" else cluster.nodes[0]

@@ -58,6 +58,7 @@ def test_the_demo_shows_a_cluster_at_work_and_leaves_nothing(tmp_path):
     assert len(re.findall(r"^127\.0\.0\.\d .* ready ", text, re.M)) == 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seen, number, code",
     [

@@ -9,7 +9,7 @@ from shlex import quote
 
 import pytest
 
-from node import program
+from node import program, update
 from node.update.replacing import marked_lines, replace, with_marked_lines
 from node.update.sources import Sources
 from node.version import VERSION
@@ -47,6 +47,12 @@ if [[ $1 == get_tags && $LEORONIC_HOME == *'state of node' ]]; then
 	exit 1
 fi
 prepare"""
+POOL_SCRIPT = """
+from leoronic import Cluster
+
+with Cluster() as pool:
+    print(list(pool.map(lambda n: n * n, [1, 2, 3])))
+"""
 
 
 def mark(folder, lines):
@@ -76,12 +82,18 @@ def of_latest_release(node):
     shutil.copytree(str(checkout(LATEST.commit)), str(node.program))
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_a_running_cluster_of_the_latest_release_is_updated_with_its_ghost():
     cluster = Cluster(2, env={"LEORONIC_CORES": "1"})
     ghost, first = cluster.node("127.0.0.31", kind=Ghost), cluster.nodes[0]
     for node in cluster.all:
         of_latest_release(node)
     (first.program / "commands/mine.py").write_text("mine")
+    # The release's Python clients stay, for scripts that are still running.
+    released = program.list_files(str(first.program))
+    expected = {path for path in released if path.startswith("python/")}
+    expected.update(program.list_files())
     with cluster:
         ghost.start()
         line = cluster.ledger.task("t{}", gated=True) + "; echo {} >{}.out"
@@ -100,11 +112,29 @@ def test_a_running_cluster_of_the_latest_release_is_updated_with_its_ghost():
         # A ghost of that release may stop after its comrade, and so lose its run.
         attempts = {line.task: line.attempt for line in cluster.ledger.lines("end")}
         assert attempts.pop(on_ghost) <= 2 and set(attempts.values()) == {1}
-        until("it is restored", (first.program / "commands/mine.py").exists)
-        installed = set(program.list_files(str(first.program)))
-        assert installed == {*program.list_files(), "commands/mine.py"}
+        for node in cluster.all:
+            until(
+                "it has cleaned up",
+                lambda node=node: not update.leftovers(str(node.home)),
+            )
+            own = {"commands/mine.py"} if node is first else set()
+            assert set(program.list_files(str(node.program))) == expected | own
+
+        (first.directory / "script.py").write_text(POOL_SCRIPT)
+        client = {"PYTHONPATH": str(first.program / "python")}
+        code, out, err = first.sh('"$LEORONIC_PYTHON" script.py', 200, env=client)
+        assert (code, out) == (0, b"[1, 4, 9]\n"), err
+
+        # The updated folder is the source of the next update.
+        assert ghost.stop() == 0
+        edit(first.program / "node/version.py", r'^VERSION = ".*?"', 'VERSION = "9.9"')
+        code, out, err = first.ask("update", timeout=200)
+        assert (code, out.count(b": updated")) == (0, 2), err
+        assert all(map(is_new, cluster.nodes))
+        assert files_of(cluster.nodes[1].program) == files_of(first.program)
 
 
+@pytest.mark.slow
 def test_the_latest_release_loses_no_task_when_its_trial_of_a_version_fails(tmp_path):
     new, node = copy_program(tmp_path / "new"), Member()
     of_latest_release(node)
@@ -125,6 +155,7 @@ def test_the_latest_release_loses_no_task_when_its_trial_of_a_version_fails(tmp_
         assert files_of(node.program) == before
 
 
+@pytest.mark.slow
 def test_calls_and_runs_outlast_an_update_that_changes_the_protocol(new):
     edit(new / "node/wire.py", r"^VERSION = \d+", "VERSION = 99")
     cluster = Cluster(3, env={"LEORONIC_CORES": "1"})
@@ -179,6 +210,16 @@ def test_calls_and_runs_outlast_an_update_that_changes_the_protocol(new):
         assert ghost.stop() == 0
 
 
+def test_a_node_is_updated_and_keeps_its_queue(new):
+    with with_own_folders(Cluster(1)) as cluster:
+        (node,) = cluster.nodes
+        task = node.add("echo kept", "worker:tag later")
+        code, out, err = node.ask("update", str(new), timeout=200)
+        assert (code, out.count(b": updated\n"), err) == (0, 1, b"") and is_new(node)
+        node.call("leoronic_add_tag", "later")
+        assert node.wait(task) == 0 and node.output(task) == b"kept\n"
+
+
 def test_a_ghost_that_stops_after_its_comrade_does_not_use_up_an_attempt():
     cluster = Cluster(1, env={"LEORONIC_CORES": "1"})
     ghost = cluster.node("127.0.0.31", kind=Ghost, env={"LEORONIC_TAGS": "far"})
@@ -195,6 +236,7 @@ def test_a_ghost_that_stops_after_its_comrade_does_not_use_up_an_attempt():
         assert [line.attempt for line in cluster.ledger.lines("start")] == [1, 1]
 
 
+@pytest.mark.slow
 def test_a_version_that_does_not_start_leaves_a_node_as_it_was(new):
     cluster = with_own_folders(Cluster(2))
     first, second = cluster.nodes
@@ -221,6 +263,7 @@ def test_a_version_that_does_not_start_leaves_a_node_as_it_was(new):
         assert second.wait(waiting) == 0 and second.output(waiting) == b"kept\n"
 
 
+@pytest.mark.slow
 def test_an_installed_or_incomplete_copy_and_a_wrong_folder_are_refused(new, tmp_path):
     folder = copy_program(tmp_path / "program")
     (folder / "installed").touch()
@@ -259,6 +302,16 @@ def test_the_references_of_this_version_lead_to_each_of_its_modules():
     files = [path for path in program.list_files() if path.endswith(".py")]
     assert sources.needed == {path for path in files if not path.startswith(others)}
     assert not sources.faults
+
+
+def test_an_earlier_module_is_needed_although_a_package_has_taken_its_name(tmp_path):
+    files = {"new/comrade.py": "import node.x", "new/node/x/__init__.py": "1"}
+    files.update({"old/node/x.py": "import node.y", "old/node/y.py": "1"})
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    sources = Sources(str(tmp_path / "new"), earlier=str(tmp_path / "old"))
+    assert sources.needed == {"comrade.py", "node/x.py", "node/y.py"}
 
 
 def test_every_kind_of_missing_or_damaged_file_is_named(tmp_path):

@@ -300,8 +300,11 @@ def test_a_line_past_the_limit_is_refused_and_not_cut(comrade):
     assert message == "line 2 is too long: the limit is 1,000,000 characters"
 
 
+SLOW_PIECES = ["\\x", "a ", '"', "\\\n", "\t", ",", "\u201c"]
+
+
 @pytest.mark.parametrize(
-    "piece", ["\\x", "'a'", "a ", '"', "\\\n", "\t", ",", "\u201c"]
+    "piece", ["'a'", *(pytest.param(x, marks=pytest.mark.slow) for x in SLOW_PIECES)]
 )
 def test_the_time_for_a_line_grows_no_faster_than_its_length(piece):
     def cost(count):

@@ -187,6 +187,7 @@ def free_bytes(directory, _free=free_bytes):
 """
 
 
+@pytest.mark.slow
 def test_doctor_reports_a_directory_that_hangs_and_other_nodes_take_the_tasks(tmp_path):
     program, hang = copy_program(tmp_path / "program"), tmp_path / "hang"
     with open(str(program / "node/running/disks.py"), "a") as file:
@@ -243,6 +244,7 @@ def test_invalid_arguments_are_named_and_change_nothing(user):
     assert user("leoronic_get_queue all | wc -l")[1] == before
 
 
+@pytest.mark.slow
 def test_all_results_are_delivered_although_a_node_dies_during_a_map(tmp_path):
     with Cluster(3, first=71) as cluster:
         first, _, third = cluster.nodes
@@ -266,6 +268,7 @@ def test_all_results_are_delivered_although_a_node_dies_during_a_map(tmp_path):
         assert found == {str(n): str(n).translate(letters) for n in range(40)}
 
 
+@pytest.mark.slow
 def test_results_wait_for_a_submitter_that_is_off_and_lost_ones_are_remade(tmp_path):
     with Cluster(3, first=81) as cluster:
         first, second, third = cluster.nodes
@@ -302,6 +305,7 @@ def test_results_wait_for_a_submitter_that_is_off_and_lost_ones_are_remade(tmp_p
         assert first.rows()[-1]["attempt"] == 2
 
 
+@pytest.mark.slow
 def test_results_are_delivered_to_a_ghosts_machine_too(tmp_path):
     with GhostCluster(2, 1) as cluster:
         (ghost,), (first, _) = cluster.ghosts, cluster.nodes

@@ -83,6 +83,7 @@ def needs(*programs):
 # --- as a new user would --------------------------------------------------------------
 
 
+@pytest.mark.slow
 @needs("convert", "identify")
 def test_photos_from_subfolders_are_resized_into_one(any_user):
     any_user.ok(
@@ -94,6 +95,7 @@ def test_photos_from_subfolders_are_resized_into_one(any_user):
     assert sizes == "IMG (1).jpg 450;a.jpg 450;b.jpg 450;"
 
 
+@pytest.mark.slow
 @needs("ffmpeg", "ffprobe")
 def test_clips_are_encoded_and_then_joined(any_user):
     any_user.write({"list.txt": "file 'small/a.mp4'\nfile 'small/b.mp4'\n"})

@@ -118,6 +118,7 @@ def test_the_progress_line_says_why_no_task_is_running(comrade):
     assert client.answer.progress[-1] == message and client.answer.code is None
 
 
+@pytest.mark.slow
 def test_a_job_with_many_finished_tasks_does_not_block_the_event_loop(comrade):
     writer, count = "b" * 16, 4000
     run = ["c" * 16, 0, Phase.ENDED, {"exit": 0}]

@@ -186,6 +186,7 @@ def test_a_ticket_expires(node, monkeypatch):
     assert status == 403 and "expired" in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", ["da2bdfe", "8dca517"])
 def test_the_functions_of_a_release_print_the_key_but_open_no_browser(node, release):
     script = 'source "%s/leoronic_utilities"; leoronic_web' % checkout(release)

@@ -68,6 +68,7 @@ def browser(address, tmp_path_factory):
         started.close()
 
 
+@pytest.mark.slow
 def test_a_failed_task_is_red_and_a_click_runs_it_again(cluster, browser):
     first = cluster.nodes[0]
     gate = cluster.ledger.gate
@@ -81,6 +82,7 @@ def test_a_failed_task_is_red_and_a_click_runs_it_again(cluster, browser):
     until("the retry is done", lambda: first.states().get("red.r1") == "done")
 
 
+@pytest.mark.slow
 def test_output_is_shown_as_text_and_result_files_can_be_downloaded(
     cluster, browser, address
 ):
@@ -99,6 +101,7 @@ def test_output_is_shown_as_text_and_result_files_can_be_downloaded(
     assert request("%sapi/file/%s/../../a" % (address[0], id_))[0] == 404
 
 
+@pytest.mark.slow
 def test_every_view_shows_its_tasks_and_nodes(cluster, browser):
     first = cluster.nodes[0]
     first.call("leoronic_map", "--name", "many", "echo {}", "--", *"abcde")
@@ -122,6 +125,7 @@ def test_every_view_shows_its_tasks_and_nodes(cluster, browser):
     first.call("leoronic_del_task", "before", "behind", "huge", "lonely")
 
 
+@pytest.mark.slow
 def test_a_job_shows_failures_and_thumbnails_and_retries_them_all(cluster, browser):
     first, gate = cluster.nodes[0], cluster.nodes[0].top / "fixed"
     line = "test {} -lt 3 -o -e '%s' || { echo too big >&2; exit 1; }; " % gate
@@ -142,6 +146,7 @@ def test_a_job_shows_failures_and_thumbnails_and_retries_them_all(cluster, brows
     )
 
 
+@pytest.mark.slow
 def test_top_and_the_page_follow_the_memory_of_a_task_on_another_node(cluster, browser):
     first, _, third = cluster.nodes
     gate = first.top / "grow"
@@ -163,6 +168,7 @@ def test_top_and_the_page_follow_the_memory_of_a_task_on_another_node(cluster, b
     first.call("leoronic_del_task", task)
 
 
+@pytest.mark.slow
 def test_a_waiting_job_says_why_and_is_one_box_of_the_graph(cluster, browser, address):
     first = cluster.nodes[0]
     words = ["--no-wait", "--name", "big", "-c", "99", "echo {}", "--", *"abc"]
@@ -177,6 +183,7 @@ def test_a_waiting_job_says_why_and_is_one_box_of_the_graph(cluster, browser, ad
     first.call("leoronic_del_task", "--yes", "big", "then")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("width", [1280, 390])
 def test_nothing_overflows_and_no_word_is_broken(cluster, browser, width):
     first, job = (
@@ -207,6 +214,7 @@ def test_nothing_overflows_and_no_word_is_broken(cluster, browser, width):
     first.call("leoronic_del_task", waiting, running)
 
 
+@pytest.mark.slow
 def test_a_refresh_keeps_the_selection_the_focus_and_typed_text(cluster, browser):
     first = cluster.nodes[0]
     first.wait(first.add("echo select me"))
@@ -226,6 +234,7 @@ def test_a_refresh_keeps_the_selection_the_focus_and_typed_text(cluster, browser
     browser.run("getSelection().removeAllRanges()")
 
 
+@pytest.mark.slow
 def test_pause_really_pauses_a_node(cluster, browser):
     def states():
         return sorted(row["state"] for row in cluster.nodes[1].members().values())
@@ -238,6 +247,7 @@ def test_pause_really_pauses_a_node(cluster, browser):
     until("resumed", lambda: states() == ["ready"] * 3)
 
 
+@pytest.mark.slow
 def test_delete_asks_first(cluster, browser):
     first = cluster.nodes[0]
     first.add("sleep 60", name="precious")
@@ -252,6 +262,7 @@ def test_delete_asks_first(cluster, browser):
     until("deleted", lambda: first.state("precious") == "deleted")
 
 
+@pytest.mark.slow
 def test_dropped_files_become_the_inputs_of_a_job(cluster, browser):
     browser.show("add", "Drop files here")
     script = """const bag = new DataTransfer();
@@ -281,6 +292,7 @@ def picture(cluster, browser, address):
     browser.open("?key=".join(address))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--lan",)])
 def test_a_ticket_opens_the_page_and_its_links_carry_no_key_that_can_change_things(
     cluster, browser, picture, options
@@ -296,6 +308,7 @@ def test_a_ticket_opens_the_page_and_its_links_carry_no_key_that_can_change_thin
     assert (key in browser.run("return document.body.innerHTML")) == bool(options)
 
 
+@pytest.mark.slow
 def test_a_page_of_another_origin_can_embed_nothing(
     browser, address, picture, tmp_path
 ):
@@ -386,6 +399,7 @@ def test_the_metrics_token_outlasts_a_restart_and_opens_nothing_else():
         assert scrape()[0] == 403
 
 
+@pytest.mark.slow
 def test_a_long_queue_does_not_slow_down_the_page(cluster, address):
     cluster.nodes[1].add_all(["true"] * 20000, "worker:tag nobody")
     until("known", lambda: '"waiting": 200' in request(address[0] + "api/now")[1])
@@ -395,6 +409,7 @@ def test_a_long_queue_does_not_slow_down_the_page(cluster, address):
     cluster.nodes[1].call("leoronic_del_task", "--yes", "all", timeout=60.0)
 
 
+@pytest.mark.slow
 def test_a_killed_node_is_lost_and_the_page_says_where_to_continue(cluster, browser):
     first, _, third = cluster.nodes
     browser.show("now", "3 nodes")
