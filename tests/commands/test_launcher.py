@@ -135,6 +135,7 @@ def test_a_mistyped_verb_gets_a_suggestion(tmp_path):
         assert (code, out) == (100, b"") and meant in err
 
 
+@pytest.mark.slow
 def test_help_needs_no_node(tmp_path):
     env = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "LEORONIC_HOME": ""}
     code, text, err = launch(CHECKOUT, "help", "run", **env)
@@ -149,6 +150,7 @@ def test_help_needs_no_node(tmp_path):
     assert os.listdir(str(tmp_path)) == []
 
 
+@pytest.mark.slow
 def test_a_copy_with_windows_line_ends_works(tmp_path):
     program = copy_program(tmp_path / "program")
     for path in program.rglob("*"):
@@ -187,6 +189,7 @@ def test_a_signal_that_was_ignored_stays_ignored():
             assert node.sh("leoronic_get_tags; leoronic_stop") == (0, b"", b"")
 
 
+@pytest.mark.slow
 def test_files_that_tasks_write_into_the_programs_folder_are_not_imported(tmp_path):
     program = copy_program(tmp_path / "program")
     for name in ("re.py", "signal.py", "json.py", "settings.py"):

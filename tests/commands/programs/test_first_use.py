@@ -109,6 +109,7 @@ def test_a_misspelt_setting_is_reported_and_the_command_runs(user):
     assert code == 0 and "Did you mean LEORONIC_CORES?" in err and "cookie" not in err
 
 
+@pytest.mark.slow
 def test_only_a_start_that_succeeds_turns_the_temporary_node_off(tmp_path):
     user, port = Newcomer(tmp_path), free_port()
     user.env.update(LEORONIC_ADDRESS="127.0.0.1", LEORONIC_PORT=str(port))

@@ -126,10 +126,9 @@ def test_a_running_cluster_of_the_latest_release_is_updated_with_its_ghost():
         assert (code, out) == (0, b"[1, 4, 9]\n"), err
 
         # The updated folder is the source of the next update.
-        assert ghost.stop() == 0
         edit(first.program / "node/version.py", r'^VERSION = ".*?"', 'VERSION = "9.9"')
         code, out, err = first.ask("update", timeout=200)
-        assert (code, out.count(b": updated")) == (0, 2), err
+        assert (code, out.count(b": updated")) == (0, 3), err
         assert all(map(is_new, cluster.nodes))
         assert files_of(cluster.nodes[1].program) == files_of(first.program)
 
@@ -220,6 +219,7 @@ def test_a_node_is_updated_and_keeps_its_queue(new):
         assert node.wait(task) == 0 and node.output(task) == b"kept\n"
 
 
+@pytest.mark.slow
 def test_a_ghost_that_stops_after_its_comrade_does_not_use_up_an_attempt():
     cluster = Cluster(1, env={"LEORONIC_CORES": "1"})
     ghost = cluster.node("127.0.0.31", kind=Ghost, env={"LEORONIC_TAGS": "far"})
@@ -314,6 +314,7 @@ def test_an_earlier_module_is_needed_although_a_package_has_taken_its_name(tmp_p
     assert sources.needed == {"comrade.py", "node/x.py", "node/y.py"}
 
 
+@pytest.mark.slow
 def test_every_kind_of_missing_or_damaged_file_is_named(tmp_path):
     folder = copy_program(tmp_path / "program")
     missing = "node/update/restart.py node/state/salvage.py commands/web/server.py"

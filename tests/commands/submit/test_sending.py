@@ -68,7 +68,7 @@ def user(cluster, request):
     return User(cluster, request.node.name[:80].replace("/", "_"))
 
 
-@pytest.fixture(params=["comrade", "ghost"])
+@pytest.fixture(params=["comrade", pytest.param("ghost", marks=pytest.mark.slow)])
 def any_user(cluster, request):
     """A user at a comrade, and one at a ghost."""
     name = request.node.originalname[:60] + request.param

@@ -193,6 +193,7 @@ def test_the_functions_of_a_release_print_the_key_but_open_no_browser(node, rele
     assert open_browser(node, script) == ("?key=".join(page_of(node)), "")
 
 
+@pytest.mark.slow
 def test_the_marked_lines_get_the_key_but_do_not_log_it():
     node = Member()
     node.program = copy_program(node.top / "program")

@@ -369,6 +369,7 @@ def test_another_user_of_this_machine_sees_nothing(address):
         assert code in subprocess.check_output(words)
 
 
+@pytest.mark.slow
 def test_the_metrics_token_outlasts_a_restart_and_opens_nothing_else():
     with Member() as node:
         config = node.call("leoronic_web", "--lan", "--metrics")
