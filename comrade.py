@@ -22,6 +22,7 @@ from __future__ import annotations
 import os
 
 from node import become
+from node.links.services import Service
 
 if __name__ == "__main__":
     become("comrade")
@@ -99,8 +100,9 @@ class Comrade(Machine[Core]):
         serve_readers(self.streams, self.store, self.core)
         self.relay = Relay(self.loop, self.core, self, config.home)
         self.control = Control(self, verbs.of_comrade())
-        self.streams.verbs.update(call=self.control.serve, nodes=self._on_nodes)
-        self.streams.verbs.update(hand_over=self._on_hand_over)
+        self.streams.handlers[Service.CALL] = self.control.serve
+        self.streams.handlers[Service.NODES] = self._on_nodes
+        self.streams.handlers[Service.HAND_OVER] = self._on_hand_over
         self._queue_version = self._members_version = -1  # at the last turn
         # The other nodes by id, as the user was last told; None until this is ready.
         self._announced: dict[str, str] | None = None

@@ -42,6 +42,7 @@ from commands.port.errors import NO_COMRADE, Unreachable, UsageError
 from commands.port.role import Role
 from commands.port.wording import quoted
 from node.futures import NEVER, LoopFuture, spawn
+from node.links.services import Service
 from node.links.streams import UNREACHABLE, Stream
 from node.update import is_trial
 
@@ -310,7 +311,7 @@ class GhostClient:
 
 async def _pass_on(connection: Connection, call: Call) -> None:
     """Let this ghost's clairvoyant answer a call."""
-    with closing(call.role.streams.open("", "call", NEVER)) as stream:
+    with closing(call.role.streams.open("", Service.CALL, NEVER)) as stream:
         upload = spawn(_upload(connection, connection.encode_request(call), stream))
         parts = WholeParts()
         try:

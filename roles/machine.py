@@ -26,6 +26,7 @@ from node.config import node_settings
 from node.futures import spawn
 from node.links import beacons
 from node.links.keyring import Keyring
+from node.links.services import Service
 from node.links.streams import Streams
 from node.log import LogFile
 from node.loop import CLOSE_S, STOP_S, Loop, clock
@@ -101,8 +102,9 @@ class Machine(Generic[CoreT]):
         self.sandbox.disks.check_room = self.store.check_room
         serve_pieces(self.streams, self.store)
         self.sharing = Sharing(loop, config, core, self.sandbox, self.tell)
-        self.streams.verbs.update(pause=self.sharing.on_pause)
-        self.streams.verbs.update(Requests(self).verbs(), cookie=self.keyring.status)
+        self.streams.handlers[Service.PAUSE] = self.sharing.on_pause
+        self.streams.handlers.update(Requests(self).handlers())
+        self.streams.handlers[Service.COOKIE] = self.keyring.status
 
     # --- what each role supplies ------------------------------------------------------
 

@@ -61,7 +61,7 @@ class Sharing:
             self._tell("this node is paused: " + reason if reason else "resumed")
 
     async def on_pause(self, stream: Stream, seconds: float | None) -> Fields:
-        """Answer the stream verb "pause"; 0 seconds resumes."""
+        """Serve Service.PAUSE; 0 seconds resumes."""
         if seconds == 0:
             self._core.pausing.resume()
         else:

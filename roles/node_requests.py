@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Awaitable, Callable
-
 from net import Fields
-from node.links.streams import Stream
+from node.links.services import Service, ServiceName
+from node.links.streams import Handler, Stream
 from node.running import load
 from node.transfer.serving import piece_of
 from records.compat import Protocol
@@ -26,19 +25,19 @@ class Requests:
         self._owner = owner
         self._updating = updating.Updating(owner)
 
-    def verbs(self) -> dict[str, Callable[..., Awaitable[Fields | None]]]:
-        """Return the handlers, by the name of their stream verb."""
+    def handlers(self) -> dict[ServiceName, Handler]:
+        """Return the handler of each stream service."""
         return {
-            "drain": self._drain,
-            "health": self._health,
-            "live": self._live_output,
-            "look_up": self._look_up,
-            "memory": self._memory,
-            "release_calls": self._updating.on_release_calls,
-            "stop": self._stop,
-            "transfers": self._transfers,
-            "update": self._updating.on_update,
-            "usage": self._usage,
+            Service.DRAIN: self._drain,
+            Service.HEALTH: self._health,
+            Service.LIVE: self._live_output,
+            Service.LOOK_UP: self._look_up,
+            Service.MEMORY: self._memory,
+            Service.RELEASE_CALLS: self._updating.on_release_calls,
+            Service.STOP: self._stop,
+            Service.TRANSFERS: self._transfers,
+            Service.UPDATE: self._updating.on_update,
+            Service.USAGE: self._usage,
         }
 
     async def _drain(self, stream: Stream, is_on: bool) -> Fields:

@@ -1,6 +1,6 @@
 """Connects the commands that print outputs with the store and with other nodes.
 
-The stream verbs are:
+The stream services are:
 
     piece    digest, offset: a piece of a large output and its `size`, or `is_missing`
     unread   (comrades) the `keys` of the tasks that commands here have yet to print
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from net import Fields
 from node.contents.content_store import DIGEST
+from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.store import Store
 from node.transfer.serving import piece_of
@@ -32,7 +33,7 @@ def serve_pieces(streams: Streams, store: Store) -> None:
         except FileNotFoundError:
             return {"is_missing": True}
 
-    streams.verbs.update(piece=piece)
+    streams.handlers[Service.PIECE] = piece
 
 
 def serve_readers(streams: Streams, store: Store, core: Core) -> None:
@@ -44,5 +45,6 @@ def serve_readers(streams: Streams, store: Store, core: Core) -> None:
     async def ended(stream: Stream, keys: list[str]) -> Fields:
         return {"keys": [key for key in keys if key in core.queue.records.packed]}
 
-    streams.verbs.update(unread=unread, ended=ended)
+    streams.handlers[Service.UNREAD] = unread
+    streams.handlers[Service.ENDED] = ended
     store.keep_unread(core.readers.digests, core.readers.need_a_worker)

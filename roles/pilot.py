@@ -29,6 +29,7 @@ from node import program
 from node.config import node_settings
 from node.errors import words
 from node.futures import NEVER, spawn
+from node.links.services import Service
 from node.loop import clock
 from node.terminal import say
 from node.transfer.serving import RELAY
@@ -76,7 +77,8 @@ class Pilot(Ghost):
         self._unreported: set[str] = set()  # runs that have ended
         self._fetching: set[str] = set()  # digests, through the shared cache
         super().__init__(config, FORWARDER)
-        del self.streams.verbs["detour"]  # It opens no port on a foreign machine.
+        # It opens no port on a foreign machine.
+        del self.streams.handlers[Service.DETOUR]
         self.task_files.runs.is_borrowed = True
         self._shared = SharedInputs(directory, self.store.contents)
 
@@ -207,7 +209,7 @@ class Pilot(Ghost):
         large = [(size, digest) for size, digest in printed if size > SMALL_BYTES]
         large += [(file.size, file.digest) for file in ended.large or ()]
         while large and ended.run in self._unreported:
-            if await self.streams.ask("", "hand_over", NEVER, contents=large):
+            if await self.streams.ask("", Service.HAND_OVER, NEVER, contents=large):
                 break
             await self.loop.sleep(self.files.pause_s())
         if ended.run in self._unreported:

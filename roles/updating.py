@@ -14,6 +14,7 @@ from commands.port.role import Role
 from net import Fields
 from node import update
 from node.futures import spawn
+from node.links.services import Service
 from node.links.streams import Stream
 from node.loop import clock
 from records.compat import Protocol
@@ -34,7 +35,7 @@ class UpdateHost(Role, Protocol):
 
 
 class Updating:
-    """Answers the stream verbs "update" and "release_calls"."""
+    """Serves Service.UPDATE and Service.RELEASE_CALLS."""
 
     def __init__(self, owner: UpdateHost) -> None:
         self._owner = owner
@@ -65,7 +66,7 @@ class Updating:
         owner = self._owner
         clients, boxes = owner.control.clients, owner.core.replicas.boxes
         if owner.control.is_ghosts:
-            await owner.streams.ask("", "release_calls", GHOST_S)
+            await owner.streams.ask("", Service.RELEASE_CALLS, GHOST_S)
             await self._wait_while(lambda: bool(clients), GHOST_S)
         else:
             await owner.loop.sleep(PASSING_S)

@@ -3,8 +3,9 @@
 A pilot runs on a machine that other people administer. Its credential lets it receive
 tasks, read their inputs and report how its own runs ended, and nothing else. The
 caller's variables are not among those inputs. Both directions are allow lists, so a new
-kind of frame or stream is blocked until it is added here. In particular, a new cookie
-never reaches a pilot.
+kind of frame is blocked until it is added here, and a new stream service until its
+entry in node/links/services.py allows it. In particular, a new cookie never reaches a
+pilot.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from cluster.frames import (
 )
 from net import Fields
 from node.contents.manifest import NOT_INLINE
+from node.links.services import PilotAccess, Service, with_access
 from records.encoding import decode, text_of
 from records.lease import BORROWED, JOB_TAG, session_of
 from records.submitter import VARIABLES_NAME
@@ -40,11 +42,8 @@ NOT_AVAILABLE = "a borrowed node does not take part in that"
 
 UNCHECKED_FROM_PILOT = {"GOT", "HEARTBEAT", "HOLDS", "MARK", "MORE", "OUTPUT"}
 UNCHECKED_FROM_HOME = {"GOT", "HEARTBEAT", "MARKED", "MORE", "RELEASE"}
-VERBS_OF_PILOT = {  # streams that the home cluster may open
-    *("content", "small", "live", "idle", "discard"),
-    *("health", "usage", "memory", "transfers", "drain", "pause", "stop"),
-    "look_up",
-}
+SERVED_BY_PILOT = with_access(PilotAccess.SERVES)
+OPENED_BY_PILOT = with_access(PilotAccess.OPENS)
 
 
 class Verdict(NamedTuple):
@@ -85,7 +84,7 @@ class Guard:
         elif kind in ("DATA", "END"):
             self._learn_listing(kind, fields)
         elif kind == "OPEN":
-            if fields["verb"] not in VERBS_OF_PILOT:
+            if fields["verb"] not in SERVED_BY_PILOT:
                 return _refuse(fields, NOT_AVAILABLE)
         elif kind not in UNCHECKED_FROM_HOME:
             return Verdict()
@@ -170,16 +169,21 @@ class Guard:
             return claimed
         return "pilot-" + self._writer
 
-    def _may_open(self, number: int, verb: str, args: Fields) -> bool:
-        if verb == "chain" and args["key"] in self._records:
+    def _may_open(self, number: int, service: str, args: Fields) -> bool:
+        """Allow a service only for the pilot's own tasks and their inputs."""
+        if service not in OPENED_BY_PILOT:
+            return False
+        if service == Service.CHAIN:
+            if args["key"] not in self._records:
+                return False
             self._listings[number] = MANIFEST, b""
-            return True
-        if verb in ("content", "small"):
-            digests = set(args["digests"]) if verb == "small" else {args["digest"]}
+        elif service in (Service.CONTENT, Service.SMALL):
+            is_small = service == Service.SMALL
+            digests = set(args["digests"]) if is_small else {args["digest"]}
             if digests & self._manifests:
                 self._listings[number] = LARGE_FILE, b""
             return digests <= self._readable
-        return verb == "hand_over"
+        return True
 
 
 def _may_hold(condition: str, offer: Offer) -> bool:

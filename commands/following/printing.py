@@ -24,6 +24,7 @@ from commands.port.call import Call
 from commands.port.errors import Refused
 from node.contents.content_store import FREE_BYTES
 from node.disk import free_bytes
+from node.links.services import Service
 from node.running.output_capture import CUT_MARK, KEPT_BYTES
 from node.transfer.serving import piece_of
 from records.record import (
@@ -280,7 +281,7 @@ async def read_piece(
         return b"", 0
     if run.phase is Phase.STARTED:
         answer = await role.streams.ask(
-            run.worker, "live", ANSWER_S, run=run_key, which=which, offset=offset
+            run.worker, Service.LIVE, ANSWER_S, run=run_key, which=which, offset=offset
         )
         return answer.get("body", b""), answer.get("size", UNKNOWN_SIZE)
     content = run.detail.get("err") if which == "err" else run.detail.get("out")
@@ -298,7 +299,9 @@ async def read_piece(
     if record.key not in call.core.queue.records:
         raise OutputUnavailable(record, which, gaps.REMOVED)
     ask = {"digest": digest, "offset": offset}
-    answer = await role.streams.ask(worker, "piece", ANSWER_S, **ask) if worker else {}
+    answer = (
+        await role.streams.ask(worker, Service.PIECE, ANSWER_S, **ask) if worker else {}
+    )
     if "body" in answer:
         return answer["body"], size
     away = gaps.out_of_reach(run.detail.get("node", "its node"))
@@ -327,7 +330,7 @@ async def _read_stored(
         if await disk.submit(free_bytes, contents.folder) < size + FREE_BYTES:
             for node in [worker, *call.core.holders(digest)]:
                 answer = await role.streams.ask(
-                    node, "piece", ANSWER_S, digest=digest, offset=offset
+                    node, Service.PIECE, ANSWER_S, digest=digest, offset=offset
                 )
                 if "body" in answer:
                     return bytes(answer["body"])

@@ -18,6 +18,7 @@ from commands.port.call import Call
 from node.contents.content_store import FREE_BYTES
 from node.disk import free_bytes
 from node.futures import spawn
+from node.links.services import Service
 from records.record import SMALL_BYTES, Content, Record
 
 DELAY_S = 0.05  # an output that is printed within this time needs no copy
@@ -99,19 +100,19 @@ class UnreadOutputs:
             self._copied_bytes += size
 
 
-async def _ask_comrades(call: Call, verb: str, **args: object) -> set[str]:
+async def _ask_comrades(call: Call, service: Service, **args: object) -> set[str]:
     """Return the tasks that any other comrade names in its answer."""
     members = call.core.members
     keys: set[str] = set()
     for node in sorted(members.component - {members.node_id}):
-        answer = await call.role.streams.ask(node, verb, ANSWER_S, **args)
+        answer = await call.role.streams.ask(node, service, ANSWER_S, **args)
         keys.update(answer.get("keys", ()))
     return keys
 
 
 async def unread_tasks(call: Call) -> set[str]:
     """Return the tasks whose output a command at any comrade has yet to print."""
-    return await _ask_comrades(call, "unread") | call.core.readers.tasks()
+    return await _ask_comrades(call, Service.UNREAD) | call.core.readers.tasks()
 
 
 async def catch_up(call: Call, records: Iterable[Record]) -> set[str]:
@@ -123,7 +124,9 @@ async def catch_up(call: Call, records: Iterable[Record]) -> set[str]:
     keys = [record.key for record in records if record.key in live]
     behind: set[str] = set()
     for start in range(0, len(keys), ASKED_MAX):
-        behind |= await _ask_comrades(call, "ended", keys=keys[start:][:ASKED_MAX])
+        behind |= await _ask_comrades(
+            call, Service.ENDED, keys=keys[start:][:ASKED_MAX]
+        )
     deadline = core.now + LAG_S
     while not behind.isdisjoint(live) and core.now < deadline:
         await call.wait_for_change(deadline)

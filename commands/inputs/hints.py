@@ -18,6 +18,7 @@ from commands.port.call import Call
 from commands.port.errors import CommandError
 from commands.port.wording import listed
 from commands.software.survey import Shell, installed_programs
+from node.links.services import Service
 from node.running.environment import not_found_in
 from records.record import Record
 from records.submitter import PROGRAM, requirement
@@ -70,7 +71,9 @@ async def program_hint(
     worker = call.core.scheduler.workers.get(_worker_of(record))
     if found and worker is not None:  # It may be a file that has a program's name.
         texts = [requirement(PROGRAM, name) for name in found]
-        asked = live.ask_nodes(call, [worker.node_id], "look_up", requirements=texts)
+        asked = live.ask_nodes(
+            call, [worker.node_id], Service.LOOK_UP, requirements=texts
+        )
         answer = (await asked).get(worker.node_id, {})
         found = [name for name, text in zip(found, texts) if not answer.get(text)]
     if not found:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.links.services import Service
 from node.links.streams import Stream
 
 if TYPE_CHECKING:
@@ -42,4 +43,5 @@ def install(role: Role) -> None:
         lines = remote_work.perform_long(function, role, await stream.read_all())
         await role.loop.in_thread(stream.send, lines)
 
-    role.streams.verbs.update(inputs=serve, long_inputs=serve_long)
+    role.streams.handlers[Service.INPUTS] = serve
+    role.streams.handlers[Service.LONG_INPUTS] = serve_long

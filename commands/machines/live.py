@@ -6,6 +6,7 @@ from typing import Iterable, Mapping
 
 from commands.port.call import Call
 from node.futures import LoopFuture, spawn
+from node.links.services import Service
 
 NODES_ASKED_MAX = 64
 ANSWER_S = 1.0  # A slower node is shown without its load.
@@ -14,14 +15,14 @@ Answer = Mapping[str, object]
 
 
 async def ask_nodes(
-    call: Call, node_ids: Iterable[str], verb: str, **args: object
+    call: Call, node_ids: Iterable[str], service: Service, **args: object
 ) -> dict[str, Answer]:
     """Ask nodes side by side, and return the answers that came in time."""
     answers: dict[str, Answer] = {}
 
     async def ask(node_id: str, done: LoopFuture[None]) -> None:
         try:
-            answer = await call.role.streams.ask(node_id, verb, ANSWER_S, **args)
+            answer = await call.role.streams.ask(node_id, service, ANSWER_S, **args)
             if answer:
                 answers[node_id] = answer
         finally:
@@ -46,7 +47,7 @@ async def task_memory(call: Call) -> dict[str, int]:
             ids.update({run_key: record.shown for run_key, record in runs.items()})
     return {
         ids[run_key]: size
-        for answer in (await ask_nodes(call, busy, "memory")).values()
+        for answer in (await ask_nodes(call, busy, Service.MEMORY)).values()
         for run_key, size in answer.items()
         if run_key in ids and isinstance(size, int) and size > 0
     }

@@ -6,6 +6,7 @@ from commands.machines.nodes import KnownNode, own_nodes
 from commands.port.call import Call
 from commands.port.errors import invalid_argument, parse_seconds
 from node.links.keyring import GRACE_S_MAX
+from node.links.services import Service
 from node.units import format_duration
 
 GRACE_S_MIN = 10.0  # every linked node has the new cookie by then
@@ -52,7 +53,7 @@ async def _has(call: Call, node: KnownNode, rank: tuple[int, str]) -> bool:
     """Ask a node until it has saved this cookie or a newer one; return if it has."""
     deadline = call.core.now + SPREAD_S
     while node["state"] != "lost" and call.core.now < deadline:
-        answer = await call.role.streams.ask(node["id"], "cookie", SPREAD_S)
+        answer = await call.role.streams.ask(node["id"], Service.COOKIE, SPREAD_S)
         if not answer:
             break
         if answer["rank"] is not None and tuple(answer["rank"]) >= rank:

@@ -24,6 +24,7 @@ from commands.port.errors import (
 )
 from commands.port.wording import counted, quoted
 from node.config import node_settings, setting_slips
+from node.links.services import Service
 from node.running import resources
 from node.terminal import printable
 from node.units import format_size
@@ -182,7 +183,7 @@ async def own_nodes(call: Call) -> list[KnownNode]:
 
 async def known_nodes(call: Call) -> list[KnownNode]:
     """Return all nodes. This also works on a ghost, which asks its clairvoyant."""
-    answer = await call.role.streams.ask("", "nodes", WAIT_S)
+    answer = await call.role.streams.ask("", Service.NODES, WAIT_S)
     if not answer:
         raise Unreachable(NO_COMRADE)
     return cast("list[KnownNode]", answer["nodes"])
@@ -292,7 +293,7 @@ async def drain(call: Call) -> int:
     if "timeout" in options:
         timeout = parse_seconds("--timeout", options["timeout"])
     node_id = _node_or_this(call.core, words)
-    code = await _order(call, node_id, "drain", is_on=True)
+    code = await _order(call, node_id, Service.DRAIN, is_on=True)
     if code or timeout is None:
         return code
     return await _wait_until_idle(call, node_id, timeout)
@@ -331,7 +332,9 @@ async def undrain(call: Call) -> int:
     Without NODE, this node is meant.
     """
     _, words = call.parse(0, 1)
-    return await _order(call, _node_or_this(call.core, words), "drain", is_on=False)
+    return await _order(
+        call, _node_or_this(call.core, words), Service.DRAIN, is_on=False
+    )
 
 
 async def stop(call: Call) -> int:
@@ -352,7 +355,7 @@ async def stop(call: Call) -> int:
     code = 0
     for node_id in chosen:
         if node_id != core.me.node_id:
-            code |= await _order(call, node_id, "stop")
+            code |= await _order(call, node_id, Service.STOP)
         elif call.ghost:  # The answer has to reach the ghost first.
             call.role.loop.timers[call.role.stop] = core.now + GHOST_ANSWER_S
         else:
@@ -361,9 +364,9 @@ async def stop(call: Call) -> int:
     return code
 
 
-async def _order(call: Call, node_id: str, verb: str, **args: bool) -> int:
+async def _order(call: Call, node_id: str, service: Service, **args: bool) -> int:
     """Tell a node to do something. Return 1 if it does not confirm."""
-    if await call.role.streams.ask(node_id, verb, ORDER_S, **args):
+    if await call.role.streams.ask(node_id, service, ORDER_S, **args):
         return 0
     call.err(f"{call.core.members.shown_name(node_id)} does not answer")
     return 1

@@ -7,6 +7,7 @@ from commands.port.call import Call
 from commands.port.errors import Refused, invalid_argument, parse_seconds
 from commands.port.wording import counted
 from net import Fields
+from node.links.services import Service
 from node.units import format_duration
 
 
@@ -43,7 +44,9 @@ async def resume(call: Call) -> None:
 
 async def _order(call: Call, name: str | None, seconds: float | None) -> Fields:
     node_id = call.core.me.node_id if name is None else find_node(call.core, name)
-    answer = await call.role.streams.ask(node_id, "pause", ORDER_S, seconds=seconds)
+    answer = await call.role.streams.ask(
+        node_id, Service.PAUSE, ORDER_S, seconds=seconds
+    )
     if not answer:
         raise Refused("the node does not answer. See: leoronic_nodes")
     return answer

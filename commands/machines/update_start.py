@@ -14,6 +14,7 @@ from commands.machines.nodes import node_rows
 from commands.port.call import Call
 from node import wire
 from node.futures import LoopFuture, spawn
+from node.links.services import Service
 from records.lease import is_borrowed
 
 T = TypeVar("T")
@@ -36,7 +37,7 @@ async def update_start(call: Call) -> None:
 
     async def store(node_id: str) -> str:
         stream = call.role.streams.open(
-            node_id, "update", STORE_S, action="store", ticket=tickets[node_id]
+            node_id, Service.UPDATE, STORE_S, action="store", ticket=tickets[node_id]
         )
         stream.end(archive)
         try:
@@ -70,7 +71,9 @@ async def update_status(call: Call) -> None:
 
 async def _ask(call: Call, node: str, action: str, ticket: str) -> Mapping[str, object]:
     streams = call.role.streams
-    return await streams.ask(node, "update", ANSWER_S, action=action, ticket=ticket)
+    return await streams.ask(
+        node, Service.UPDATE, ANSWER_S, action=action, ticket=ticket
+    )
 
 
 async def _on_each(

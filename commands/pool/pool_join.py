@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from commands.port.call import Call
 from node.futures import NEVER, LoopFuture
+from node.links.services import pool_service
 
 if TYPE_CHECKING:
     from node.links.streams import Stream
@@ -24,28 +25,24 @@ READ_BYTES = 1 << 20
 RETRY_WRITE_S = 0.01  # the loop cannot watch a socket for writing alone
 
 
-def _verb(task: str) -> str:
-    return "pool " + task
-
-
 async def pool_accept(call: Call) -> None:
     """leoronic_pool_accept ID: wait for the warm worker that runs as this task.
 
     Prints this node's id, which the worker gives to leoronic_pool_join.
     """
     _, (task,) = call.parse(1, 1)
-    verbs = call.role.streams.verbs
+    handlers, service = call.role.streams.handlers, pool_service(task)
     arrival: LoopFuture[Stream] = LoopFuture()
 
     async def on_worker(stream: Stream) -> None:
         arrival.resolve(stream)
 
-    verbs[_verb(task)] = on_worker
+    handlers[service] = on_worker
     try:
         call.line(call.core.me.node_id)
         stream = await arrival
     finally:
-        verbs.pop(_verb(task), None)
+        handlers.pop(service, None)
     stream.patience = NEVER
     Splice(call.role.loop, call.take_socket(), stream)
 
@@ -54,7 +51,8 @@ async def pool_join(call: Call) -> None:
     """leoronic_pool_join NODE ID: connect a warm worker to its script at NODE."""
     _, (node, task) = call.parse(2, 2)
     sock = call.take_socket()
-    Splice(call.role.loop, sock, call.role.streams.open(node, _verb(task), NEVER))
+    stream = call.role.streams.open(node, pool_service(task), NEVER)
+    Splice(call.role.loop, sock, stream)
 
 
 class Splice:

@@ -19,6 +19,7 @@ from commands.port.wording import amount, quoted
 from node.config.cookie import cookie_places
 from node.contents.protected import Protected
 from node.futures import NEVER, LoopFuture, spawn
+from node.links.services import Service
 from node.running.environment import task_environ
 from node.workspace.snapshot import InputError
 from records.record import File
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
     from commands.port.role import Role
     from node.contents.content_store import ContentStore
 
-STREAM_VERB, LONG_STREAM_VERB = "inputs", "long_inputs"
 NOTHING_ADDED = "nothing was added: "
 
 Json = Any
@@ -115,7 +115,7 @@ async def run_job(call: Call, node: str, job: Job, request: Json) -> Json:
     data = json.dumps(request).encode("ascii")
     if not node:
         return _decode(await call.in_thread(perform, job, call.role, data))
-    stream = call.role.streams.open(node, STREAM_VERB, NEVER, job=job.__name__)
+    stream = call.role.streams.open(node, Service.INPUTS, NEVER, job=job.__name__)
     with closing(stream):
         stream.end(data)
         try:
@@ -176,7 +176,7 @@ class Replies:
 
     async def _ask(self, node: str, job: LongJob, request: bytes) -> None:
         streams = self._call.role.streams
-        stream = streams.open(node, LONG_STREAM_VERB, NEVER, job=job.__name__)
+        stream = streams.open(node, Service.LONG_INPUTS, NEVER, job=job.__name__)
         with closing(stream):
             stream.end(request)
             await stream.receive(self._take)

@@ -17,6 +17,7 @@ from commands.following.lookup import title
 from commands.machines.nodes import WAIT_S, KnownNode, known_nodes
 from commands.port.call import Call
 from commands.port.wording import counted
+from node.links.services import Service
 from node.units import format_duration
 
 if TYPE_CHECKING:
@@ -101,7 +102,7 @@ async def doctor(call: Call) -> int:
 async def _ask_for_report(call: Call, node: KnownNode) -> NodeReport:
     answer, asked_at = {}, time.time()
     if node["state"] != "lost":
-        answer = await call.role.streams.ask(node["id"], "health", WAIT_S)
+        answer = await call.role.streams.ask(node["id"], Service.HEALTH, WAIT_S)
     report = cast(NodeReport, {**node, **answer})
     if "wall" in report:
         report["ahead"] = report["wall"] - (asked_at + time.time()) / 2

@@ -30,6 +30,7 @@ from node.disk import free_bytes
 from node.errors import words
 from node.futures import NEVER
 from node.legacy.format2 import load_manifest
+from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
 from node.transfer.fetching import STALL_S, Transfers
@@ -82,7 +83,7 @@ class Deliveries:
         self._node, self._loop, self._streams = node, loop, streams
         self._transfers, self._contents, self._home = transfers, contents, home
         self._lanes: dict[str, _Lane] = {}  # by directory
-        streams.verbs.update(deliver=self._serve)
+        streams.handlers[Service.DELIVER] = self._serve
 
     async def deliver(self, node: str, request: DeliveryRequest) -> DeliveryOutcome:
         """Deliver a result on this machine or on a ghost's."""
@@ -109,7 +110,7 @@ class Deliveries:
         self, node: str, request: DeliveryRequest, small: Source | None
     ) -> DeliveryOutcome:
         head = json.dumps([time.time_ns(), request]).encode("ascii")
-        with closing(self._streams.open(node, "deliver", NEVER)) as stream:
+        with closing(self._streams.open(node, Service.DELIVER, NEVER)) as stream:
             stream.end(head + b"\n" + (small if isinstance(small, bytes) else b""))
             try:
                 status, text = json.loads(await stream.read_all())
@@ -211,7 +212,7 @@ class Deliveries:
         def open_stream(then: Callable[[Stream], object]) -> None:
             then(
                 self._streams.open(
-                    node, "content", STALL_S, digest=digest, is_file=True
+                    node, Service.CONTENT, STALL_S, digest=digest, is_file=True
                 )
             )
 

@@ -13,6 +13,7 @@ from node.contents.protected import Protected
 from node.delivery.tar_reader import SENT, Unpacker
 from node.delivery.tar_writer import COLLECTED, pack_directory, pack_file
 from node.futures import NEVER
+from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
 
@@ -35,13 +36,14 @@ class Folder:
         self._loop, self._streams = loop, streams
         self._directory, self._protected = directory, protected
         loop.in_thread(self._clean)
-        streams.verbs.update(collect=self._serve_directory, receive=self._receive)
+        streams.handlers[Service.COLLECT] = self._serve_directory
+        streams.handlers[Service.RECEIVE] = self._receive
 
     async def collect(self, node: str, into: str) -> Unpacker:
         """Copy what is new in a node's working directory. Raises OSError."""
         copy = await self._loop.in_thread(Unpacker, into, COLLECTED, self._protected)
         known = await self._loop.in_thread(copy.known)
-        with closing(self._streams.open(node, "collect", SILENCE_S)) as stream:
+        with closing(self._streams.open(node, Service.COLLECT, SILENCE_S)) as stream:
             stream.end(known)
             await self._loop.in_thread(copy.take, stream.pieces())
         return copy
@@ -49,7 +51,7 @@ class Folder:
     async def send(self, node: str, path: str) -> Receipt:
         """Put a file into a node's working directory. Raises OSError."""
         pieces = pack_file(path, os.path.basename(path))
-        with closing(self._streams.open(node, "receive", NEVER)) as stream:
+        with closing(self._streams.open(node, Service.RECEIVE, NEVER)) as stream:
             await self._loop.in_thread(stream.send, pieces)
             answer = json.loads(await stream.read_all())
         return Receipt(answer["problems"], answer["backups"])

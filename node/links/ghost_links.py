@@ -7,7 +7,7 @@ file once for each ghost. Over detours the file flows from ghost to ghost instea
       detour (through the clairvoyant) ------> opens a port
       address, port  <------------------------
       dials, and both prove the cookie (D14) -> closes the port
-      content  ------------------------------> the only verb of this link
+      content  ------------------------------> the only service of this link
 
 Invariants
 1. The port is open until one node has authenticated, and for OPEN_S at most.
@@ -24,6 +24,7 @@ import net
 from node import wire
 from node.futures import LoopFuture
 from node.links.beacons import bound
+from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
 
@@ -121,11 +122,11 @@ class Detours:
     ) -> None:
         self._loop, self._streams, self._me = streams.loop, streams, me
         self._codec, self._address, self._announced = codec, address, announced
-        streams.verbs.update(detour=self._accept)
+        streams.handlers[Service.DETOUR] = self._accept
 
     async def open(self, node: str) -> Detour:
         """Return a detour to another ghost, or raise OSError. The caller closes it."""
-        answer = await self._streams.ask(node, "detour", ASK_S)
+        answer = await self._streams.ask(node, Service.DETOUR, ASK_S)
         address, port = answer.get("address"), answer.get("port")
         if not (isinstance(address, str) and isinstance(port, int)):
             raise OSError("it offers no direct link")
@@ -140,7 +141,9 @@ class Detours:
     async def _accept(self, stream: Stream) -> None:
         """Open a port, name it, and let the first node that authenticates fetch."""
         loop, detour = self._loop, Detour(self._loop, self._me.node)
-        detour.streams.verbs.update(content=self._streams.verbs["content"])
+        detour.streams.handlers[Service.CONTENT] = self._streams.handlers[
+            Service.CONTENT
+        ]
 
         def on_call() -> None:
             try:

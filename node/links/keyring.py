@@ -184,7 +184,7 @@ class Keyring:
         return cookie.replace_cookie(self._places, left_s, newest)
 
     async def status(self, stream: object) -> net.Fields:
-        """Answer the stream verb "cookie": the newest's rank, once that is saved."""
+        """Serve Service.COOKIE: return the newest's rank, once that is saved."""
         saved = None if self._pending_saves else list(rank(self.newest))
         return {"rank": saved, "problem": self.problem}
 

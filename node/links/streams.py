@@ -1,15 +1,16 @@
 """Streams: bytes in both directions between any two nodes, beside all other traffic.
 
     opener                               server
-      OPEN verb args  -----------------> verbs[verb](stream, **args)
+      OPEN service args  --------------> handlers[service](stream, **args)
       DATA ... END  -------------------> read
       read  <--------------------------- DATA ... END, with an error if it failed
       MORE: so much was read  <--------> MORE
 
 Whatever is large or concerns only two nodes goes this way: files, outputs, working
 directories, and calls made on a ghost's machine. Nodes in between forward the frames.
-This module knows no verb's meaning. A frame names both ends (`to` and `by`; '' is the
-nearest comrade) and carries the opener's number, which the server negates.
+services.py lists the services; this module knows the meaning of none. A frame names
+both ends (`to` and `by`; '' is the nearest comrade) and carries the opener's number,
+which the server negates. OPEN names the service in its field `verb`.
 
 Flow control: an end sends at most one *window* beyond what the other end has read. The
 window starts at one small piece and doubles whenever all of it is read within QUICK_S,
@@ -35,6 +36,7 @@ from net import Fields
 from node import wire
 from node.errors import words
 from node.futures import NEVER, LoopFuture, from_callback, spawn
+from node.links.services import ServiceName
 from node.loop import Loop, clock
 from records.compat import Protocol
 
@@ -54,7 +56,7 @@ SILENT = "it doesn't answer"
 
 # A coroutine function that takes the stream and the opener's arguments. If it returns
 # fields, they are the answer to `ask`.
-Verb = Callable[..., Awaitable[Optional[Fields]]]
+Handler = Callable[..., Awaitable[Optional[Fields]]]
 
 
 class StreamHost(Protocol):
@@ -161,9 +163,9 @@ class Stream:
 
     # --- the protocol -----------------------------------------------------------------
 
-    def open(self, verb: str, args: Mapping[str, object]) -> None:
+    def open(self, service: ServiceName, args: Mapping[str, object]) -> None:
         """Send the first frame."""
-        self._send_frame("OPEN", verb=verb, args=args)
+        self._send_frame("OPEN", verb=str(service), args=args)
 
     def on_frame(self, kind: str, fields: Fields) -> None:
         """Handle a frame from the other end."""
@@ -273,7 +275,7 @@ class Streams:
     def __init__(
         self, me: str, loop: Loop, links: Mapping[str, net.Link], router: StreamHost
     ) -> None:
-        self.verbs: dict[str, Verb] = {}
+        self.handlers: dict[ServiceName, Handler] = {}
         self.loop = loop
         self.ends: dict[tuple[str, int], Stream] = {}  # open ones, by node and number
         self._me, self._links, self._router = me, links, router
@@ -281,18 +283,22 @@ class Streams:
         # Random, because answers to a previous process may still arrive.
         self._count = int.from_bytes(os.urandom(4), "big")
 
-    def open(self, to: str, verb: str, wait_s: float, **args: object) -> Stream:
+    def open(
+        self, to: str, service: ServiceName, wait_s: float, **args: object
+    ) -> Stream:
         """Open a stream to a node, which may be silent for `wait_s` at a time."""
         self._count += 1
         stream = Stream(self, to, self._me, self._count, wait_s)
         self.ends[to, self._count] = stream
-        stream.open(verb, args)
+        stream.open(service, args)
         return stream
 
-    async def ask(self, to: str, verb: str, wait_s: float, **args: object) -> Fields:
+    async def ask(
+        self, to: str, service: ServiceName, wait_s: float, **args: object
+    ) -> Fields:
         """Ask a node a small question; return its answer, or {} if there is none."""
         try:
-            return wire.decode(await self.open(to, verb, wait_s, **args).read_all())
+            return wire.decode(await self.open(to, service, wait_s, **args).read_all())
         except (OSError, wire.Closed):
             return {}
 
@@ -322,9 +328,9 @@ class Streams:
         elif (sender, number) in self.ends:
             self.ends[sender, number].on_frame(kind, fields)
 
-    async def _serve(self, stream: Stream, verb: str, args: Fields) -> None:
+    async def _serve(self, stream: Stream, service: ServiceName, args: Fields) -> None:
         try:
-            answer = await self.verbs[verb](stream, **args)
+            answer = await self.handlers[service](stream, **args)
             if answer is not None:
                 stream.end(wire.encode(answer, NEVER))
         except (KeyError, OSError, TypeError, ValueError) as problem:

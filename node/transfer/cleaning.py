@@ -7,7 +7,7 @@ tells it which of those only the removed records named. A ghost's other contents
 they may belong to tasks that this comrade has not heard of. A ghost keeps a task's
 outputs until its end is confirmed, so what it still needs is swept again later.
 
-The stream verbs of a ghost are:
+The stream services of a ghost are:
 
     idle      answers with the `digests` that it does not need, those that are `needed`,
               and its clock as `at`
@@ -20,6 +20,7 @@ from typing import Callable, Iterable
 
 from net import Fields
 from node.futures import spawn
+from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop, clock
 from node.store import Store
@@ -79,7 +80,7 @@ class Sweeper:
         released, idle = set(sweeps), set(store.contents.held)
         answers = {}
         for ghost in list(self._ghosts()):
-            answers[ghost] = await self._streams.ask(ghost, "idle", ANSWER_S)
+            answers[ghost] = await self._streams.ask(ghost, Service.IDLE, ANSWER_S)
         needed = _listed(answers.values(), "needed")
         at_ghosts = needed | _listed(answers.values(), "digests")
         if released.isdisjoint(idle) and released.isdisjoint(at_ghosts):
@@ -94,7 +95,7 @@ class Sweeper:
             for start in range(0, len(digests), DISCARD_MAX):
                 some = digests[start : start + DISCARD_MAX]
                 args = {"digests": some, "at": answer["at"]}
-                await self._streams.ask(ghost, "discard", ANSWER_S, **args)
+                await self._streams.ask(ghost, Service.DISCARD, ANSWER_S, **args)
         again = {digest: sweeps[digest] + 1 for digest in unnamed & released & needed}
         again = {digest: n for digest, n in again.items() if n < SWEEPS_MAX}
         if again:
@@ -120,4 +121,5 @@ def serve_sweeps(loop: Loop, streams: Streams, store: Store) -> None:
         await loop.in_thread(contents.drop, unneeded, at)
         return {"ok": True}
 
-    streams.verbs.update(idle=idle, discard=discard)
+    streams.handlers[Service.IDLE] = idle
+    streams.handlers[Service.DISCARD] = discard

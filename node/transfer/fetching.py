@@ -24,6 +24,7 @@ from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES, digest_of
 from node.errors import words
 from node.futures import spawn
+from node.links.services import Service
 from node.links.streams import Streams
 from node.loop import Loop
 from node.store import Store
@@ -287,7 +288,7 @@ class Transfers:
     async def _receive(self, download: Download, is_coming: bool) -> str:
         stream = download.stream = (download.streams or self._streams).open(
             download.source,
-            "content",
+            Service.CONTENT,
             STALL_S,
             digest=download.digest,
             is_file=True,
@@ -314,7 +315,9 @@ class Transfers:
         missing = await self._not_here(batch)
         for source in self._sources(missing[0]) if missing else ():
             digests = [wanted.digest for wanted in missing]
-            answer = await self._streams.ask(source, "small", STALL_S, digests=digests)
+            answer = await self._streams.ask(
+                source, Service.SMALL, STALL_S, digests=digests
+            )
             found = _split(digests, answer)
             try:
                 await self._keep_small(missing, found)
@@ -347,7 +350,7 @@ class Transfers:
 
 
 def _split(digests: Sequence[str], answer: Fields) -> dict[str, bytes]:
-    """Return the contents in an answer to the verb `small` that match their digests."""
+    """Return the contents in an answer of Service.SMALL that match their digests."""
     found, start = {}, 0
     for digest, size in zip(digests, answer.get("sizes", ())):
         if size >= 0:

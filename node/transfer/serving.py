@@ -1,4 +1,4 @@
-"""Serving contents to other nodes. The stream verbs are:
+"""Serving contents to other nodes. The stream services are:
 
     content  digest, is_file [, is_spare, is_coming]    its bytes, or the error MISSING
     small    digests    one answer: `sizes` (-1: missing), and their bytes as its body
@@ -15,6 +15,7 @@ from typing import Callable, Iterator, Sequence, Union
 from net import Fields
 from node.contents.content_store import DIGEST, SMALL_OUTPUT_BYTES, pieces_of
 from node.futures import Event
+from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop, Thread
 from node.store import Store
@@ -37,7 +38,8 @@ class ContentServer:
         self.on_sent: Callable[[str, int], object] = lambda digest, size: None
         self._loop, self._store = loop, store
         self._urgent = 0  # uploads in progress that are not spare copies
-        streams.verbs.update(content=self._serve, small=self._serve_small)
+        streams.handlers[Service.CONTENT] = self._serve
+        streams.handlers[Service.SMALL] = self._serve_small
 
     async def _serve(
         self,

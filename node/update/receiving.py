@@ -1,4 +1,4 @@
-"""The stream verb "update": what a running node does for `leoronic update`.
+"""The stream service "update": what a running node does for `leoronic update`.
 
     store     receive a version; answer with the reason for refusing it, if there is one
     restart   stop, and hand this process over to restart.py

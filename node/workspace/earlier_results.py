@@ -11,6 +11,7 @@ from typing import Callable, NamedTuple, Sequence
 from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES
 from node.contents.manifest import Source
+from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.transfer.fetching import Transfers
 from records.record import Record
@@ -55,13 +56,16 @@ class EarlierResults:
     def serve(self, queue: ChainQueue) -> None:
         """On a comrade: use its own queue, and answer its ghosts."""
         self._queue = queue
-        self._streams.verbs.update(chain=self._serve_links, chain_lost=self._serve_lost)
+        self._streams.handlers[Service.CHAIN] = self._serve_links
+        self._streams.handlers[Service.CHAIN_LOST] = self._serve_lost
 
     async def links(self, record: Record) -> Sequence[ResultLocation]:
         """Return the results that a task receives, oldest first. Raises OSError."""
         if self._queue is not None:
             return self._queue.links(record.key)
-        stream = self._streams.open(CLAIRVOYANT, "chain", ANSWER_S, key=record.key)
+        stream = self._streams.open(
+            CLAIRVOYANT, Service.CHAIN, ANSWER_S, key=record.key
+        )
         return [ResultLocation(*row) for row in json.loads(await stream.read_all())]
 
     async def manifest(self, link: ResultLocation) -> Source:
@@ -88,7 +92,7 @@ class EarlierResults:
             self._queue.report_lost(link.key, link.run)
         else:
             names = {"key": link.key, "run": link.run}
-            await self._streams.ask(CLAIRVOYANT, "chain_lost", ANSWER_S, **names)
+            await self._streams.ask(CLAIRVOYANT, Service.CHAIN_LOST, ANSWER_S, **names)
 
     async def _serve_links(self, stream: Stream, key: str) -> None:
         assert self._queue is not None
