@@ -1,6 +1,6 @@
 """Waiting without blocking: what `async def` and `await` need on our event loop.
 
-    result = await loop.in_thread(job)      a LoopFuture: a later result
+    result = await loop.in_thread(work)     a LoopFuture: a later result
     activity = spawn(serve(client))         an Activity: a coroutine in progress
     activity.cancel()                       raises Cancelled where it is waiting
 

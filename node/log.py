@@ -19,11 +19,11 @@ class LogFile:
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self._thread = Thread(bool)  # No job has a callback.
+        self._thread = Thread(bool)  # No write has a callback.
 
     def write(self, text: str) -> None:
         """Append an entry. While the disk hangs, entries beyond a limit are dropped."""
-        if self._thread.jobs.qsize() < LOG_LINES_MAX:
+        if self._thread.queued.qsize() < LOG_LINES_MAX:
             at = time.strftime("%Y-%m-%d %H:%M:%S")
             line = "%s %s\n" % (at, harmless(text[:LOG_CHARS_MAX]))
             self._thread.do(lambda: self._append(line.encode("utf-8", "replace")))

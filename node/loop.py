@@ -6,9 +6,9 @@ Each turn of the loop has three steps:
     tick()   let the core decide; it returns when it next wants a turn
     select   wait until then or until a descriptor is ready, and call its function
 
-One thread owns all state. Work that may block, such as anything on a disk, is a job for
-another thread: `result = await loop.in_thread(job, argument)`. A job receives what it
-needs as arguments and returns a result. futures.py explains how coroutines wait.
+One thread owns all state. Work that may block, such as anything on a disk, goes to
+another thread: `result = await loop.in_thread(work, argument)`. That function receives
+what it needs as arguments and returns a result. futures.py explains waiting for it.
 
 This module knows nothing about tasks or the cluster. It is the only reader of the clock
 that decisions depend on (D4). With nothing due, the loop sleeps indefinitely (D5). A
@@ -47,43 +47,43 @@ def clock() -> float:
 
 
 class Thread:
-    """Runs jobs in order, outside the loop. The thread starts with the first job."""
+    """Calls functions in order, outside the loop. The thread starts with the first."""
 
     def __init__(self, call_soon: Callable[[OnReady], object]) -> None:
-        self.jobs: SimpleQueue[tuple[OnReady, Then | None] | None] = SimpleQueue()
+        self.queued: SimpleQueue[tuple[OnReady, Then | None] | None] = SimpleQueue()
         self._call_soon = call_soon
         self._thread: threading.Thread | None = None
 
-    def do(self, job: OnReady, then: Then | None = None) -> None:
-        """Queue a job. `then` is called in the loop with its result and its error."""
-        self.jobs.put((job, then))
+    def do(self, work: OnReady, then: Then | None = None) -> None:
+        """Queue a function. `then` is called in the loop with its result and error."""
+        self.queued.put((work, then))
         if self._thread is None:
             thread = threading.Thread(target=self._work, daemon=True)
-            thread.start()  # If the process limit is reached, the next job tries again.
+            thread.start()  # If the process limit is reached, the next call retries.
             self._thread = thread
 
-    def submit(self, job: Callable[..., T], *args: object) -> LoopFuture[T]:
-        """Queue a job: `result = await thread.submit(job)`."""
+    def submit(self, work: Callable[..., T], *args: object) -> LoopFuture[T]:
+        """Queue a function: `result = await thread.submit(work)`."""
         future: LoopFuture[T] = LoopFuture()
-        self.do(partial(job, *args), future.settle)
+        self.do(partial(work, *args), future.settle)
         return future
 
     def close(self, wait_s: float) -> None:
-        """End the thread after the queued jobs, waiting for at most `wait_s`."""
+        """End the thread after the queued work, waiting for at most `wait_s`."""
         if self._thread is not None:
-            self.jobs.put(None)
+            self.queued.put(None)
             self._thread.join(wait_s)
 
     def _work(self) -> None:
-        for job, then in iter(self.jobs.get, None):
+        for work, then in iter(self.queued.get, None):
             outcome: tuple[object, Exception | None]
             try:
-                outcome = job(), None
-            except Exception as error:  # Whoever queued the job handles it.
+                outcome = work(), None
+            except Exception as error:  # Whoever queued the work handles it.
                 outcome = None, error
             if then is not None:
                 self._call_soon(partial(then, *outcome))
-            del job, then, outcome  # The next job may come much later.
+            del work, then, outcome  # More work may come much later.
 
 
 class Loop:
@@ -176,14 +176,14 @@ class Loop:
         """Return a new thread whose results are delivered in this loop."""
         return Thread(self.call_soon)
 
-    def in_thread(self, job: Callable[..., T], *args: object) -> LoopFuture[T]:
-        """Run a job in a thread of its own, so that a hang holds up no other job."""
+    def in_thread(self, work: Callable[..., T], *args: object) -> LoopFuture[T]:
+        """Call a function in a thread of its own, so that a hang delays no other."""
         future: LoopFuture[T] = LoopFuture()
 
         def start() -> None:
             thread = self.thread()
             try:
-                thread.do(partial(job, *args), future.settle)
+                thread.do(partial(work, *args), future.settle)
             except RuntimeError:  # Tasks have reached the user's process limit.
                 self.timers[start] = self.clock() + RETRY_S
             thread.close(0)

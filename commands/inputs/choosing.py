@@ -1,4 +1,4 @@
-"""The job that chooses and stores the input files of a call's tasks.
+"""The remote generator that chooses and stores the input files of a call's tasks.
 
 It runs in a thread on the caller's machine, once for each call. A map's command is
 analysed once: what it names without placeholders is shared by all tasks, and only the
@@ -94,7 +94,7 @@ class ChosenInputs(NamedTuple):
 
 
 def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
-    """A long job: answer an InputRequest with ChosenInputs, and then their rest.
+    """A remote generator: answer an InputRequest with ChosenInputs, then their rest.
 
     If the request has a shell, a Survey comes first.
     """
@@ -183,7 +183,7 @@ def _parse_part(fields: Json) -> InputPart:
 
 
 def existing_paths(site: WorkSite, request: Json) -> Json:
-    """A job: of some paths, map those that exist in a directory to their plain form.
+    """A remote function: map the paths that exist in a directory to their plain form.
 
     If a time is given, only what has not changed since then counts.
     """

@@ -1,4 +1,4 @@
-"""The caller's end of the job in choosing.py: receiving the chosen files."""
+"""The caller's end of the generator in choosing.py: receiving the chosen files."""
 
 from __future__ import annotations
 

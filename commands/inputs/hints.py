@@ -65,7 +65,7 @@ async def program_hint(
         return ""
     request = [shell.variables.get("PATH"), names]
     try:
-        found = await remote_work.run_job(call, call.ghost, installed_programs, request)
+        found = await remote_work.run_on(call, call.ghost, installed_programs, request)
     except CommandError:
         return ""  # The hint is optional; the error itself has been shown.
     worker = call.core.scheduler.workers.get(_worker_of(record))
@@ -129,7 +129,7 @@ async def _unsent_hint(
         return hint
     request = [directory, list(dict.fromkeys(words))[:WORDS_TRIED_MAX], since]
     try:
-        existing = await remote_work.run_job(call, call.ghost, existing_paths, request)
+        existing = await remote_work.run_on(call, call.ghost, existing_paths, request)
     except CommandError:
         return ""  # The hint is optional; the error itself has been shown.
     sent = {path for part in (reply.shared, *reply.parts) for path in part.paths}

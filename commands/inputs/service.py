@@ -1,7 +1,7 @@
-"""Serving the jobs that read a user's files, when another node asks for them.
+"""Serving the remote functions that read a user's files, when another node asks.
 
 Every node has this, since a call made on a ghost's machine is carried out by its
-clairvoyant. It is kept apart so that an idle node loads none of the jobs.
+clairvoyant. It is kept apart so that an idle node loads none of the functions.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ if TYPE_CHECKING:
 
 
 def install(role: Role) -> None:
-    """Let other nodes run jobs on this one."""
+    """Let other nodes run remote functions here. On the wire, `job` is their name."""
 
     async def serve(stream: Stream, job: str) -> None:
         from commands.inputs import choosing, seven_field_files
         from commands.port import remote_work
         from commands.software import survey
 
-        jobs = [
+        functions = [
             seven_field_files.store_files,
             seven_field_files.existing_files,
             choosing.existing_paths,
+            survey.installed_programs,
         ]
-        jobs.append(survey.installed_programs)
-        function = {each.__name__: each for each in jobs}[job]
+        function = {each.__name__: each for each in functions}[job]
         request = await stream.read_all()
         stream.end(
             await role.loop.in_thread(remote_work.perform, function, role, request)

@@ -29,7 +29,7 @@ class BadFile(UsageError):
 
 
 def store_files(site: WorkSite, paths: Json) -> Json:
-    """A job: store whole files. All are checked before the first is copied."""
+    """A remote function: store whole files. All are checked before any is copied."""
     try:
         for path in paths:
             _check_readable(path)
@@ -53,7 +53,7 @@ def _check_readable(path: str) -> None:
 
 
 def existing_files(site: WorkSite, paths: Json) -> Json:
-    """A job: return those of some absolute paths that are regular files."""
+    """A remote function: return those of some absolute paths that are regular files."""
     return [path for path in paths if os.path.isfile(path)]
 
 
@@ -63,7 +63,7 @@ async def store(call: Call, paths: Iterable[str]) -> dict[str, File]:
     if not full_paths:
         return {}
     distinct = list(dict.fromkeys(full_paths.values()))
-    reply = await remote_work.run_job(call, call.ghost, store_files, distinct)
+    reply = await remote_work.run_on(call, call.ghost, store_files, distinct)
     if "bad" in reply:
         bad, reason = reply["bad"]
         raise BadFile(next(p for p, full in full_paths.items() if full == bad), reason)

@@ -1,10 +1,13 @@
-"""Running a blocking job on the machine where the caller's files are.
+"""Running a blocking function on the machine where the caller's files are.
 
-That is this machine, or a ghost's, or for a retry the one that added the task. A job is
-a function from a request to a reply, both made of what JSON can hold. It runs in a
-thread, since a user's directory may be on a file server that hangs, and one job handles
-all the files of a call, so their number costs no round trips. A *long job* is a
-generator of several replies, which the caller can use while the job goes on.
+That is this machine, or a ghost's, or for a retry the one that added the task. A
+*remote function* turns a request into a reply, both made of what JSON can hold. It runs
+in a thread, since a user's directory may be on a file server that hangs, and it handles
+all the files of a call, so their number costs no round trips. A *remote generator*
+yields several replies, which the caller can use while it goes on.
+
+The stream names the function in its argument `job`. commands/inputs/service.py lists
+the functions that another node may name.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ _task_environ = lru_cache(maxsize=1)(task_environ)
 
 
 class WorkSite(NamedTuple):
-    """What a job may use of the node that it runs on."""
+    """What a remote function may use of the node that it runs on."""
 
     contents: ContentStore
     is_protected: Callable[[str], bool]  # recognises Leoronic's own files
@@ -45,8 +48,8 @@ class WorkSite(NamedTuple):
     system: str
 
 
-Job = Callable[[WorkSite, Json], Json]
-LongJob = Callable[[WorkSite, Json], Iterator[Json]]
+RemoteFunction = Callable[[WorkSite, Json], Json]
+RemoteGenerator = Callable[[WorkSite, Json], Iterator[Json]]
 
 
 class SiteUnreachable(Refused):
@@ -64,18 +67,20 @@ def _site_of(role: Role) -> WorkSite:
     return WorkSite(role.store.contents, protected.covers, environ, *who)
 
 
-def perform(job: Job, role: Role, request: bytes) -> bytes:
-    """Run a job, and return its reply or its error as JSON. Blocks."""
+def perform(function: RemoteFunction, role: Role, request: bytes) -> bytes:
+    """Run a remote function, and return its reply or its error as JSON. Blocks."""
     try:
-        return _encode("reply", job(_site_of(role), json.loads(request)))
+        return _encode("reply", function(_site_of(role), json.loads(request)))
     except (UsageError, SiteUnreachable, OSError) as error:
         return _encode_error(error)
 
 
-def perform_long(job: LongJob, role: Role, request: bytes) -> Iterator[bytes]:
-    """Run a long job, and yield a line for each reply or for its error. Blocks."""
+def perform_long(
+    function: RemoteGenerator, role: Role, request: bytes
+) -> Iterator[bytes]:
+    """Run a remote generator, and yield a line for each reply or error. Blocks."""
     try:
-        for reply in job(_site_of(role), json.loads(request)):
+        for reply in function(_site_of(role), json.loads(request)):
             yield _encode("reply", reply)
             yield b""  # So the stream sends it now.
     except (UsageError, SiteUnreachable, OSError) as error:
@@ -97,7 +102,7 @@ def _encode_error(error: UsageError | SiteUnreachable | OSError) -> bytes:
 
 
 def _decode(line: bytes) -> Json:
-    """Return a job's reply, or raise its error."""
+    """Return a remote function's reply, or raise its error."""
     outcome = json.loads(line)
     errors = {"usage": UsageError, "unavailable": SiteUnreachable, "refused": Refused}
     for kind, error_class in errors.items():
@@ -110,12 +115,14 @@ def _unreachable(why: object) -> SiteUnreachable:
     return SiteUnreachable(f"{NOTHING_ADDED}the machine with the files: {why}")
 
 
-async def run_job(call: Call, node: str, job: Job, request: Json) -> Json:
-    """Run a job on a node ('' is this one) and return its reply."""
+async def run_on(
+    call: Call, node: str, function: RemoteFunction, request: Json
+) -> Json:
+    """Run a remote function on a node ('' is this one) and return its reply."""
     data = json.dumps(request).encode("ascii")
     if not node:
-        return _decode(await call.in_thread(perform, job, call.role, data))
-    stream = call.role.streams.open(node, Service.INPUTS, NEVER, job=job.__name__)
+        return _decode(await call.in_thread(perform, function, call.role, data))
+    stream = call.role.streams.open(node, Service.INPUTS, NEVER, job=function.__name__)
     with closing(stream):
         stream.end(data)
         try:
@@ -125,15 +132,17 @@ async def run_job(call: Call, node: str, job: Job, request: Json) -> Json:
 
 
 class Replies:
-    """A long job on a node ('' is this one). It works ahead until it is closed."""
+    """A remote generator on a node ('' is this one). It works ahead until closed."""
 
-    def __init__(self, call: Call, node: str, job: LongJob, request: Json) -> None:
+    def __init__(
+        self, call: Call, node: str, function: RemoteGenerator, request: Json
+    ) -> None:
         self._call, self._received = call, bytearray()
         self._arrival: LoopFuture[None] = LoopFuture()
         self._end: Exception | None = None  # why nothing more will arrive
         self._is_closed = False
         data = json.dumps(request).encode("ascii")
-        self._work = spawn(self._run(node, job, data))
+        self._work = spawn(self._run(node, function, data))
 
     @property
     def has_next(self) -> bool:
@@ -141,7 +150,7 @@ class Replies:
         return b"\n" in self._received
 
     async def next(self) -> Json:
-        """Wait for the next reply, or raise the job's error."""
+        """Wait for the next reply, or raise the generator's error."""
         while not self.has_next:
             if self._end is not None:
                 raise self._end
@@ -151,32 +160,35 @@ class Replies:
         return _decode(bytes(line))
 
     def close(self) -> None:
-        """Stop the job, unless it has ended."""
+        """Stop the generator, unless it has ended."""
         self._is_closed = True
         self._work.cancel()
 
-    async def _run(self, node: str, job: LongJob, request: bytes) -> None:
+    async def _run(self, node: str, function: RemoteGenerator, request: bytes) -> None:
         try:
-            await (self._ask(node, job, request) if node else self._do(job, request))
+            if node:
+                await self._ask(node, function, request)
+            else:
+                await self._do(function, request)
             self._end = _unreachable("its answer is incomplete")
         except Exception as error:  # The caller is waiting, so it must learn of it.
             self._end = _unreachable(error) if isinstance(error, OSError) else error
         self._arrival.settle()
 
-    async def _do(self, job: LongJob, request: bytes) -> None:
+    async def _do(self, function: RemoteGenerator, request: bytes) -> None:
         loop = self._call.role.loop
 
         def work() -> None:
-            for line in filter(None, perform_long(job, self._call.role, request)):
+            for line in filter(None, perform_long(function, self._call.role, request)):
                 if self._is_closed:
                     break
                 loop.call_soon(partial(self._take, line))
 
         await self._call.in_thread(work)
 
-    async def _ask(self, node: str, job: LongJob, request: bytes) -> None:
+    async def _ask(self, node: str, function: RemoteGenerator, request: bytes) -> None:
         streams = self._call.role.streams
-        stream = streams.open(node, Service.LONG_INPUTS, NEVER, job=job.__name__)
+        stream = streams.open(node, Service.LONG_INPUTS, NEVER, job=function.__name__)
         with closing(stream):
             stream.end(request)
             await stream.receive(self._take)
@@ -187,7 +199,7 @@ class Replies:
 
 
 async def fetch(call: Call, node: str, files: Iterable[File]) -> None:
-    """Copy contents that a job has stored on another node to this one."""
+    """Copy contents that a remote function has stored on another node to this one."""
     distinct = {file.digest: file for file in files} if node else {}
     total, done = sum(file.size for file in distinct.values()), 0
     for file in distinct.values():

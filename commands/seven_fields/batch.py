@@ -97,7 +97,7 @@ class DraftBatch:
         if not suspects:
             return
         paths = list(suspects)
-        for path in await remote_work.run_job(
+        for path in await remote_work.run_on(
             call, call.ghost, seven_field_files.existing_files, paths
         ):
             number, task, _ = suspects[path]

@@ -173,7 +173,7 @@ class _Comparison:
             return {}
         call = self._call
         request = [call.cwd, paths, None]
-        here = await remote_work.run_job(call, call.ghost, existing_paths, request)
+        here = await remote_work.run_on(call, call.ghost, existing_paths, request)
         gone = {
             row: [p for p in each if p not in here] for row, each in results.items()
         }

@@ -240,18 +240,18 @@ class _Lane:
     def __init__(self, loop: Loop, on_end: Callable[[], object]) -> None:
         self._loop, self._on_end = loop, on_end
         self._thread = loop.thread()
-        self._jobs = 0
+        self._pending = 0
 
     async def run(
-        self, job: Callable[..., DeliveryOutcome], *args: object
+        self, work: Callable[..., DeliveryOutcome], *args: object
     ) -> DeliveryOutcome:
         self._loop.timers.pop(self._end, None)
-        self._jobs += 1
+        self._pending += 1
         try:
-            return await self._thread.submit(job, *args)
+            return await self._thread.submit(work, *args)
         finally:
-            self._jobs -= 1
-            if not self._jobs:
+            self._pending -= 1
+            if not self._pending:
                 self._loop.timers[self._end] = self._loop.clock() + LINGER_S
 
     def _end(self) -> None:

@@ -81,7 +81,7 @@ class Store:
         self.meta: dict[str, str] = {}  # the node's facts, as the start found them
         self.contents = ContentStore(home)
         self.contents.is_frozen = lambda: bool(state_directory.set_aside(home))
-        self.disk = loop.thread()  # for short jobs that may wait for this disk
+        self.disk = loop.thread()  # for short work that may wait for this disk
         self._loop, self._on_trouble = loop, on_trouble
         self._lock = -1
         self._journal: DatabaseWriter
