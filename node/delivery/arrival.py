@@ -16,7 +16,7 @@ from node.contents.manifest import Entry, Manifest, Reach
 from node.delivery.conflicts import Action, Origin
 from node.delivery.destination import DeliverySite
 from node.delivery.journal import Delivered, Provenance
-from node.delivery.spelling import Spellings, numbered
+from node.delivery.spelling import Spellings, free_names
 
 
 class Arrival:
@@ -67,9 +67,8 @@ class Arrival:
         """Return the first numbered name that neither the disk nor the result has."""
         return next(
             other
-            for other in numbered(full, ending)
+            for other in free_names(full, ending)
             if _beside(entry, other) not in self.manifest.entries
-            and not os.path.lexists(other)
         )
 
     # --- modes ------------------------------------------------------------------------

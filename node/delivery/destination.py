@@ -76,13 +76,22 @@ def has_entry(path: str, entry: Entry) -> bool:
     return version_at(path, status) == entry.version
 
 
-def rename_to_free_name(source: str, destination: str) -> None:
-    """Rename a file, but never over one that has appeared since we looked."""
+def link_to_free_name(source: str, destination: str) -> bool:
+    """Give a file a new name, and return whether it also keeps the old one.
+
+    Raises FileExistsError if another file has taken the new name since we looked.
+    """
     try:
         os.link(source, destination, follow_symlinks=False)
     except FileExistsError:
         raise
     except OSError:  # This file system has no hard links.
         os.rename(source, destination)
-    else:
+        return False
+    return True
+
+
+def rename_to_free_name(source: str, destination: str) -> None:
+    """Rename a file, but never over one that has appeared since we looked."""
+    if link_to_free_name(source, destination):
         os.unlink(source)

@@ -84,7 +84,7 @@ class ResultPlacement:
         self._refused_links: list[str] = []
 
     def run(self, staging: Staging) -> None:
-        """Place everything. Raises Unavailable before any file has been replaced."""
+        """Place everything. Raises ContentUnavailable before any file is replaced."""
         arrival = self._arrival
         entries = [entry for _, entry in sorted(arrival.manifest.entries.items())]
         staged = []

@@ -28,6 +28,11 @@ def numbered(full: str, ending: str) -> Iterator[str]:
         yield os.path.join(directory, name + tail)
 
 
+def free_names(full: str, ending: str) -> Iterator[str]:
+    """Yield those of the numbered paths that nothing has now."""
+    return (other for other in numbered(full, ending) if not os.path.lexists(other))
+
+
 class Spellings:
     """A set of paths that also finds them under spellings that their disk accepts."""
 
@@ -51,7 +56,7 @@ def respell(full: str) -> None:
     if name not in listed:
         # Linux ignores a rename between two spellings. The name in between is visible,
         # so that a crash hides nothing.
-        between = next(p for p in numbered(full, OTHER) if not os.path.lexists(p))
+        between = next(free_names(full, OTHER))
         old = next((each for each in listed if _outline(each) == _outline(name)), name)
         os.rename(os.path.join(directory, old), between)
         os.rename(between, full)

@@ -78,7 +78,7 @@ class Staging:
         """Write a file, and return whether it has the digest."""
         self._pending[path] = None
         try:
-            with closing(pieces), _create(path) as file:
+            with closing(pieces), create_temporary(path) as file:
                 written = sha256()
                 for piece in _until_error(pieces):
                     written.update(piece)
@@ -91,7 +91,8 @@ class Staging:
         return written.hexdigest() == digest
 
 
-def _create(path: str) -> BinaryIO:
+def create_temporary(path: str) -> BinaryIO:
+    """Create a private file. One that has its name is removed, never written into."""
     try:
         return create_private(path)
     except FileExistsError:  # left by a crash, and perhaps linked to its final name

@@ -5,6 +5,11 @@ time. Such a file is replaced if it is still as it was. Any other file of the sa
 is kept as NAME.~1~. Leoronic's own files are never touched, nothing is written outside
 the directory, and a file is under its name whole or not at all.
 
+This takes its steps from staging.py, spelling.py and destination.py, as placing.py
+does, but in another order. A running task may read a file that is being replaced, so
+the backup is a hard link where possible, and the name is never free. placing.py moves
+the file away instead, so that a delivery repeated after a crash makes no second backup.
+
 Everything here may block, so it runs in a thread.
 """
 
@@ -31,7 +36,9 @@ from node.contents.filesystem import (
 )
 from node.contents.manifest import check_path
 from node.contents.protected import Protected
-from node.delivery.spelling import BACKUP, numbered
+from node.delivery.destination import link_to_free_name
+from node.delivery.spelling import BACKUP, free_names
+from node.delivery.staging import create_temporary
 from node.delivery.tar_writer import BLOCK_BYTES
 from node.disk import discard
 from node.errors import words
@@ -63,9 +70,8 @@ class Unpacker:
         with open(self._ledger, "a+", encoding="ascii", errors="replace") as file:
             file.seek(0)
             for line in file:
-                with suppress(
-                    ValueError, TypeError
-                ):  # A power cut can leave half of one.
+                # A power cut can leave half a line.
+                with suppress(ValueError, TypeError):
                     path, size, time_ns = json.loads(line)
                     self._placed[str(path)] = int(size), int(time_ns)
 
@@ -107,8 +113,7 @@ class Unpacker:
     def _write_part(self, source: IO[bytes]) -> str:
         """Write a file under the temporary name. Return why it is not whole."""
         problem = ""
-        discard(self._part)
-        with open(self._part, "xb", 0) as part:
+        with create_temporary(self._part) as part:
             for piece in iter(partial(source.read, PIECE_BYTES), b""):
                 try:
                     if not problem:
@@ -172,18 +177,17 @@ class Unpacker:
             set_mode(beside, mode)
             set_time(beside, time_ns)
             if back_up:
-                names = numbered(full, BACKUP)
-                backup = next(name for name in names if not os.path.lexists(name))
-                try:
-                    os.link(
-                        full, backup, follow_symlinks=False
-                    )  # The name stays taken.
-                except OSError:
-                    os.rename(full, backup)
-                self.backups.append(os.path.relpath(backup, self._top))
+                self._back_up(full)
             os.replace(beside, full)
         finally:
             discard(beside)
+
+    def _back_up(self, full: str) -> None:
+        for backup in free_names(full, BACKUP):
+            with suppress(FileExistsError):
+                link_to_free_name(full, backup)
+                self.backups.append(os.path.relpath(backup, self._top))
+                return
 
     def _full(self, path: str) -> str:
         """Return where a member goes. Raises ValueError if that is outside."""

@@ -3,21 +3,13 @@
 import os
 import stat
 
-import pytest
-
 from node.delivery.tar_reader import SENT
 from node.delivery.tar_writer import COLLECTED
 from tests.support.round_trips import write
 
 
-@pytest.fixture
-def top(tmp_path):
-    (tmp_path / "top").mkdir()
-    return tmp_path / "top"
-
-
 def tree(top):
-    """Return the mode of all below a directory, and the time and bytes of each file."""
+    """Return each path's mode below a directory, and each file's time and bytes."""
     found = {}
     for path in sorted(top.rglob("*")):
         status, name = path.lstat(), str(path.relative_to(top))
@@ -29,7 +21,7 @@ def tree(top):
 
 
 def fill(top):
-    """Put nine files of all sorts into a directory."""
+    """Put nine files with varied names, sizes and modes into a directory."""
     write(top, **{"sub dir__deeper__x.txt": "hello", ".hidden": "h", "nothing": ""})
     (top / "empty").mkdir(mode=0o700, exist_ok=True)
     for name in ("-rf", "$(id)", "new\nline", "\u00e9", os.fsdecode(b"bytes \xff")):

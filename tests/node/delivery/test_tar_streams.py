@@ -1,5 +1,6 @@
-"""Working directories as streams: what leoronic_get_all_files and send_file do."""
+"""Packing and unpacking the tar streams of leoronic_get_all_files and send_file."""
 
+import errno
 import json
 import os
 import stat
@@ -17,7 +18,13 @@ from tests.support.helpers import CHECKOUT
 from tests.support.round_trips import write
 from tests.support.sample_trees import fill, tree
 
-NOTHING = Protected("/no/program", "/no/state", [])
+UNPROTECTED = Protected("/no/program", "/no/state", [])
+
+
+@pytest.fixture
+def top(tmp_path):
+    (tmp_path / "top").mkdir()
+    return tmp_path / "top"
 
 
 @pytest.fixture
@@ -25,15 +32,15 @@ def dest(tmp_path):
     return tmp_path / "a" / "b"
 
 
-def copy(top, dest, protected=NOTHING):
-    """Collect a directory, in pieces that are cut anywhere."""
-    into = Unpacker(str(dest), COLLECTED, protected)
-    data = b"".join(pack_directory(str(top), json.loads(into.known()), protected))
-    into.take(data[at : at + 777] for at in range(0, len(data), 777))
-    return into
+def copy(top, dest, protected=UNPROTECTED):
+    """Collect a directory, in pieces that ignore the blocks of the archive."""
+    unpacker = Unpacker(str(dest), COLLECTED, protected)
+    data = b"".join(pack_directory(str(top), json.loads(unpacker.known()), protected))
+    unpacker.take(data[at : at + 777] for at in range(0, len(data), 777))
+    return unpacker
 
 
-def test_a_copy_is_equal_and_only_what_has_changed_comes_again(top, dest):
+def test_a_copy_is_equal_and_only_changed_files_are_sent_again(top, dest):
     fill(top)
     assert copy(top, dest).new_files == 9 and tree(dest) == tree(top)
     assert stat.S_IMODE(dest.stat().st_mode) == 0o755  # whatever the umask
@@ -47,13 +54,13 @@ def test_a_copy_is_equal_and_only_what_has_changed_comes_again(top, dest):
 
 def test_a_damaged_stream_is_refused(top, dest):
     fill(top)
-    data = b"".join(pack_directory(str(top), {}, NOTHING))
+    data = b"".join(pack_directory(str(top), {}, UNPROTECTED))
     for damaged in (data[:1000], b"x" + data[1:], data[:2048] + b"x" + data[2049:]):
         with pytest.raises(OSError, match="the files are damaged"):
-            Unpacker(str(dest), COLLECTED, NOTHING).take([damaged])
+            Unpacker(str(dest), COLLECTED, UNPROTECTED).take([damaged])
 
 
-def test_what_the_user_has_changed_or_made_in_a_copy_is_kept(top, dest, tmp_path):
+def test_the_users_edits_and_new_files_in_a_copy_are_kept(top, dest, tmp_path):
     fill(top)
     (dest / "nothing").mkdir(parents=True)
     (dest / "-rf").write_text("mine")
@@ -69,7 +76,7 @@ def test_what_the_user_has_changed_or_made_in_a_copy_is_kept(top, dest, tmp_path
     assert missing == ["nothing", "sub dir/deeper", "sub dir/deeper/x.txt"]
 
 
-def test_secrets_the_program_former_copies_and_special_files_are_left_out(top, dest):
+def test_secrets_the_program_earlier_copies_and_special_files_are_left_out(top, dest):
     private = "cookie .leoronic_cookie comrade.py .git__x state__x roles__x copy__x"
     private += " sub__.leoronic_cookie sub__.leoronic__x copy__" + COLLECTED
     write(top, **dict.fromkeys(f"{private} train.py sub__.env sub__docs".split(), ""))
@@ -98,42 +105,81 @@ def test_every_name_in_the_programs_folder_is_protected():
     assert names <= PROGRAM_NAMES
 
 
-def test_the_programs_own_files_are_never_written_over(top, tmp_path):
+def test_the_programs_own_files_are_never_overwritten(top, tmp_path):
     write(top, **{"net.py": "old", "mine.py": "old"})
     write(tmp_path, new="new")
-    into = Unpacker(str(top), SENT, Protected(str(top), "/no/state", []))
+    unpacker = Unpacker(str(top), SENT, Protected(str(top), "/no/state", []))
     for name in ("net.py", "mine.py"):
-        into.take(pack_file(str(tmp_path / "new"), name))
-    assert into.missing == ["net.py: it would replace a part of Leoronic"]
-    found = {name: facts[2] for name, facts in tree(top).items()}
+        unpacker.take(pack_file(str(tmp_path / "new"), name))
+    assert unpacker.missing == ["net.py: it would replace a part of Leoronic"]
+    found = {name: details[2] for name, details in tree(top).items()}
     assert found == {"net.py": b"old", "mine.py": b"new", "mine.py.~1~": b"old"}
 
 
-def test_half_a_line_that_a_power_cut_has_left_stops_no_later_collection(top, dest):
+def test_a_sent_file_replaces_another_without_leaving_the_name_free(
+    top, tmp_path, monkeypatch
+):
+    write(top, data="old")
+    write(tmp_path, data="new")
+    readings, replace = [], os.replace
+
+    def read_and_replace(source, destination):
+        readings.append((top / "data").read_text())
+        replace(source, destination)
+
+    monkeypatch.setattr(os, "replace", read_and_replace)
+    Unpacker(str(top), SENT, UNPROTECTED).take(
+        pack_file(str(tmp_path / "data"), "data")
+    )
+    assert readings == ["old"] and (top / "data").read_text() == "new"
+
+
+@pytest.mark.parametrize("has_links", [True, False])
+def test_a_backup_never_replaces_a_file_that_has_just_taken_its_name(
+    top, dest, monkeypatch, has_links
+):
+    write(top, a="new")
+    write(dest, a="old")
+    link = os.link
+
+    def link_after_a_rival(source, destination, **options):
+        if destination.endswith(".~1~"):
+            write(dest, **{"a.~1~": "rival"})
+        elif not has_links:
+            raise PermissionError(errno.EPERM, "Operation not permitted")
+        link(source, destination, **options)
+
+    monkeypatch.setattr(os, "link", link_after_a_rival)
+    assert copy(top, dest).backups == ["a.~2~"]
+    found = {name: details[2] for name, details in tree(dest).items()}
+    assert found == {"a": b"new", "a.~1~": b"rival", "a.~2~": b"old"}
+
+
+def test_a_ledger_truncated_by_a_power_cut_does_not_stop_later_collections(top, dest):
     write(top, a="a")
     write(dest, **{COLLECTED: '["b", 1'})
     assert [copy(top, dest).new_files for _ in range(2)] == [1, 0]
 
 
-def test_two_collections_into_one_folder_at_once_mix_up_nothing(top, dest):
+def test_concurrent_collections_into_one_folder_do_not_interfere(top, dest):
     write(top, a="a" * 3000000, b="b" * 3000000)
-    pieces = list(pack_directory(str(top), {}, NOTHING))
+    pieces = list(pack_directory(str(top), {}, UNPROTECTED))
 
-    def halting():
+    def interrupted():
         yield from pieces[:7]
         copy(top, dest)
         yield from pieces[7:]
 
-    Unpacker(str(dest), COLLECTED, NOTHING).take(halting())
+    Unpacker(str(dest), COLLECTED, UNPROTECTED).take(interrupted())
     assert tree(dest) == tree(top)
 
 
 @pytest.mark.parametrize("path", ["../x", "/x", "a/../../x", "", ".", "a//x"])
 def test_nothing_is_written_outside_the_target(top, tmp_path, path):
     write(tmp_path, file="x")
-    into = Unpacker(str(top), SENT, NOTHING)
-    into.take(pack_file(str(tmp_path / "file"), path))
-    assert len(into.missing) == 1
+    unpacker = Unpacker(str(top), SENT, UNPROTECTED)
+    unpacker.take(pack_file(str(tmp_path / "file"), path))
+    assert len(unpacker.missing) == 1
     assert sorted(name.name for name in tmp_path.rglob("*")) == [SENT, "file", "top"]
 
 
@@ -142,9 +188,9 @@ def test_a_file_that_changes_while_it_is_read_or_breaks_off_is_not_placed(
 ):
     path = tmp_path / "file"
     path.write_bytes(bytes(3 * PIECE_BYTES))
-    into = Unpacker(str(top), SENT, NOTHING)
+    unpacker = Unpacker(str(top), SENT, UNPROTECTED)
 
-    def halting(then):
+    def interrupted(then):
         pieces = pack_file(str(path), "file")
         yield next(pieces) + next(pieces)
         names = [name[: len(PART_PREFIX)] for name in sorted(os.listdir(top))]
@@ -153,19 +199,19 @@ def test_a_file_that_changes_while_it_is_read_or_breaks_off_is_not_placed(
         yield from pieces
 
     with pytest.raises(OSError, match="No such file"):
-        into.take(halting((top / "none").read_bytes))
+        unpacker.take(interrupted((top / "none").read_bytes))
     assert os.listdir(str(top)) == [SENT]
-    into.take(halting(lambda: path.write_text("shorter")))
-    assert into.missing == ["file: it changed while it was read"]
+    unpacker.take(interrupted(lambda: path.write_text("shorter")))
+    assert unpacker.missing == ["file: it changed while it was read"]
     assert os.listdir(str(top)) == [SENT]
 
 
-def test_a_file_that_goes_stale_while_it_is_read_spoils_no_other(top, dest):
+def test_a_file_that_goes_stale_while_it_is_read_does_not_affect_the_others(top, dest):
     write(top, a="a", b="b", c="c")
-    looks, fstat = iter([0, 0, 0, 1]), os.fstat
+    is_stale, fstat = iter([0, 0, 0, 1]), os.fstat
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(os, "fstat", lambda fd: fstat(-next(looks, 0) or fd))
-        pieces = list(pack_directory(str(top), {}, NOTHING))
-    into = Unpacker(str(dest), COLLECTED, NOTHING)
-    into.take(pieces)
-    assert sorted(tree(dest)) == ["a", "c"] and len(into.missing) == 1
+        patch.setattr(os, "fstat", lambda fd: fstat(-next(is_stale, 0) or fd))
+        pieces = list(pack_directory(str(top), {}, UNPROTECTED))
+    unpacker = Unpacker(str(dest), COLLECTED, UNPROTECTED)
+    unpacker.take(pieces)
+    assert sorted(tree(dest)) == ["a", "c"] and len(unpacker.missing) == 1
