@@ -55,7 +55,7 @@ def tree(top):
 
 
 def write(top, **files):
-    """Write files; `__` in a name stands for a slash."""
+    """Write files; `__` in a name means a slash."""
     for name, text in files.items():
         path = top / name.replace("__", "/")
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -70,15 +70,12 @@ def next_tick(directory):
 
 
 class RoundTrips:
-    """One machine that adds tasks in `directory`, runs them and takes their results."""
+    """One machine that adds tasks in `directory`, runs them and places the results."""
 
     def __init__(self, top):
         self.top, self.directory = top, top / "home"
-        self.state, self.work, self.program = (
-            top / "state",
-            top / "work",
-            top / "program",
-        )
+        self.state, self.work = top / "state", top / "work"
+        self.program = top / "program"
         for path in (self.directory, self.state / "files", self.work, self.program):
             path.mkdir(parents=True)
         self.contents = ContentStore(str(self.state))
@@ -89,6 +86,7 @@ class RoundTrips:
         self._numbers = count(1)
 
     def add(self, *paths, **origin):
+        """Add a task with these inputs. Keywords replace fields of its Origin."""
         return self._task(Snapshot(self.contents, str(self.directory)), paths, origin)
 
     def add_line(self, line, **origin):
@@ -105,10 +103,13 @@ class RoundTrips:
         (inputs,) = snapshot.take(paths, [[]])
         number = next(self._numbers)
         names = f"run {number}", f"task {number}"
-        usual = Origin(*names, number, "", (), time.time_ns(), True, True, False, 0o022)
-        return Task(inputs.layers, usual._replace(**origin))
+        default = Origin(
+            *names, number, "", (), time.time_ns(), True, True, False, 0o022
+        )
+        return Task(inputs.layers, default._replace(**origin))
 
     def layout(self, layers):
+        """Return the layout of a workspace with these layers of inputs."""
         layout = Layout()
         for layer in layers:
             manifest = load_manifest(self.contents.path(layer.manifest))
@@ -116,6 +117,7 @@ class RoundTrips:
         return layout
 
     def workspace(self):
+        """Return a new workspace."""
         return WorkspaceDirectory(
             str(self.work / str(next(self._numbers))), self.contents
         )
@@ -149,6 +151,8 @@ class RoundTrips:
         return Ended(manifest, origin._replace(after=earlier), printed)
 
     def deliver(self, ended, overwrite=True, directory=None):
+        """Place a result, and return the placement with its notes and problems."""
+
         def copies(digest):
             yield pieces_of(self.contents.path(digest))
 

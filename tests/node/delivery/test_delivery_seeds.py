@@ -1,16 +1,17 @@
 """Random histories of one directory: edits, results, failures, retries and crashes.
 
-Every text that the user or a task writes is unique, so its fate can be followed.
+Every text that the user or a task writes is unique, so it can be traced.
 
-D17  A text that is at home before a delivery is there afterwards, unless the rules
-     allow this very task to replace it.
+D17  A text that is in the directory before a delivery is there afterwards, unless the
+     rules allow that particular task to replace it.
 D16  After a delivery without problems, each file of the result is under its name or
-     under one that the notes give; a crash on the way makes no second copy.
+     under one that the notes mention. A crash on the way makes no second copy.
 
-Histories also run with names that differ only in case, which the disk ignores. Two more
-tests add links, and the made-up results of a borrowed node.
+Histories also run on a disk that ignores case, with names that differ only in case. Two
+more tests cover links, and forged results from a borrowed node.
 
-LEORONIC_SEED=N repeats one history.
+The first few seeds of each test are in the quick tier. LEORONIC_SIM_SEEDS=N runs N
+histories instead of 60, and LEORONIC_SEED=N repeats one.
 """
 
 import errno
@@ -53,18 +54,20 @@ EFFECTS += [(staging, "write_all"), (Journal, "add")]
 
 
 class Killed(BaseException):
-    """The node is gone: nothing that it does from now on has any effect."""
+    """The node was killed: none of its later operations has any effect."""
 
 
 class History:
-    def __init__(self, seed, trips, names):
-        self.random, self.trips, self.names = random.Random(seed), trips, names
-        self.home = self.trips.directory
+    """One random sequence of steps, with checks after each delivery."""
+
+    def __init__(self, seed, machine, names):
+        self.random, self.machine, self.names = random.Random(seed), machine, names
+        self.home = self.machine.directory
         self.clock = count()
         self.pending, self.delivered = [], []  # ended tasks
         self.added_at, self.inputs = {}, {}  # by run
         self.authors = {}  # text -> the tasks that wrote it; none for the user's
-        self.arrived_at = {}  # text of a task -> when it first came home
+        self.arrived_at = {}  # text of a task -> when it was first delivered
         self.seen = set()  # which situations have occurred
 
     def files(self):
@@ -88,14 +91,14 @@ class History:
         for name in self.random.sample(sorted(self.files()), min(len(self.files()), 2)):
             (self.home / name).unlink()
 
-    def add(self, **given):
+    def add(self, **overrides):
         chance, here = self.random.random, self.files()
         sent = [name for name in self.names if name in here and chance() < 0.6]
         good = [each for each in self.delivered + self.pending if each.origin.succeeded]
         after = self.random.sample(good, 1) if good and chance() < 0.2 else []
         origin = {"succeeded": chance() < 0.7, "had_everything": chance() < 0.9}
         origin.update(mirror=chance() < 0.3, job=self.random.choice(["", "", "j", "k"]))
-        task = self.trips.add(*sent, **{**origin, **given})
+        task = self.machine.add(*sent, **{**origin, **overrides})
         self.added_at[task.origin.run] = next(self.clock)
 
         def work(top):
@@ -104,12 +107,12 @@ class History:
                 if (top / name).exists() and chance() < 0.3:
                     (top / name).unlink()
                 elif (top / name).exists() and chance() < 0.2:
-                    os.utime(str(top / name), (1, 1))  # as if it wrote the same again
+                    os.utime(str(top / name), (1, 1))  # as if rewritten unchanged
                     self.authors.get((top / name).read_text(), []).append(task.origin)
                 else:
                     self.put(top, name, task.origin)
 
-        self.pending.append(self.trips.run(task, work, after))
+        self.pending.append(self.machine.run(task, work, after))
 
     def retry(self):
         failed = [e for e in self.delivered + self.pending if not e.origin.succeeded]
@@ -119,8 +122,8 @@ class History:
 
     def lose_journal(self):
         if self.random.random() < 0.2:
-            self.trips.home.journal.close()
-            for path in self.trips.state.glob("delivered.db*"):
+            self.machine.home.journal.close()
+            for path in self.machine.state.glob("delivered.db*"):
                 path.unlink()
 
     def deliver(self):
@@ -135,9 +138,7 @@ class History:
         self.check_nothing_destroyed(ended, before)
         if placed is None or placed.problems:
             self.seen.add("crash" if placed is None else "problem")
-            if (
-                self.random.random() < 0.3
-            ):  # Other things happen before the next attempt.
+            if self.random.random() < 0.3:  # Other steps precede the next attempt.
                 self.note_arrivals()
                 self.pending.append(ended)
                 return
@@ -165,7 +166,7 @@ class History:
                 if isinstance(fault, Killed) or name not in ("unlink", "add"):
                     patch.setattr(owner, name, failing(getattr(owner, name)))
             try:
-                return self.trips.deliver(ended)
+                return self.machine.deliver(ended)
             except Killed:
                 return None
 
@@ -200,14 +201,14 @@ class History:
         for entry in ended.manifest.entries.values():
             if entry.kind is Kind.FILE:
                 text = b"".join(ended.manifest.inline_pieces(entry)).decode()
-                told = rf"(?m)^{re.escape(entry.path)} .* result is in (\S+)$"
-                names = [entry.path, *re.findall(told, notes)]
+                mention = rf"(?m)^{re.escape(entry.path)} .* result is in (\S+)$"
+                names = [entry.path, *re.findall(mention, notes)]
                 paths = [str(self.home / name) for name in names]
                 there = filter(os.path.exists, paths)
                 found = [b"".join(pieces_of(path)).decode() for path in there]
                 assert text in found, f"{entry.path} is missing"
                 if text not in before.values():
-                    assert list(files.values()).count(text) == 1, "it came twice"
+                    assert list(files.values()).count(text) == 1, "it was placed twice"
             elif entry.kind is Kind.REMOVED and entry.path in files:
                 assert entry.path in notes or placed.not_removed
         for backup in (name for name in files.keys() - before.keys() if "~" in name):
@@ -226,18 +227,26 @@ class History:
         return self.seen
 
 
-def each_seed(play, seeds=SEEDS):
-    """Call `play` with each seed and a new machine; return all that it has seen."""
+def with_seeds(quick, total):
+    """Run a test on the first `quick` seeds, and again on the rest as a slow test."""
+    first = pytest.param(range(quick), id="first")
+    rest = range(quick, max(total, 2 * quick))
+    slow = pytest.param(rest, id="rest", marks=pytest.mark.slow)
+    return pytest.mark.parametrize("seeds", [first, slow])
+
+
+def each_seed(play, seeds):
+    """Call `play` with each seed and a new machine; return the situations seen."""
     one = os.environ.get("LEORONIC_SEED")
     seen = set()
-    for seed in [int(one)] if one else range(seeds):
+    for seed in [int(one)] if one else seeds:
         with tempfile.TemporaryDirectory(dir="/dev/shm") as top:  # Syncs cost nothing.
-            trips = RoundTrips(Path(top))
+            machine = RoundTrips(Path(top))
             try:
-                seen |= play(seed, trips)
+                seen |= play(seed, machine)
             except AssertionError as error:
                 raise AssertionError(f"seed {seed}: {error}") from error
-            trips.home.journal.close()
+            machine.home.journal.close()
     if one:
         pytest.skip("one seed has passed, which cannot show every situation")
     return seen
@@ -248,18 +257,21 @@ SITUATIONS |= {"input replaced", "delivery replaced"}
 pytestmark = pytest.mark.timeout(180 + SEEDS)
 
 
-def test_no_history_destroys_a_file_or_loses_a_result_in_silence():
-    assert (
-        each_seed(lambda seed, trips: History(seed, trips, NAMES).play()) >= SITUATIONS
-    )
+@with_seeds(8, SEEDS)
+def test_no_history_destroys_a_file_or_silently_loses_a_result(seeds):
+    def play(seed, machine):
+        return History(seed, machine, NAMES).play()
+
+    assert each_seed(play, seeds) >= SITUATIONS
 
 
-def test_nor_does_one_on_a_disk_that_ignores_case():
-    def play(seed, trips):
-        with ignoring_case(trips.directory):
-            return History(seed, trips, SPELLINGS).play()
+@with_seeds(4, SEEDS // 2)
+def test_no_history_destroys_or_loses_a_file_on_a_disk_that_ignores_case(seeds):
+    def play(seed, machine):
+        with ignoring_case(machine.directory):
+            return History(seed, machine, SPELLINGS).play()
 
-    assert each_seed(play, SEEDS // 2) >= SITUATIONS
+    assert each_seed(play, seeds) >= SITUATIONS
 
 
 # --- links ----------------------------------------------------------------------------
@@ -283,133 +295,128 @@ def with_links(top):
     return top / "home"
 
 
-def described(top):
+def modes_and_texts(top):
+    """Return the mode and text of each path below a directory."""
     modes = {path: path.lstat().st_mode for path in top.rglob("*")}
     names = {str(path.relative_to(top)): mode for path, mode in modes.items()}
     texts = tree(top)
     return {name: (mode, texts.get(name)) for name, mode in names.items()}
 
 
-def test_no_line_loses_a_file_behind_a_link_that_a_local_bash_keeps():
-    def play(seed, trips):
-        dice = random.Random(seed)
-        line = dice.choice(COMMANDS).format(*dice.sample(PLACES, 2))
+@with_seeds(40, 5 * SEEDS)
+def test_a_file_behind_a_link_survives_whenever_it_would_survive_locally(seeds):
+    def play(seed, machine):
+        rng = random.Random(seed)
+        line = rng.choice(COMMANDS).format(*rng.sample(PLACES, 2))
         quiet = f"({line}) 2>/dev/null"
-        local = with_links(trips.top / "local")
+        local = with_links(machine.top / "local")
         subprocess.call(["bash", "-c", quiet], cwd=str(local))
-        with_links(trips.top)
-        before = described(trips.top / "raw")
-        placed = trips.deliver(trips.run(trips.add_line(line, mirror=True), quiet))
-        after, notes = described(trips.top / "raw"), " ".join(placed.notes)
-        kept = before.items() & described(local.parent / "raw").items()
+        with_links(machine.top)
+        before = modes_and_texts(machine.top / "raw")
+        placed = machine.deliver(
+            machine.run(machine.add_line(line, mirror=True), quiet)
+        )
+        after, notes = modes_and_texts(machine.top / "raw"), " ".join(placed.notes)
+        kept = before.items() & modes_and_texts(local.parent / "raw").items()
         for name, state in kept - after.items():
             assert after.get(f"{name}.~1~") == state, f"{line} changed {name}"
             assert f"{name}.~1~" in notes
         return {"changed" if after != before else "unchanged"}
 
-    assert each_seed(play, 5 * SEEDS) >= {"changed", "unchanged"}
+    assert each_seed(play, seeds) >= {"changed", "unchanged"}
 
 
 # --- borrowed nodes -------------------------------------------------------------------
 
 FORGED_PATHS = ["d", "d/x", "e", "e/d", "e/d/x", "dir", "dir/a", "dir/x", "file", "own"]
 FORGED_PATHS += ["own/c", "own/far/a", ".ssh", ".ssh/key", ".profile", "dir/sub"]
-FORGED_TARGETS = [
-    ".",
-    "..",
-    "../raw",
-    "../..",
-    "e/..",
-    "d/../raw",
-    "e",
-    "d",
-    "dir",
-    "file",
-]
-FORGED_TARGETS += ["e/dir/a", "e/.ssh/key", "d/far/a", "dir/a", ".ssh/key"]
+FORGED_TARGETS = [".", "..", "../raw", "../..", "e/..", "d/../raw", "e", "d", "dir"]
+FORGED_TARGETS += ["file", "e/dir/a", "e/.ssh/key", "d/far/a", "dir/a", ".ssh/key"]
 FORGED_TARGETS += [".ssh", "../.ssh", "own/far", "own", "../own", "/", "{top}/raw"]
 
 
-def forged(dice, top):
-    """Return a manifest that the reader accepts, made up to do harm."""
+def forged(rng, top):
+    """Return a harmful manifest that the reader accepts."""
     writer, data = ManifestWriter(), MAGIC
-    for path in dice.sample(FORGED_PATHS, dice.randint(1, 3)):
+    for path in rng.sample(FORGED_PATHS, rng.randint(1, 3)):
         there = top / "home" / path
         known = digest_of(there.read_bytes()) if there.is_file() else DIRECTORY_VERSION
-        entry = Entry(path, dice.choice([*Kind, Kind.LINK]), 0o777, reach=Reach.NAMED)
+        entry = Entry(path, rng.choice([*Kind, Kind.LINK]), 0o777, reach=Reach.NAMED)
         entry = entry._replace(
-            base=dice.choice(["", known, known]),
-            base_mode=dice.choice([UNKNOWN_MODE, 0]),
-            is_recreated=dice.random() < 0.2,
+            base=rng.choice(["", known, known]),
+            base_mode=rng.choice([UNKNOWN_MODE, 0]),
+            is_recreated=rng.random() < 0.2,
         )
         if entry.kind is Kind.FILE:
             data += b"".join(writer.inline(entry, [b"forged"]))
         elif entry.kind is Kind.LINK:
             writer.add(
-                entry._replace(target=dice.choice(FORGED_TARGETS).format(top=top))
+                entry._replace(target=rng.choice(FORGED_TARGETS).format(top=top))
             )
         else:
             writer.add(entry)
     try:
         return read_manifest(data + writer.end())
     except BadManifest:
-        return forged(dice, top)
+        return forged(rng, top)
 
 
-def leading_out(directory, allowed=()):
+def outside_targets(directory, allowed=()):
+    """Return the targets outside a directory that its links lead to."""
     links = [path for path in directory.rglob("*") if path.is_symlink()]
     own = [path for path in links if os.readlink(str(path)) not in allowed]
     real = [os.path.realpath(str(path)) + "/" for path in own]
     return [path for path in real if not path.startswith(f"{directory}/")]
 
 
-def test_no_series_of_forged_results_reaches_outside_or_opens_a_file(monkeypatch):
-    def play(seed, trips):
-        dice, top, seen = random.Random(seed), trips.top, set()
+@with_seeds(10, SEEDS)
+def test_forged_results_never_reach_outside_or_widen_permissions(monkeypatch, seeds):
+    def play(seed, machine):
+        rng, top, seen = random.Random(seed), machine.top, set()
         home = with_links(top)
         monkeypatch.setenv("HOME", str(home))
         write(home, **{".ssh/key": "secret"})
-        before, results = (described(top / "raw"), described(home / ".ssh")), []
+        before, results = (
+            (modes_and_texts(top / "raw"), modes_and_texts(home / ".ssh")),
+            [],
+        )
         for _ in range(10):
-            origin = trips.add(mirror=True, is_borrowed=True).origin
-            results.append(Ended(forged(dice, top), origin, ""))
-            placed = trips.deliver(results[-1], overwrite=dice.random() < 0.9)
+            origin = machine.add(mirror=True, is_borrowed=True).origin
+            results.append(Ended(forged(rng, top), origin, ""))
+            placed = machine.deliver(results[-1], overwrite=rng.random() < 0.9)
             seen.update(re.findall("may not (?:write|lead)", " ".join(placed.notes)))
-            assert (described(top / "raw"), described(home / ".ssh")) == before
+            assert (
+                modes_and_texts(top / "raw"),
+                modes_and_texts(home / ".ssh"),
+            ) == before
             links = (path for path in home.rglob("*") if path.is_symlink())
             assert f"{home}/.ssh/key" not in map(os.path.realpath, links)
             assert not os.path.lexists(str(home / ".profile"))
-            assert not leading_out(home, ["../raw", "../raw/g", "../../raw"])
+            assert not outside_targets(home, ["../raw", "../raw/g", "../../raw"])
             files = (path for path in home.rglob("*") if not path.is_symlink())
             assert not any(path.stat().st_mode & 0o022 for path in files)
-        assert sorted(os.listdir(str(top))) == [
-            "home",
-            "program",
-            "raw",
-            "state",
-            "work",
-        ]
+        assert set(os.listdir(str(top))) == {"home", "program", "raw", "state", "work"}
 
-        def heir(workspace):
-            assert not leading_out(workspace)
+        def dependent_task(workspace):
+            assert not outside_targets(workspace)
             for path in [path for path in workspace.rglob("*") if path.is_symlink()]:
                 with suppress(OSError):
                     path.write_text("from the user's own task")
 
-        trips.deliver(trips.run(trips.add(), heir, after=results))
-        assert (described(top / "raw"), described(home / ".ssh")) == before
+        machine.deliver(machine.run(machine.add(), dependent_task, after=results))
+        assert (modes_and_texts(top / "raw"), modes_and_texts(home / ".ssh")) == before
         return seen
 
-    assert each_seed(play) >= {"may not write", "may not lead"}
+    assert each_seed(play, seeds) >= {"may not write", "may not lead"}
 
 
-def test_an_endless_chain_of_links_is_a_problem_and_not_a_crash(tmp_path):
-    trips = RoundTrips(tmp_path)
+def test_an_endless_chain_of_links_does_not_crash_the_delivery(tmp_path):
+    machine = RoundTrips(tmp_path)
     links = [Entry(f"l{n}", Kind.LINK, target=f"l{n + 1}") for n in range(1200)]
     for entries in (
         links,
         [Entry("z", Kind.LINK, target="l0"), Entry("d", Kind.DIRECTORY)],
     ):
         manifest = Manifest(b"", {entry.path: entry for entry in entries})
-        trips.deliver(Ended(manifest, trips.add(is_borrowed=True).origin, ""))
-    assert (trips.directory / "d").is_dir()
+        machine.deliver(Ended(manifest, machine.add(is_borrowed=True).origin, ""))
+    assert (machine.directory / "d").is_dir()

@@ -1,4 +1,4 @@
-"""What comes back: each rule for a name at home, and disks that misbehave."""
+"""Placing results in the user's directory: conflicts, removals and failing disks."""
 
 import errno
 import os
@@ -16,220 +16,226 @@ from tests.support.round_trips import RoundTrips, next_tick, tree, write
 
 
 @pytest.fixture
-def trips(tmp_path):
+def machine(tmp_path):
     return RoundTrips(tmp_path)
 
 
 @pytest.fixture
-def home(trips):
-    return trips.directory
+def home(machine):
+    return machine.directory
 
 
 def mode(path):
     return path.stat().st_mode & 0o777
 
 
-def test_files_links_directories_and_modes_are_placed_at_free_names(trips, home):
+def test_files_links_directories_and_modes_are_placed_at_free_names(machine, home):
     line = "mkdir -p a/b empty; echo x >a/b/x; ln -s a/b/x l; chmod 750 a/b/x a"
-    placed = trips.trip(line + "; head -c 300000 /dev/zero >large; mkfifo p")
+    placed = machine.trip(line + "; head -c 300000 /dev/zero >large; mkfifo p")
     assert tree(home) == {"a/b/x": "x\n", "l": "-> a/b/x", "large": "\0" * 300000}
     assert (mode(home / "a"), mode(home / "a/b/x")) == (0o750, 0o750)
     assert (home / "empty").is_dir() and not placed.problems
     assert placed.notes == ["p stayed behind: only files and links can come back"]
 
 
-def test_an_input_is_replaced_only_by_a_task_that_succeeded_with_all_it_named(
-    trips, home
+def test_an_input_is_replaced_only_by_a_task_that_succeeded_with_all_its_inputs(
+    machine, home
 ):
     write(home, a="1", b="1", c="1")
-    assert not trips.trip("printf 2 >a", "a").notes
-    failed = trips.trip("printf 2 >b; false", "b")
+    assert not machine.trip("printf 2 >a", "a").notes
+    failed = machine.trip("printf 2 >b; false", "b")
     assert failed.notes == ["b was replaced; the previous version is in b.~1~"]
-    assert trips.trip("printf 2 >c", "c", had_everything=False).notes
+    assert machine.trip("printf 2 >c", "c", had_everything=False).notes
     assert tree(home) == {"a": "2", "b": "2", "b.~1~": "1", "c": "2", "c.~1~": "1"}
 
 
-def test_a_file_that_was_never_sent_is_kept_and_a_delivered_one_is_not(trips, home):
+def test_an_unsent_file_is_backed_up_but_an_earlier_result_is_not(machine, home):
     write(home, r="the user's")
     (home / "r").chmod(0o600)
     for text in "12":
-        trips.trip(f"printf {text} >r")
+        machine.trip(f"printf {text} >r")
     assert tree(home) == {"r": "2", "r.~1~": "the user's"} and mode(home / "r") == 0o600
     write(home, r="edited")
-    trips.trip("printf 3 >r")
+    machine.trip("printf 3 >r")
     assert tree(home) == {"r": "3", "r.~1~": "the user's", "r.~2~": "edited"}
 
 
 @pytest.mark.parametrize("sent", [["x"], []])
-def test_an_edit_at_home_wins_even_if_it_keeps_size_and_time(trips, home, sent):
+def test_a_local_edit_wins_even_if_it_keeps_size_and_time(machine, home, sent):
     write(home, x="old")
-    task, before = trips.add(*sent), (home / "x").stat().st_mtime_ns
+    task, before = machine.add(*sent), (home / "x").stat().st_mtime_ns
     next_tick(home)
     write(home, x="new")
     os.utime(str(home / "x"), ns=(before, before))
-    placed = trips.deliver(trips.run(task, "printf task >x"))
+    placed = machine.deliver(machine.run(task, "printf task >x"))
     assert tree(home) == {"x": "new", "x.1": "task"}
     assert placed.notes == ["x changed while the task ran; the result is in x.1"]
 
 
 @pytest.mark.parametrize("before", ["", "first\n"])
-def test_equal_appends_are_separate_changes(trips, home, before):
+def test_equal_appends_are_separate_changes(machine, home, before):
     if before:
         write(home, log=before)
-    tasks = [trips.add(*tree(home)) for _ in range(3)]
-    notes = [trips.deliver(trips.run(task, "echo x >>log")).notes for task in tasks]
+    tasks = [machine.add(*tree(home)) for _ in range(3)]
+    notes = [machine.deliver(machine.run(task, "echo x >>log")).notes for task in tasks]
     assert tree(home) == dict.fromkeys(["log", "log.1", "log.2"], before + "x\n")
     assert notes[2] == ["log was written by another task; this result is in log.2"]
 
 
-def test_tasks_that_only_touch_or_make_caches_do_not_conflict(trips, home):
+def test_tasks_that_only_touch_or_make_caches_do_not_conflict(machine, home):
     write(home, s="script")
     line = "chmod +x s; touch done; mkdir __pycache__; echo $RANDOM >__pycache__/m.pyc"
-    for task in [trips.add("s", job="j") for _ in range(3)]:
-        assert not trips.deliver(trips.run(task, line)).notes
+    for task in [machine.add("s", job="j") for _ in range(3)]:
+        assert not machine.deliver(machine.run(task, line)).notes
     assert sorted(tree(home)) == ["__pycache__/m.pyc", "done", "s"]
     assert mode(home / "s") == 0o755
 
 
-def test_touching_a_file_does_not_make_it_a_result(trips, home):
+def test_touching_a_file_does_not_make_it_a_result(machine, home):
     write(home, x="precious")
-    trips.trip("touch x; false", "x")
-    trips.trip("printf new >x")
+    machine.trip("touch x; false", "x")
+    machine.trip("printf new >x")
     assert tree(home) == {"x": "new", "x.~1~": "precious"}
 
 
-def test_a_retry_replaces_the_leftovers_but_a_failure_keeps_a_good_result(trips, home):
-    first, retry = trips.add(task="t"), trips.add(task="t")
-    trips.deliver(trips.run(first, "printf half >o; false"))
-    trips.deliver(trips.run(retry, "printf whole >o"))
+def test_a_retry_replaces_the_leftovers_but_a_failure_keeps_a_good_result(
+    machine, home
+):
+    first, retry = machine.add(task="t"), machine.add(task="t")
+    machine.deliver(machine.run(first, "printf half >o; false"))
+    machine.deliver(machine.run(retry, "printf whole >o"))
     assert tree(home) == {"o": "whole"}
-    trips.trip("printf broken >o; false")
-    trips.trip("printf worse >o; false")
+    machine.trip("printf broken >o; false")
+    machine.trip("printf worse >o; false")
     assert tree(home) == {"o": "worse", "o.~1~": "whole"}
 
 
-def test_tasks_of_a_job_replace_each_other_only_along_after(trips, home):
-    one = trips.run(trips.add(job="j"), "printf 1 >x")
-    two = trips.run(trips.add(job="j"), "printf 2 >>x", after=[one])
-    trips.deliver(one), trips.deliver(two)
+def test_tasks_of_a_job_replace_each_other_only_along_after(machine, home):
+    one = machine.run(machine.add(job="j"), "printf 1 >x")
+    two = machine.run(machine.add(job="j"), "printf 2 >>x", after=[one])
+    machine.deliver(one), machine.deliver(two)
     assert tree(home) == {"x": "12"}
-    trips.trip("printf 3 >x", "x", job="j")
+    machine.trip("printf 3 >x", "x", job="j")
     assert tree(home) == {"x": "12", "x.1": "3"}
 
 
-def test_removals_are_reported_and_carried_out_only_by_mirror(trips, home):
+def test_removals_are_reported_and_carried_out_only_by_mirror(machine, home):
     write(home, a="a", d__b="b", e="e")
-    placed = trips.trip("mv a z; rm -r d", "a", "d/b")
+    placed = machine.trip("mv a z; rm -r d", "a", "d/b")
     assert sorted(tree(home)) == ["a", "d/b", "e", "z"]
     assert placed.not_removed == ["a", "d"]
-    assert "not removed" in trips.trip("rm a; false", "a", mirror=True).notes[0]
-    task = trips.add("a", "d/b", "e", mirror=True)
+    assert "not removed" in machine.trip("rm a; false", "a", mirror=True).notes[0]
+    task = machine.add("a", "d/b", "e", mirror=True)
     write(home, e="edited")
-    placed = trips.deliver(trips.run(task, "rm -r a d e"))
+    placed = machine.deliver(machine.run(task, "rm -r a d e"))
     assert sorted(os.listdir(str(home))) == ["e", "z"]
     assert placed.notes == ["e was not removed here: it has changed"]
 
 
-def test_a_directory_that_the_task_made_writable_is_so_before_its_files_come(
-    trips, home, monkeypatch
+def test_a_directory_becomes_writable_before_its_new_files_are_written(
+    machine, home, monkeypatch
 ):
     write(home, d__a="1")
     (home / "d").chmod(0o555)
-    ended = trips.run(trips.add("d/a"), "chmod 750 d; echo 2 >d/b")
+    ended = machine.run(machine.add("d/a"), "chmod 750 d; echo 2 >d/b")
     modes = []
     monkeypatch.setattr(staging, "write_all", lambda *_: modes.append(mode(home / "d")))
-    trips.deliver(ended)
+    machine.deliver(ended)
     assert modes == [0o750] and mode(home / "d") == 0o750
 
 
-def test_a_name_can_change_its_kind(trips, home):
+def test_a_name_can_change_its_kind(machine, home):
     write(home, f="file", d__x="x", taken="mine")
     line = "rm -r f d; mkdir f taken; echo 1 >f/a; echo 2 >d; echo 3 >taken/a"
-    assert len(trips.trip(line, "f", "d/x").notes) == 3
+    assert len(machine.trip(line, "f", "d/x").notes) == 3
     assert tree(home) == {
         **{"f/a": "1\n", "f.~1~": "file", "d/x": "x", "d.1": "2\n"},
         **{"taken": "mine", "taken.1/a": "3\n"},
     }
 
 
-def test_results_follow_links_at_home_as_local_writes_do(trips, home):
+def test_results_follow_the_users_links_as_local_writes_do(machine, home):
     with tempfile.TemporaryDirectory(dir="/dev/shm") as other:
         (home / "out").symlink_to(other)
         write(home, real="old")
         (home / "alias").symlink_to("real")
         (home / "edited").symlink_to("real")
-        trips.trip("sed -i s/old/new/ edited", "edited", "real")
-        trips.trip("mkdir out; printf 1 >out/a; printf 2 >alias")
+        machine.trip("sed -i s/old/new/ edited", "edited", "real")
+        machine.trip("mkdir out; printf 1 >out/a; printf 2 >alias")
         assert tree(Path(other)) == {"a": "1"}
     found = tree(home)
     assert (found["alias"], found["real"], found["edited"]) == ("-> real", "2", "new")
 
 
-def test_a_link_to_an_absolute_path_in_the_workspace_works_at_home(trips, home):
-    trips.trip('mkdir d; echo 1 >a; ln -s "$PWD/a" d/l; ln -s /etc/passwd other')
+def test_a_link_to_an_absolute_path_in_the_workspace_works_after_delivery(
+    machine, home
+):
+    machine.trip('mkdir d; echo 1 >a; ln -s "$PWD/a" d/l; ln -s /etc/passwd other')
     assert tree(home) == {"a": "1\n", "d/l": "-> ../a", "other": "-> /etc/passwd"}
 
 
-def test_fresh_files_get_our_time_in_their_order_and_a_chosen_time_is_kept(trips, home):
+def test_new_files_get_local_times_in_order_and_an_explicit_time_is_kept(machine, home):
     line = "echo >z; sleep 0.02; echo >a; touch -d 2001-02-03 old"
-    ended = trips.run(trips.add(), line)
+    ended = machine.run(machine.add(), line)
     an_hour = 3600 * 10**9
     for path in "az":  # The worker's clock is ahead.
         entry = ended.manifest.entries[path]
         ended.manifest.entries[path] = entry._replace(time_ns=entry.time_ns + an_hour)
-    trips.deliver(ended)
+    machine.deliver(ended)
     times = {name: (home / name).stat().st_mtime_ns for name in tree(home)}
     assert times["old"] == 981158400 * 10**9
     assert ended.origin.added_ns < times["z"] < times["a"] < time.time_ns()
 
 
-def test_the_program_is_never_overwritten(trips):
-    trips.directory = trips.program
-    write(trips.program, **{"net.py": "old", "roles__x.py": "old", "mine.py": "old"})
-    trips.trip("sed -i s/old/new/ *.py */*.py", *tree(trips.program))
-    assert tree(trips.program) == {
+def test_the_program_is_never_overwritten(machine):
+    machine.directory = machine.program
+    write(machine.program, **{"net.py": "old", "roles__x.py": "old", "mine.py": "old"})
+    machine.trip("sed -i s/old/new/ *.py */*.py", *tree(machine.program))
+    assert tree(machine.program) == {
         **{"net.py": "old", "net.py.1": "new", "mine.py": "new"},
         **{"roles/x.py": "old", "roles/x.py.1": "new"},
     }
 
 
-def test_get_overwrites_nothing_and_brings_nothing_twice(trips, home):
+def test_get_overwrites_nothing_and_copies_nothing_twice(machine, home):
     write(home, a="1", gone="1")
-    ended = trips.run(trips.add("a", "gone", mirror=True), "printf 2 >a; mv gone b")
-    notes = [trips.deliver(ended, overwrite=False).notes for _ in range(2)]
+    ended = machine.run(machine.add("a", "gone", mirror=True), "printf 2 >a; mv gone b")
+    notes = [machine.deliver(ended, overwrite=False).notes for _ in range(2)]
     assert tree(home) == {"a": "1", "a.1": "2", "b": "1", "gone": "1"}
     assert notes == [["a exists; the result is in a.1"], []]
 
 
-def test_results_that_match_nothing_are_reported(trips, home):
-    ended = trips.run(
-        trips.add(), "mkdir q; touch a.o b.png q/c", results=["*.jpg", "q"]
+def test_results_that_match_nothing_are_reported(machine, home):
+    ended = machine.run(
+        machine.add(), "mkdir q; touch a.o b.png q/c", results=["*.jpg", "q"]
     )
-    notes = trips.deliver(ended).notes
+    notes = machine.deliver(ended).notes
     assert notes == ["--results *.jpg matches nothing that the task wrote"]
     assert list(tree(home)) == ["q/c"]
 
 
 def test_a_disk_without_modes_times_or_links_still_gets_its_files(
-    trips, home, monkeypatch
+    machine, home, monkeypatch
 ):
     write(home, a="1", mine="1")
-    ended = trips.run(trips.add("a"), "printf 2 | tee a mine >new; mkdir d; touch d/x")
+    ended = machine.run(
+        machine.add("a"), "printf 2 | tee a mine >new; mkdir d; touch d/x"
+    )
 
     def refuse(*args, **options):
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
     for name in ("chmod", "utime", "link"):
         monkeypatch.setattr(os, name, refuse)
-    assert not trips.deliver(ended).problems
+    assert not machine.deliver(ended).problems
     assert tree(home) == {"a": "2", "mine": "2", "mine.~1~": "1", "new": "2", "d/x": ""}
 
 
-def test_a_full_disk_is_a_problem_and_then_nothing_goes_without_a_backup(
-    trips, home, monkeypatch
+def test_a_full_disk_is_reported_and_then_every_replaced_file_is_backed_up(
+    machine, home, monkeypatch
 ):
     write(home, a="the only copy")
-    ended = trips.run(trips.add("a"), "mv a moved; printf new >a")
+    ended = machine.run(machine.add("a"), "mv a moved; printf new >a")
     write_all = staging.write_all
 
     def small_disk(fd, data):
@@ -239,71 +245,69 @@ def test_a_full_disk_is_a_problem_and_then_nothing_goes_without_a_backup(
 
     with monkeypatch.context() as patch:
         patch.setattr(staging, "write_all", small_disk)
-        assert trips.deliver(ended).problems == ["moved: No space left on device"]
+        assert machine.deliver(ended).problems == ["moved: No space left on device"]
     assert tree(home) == {"a": "new", "a.~1~": "the only copy"}
-    assert not trips.deliver(ended).problems
+    assert not machine.deliver(ended).problems
     assert sorted(tree(home)) == ["a", "a.~1~", "moved"]
 
 
 @pytest.mark.parametrize("name", ["x" * 255, "\u00e9" * 127])
-def test_a_numbered_name_that_would_be_too_long_is_shortened(trips, home, name):
+def test_a_numbered_name_that_would_be_too_long_is_shortened(machine, home, name):
     write(home, **{name: "mine"})
-    tasks = [trips.add(job="j") for _ in range(2)]
-    ended = [trips.run(t, f"printf {n} >{name}") for n, t in enumerate(tasks)]
-    notes = [make_report(trips.deliver(each).notes, []) for each in ended]
-    assert not trips.deliver(ended[1], overwrite=False).notes
+    tasks = [machine.add(job="j") for _ in range(2)]
+    ended = [machine.run(t, f"printf {n} >{name}") for n, t in enumerate(tasks)]
+    notes = [make_report(machine.deliver(each).notes, []) for each in ended]
+    assert not machine.deliver(ended[1], overwrite=False).notes
     backup, other = (note.rpartition(" ")[2] for note in notes)
     assert tree(home) == {name: "0", backup: "mine", other: "1"}
     assert max(map(len, notes)) <= 500 and (backup + other).isprintable()
 
 
 def test_a_removal_spares_a_file_that_the_result_has_reached_through_a_link(
-    trips, home
+    machine, home
 ):
     write(home, d__x="the only copy")
     (home / "e").symlink_to(home / "d")
-    trips.trip("mkdir e; mv d/x e", "d/x", mirror=True)
+    machine.trip("mkdir e; mv d/x e", "d/x", mirror=True)
     assert (home / "d/x").read_text() == "the only copy"
 
 
-def test_a_damaged_content_changes_nothing_at_home(trips, home):
+def test_a_damaged_content_changes_none_of_the_users_files(machine, home):
     write(home, a="1")
-    ended = trips.run(trips.add("a"), "printf 2 >a; head -c 300000 /dev/zero >z")
-    stored = trips.contents.path(ended.manifest.entries["z"].digest)
+    ended = machine.run(machine.add("a"), "printf 2 >a; head -c 300000 /dev/zero >z")
+    stored = machine.contents.path(ended.manifest.entries["z"].digest)
     Path(stored).write_bytes(b"x" * 300000)
     with pytest.raises(ContentUnavailable):
-        trips.deliver(ended)
+        machine.deliver(ended)
     assert tree(home) == {"a": "1"}
 
 
-def test_many_replaced_files_cost_one_sync(trips, home, monkeypatch):
+def test_many_replaced_files_cost_one_sync(machine, home, monkeypatch):
     write(home, **{f"f{number}": "a" for number in range(50)})
-    ended = trips.run(trips.add(*tree(home)), "sed -i s/a/b/ *")
+    ended = machine.run(machine.add(*tree(home)), "sed -i s/a/b/ *")
     syncs, call = [], subprocess.call
     monkeypatch.setattr(staging, "sync", syncs.append)
     monkeypatch.setattr(subprocess, "call", lambda w, **o: syncs.append(w) or call(w))
-    trips.deliver(ended)
+    machine.deliver(ended)
     assert set(tree(home).values()) == {"b"} and syncs == [["sync", "-f", str(home)]]
 
 
-def test_a_damaged_journal_is_replaced_and_costs_only_a_backup(trips, home):
-    trips.trip("printf 1 >r")
-    trips.home.journal.close()
-    (trips.state / "delivered.db").write_bytes(b"not a database" * 1000)
+def test_a_damaged_journal_is_replaced_and_costs_only_a_backup(machine, home):
+    machine.trip("printf 1 >r")
+    machine.home.journal.close()
+    (machine.state / "delivered.db").write_bytes(b"not a database" * 1000)
     for text in "23":
-        trips.trip(f"printf {text} >r")
+        machine.trip(f"printf {text} >r")
     assert tree(home) == {"r": "3", "r.~1~": "1"}
 
 
-def test_a_report_fits_a_record_and_its_removals_can_be_told_apart():
+def test_a_report_fits_a_record_and_its_removals_can_be_split_off():
     assert make_report([], []) == DELIVERED and split_report(DELIVERED) == ("", "")
     notes = [f"file {number} was replaced; see elsewhere" for number in range(100)]
     report = make_report(notes, ["a", "b", "c", "d"])
     shown, removal = split_report(report)
     assert len(report) < 500 and shown.startswith(notes[0]) and shown.endswith(" more")
-    assert (
-        removal.startswith("the task removed a, b, c and 1 more")
-        and "--mirror" in removal
-    )
+    assert removal.startswith("the task removed a, b, c and 1 more")
+    assert "--mirror" in removal
     assert split_report(make_report([], ["a"]))[0] == ""
     assert split_report(make_report(notes[:1], [])) == (notes[0], "")
