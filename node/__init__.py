@@ -9,6 +9,9 @@ start, and the compiler's memory stays with the process.
 An update that was killed may have left the files of two versions in this folder. This
 file needs none of them to finish that update, and does so first.
 
+The node shares some code with the package in python/leoronic. Importing `node` makes
+the name `leoronic` mean that folder.
+
 At the top level, import only modules that Python has already loaded at startup. Until
 `_start` has fixed the import path, any other name could resolve to a task's file.
 """
@@ -16,11 +19,32 @@ At the top level, import only modules that Python has already loaded at startup.
 import os
 import sys
 
+TYPE_CHECKING = False  # typing is not loaded at startup
+if TYPE_CHECKING:
+    from importlib.machinery import ModuleSpec
+
 # -ES: PYTHONPATH and site packages are for tasks. -W: a user's regex may cause
 # warnings. utf8: a file name means the same bytes on all nodes, whatever their locale.
 OPTIONS = ("-ES", "-W", "ignore", "-X", "utf8")
 
+_PROGRAM = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 _successor: "list[str]" = []
+
+
+class _PackageFinder:
+    """Finds python/leoronic, and nothing else.
+
+    No order of sys.path would do: a task may write `leoronic.py` into the program's
+    folder, and a user may keep `net.py` in python/.
+    """
+
+    @staticmethod
+    def find_spec(name: str, *_: object) -> "ModuleSpec | None":
+        if name != "leoronic":
+            return None
+        from importlib.machinery import PathFinder
+
+        return PathFinder.find_spec(name, [_PROGRAM + "/python"])
 
 
 def command(module: str) -> "list[str]":
@@ -101,8 +125,7 @@ def _is_on_trial() -> bool:
 
 def _start(module: str, arguments: "list[str]") -> int:
     # The standard library comes first: a task may write `re.py` into our folder.
-    program = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-    sys.path[:] = [*sys.path[1:], program + "/python", program]
+    sys.path[:] = [*sys.path[1:], _PROGRAM]  # the first entry was this file's folder
     import signal
 
     # Exit quietly until the module installs its own handlers.
@@ -110,9 +133,10 @@ def _start(module: str, arguments: "list[str]") -> int:
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, lambda number, frame: os._exit(0))
     _cache_only_whole_bytecode()
-    _finish_updates(program, module)
-    main = __import__(module, fromlist=["main"]).main
+    _finish_updates(_PROGRAM, module)
     import node  # This file again: here it is __main__, and `node` is another copy.
+
+    main = __import__(module, fromlist=["main"]).main
     from node.errors import Quit
     from node.terminal import say
 
@@ -137,3 +161,5 @@ if __name__ == "__main__":
     code = _start(sys.argv[1], sys.argv[2:])
     sys.stdout.flush()
     os._exit(code)  # without joining threads, which may hang on a disk or the relay
+else:
+    sys.meta_path.insert(0, _PackageFinder)

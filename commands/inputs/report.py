@@ -6,8 +6,8 @@ import shlex
 from typing import Iterable, Iterator, Sequence
 
 from commands.inputs.choosing import ChosenInputs, InputPart
-from commands.inputs.selection import Omission, Reason
 from commands.port.wording import amount, counted, listed
+from leoronic.inputs.file_choice import Omission, Reason
 from node.terminal import printable
 
 NAMES_SHOWN = 3

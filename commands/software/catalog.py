@@ -12,7 +12,7 @@ import re
 from functools import lru_cache
 from typing import Iterator, Mapping, NamedTuple
 
-from commands.tree import Outside, Tree
+from leoronic.inputs.tree import Outside, Tree
 from node.software import probing, profile
 from node.software.job_setting import OF_LOCALE
 from records.submitter import ENVIRONMENT, LOCALE, PATH, requirement

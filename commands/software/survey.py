@@ -16,7 +16,7 @@ from commands.port.remote_work import Json, WorkSite
 from commands.software import catalog
 from commands.software.called import Called
 from commands.software.code_variables import Code
-from commands.tree import Outside, Tree
+from leoronic.inputs.tree import Outside, Tree
 from node.contents.content_store import ContentStore, digest_of
 from node.running.environment import is_executable
 from node.software import probing, profile

@@ -18,8 +18,7 @@ import socket
 import socketserver
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from importlib import import_module
-from typing import BinaryIO, Callable, Iterator, Sequence, Tuple
+from typing import BinaryIO, Iterator, Sequence, Tuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from commands.web import body, metrics
@@ -27,9 +26,7 @@ from commands.web.access import KEY_ROUTE, Access, HttpRefusal, HttpRequest, new
 from commands.web.result_cache import ResultCache, image_type
 from commands.web.uploads import Uploads, job_directory
 from commands.web.web import token_path
-
-# Calls a verb and returns its stdout. ValueError: it failed. OSError: the node is gone.
-ask: Callable[..., str] = import_module("python.leoronic").ask
+from leoronic.control import ask
 
 IDLE_S = 600.0  # An open page sends a request every second.
 LINGER_S = 5.0  # for a refused client to finish sending

@@ -21,14 +21,15 @@ from typing import Iterable, Iterator
 from node import program
 
 CLIENT = "python/leoronic/"  # Only its relative imports mean files of ours.
-STARTED = ("comrade", "ghost", "python.leoronic.joblib", "python.leoronic.on_node.task")
+STARTED = ("comrade", "ghost", "leoronic.joblib")
+_POOL_TASK, _POOL_TASK_OF_1_2 = "leoronic.on_node.task", "leoronic.task"
 # The launcher of version 1.2 starts two programs without naming them in full.
 _LAUNCHED_BY_1_2 = 'become "commands.$1"', ("join", "update")
 _PACKAGE = "(?:cluster|commands|node|python|records|roles)"
 _MODULE = re.compile(rf'(?<!b)"({_PACKAGE}(?:\.[a-z]\w*)+)"')
 _SCRIPT = re.compile(rf'["/]({_PACKAGE}(?:/\w+)+)\.py"')
 _SIBLING = re.compile(r'__file__\), "(\w+)\.py"')
-_SIBLINGS = re.compile(r"^\w+_MODULES = \((.*?)\)", re.MULTILINE | re.DOTALL)
+_SIBLINGS = re.compile(r"^\w+_MODULES = \((.*?)\)$", re.MULTILINE | re.DOTALL)
 _LAUNCHED = re.compile(r"\b(?:become|start_node) ([a-z]+(?:\.\w+)+)")
 _LOADED = re.compile(r"\b(?:load|need_file) (commands/[\w./]+)")
 _ANY_NAME = "__getattr__"  # A module that defines this may supply any name.
@@ -54,8 +55,9 @@ class Sources:
         line, verbs = _LAUNCHED_BY_1_2
         if line in launcher:
             launched += [f"commands.{verb}" for verb in verbs]
+        launched.append(_POOL_TASK_OF_1_2 if line in launcher else _POOL_TASK)
         for module in (*STARTED, *launched):
-            self._need(module)
+            self._need(_from_top(module))
         while self._unread:
             self._follow(self._unread.pop())
 
@@ -75,7 +77,7 @@ class Sources:
         """Note a module and its packages, or that it is missing."""
         if not self._path_of(module):
             self.faults.add(module.replace(".", "/") + ".py is missing")
-        while module:
+        while module not in ("", "python"):  # That folder is not a package.
             path, module = self._path_of(module), module.rpartition(".")[0]
             if path and path not in self.needed:
                 self.needed.add(path)
@@ -127,16 +129,21 @@ class Sources:
         if isinstance(statement, ast.Import):
             for name in names:
                 if _is_ours(name, path, is_guarded):
-                    self._need(name)
+                    self._need(_from_top(name))
         elif statement.level:
             above = path.split("/")[: -statement.level]
             self._need_names(".".join(filter(None, [*above, statement.module])), names)
         elif statement.module and _is_ours(statement.module, path, is_guarded):
-            self._need_names(statement.module, names)
+            self._need_names(_from_top(statement.module), names)
 
 
 def _is_client(path: str) -> bool:
     return path.startswith(CLIENT) and path.endswith(".py")
+
+
+def _from_top(module: str) -> str:
+    """Return an imported module's name as seen from the program's folder."""
+    return "python." + module if module.partition(".")[0] == "leoronic" else module
 
 
 def _is_ours(module: str, importer: str, is_guarded: bool) -> bool:
@@ -144,7 +151,7 @@ def _is_ours(module: str, importer: str, is_guarded: bool) -> bool:
     top = module.partition(".")[0]
     if _is_client(importer):
         return False
-    if top in program.SUBFOLDERS or top + ".py" in program.TOP_FILES:
+    if top in (*program.SUBFOLDERS, "leoronic") or top + ".py" in program.TOP_FILES:
         return True
     return not is_guarded and find_spec(top) is None
 

@@ -6,15 +6,22 @@
 
 This package is a client of the local node's control port. It imports nothing from the
 node's own folders, and it travels with every task, so nodes need not have it installed.
+Each line imports only the lines below it:
 
-    in the script                                    on a node
-    executor   the Executor interface                task      a task's entry point
-    capture    turns a call into pickles             restore   loads those pickles
-    queued     runs calls as tasks of the queue      runner    runs one call
-    warm       runs calls on warm workers            worker    a warm worker's loop
-    router     chooses between those two
+    executor, joblib    the Executor interface, and a joblib backend on top of it
+    on_node/            on a node: a task's entry point, a warm worker, running a call
+    pool/               in the script: capturing calls, and running them as tasks of the
+                        queue or on warm workers
+    calls               a submitted call and its Future
+    inputs/             the files that go with a call; the node imports a part of it
+    pickling/           the code, globals and process state that go with a call
+    restore, classes,   the functions that load those pickles. Stored pickles name these
+    source, settings    modules and `messages`, so they must not move
+    messages            what a script and its tasks send each other
+    modules             which modules are the user's own, and their source
+    control             requests to the node's control port
 
-The names below are imported on first use, because workers need none of them.
+The names below are imported on first use, because workers and nodes need none of them.
 """
 
 from __future__ import annotations

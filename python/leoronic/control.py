@@ -40,7 +40,7 @@ class Part(NamedTuple):
 def _state_directories() -> list[str]:
     given = os.environ.get("LEORONIC_HOME")
     if given:
-        return [given]
+        return [os.path.expanduser(given)]  # as the node does
     # Sorting puts a comrade before the ghosts of the same machine.
     return sorted(glob.glob(glob.escape(os.path.expanduser("~")) + "/.leoronic/*"))
 

@@ -23,7 +23,7 @@ from ..messages import Root, digest_of
 from ..modules import place_of
 from ..pickling.pickler import is_under
 from . import named_paths
-from .named_paths import CHEAP_ENTRIES, named_entries, walk
+from .named_paths import CHEAP_ENTRIES, SmallFiles, named_entries, walk
 
 HELD_BYTES = 128 << 20  # of a view are copied at submit; the rest must not change
 TICK_S = 0.05  # a file changed this recently may change again without a new time stamp
@@ -192,8 +192,7 @@ class FileReader:
 
     def __init__(self) -> None:
         self._contents: dict[str, FileAtSubmit] = {}
-        self._trees: dict[str, tuple[list[str], float]] = {}  # with when it expires
-        self._too_large: dict[str, list[str]] = {}  # what each of those lacks
+        self._trees: dict[str, tuple[SmallFiles, float]] = {}  # with when it expires
         self._has_warned = False
         self._latest: dict[bool, tuple[object, View]] = {}  # by whether it has a tree
 
@@ -220,7 +219,7 @@ class FileReader:
         for index, root in enumerate(roots if uses_files else ()):
             if index == 0 or "__file__" in names or is_under_any(strings, root):
                 is_fresh |= self._scan_tree(root.path, is_burst)
-                others += self._trees[root.path][0]
+                others += self._trees[root.path][0].entries
         # A large tree that was not scanned again is not looked at again either.
         asked = os.getcwd(), sent, others
         latest = self._latest.get(uses_files)
@@ -240,12 +239,16 @@ class FileReader:
     def _warn_of_gaps(self, interest: Interest) -> None:
         """Name files whose absence would give a wrong answer instead of an error."""
         view = interest.view
-        places = map(place_of, self._too_large.get(view.home, ()))
-        missing = [p for p in places if p not in view.files and interest.resembles(p)]
+        if view.home not in self._trees:
+            return
+        (found, _), start = self._trees[view.home], len(os.path.join(view.home, ""))
+        reasons = {path[start:]: reason for path, reason in found.over_limit.items()}
+        missing = [p for p in reasons if p not in view.files and interest.resembles(p)]
         if missing:
             self._has_warned = True
             what = missing[0] + (f" and {len(missing) - 1} more" if missing[1:] else "")
-            text = f"calls look for files, but will not see {what} (over 1 MB)"
+            reason = reasons[missing[0]].value
+            text = f"calls look for files, but will not see {what} ({reason})"
             remedy = "Name what they need in send=, or the rest in .leoronicignore"
             warnings.warn(f"{text}. {remedy}", stacklevel=1)
 
@@ -254,10 +257,10 @@ class FileReader:
         began = time.monotonic()
         if is_burst and top in self._trees and began < self._trees[top][1]:
             return False
-        self._too_large[top] = []
-        paths = list(named_paths.small_files(top, self._too_large[top]))
+        found = named_paths.small_files_in(top)
         pause = RESCAN_FACTOR * (time.monotonic() - began)
-        self._trees[top] = paths, began + pause if len(paths) > CHEAP_ENTRIES else 0.0
+        is_cheap = len(found.entries) <= CHEAP_ENTRIES
+        self._trees[top] = found, 0.0 if is_cheap else began + pause
         return True
 
     def _read_view(self, sent: list[str], others: list[str]) -> View:

@@ -4,9 +4,6 @@ A pattern without a slash matches a name at any depth; one with a slash matches 
 top. A trailing slash matches only directories, ** crosses directories, and a leading !
 takes a path back in. The last pattern that matches decides, but nothing below an
 ignored directory is taken back in. As in git, names are compared as bytes.
-
-The Python package is installed without the node's code, so this file exists twice, in
-commands/short/ and in python/leoronic/. A test keeps the two identical.
 """
 
 from __future__ import annotations

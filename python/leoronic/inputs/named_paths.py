@@ -1,31 +1,27 @@
 """Finds the paths that go with a call: those it names, and a tree's small files.
 
-The small files are those that leoronic_run would choose. This package is installed and
-sent without the node's code, so it has its own search; a test keeps the two alike.
+small_files.py chooses the small files, as it does for leoronic_run. A call's workspace
+has copies where a command's has symbolic links.
 """
 
 from __future__ import annotations
 
-import codecs
 import glob
 import itertools
 import os
-import re
 import stat
 import warnings
-from collections import deque
-from typing import Iterator, Sequence
+from collections import defaultdict, deque
+from typing import Collection, Iterator, NamedTuple, Sequence
 
 from ..messages import Root
 from ..modules import place_of
 from ..pickling.pickler import is_under
-from .ignore import FILE_NAME, IgnoreRules
+from .file_choice import FileChoice, Reason
+from .small_files import CACHES, SMALL_FILES_MAX, SMALL_LOOKS_MAX, add_small_files
+from .tree import Tree, directories_above, join
 
-SMALL_BYTES, TREE_BYTES, TREE_FILES = 1 << 20, 20 << 20, 1000
 NAMED_BYTES, NAMED_ENTRIES = 100 << 20, 10_000  # of a path that a string names
-CACHES = frozenset(["__pycache__", "node_modules", "site-packages", "lost+found"])
-CACHE_MARKS = frozenset(["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"])
-TREE_LOOKS = 20_000  # entries that are examined in search of small files
 CHEAP_ENTRIES = 200  # a smaller tree is scanned at every submit
 
 
@@ -63,7 +59,7 @@ def matches_of(strings: set[str]) -> set[str]:
         is_pattern = "*" in text and text.strip("*/.") and "\0" not in text
         if is_pattern and is_under(os.path.abspath(text), [os.getcwd()]):
             matches = glob.iglob(text, recursive=True)
-            found.update(filter(_is_file, itertools.islice(matches, TREE_FILES)))
+            found.update(filter(_is_file, itertools.islice(matches, SMALL_FILES_MAX)))
     return found
 
 
@@ -127,71 +123,56 @@ def walk(top: str, skips_hidden: bool = False) -> Iterator[str]:
                 yield path
 
 
-def _ignore_rules(top: str) -> IgnoreRules:
+class SmallFiles(NamedTuple):
+    """What the search of one tree has found. All paths are absolute."""
+
+    entries: list[str]  # the directories and files to send, nearest the top first
+    over_limit: dict[str, Reason]  # the entries that a limit has left out
+
+
+def small_files_in(top: str) -> SmallFiles:
+    """Search a tree. Raises OSError if its .leoronicignore cannot be read."""
     try:
-        with open(os.path.join(top, FILE_NAME), "rb") as file:
-            data = file.read()
-    except OSError:
-        return IgnoreRules()
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        text = data.decode("utf-16", "replace")
-    else:
-        text = data.decode("utf-8-sig", "surrogateescape")
-    return IgnoreRules(re.split("[\r\n]", text))
+        tree = Tree(top, is_protected=lambda path: False)
+    except OSError:  # It has been removed.
+        return SmallFiles([], {})
+    choice, prefix = FileChoice(), os.path.join(top, "")
+    add_small_files(tree, choice)
+    over_limit: dict[str, Reason] = {}
+    for path, reason, _ in choice.omitted:
+        if reason is Reason.UNEXAMINED:
+            _status(prefix + path)  # for its warning
+        elif reason in (Reason.LARGE_FILE, Reason.MANY_FILES):
+            over_limit[prefix + path] = reason
+    entries = _with_copies(tree, choice.paths)
+    return SmallFiles([prefix + path for path in entries], over_limit)
 
 
-def _is_ignored(path: str, top: str, rules: IgnoreRules) -> bool:
-    """Return whether a path is ignored, or is a link to one that is."""
-    if not rules:
-        return False
-    names = [path[len(top) + 1 :]]
-    if os.path.islink(path):
-        names.append(os.path.relpath(os.path.realpath(path), os.path.realpath(top)))
-    inside = (name for name in names if not name.startswith("../"))
-    return any(rules.matches(name, os.path.isdir(path)) for name in inside)
+def _with_copies(tree: Tree, chosen: Collection[str]) -> list[str]:
+    """Return the chosen paths, and their other names through links to directories.
 
-
-def _visible_entries(folder: str, top: str, ignored: IgnoreRules) -> Iterator[str]:
-    for name in _names_in(folder):
-        path = os.path.join(folder, name)
-        if not (name[0] == "." or name in CACHES or _is_ignored(path, top, ignored)):
-            yield path
-
-
-def _names_in(folder: str) -> list[str]:
-    try:
-        return sorted(os.listdir(folder))
-    except OSError:
-        return []
-
-
-def small_files(top: str, too_large: list[str]) -> Iterator[str]:
-    """Yield the directories and the small, public files of a tree, nearest first.
-
-    Files that are left out for their size are appended to `too_large`.
+    A link that leads round in a circle is left out, since no copy can replace it.
     """
-    if top in ("/", os.path.expanduser("~")):
-        return
-    ignored, folders = _ignore_rules(top), deque([top])
-    count, room, looks = 0, TREE_BYTES, TREE_LOOKS
-    while folders:
-        for path in _visible_entries(folders.popleft(), top, ignored):
-            looks -= 1
-            if count >= TREE_FILES or looks < 0:
-                return
-            status = _status(path)
-            if status is None:
-                continue
-            if stat.S_ISDIR(status.st_mode) and not os.path.islink(path):
-                if any(os.path.exists(f"{path}/{mark}") for mark in CACHE_MARKS):
+    links = (path for path in chosen if path in tree.inner_links)
+    located = ((link, tree.locate("./" + link)) for link in links)
+    targets = {link: found.path for link, found in located if found.is_directory}
+    if not targets:
+        return list(chosen)
+    contents = defaultdict(list)
+    for path in chosen:
+        for directory in directories_above(path):
+            contents[directory].append(path)
+    entries: list[str] = []
+    # A directory, the name of its copy, and the directories passed on the way to it.
+    pending: deque[tuple[str, str, set[str]]] = deque([("", "", set())])
+    while pending and len(entries) < SMALL_LOOKS_MAX:
+        directory, copy, passed = pending.popleft()
+        for path in contents[directory]:
+            name = join(copy, path[len(join(directory, "")) :])
+            if path in targets:
+                above = {*passed, *directories_above(path)}
+                if targets[path] in above:
                     continue
-                folders.append(path)
-            elif not stat.S_ISREG(status.st_mode) or not status.st_mode & 0o044:
-                continue
-            elif status.st_size > min(SMALL_BYTES, room):
-                too_large.append(path)
-                continue
-            else:
-                room -= status.st_size
-            count += 1
-            yield path
+                pending.append((targets[path], name, above))
+            entries.append(name)
+    return entries

@@ -1,11 +1,11 @@
 """The caller's directory, as far as choosing a task's files needs to see it.
 
-Everything here blocks on the disk, so it runs in a thread. Paths are relative to the
-top, which is ''. No path that leaves this module contains '..'.
+Everything here blocks on the disk, so a node runs it in a thread. Paths are relative to
+the top, which is ''. No path that leaves this module contains '..'.
 
-A symbolic link that stays inside the tree is sent as a link, together with its target.
-One that leads outside would dangle on the node, so what it points to is sent in its
-place; such links are collected in `Tree.followed`.
+A symbolic link that stays inside the tree is sent as a link, together with its target;
+such links are collected in `Tree.inner_links`. One that leads outside would dangle on
+the node, so what it points to is sent in its place; those are in `Tree.followed`.
 
 A path whose status cannot be read may well exist, as a file dated after 2038 does for a
 32-bit Python. Such paths are collected in `Tree.unexamined`.
@@ -63,12 +63,20 @@ def join(directory: str, name: str) -> str:
     return f"{directory}/{name}" if directory else name
 
 
+def directories_above(path: str) -> Iterator[str]:
+    """Yield the directories that contain a path, from its parent up to the top."""
+    while path:
+        path = path.rpartition("/")[0]
+        yield path
+
+
 class Tree:
     """One look at a directory. `is_protected` recognises Leoronic's own files."""
 
     def __init__(self, top: str, is_protected: Callable[[str], bool]) -> None:
         self.top = os.path.realpath(top)
         self.roots = list(dict.fromkeys([os.path.normpath(top), self.top]))
+        self.inner_links: set[str] = set()
         self.followed: set[str] = set()
         self.unexamined: set[str] = set()
         self._status = os.stat(self.top)
@@ -129,6 +137,7 @@ class Tree:
             if stat.S_ISLNK(status.st_mode):
                 target = self._target_inside(child)
                 if target is not None:
+                    self.inner_links.add(child)
                     here.via.append(child)
                     names.extendleft(reversed(target.split("/")))
                     hops += 1
@@ -182,6 +191,14 @@ class Tree:
         if status is not None:
             self.followed.add(link)
         return status
+
+    def leads_back(self, path: str) -> bool:
+        """Return whether following a link to a directory would go round in circles."""
+        if path not in self.followed:
+            return False
+        target = os.path.realpath(self.full(path)).rstrip("/") + "/"
+        above = (os.path.realpath(self.full(each)) for each in directories_above(path))
+        return any((parent + "/").startswith(target) for parent in above)
 
     def names_in(self, directory: str) -> list[str]:
         """Return the sorted names in a directory, without Leoronic's own files.

@@ -126,9 +126,8 @@ def _enter_environment(setup: Setup) -> str:
 def main() -> int:
     """Run the task that the command line names."""
     workspace = os.getcwd()
-    sys.path[0] = folder = os.path.join(
-        workspace, PROGRAM
-    )  # Calls may change directory.
+    # The path is absolute, because calls may change directory.
+    sys.path[0] = folder = os.path.join(workspace, PROGRAM)
     name = sys.argv[2].partition(":")[0]
     with open(os.path.join(folder, "plan"), "rb") as file:
         plan: Plan = pickle.load(file)

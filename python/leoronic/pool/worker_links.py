@@ -43,8 +43,9 @@ LOOK_S = 0.2  # how often a worker without a connection is checked for being los
 GRACE_S = 5.0  # a worker that has not noticed its closed connection by then is deleted
 FAILED_STARTS_MAX = 3
 LOCAL_ENTRY_POINT = (
-    "import sys; sys.path.insert(0, sys.argv[1]); from leoronic import worker; "
-    "sys.exit(worker.serve_locally(int(sys.argv[2])))"
+    "import sys; sys.path.insert(0, sys.argv[1]); "
+    "from leoronic.on_node.warm_worker import serve_locally; "
+    "sys.exit(serve_locally(int(sys.argv[2])))"
 )
 
 
