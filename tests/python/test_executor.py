@@ -1,24 +1,17 @@
-"""python/leoronic: the Executor interface, named pools, and failures."""
+"""Tests of the pool on real nodes: the Executor interface, named pools and failures."""
 
 import os
 import subprocess
 import sys
-from pathlib import Path
+from itertools import cycle
 
 import pytest
 
 from tests.support import releases
 from tests.support.helpers import CHECKOUT, PATIENCE_S, is_alive
 from tests.support.nodes import Cluster, until
-from tests.support.pool_scripts import HERE, NEWEST, VERSIONS, begin, run
+from tests.support.pool_scripts import AS_TASKS, VERSIONS, begin, run
 from tests.support.real_ghosts import GhostCluster
-
-for version in "3.7", "3.11", "3.13":
-    for path in Path("~/.pyenv/versions").expanduser().glob(version + ".*/bin/python3"):
-        VERSIONS[version] = str(path)
-if sys.version_info >= (3, 14):  # The tests' own Python is the one that is meant.
-    VERSIONS.pop("3.13", None)
-    HERE = NEWEST = VERSIONS["%d.%d" % sys.version_info[:2]] = sys.executable
 
 SQUARES = """
 import time
@@ -38,21 +31,33 @@ if __name__ == "__main__":
     with Cluster("squares") as pool:
         show(list(pool.map(square, range(COUNT))))
 """
-# Otherwise a named pool chooses by how long its imports happen to take.
-AS_TASKS = """
-from leoronic import router
 
-router.Router._prefers_workers = lambda *_: False
-"""
+
+@pytest.fixture(scope="module")
+def three():
+    """Three comrades, each with a python3 of another version if there are several."""
+    cluster = Cluster(3, first=81, env={"LEORONIC_CORES": "2"})
+    for node, python in zip(
+        cluster.nodes, cycle(VERSIONS.values() or [sys.executable])
+    ):
+        node.env["PATH"] = os.path.dirname(python) + ":" + os.environ["PATH"]
+    with cluster:
+        yield cluster
+
+
+@pytest.fixture
+def script(three, tmp_path):
+    return lambda text, **more: run(three.nodes[0], tmp_path, text, **more)
 
 
 def minor(version):
     return int(version.partition(".")[2])
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(200)
 @pytest.mark.parametrize("version", ["3.7", max([*VERSIONS, "3.13"], key=minor)])
-def test_it_passes_the_tests_of_the_standard_library(version):
+def test_a_pool_passes_the_executor_tests_of_the_standard_library(version):
     python = VERSIONS.get(version)
     probe = "import pkgutil, test; [m[1] for m in pkgutil.iter_modules(test.__path__)]"
     probe += ".index('test_concurrent_futures')"
@@ -67,8 +72,9 @@ def test_it_passes_the_tests_of_the_standard_library(version):
         assert done.returncode == 0, done.stderr.decode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("python", VERSIONS.values(), ids=list(VERSIONS))
-def test_any_python_calls_any_other(three, script, tmp_path, python):
+def test_each_python_version_can_call_the_others(three, script, tmp_path, python):
     text = """
 import sys
 from leoronic import Cluster
@@ -89,16 +95,19 @@ if __name__ == "__main__":
     assert found == (list(VERSIONS) or ["%d.%d" % sys.version_info[:2]] * 3)
 
 
-def test_what_is_done_comes_back_and_the_rest_is_joined(three, tmp_path):
+@pytest.mark.slow
+def test_a_named_pool_reuses_finished_calls_and_joins_unfinished_ones(three, tmp_path):
     node, ledger = three.nodes[0], tmp_path / "ledger"
     text = AS_TASKS + SQUARES
     names = {"LEDGER": str(ledger), "PAUSE": 0.7, "COUNT": 12}
     first, other = (begin(node, tmp_path, text, **names) for _ in range(2))
     until(
-        "some are done", lambda: ledger.exists() and len(ledger.read_text().split()) > 6
+        "some calls have finished",
+        lambda: ledger.exists() and len(ledger.read_text().split()) > 6,
     )
     until(
-        "all are tasks", lambda: node.call("leoronic_get_queue").count(" square ") == 12
+        "all calls are tasks",
+        lambda: node.call("leoronic_get_queue").count(" square ") == 12,
     )
     first.kill()
     first.communicate()
@@ -112,13 +121,13 @@ def test_what_is_done_comes_back_and_the_rest_is_joined(three, tmp_path):
     assert run(node, tmp_path, changed, **names) == expected
     assert sorted(map(int, ledger.read_text().split())) == list(range(12))
     changed = text.replace("x * x", "x * x + 1")
-    assert run(node, tmp_path, changed, **names) == "%s\n" % [
-        x * x + 1 for x in range(12)
-    ]
+    expected = "%s\n" % [x * x + 1 for x in range(12)]
+    assert run(node, tmp_path, changed, **names) == expected
     assert len(ledger.read_text().split()) == 24
 
 
-def test_the_package_of_the_previous_release_still_works(script, tmp_path):
+@pytest.mark.slow
+def test_the_package_of_an_earlier_release_still_works(script, tmp_path):
     text = """
 from leoronic import Cluster
 
@@ -136,7 +145,36 @@ if __name__ == "__main__":
     assert (tmp_path / "out2").read_text() == "abab"
 
 
-def test_a_comrade_dies_amid_a_map(tmp_path):
+@pytest.mark.slow
+def test_a_named_pool_finds_the_results_of_the_latest_release(three, tmp_path):
+    text = """
+import os
+from leoronic import Cluster
+
+def count(x):
+    with open(LEDGER, "a") as file:
+        print(x, file=file)
+    return sum(len(files) for _, _, files in os.walk("data")) + x
+
+with Cluster("listing") as pool:
+    print(list(pool.map(count, range(3))))
+"""
+    folder, ledger = tmp_path / "script", tmp_path / "ledger"
+    for name in "data/a", "data/deep/b", "lib/c.py", "d.log", ".git/e", "__pycache__/f":
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(name)
+    (folder / "empty").mkdir()
+    (folder / "link").symlink_to("lib/c.py")
+    (folder / "large").write_bytes(bytes(2 << 20))
+    (folder / ".leoronicignore").write_text("*.log\n")
+    for program in releases.checkout(releases.LATEST.commit), CHECKOUT:
+        found = run(three.nodes[0], folder, text, program=program, LEDGER=str(ledger))
+        assert found == "[2, 3, 4]\n"
+        assert sorted(ledger.read_text().split()) == ["0", "1", "2"]
+
+
+@pytest.mark.slow
+def test_a_map_survives_the_loss_of_comrades(tmp_path):
     text = """
 import os, time
 from leoronic import Cluster
@@ -154,15 +192,19 @@ if __name__ == "__main__":
     with Cluster(3, first=91, env={"LEORONIC_CORES": "2"}) as cluster:
         script = begin(cluster.nodes[0], tmp_path, text)
         node = cluster.nodes[0]
-        until("some are done", lambda: list(node.states().values()).count("done") > 2)
+        until(
+            "some calls have finished",
+            lambda: list(node.states().values()).count("done") > 2,
+        )
         cluster.nodes[2].kill9()
-        cluster.nodes[0].restart()  # that of the script itself
+        cluster.nodes[0].restart()  # the script's own node
         out, err = script.communicate(timeout=PATIENCE_S)
         assert script.returncode == 0, err
         assert len(out.split()) == 40
 
 
-def test_it_ends_as_it_should_when_nobody_waits(three, tmp_path):
+@pytest.mark.slow
+def test_only_the_calls_of_a_named_pool_outlive_their_script(three, tmp_path):
     text = """
 import os, sys, time
 from leoronic import Cluster
@@ -186,28 +228,28 @@ if __name__ == "__main__":
 """
     node, file = three.nodes[0], tmp_path / "made"
     run(node, tmp_path, text, WHAT="leave", FILE=str(file))
-    assert file.exists()  # A pool without a name has waited, as one of processes does.
+    assert file.exists()  # An unnamed pool waits at exit, like a process pool.
     file.unlink()
     named = text.replace("*sys.argv[1:]", '"named"')
     hold = tmp_path / "hold"
     hold.touch()
     run(node, tmp_path, named, WHAT="leave", FILE=str(file))
     hold.unlink()
-    until("it went on", file.exists)
+    until("the call has finished", file.exists)
     file.unlink()
     hold.touch()
     script = begin(node, tmp_path, text, WHAT="interrupt", FILE=str(file))
     assert "KeyboardInterrupt" in script.communicate(timeout=PATIENCE_S)[1]
     script = begin(node, tmp_path, text, WHAT="leave", FILE=str(file))
-    until("it runs", lambda: "running" in node.states().values())
+    until("the call is running", lambda: "running" in node.states().values())
     script.kill()
     script.communicate()
-    until("its call is stopped", lambda: "running" not in node.states().values())
+    until("the call has been stopped", lambda: "running" not in node.states().values())
     file = tmp_path / "other"
     script = begin(node, tmp_path, named, WHAT="interrupt", FILE=str(file))
     assert "KeyboardInterrupt" in script.communicate(timeout=PATIENCE_S)[1]
     hold.unlink()
-    until("it went on", file.exists)
+    until("the call has finished", file.exists)
     assert not (tmp_path / "made").exists()
 
 
@@ -228,13 +270,13 @@ if __name__ == "__main__":
         found = pool.map(fragile, [1, 2, 5, 3], chunksize=4)
         print(next(found), next(found))
 """
-    flags, why, *rest = script(text).splitlines()
+    flags, message, *rest = script(text).splitlines()
     assert flags == str([x == 5 for x in range(8)])
-    assert "failed on" in why and "(exit 7)" in why
+    assert "failed on" in message and "(exit 7)" in message
     assert rest == ["[1, 2, 3, 4, 6, 7]", "1 2"]
 
 
-def test_what_has_failed_is_tried_again(script, tmp_path):
+def test_a_named_pool_runs_failed_calls_again(script, tmp_path):
     text = """
 import os
 from leoronic import Cluster
@@ -256,7 +298,19 @@ if __name__ == "__main__":
     assert script(text, GATE=str(gate)) == "[0, 1, 2]\n"
 
 
-def test_cancelling_stops_what_runs(script, tmp_path):
+def test_a_tilde_in_leoronic_home_means_the_home_directory(three, script):
+    text = """
+import os
+from leoronic import Cluster
+
+os.environ["LEORONIC_HOME"] = STATE
+print(len(Cluster().nodes()))
+"""
+    node = three.nodes[0]
+    assert script(text, STATE="~/%s" % node.home.relative_to(node.env["HOME"])) == "3\n"
+
+
+def test_cancelling_stops_a_running_call(script, tmp_path):
     text = """
 import time
 from leoronic import Cluster
@@ -282,7 +336,7 @@ if __name__ == "__main__":
     assert not is_alive(int((tmp_path / "file").read_text()))
 
 
-def test_a_command_and_its_files(script, tmp_path):
+def test_shell_commands_and_calls_receive_and_return_files(script, tmp_path):
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "a b").write_text("pear\napple\n")
     text = """
@@ -301,11 +355,13 @@ if __name__ == "__main__":
         print(type(failed).__name__, failed.returncode, failed.stdout)
         pool.submit(first, "in/a b").result()
 """
-    said = r"b'apple\npear\n' b'{}\n'" + "\n" + r"CalledProcessError 3 b'no\n'" + "\n"
-    assert script(text) == said
+    printed = (
+        r"b'apple\npear\n' b'{}\n'" + "\n" + r"CalledProcessError 3 b'no\n'" + "\n"
+    )
+    assert script(text) == printed
     assert (tmp_path / "sorted").read_text() == "apple\npear\n"
     assert (tmp_path / "first of it").read_text() == "pear\n"
-    assert script(text) == said
+    assert script(text) == printed
     assert sorted(os.listdir(str(tmp_path))) == [
         "first of it",
         "in",
@@ -344,7 +400,8 @@ for cell in %r:
     assert unnamed == "1"
 
 
-def test_what_is_wrong_is_said_where_it_is(three, script, tmp_path):
+@pytest.mark.slow
+def test_each_mistake_raises_an_error_that_names_it(three, script, tmp_path):
     text = """
 from leoronic import Cluster
 import threading
@@ -396,8 +453,9 @@ if __name__ == "__main__":
     assert 'if __name__ == "__main__"' in failed.splitlines()[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(200)
-def test_short_calls_are_put_together_and_found_again(three, script, tmp_path):
+def test_short_calls_are_batched_and_their_results_are_reused(three, script, tmp_path):
     text = """
 from leoronic import Cluster
 
@@ -418,7 +476,8 @@ if __name__ == "__main__":
     assert len([name for name in tasks() if name.startswith("short-")]) < 40
 
 
-def test_calls_from_a_ghosts_machine_and_from_tasks(tmp_path):
+@pytest.mark.slow
+def test_a_pool_works_on_a_ghosts_machine_and_inside_a_call(tmp_path):
     text = """
 import sys
 from leoronic import Cluster
@@ -437,16 +496,17 @@ if __name__ == "__main__":
         print(sorted({node["role"] for node in pool.nodes()}))
         print(pool.queue()._repr_html_().count("<tr>") > 3)
 """
-    with GhostCluster(1, 1, env={"LEORONIC_CORES": "2"}) as haunted:
-        found = run(haunted.ghosts[0], tmp_path, text).splitlines()
+    with GhostCluster(1, 1, env={"LEORONIC_CORES": "2"}) as cluster:
+        found = run(cluster.ghosts[0], tmp_path, text).splitlines()
     assert found == ["60 600000", "400000", "['comrade', 'ghost']", "True"]
 
 
-def test_a_pool_goes_on_where_a_ghost_has_lost_its_comrade(tmp_path):
+@pytest.mark.slow
+def test_a_pool_continues_when_its_ghost_loses_its_comrade(tmp_path):
     names = dict(LEDGER=str(tmp_path / "ledger"), PAUSE=1.0, COUNT=8)
-    with GhostCluster(2, 1, env={"LEORONIC_CORES": "2"}) as haunted:
-        script = begin(haunted.ghosts[0], tmp_path, SQUARES, **names)
-        until("it has begun", (tmp_path / "ledger").exists)
-        haunted.nodes[0].kill9()
+    with GhostCluster(2, 1, env={"LEORONIC_CORES": "2"}) as cluster:
+        script = begin(cluster.ghosts[0], tmp_path, SQUARES, **names)
+        until("a call has started", (tmp_path / "ledger").exists)
+        cluster.nodes[0].kill9()
         out, err = script.communicate(timeout=PATIENCE_S)
     assert out == "[0, 1, 4, 9, 16, 25, 36, 49]\n", err

@@ -1,4 +1,7 @@
-"""The answers are a process pool's, on a node that cannot see the script's files."""
+"""Tests that calls return what they would in a process pool.
+
+They run on a node that cannot see the script's files.
+"""
 
 import os
 import shutil
@@ -88,9 +91,10 @@ def run_cases(node, folder, python, *arguments):
     return done.stdout.splitlines()
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("options", [["python=python3"], ["name=cases"]], ids=str)
-def test_the_answers_are_those_of_a_process_pool(near, folder, options):
+def test_the_results_are_those_of_a_process_pool(near, folder, options):
     expected = run_cases(near, folder / "processes", NEWEST, "processes")
     found = run_cases(near, folder / "cluster", NEWEST, "on=" + FAR, *options)
     assert found == expected
@@ -98,7 +102,11 @@ def test_the_answers_are_those_of_a_process_pool(near, folder, options):
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("options", [["python=python3"], ["name=state"]], ids=str)
+@pytest.mark.parametrize(
+    "options",
+    [["python=python3"], pytest.param(["name=state"], marks=pytest.mark.slow)],
+    ids=str,
+)
 def test_calls_have_the_state_that_a_forked_process_has(near, folder, options):
     def lines(where, *arguments):
         (folder / where / "script").mkdir(parents=True)
@@ -113,12 +121,12 @@ def test_calls_have_the_state_that_a_forked_process_has(near, folder, options):
 
     expected = lines("processes", "processes")
     assert lines("cluster", "on=" + FAR, *options) == expected
-    assert (
-        "logged 1\n\n" in expected and "0.1428571428571428571428571428571" in expected
-    )
+    assert "logged 1\n\n" in expected
+    assert "0.1428571428571428571428571428571" in expected
 
 
-def test_the_newest_syntax_and_odd_types_travel(near, folder):
+@pytest.mark.slow
+def test_the_newest_syntax_and_unusual_types_can_be_sent(near, folder):
     if subprocess.call([NEWEST, "-c", "type X = int"], stderr=subprocess.DEVNULL):
         pytest.skip("this machine has no Python 3.12 or newer")
     text = """
@@ -155,7 +163,7 @@ with Cluster(on=FAR) as pool:
     assert run(near, folder, text, python=NEWEST, FAR=FAR) == "True\n"
 
 
-def test_what_cannot_be_imitated_is_refused_or_reported(near, folder):
+def test_state_that_cannot_be_sent_is_refused_or_reported(near, folder):
     text = """
 import multiprocessing, os, warnings
 from leoronic import Cluster
@@ -178,17 +186,15 @@ with Cluster(on=FAR) as pool, warnings.catch_warnings(record=True) as warned:
     print(pool.submit(size).result())
 """
     (folder / "large").write_bytes(bytes(2 << 20))
-    *refused, warning, shadowed, restored = run(
-        near, folder, text, FAR=FAR
-    ).splitlines()
+    printed = run(near, folder, text, FAR=FAR)
+    *refused, warning, shadowed, restored = printed.splitlines()
     assert refused == [n + " can't be sent:" for n in ("COUNTER", "LOG", "ROWS")]
     assert "will not see large" in warning and "send=" in warning
     assert (shadowed, restored) == ("shadowed", "3")
 
 
-def test_a_named_pool_computes_exactly_what_is_missing_or_changed(
-    near, folder, tmp_path
-):
+@pytest.mark.slow
+def test_a_named_pool_runs_only_missing_and_changed_calls(near, folder, tmp_path):
     text = """
 import os
 from leoronic import Cluster
@@ -227,7 +233,7 @@ with Cluster("exact", on=FAR) as pool:
     assert computed(1, 1) == ("[2, 3, 4, 5, 6, 7]", "")
 
 
-def test_a_corrected_need_replaces_the_task_that_could_not_start(near, folder):
+def test_a_corrected_option_replaces_the_task_that_could_not_start(near, folder):
     text = """
 from leoronic import Cluster
 future = Cluster("needs", memory=MEMORY).submit(abs, -3)
@@ -254,7 +260,25 @@ with Cluster(send=[Path(".secret")], on=FAR) as pool:
     assert run(near, folder, text, FAR=FAR) == "['a', 'b', 'c']\n"
 
 
-@pytest.mark.parametrize("name", ["", "venv"])
+def test_a_call_reads_small_files_through_links_to_directories(near, folder):
+    text = """
+from leoronic import Cluster
+
+def read(*names):
+    with open("/".join(names)) as file:
+        return file.read()
+
+with Cluster(on=FAR) as pool:
+    print(*pool.map(lambda name: read(name.lower(), "value"), ["INNER", "OUTER"]))
+"""
+    for link, target in ("inner", "real"), ("outer", "../shared"):
+        (folder / "script" / target).mkdir(parents=True)
+        (folder / "script" / target / "value").write_text(link)
+        (folder / "script" / link).symlink_to(target)
+    assert run(near, folder / "script", text, FAR=FAR) == "inner outer\n"
+
+
+@pytest.mark.parametrize("name", ["", pytest.param("venv", marks=pytest.mark.slow)])
 def test_calls_run_where_their_packages_are(near, folder, name):
     subprocess.check_call([HERE, "-m", "venv", "--without-pip", str(folder / "venv")])
     (packages,) = folder.glob("venv/lib/*/site-packages")
@@ -273,14 +297,14 @@ error = Cluster(NAME, on=FAR).submit(where, None).exception()
 print(isinstance(error, ImportError), error)
 """
     python = str(folder / "venv" / "bin" / "python")
-    found, error = run(
-        near, folder, text, python=python, NAME=name, FAR=FAR
-    ).splitlines()
+    printed = run(near, folder, text, python=python, NAME=name, FAR=FAR)
+    found, error = printed.splitlines()
     assert found == "{('127.0.0.101', 5)}"
     assert error.startswith("True no node can run where (")
     assert FAR + ": No module named 'rare'" in error and "requirements=" in error
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_requirements_are_installed_once_on_a_node(near, folder):
     with zipfile.ZipFile(str(folder / "tiny-1.0-py3-none-any.whl"), "w") as wheel:
@@ -309,6 +333,7 @@ print([value for value, *_ in found])
     assert run(near, folder, text, 250, FAR=FAR) == "[8]\n"
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)  # The first run installs the libraries.
 def test_a_real_notebook_sends_its_live_objects(near, folder, scientific):
     cells = [
@@ -349,8 +374,9 @@ finally:
     assert out.splitlines() == ["8", "12", "-4", "2.0", "(5, True)", "['a', 'b']"]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)
-def test_real_clients_give_their_local_results(near, folder, scientific):
+def test_real_libraries_return_the_same_results_as_locally(near, folder, scientific):
     text = """
 import asyncio, os
 import dask.array, joblib, leoronic, numpy
@@ -394,6 +420,5 @@ with joblib.parallel_config("leoronic", on=FAR):
     nodes = joblib.Parallel()(joblib.delayed(os.getenv)("LEORONIC_NODE") for _ in "abc")
     print(all(node.endswith(FAR) for node in nodes))
 """
-    assert (
-        run(near, folder, text, 250, python=scientific, FAR=FAR).split() == ["True"] * 7
-    )
+    printed = run(near, folder, text, 250, python=scientific, FAR=FAR)
+    assert printed.split() == ["True"] * 7

@@ -1,4 +1,4 @@
-"""Real Snakemake workflows, on a node that cannot see their directory."""
+"""Tests of real Snakemake workflows, on a node that cannot see their directory."""
 
 import json
 import os
@@ -15,6 +15,7 @@ from tests.support.helpers import CHECKOUT
 from tests.support.nodes import until
 
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.skipif(sys.version_info < (3, 11), reason="Snakemake needs 3.11"),
     pytest.mark.timeout(400),  # The first run installs Snakemake.
 ]
@@ -207,7 +208,7 @@ def tasks(cluster, state):
     return json.loads(cluster.home.call("leoronic_get_queue", "--json", state))
 
 
-def test_a_workflow_gives_the_same_files_as_a_local_run(cluster):
+def test_a_workflow_produces_the_same_files_as_a_local_run(cluster):
     here, there = (project(cluster, name, WORKFLOW) for name in ("here", "there"))
     for folder in (here, there):
         (folder / "data").mkdir()
@@ -267,7 +268,7 @@ def test_scripts_and_files_that_rules_do_not_declare_are_sent(cluster):
     }
 
 
-def test_a_file_that_goes_while_a_job_is_added_does_not_fail_the_job(cluster):
+def test_a_file_that_vanishes_while_a_job_is_added_does_not_fail_the_job(cluster):
     # Each old output looks like an index of the other job's input, until it is removed.
     snakefile = """
 rule all:

@@ -2,8 +2,8 @@
 
     python pool_cases.py processes | OPTION=VALUE...
 
-test_pool_answers.py copies it into a folder with the files that it uses. Each case has
-a pool of its own kind, made after the case has set its globals.
+test_pool_answers.py copies it into a folder with the files that it uses. Each pool is
+created after the globals that its calls need have been set.
 """
 
 import abc
@@ -25,6 +25,7 @@ from pathlib import Path
 from random import random as draw
 
 import helper
+
 from leoronic import Cluster
 
 random.seed(1)

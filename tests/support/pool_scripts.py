@@ -1,40 +1,44 @@
 """Running scripts that use a pool on a real node."""
 
-import os
 import subprocess
 import sys
-
-import pytest
+from pathlib import Path
 
 from tests.support.helpers import CHECKOUT
-from tests.support.nodes import Cluster
-
-VERSIONS = {}  # the oldest Python, the newest and one between, if they are here
-HERE = VERSIONS.get("3.11", sys.executable)
-NEWEST = VERSIONS.get("3.13", HERE)
 
 
-def start(cluster):
-    """Start nodes, each with a python3 of another version."""
-    pythons = list(VERSIONS.values()) or [sys.executable]
-    for i, node in enumerate(cluster.nodes):
-        folder = os.path.dirname(pythons[i % len(pythons)])
-        node.env["PATH"] = folder + ":" + os.environ["PATH"]
-    cluster.start()
-    return cluster
+def _find_versions():
+    """Return the oldest Python, the newest and one between, as far as installed."""
+    pyenv = Path("~/.pyenv/versions").expanduser()
+    found = {
+        version: str(path)
+        for version in ("3.7", "3.11", "3.13")
+        for path in pyenv.glob(version + ".*/bin/python3")
+    }
+    if IS_NEWEST:
+        found.pop("3.13", None)
+        found["%d.%d" % sys.version_info[:2]] = sys.executable
+    return found
 
 
-@pytest.fixture(scope="module")
-def three():
-    cluster = Cluster(3, first=81, env={"LEORONIC_CORES": "2"})
-    try:
-        yield start(cluster)
-    finally:
-        cluster.close()
+IS_NEWEST = sys.version_info >= (
+    3,
+    14,
+)  # Then the tests were started to check this one.
+VERSIONS = _find_versions()
+HERE = sys.executable if IS_NEWEST else VERSIONS.get("3.11", sys.executable)
+NEWEST = HERE if IS_NEWEST else VERSIONS.get("3.13", HERE)
+# A script that starts with this runs the calls of a named pool as tasks. Otherwise the
+# pool chooses by how long its imports happen to take.
+AS_TASKS = """
+from leoronic.pool.router import Router
+
+Router._prefers_workers = lambda *_: False
+"""
 
 
 def begin(node, folder, text, python=HERE, program=CHECKOUT, **names):
-    """Start a script of a user of that node."""
+    """Start a script on a node's machine. Each of `names` is replaced in its text."""
     for name, value in names.items():
         text = text.replace(name, repr(value))
     (folder / "script.py").write_text(text)
@@ -46,7 +50,7 @@ def begin(node, folder, text, python=HERE, program=CHECKOUT, **names):
 
 
 def run(node, folder, text, seconds=50, **more):
-    """Run a script, and give what it prints; it must succeed."""
+    """Run a script, which must succeed, and return its standard output."""
     script = begin(node, folder, text, **more)
     try:
         out, err = script.communicate(timeout=seconds)
@@ -54,8 +58,3 @@ def run(node, folder, text, seconds=50, **more):
         script.kill()
     assert script.returncode == 0, err
     return out
-
-
-@pytest.fixture
-def script(three, tmp_path):
-    return lambda text, **more: run(three.nodes[0], tmp_path, text, **more)

@@ -30,10 +30,10 @@ LEFT_OUT = (
     "interpreter submit_after hang_gh83386"
 ).split()
 if sys.version_info < (3, 9):
-    LEFT_OUT.append("submit_keyword")  # submit(fn=...) was given up then
+    LEFT_OUT.append("submit_keyword")  # submit(fn=...) was removed in 3.9
 
 
-class Mine(Cluster):
+class PatientCluster(Cluster):
     def shutdown(self, wait=True, cancel_futures=False):
         while cancel_futures and not any(
             c.running() for c in self._backlog.open_calls()
@@ -44,11 +44,11 @@ class Mine(Cluster):
 
 class Mixin:
     worker_count = 5
-    executor_type = staticmethod(lambda max_workers: Mine())
+    executor_type = staticmethod(lambda max_workers: PatientCluster())
 
     def setUp(self):
         super().setUp()
-        self.executor = Mine()
+        self.executor = PatientCluster()
 
     def tearDown(self):
         self.executor.shutdown()
@@ -58,16 +58,15 @@ class Mixin:
 CASES = []
 for _base in WaitTests, AsCompletedTests, ProcessPoolExecutorTest, ExecutorShutdownTest:
     _case = type("On" + _base.__name__, (Mixin, _base, BaseTestCase), {})
-    globals()[_case.__name__] = _case  # nodes find it by its name
+    globals()[_case.__name__] = _case  # Nodes find it by its name.
     CASES.append(_case)
 
 
 def tests():
+    left_out = tuple("test_" + name for name in LEFT_OUT)
     for case in CASES:
         for test in unittest.defaultTestLoader.loadTestsFromTestCase(case):
-            if not test._testMethodName.startswith(
-                tuple(map("test_".__add__, LEFT_OUT))
-            ):
+            if not test._testMethodName.startswith(left_out):
                 yield test
 
 

@@ -1,18 +1,20 @@
-"""Which files a command line is given, and a seeded fuzz run of its reader."""
+"""Tests of which files are sent with a command line, also for random lines."""
 
 import errno
 import os
 import random
+from contextlib import suppress
 
 import pytest
 
 from commands.bash import syntax
 from commands.bash.mentions import find_mentions
 from commands.bash.placeholders import Fields, PlaceholderError, Template
-from commands.ignore import IgnoreRules
 from commands.inputs import selection
-from commands.inputs.selection import FileChoice, Reason, Selector
-from commands.tree import Tree
+from commands.inputs.selection import Selector
+from leoronic.inputs import small_files
+from leoronic.inputs.file_choice import FileChoice, Reason
+from leoronic.inputs.tree import Tree
 from tests.support.helpers import cpu_s
 
 FILES = "a.txt b.txt c.csv p1.dat p2.dat .hidden d/x.txt d/e/y.txt d/.h".split()
@@ -97,7 +99,7 @@ def omitted(top, command):
         ("cd d/e; cat *", "d/e/y.txt"),
     ],
 )
-def test_a_task_gets_what_its_command_names(tmp_path, command, expected):
+def test_a_task_gets_the_files_that_its_command_names(tmp_path, command, expected):
     make(tmp_path, *FILES)
     assert sent(tmp_path, command) == sorted(expected.split())
 
@@ -122,7 +124,9 @@ def test_an_absolute_path_counts_if_it_is_inside(tmp_path):
     ["xargs cat <list", "cat $(cat list)", "md5sum -c list", "tar cf t -T list"]
     + ["while read f; do wc $f; done <list", "ffmpeg -f concat -i list o.mp4"],
 )
-def test_files_that_a_list_names_are_sent_if_the_command_uses_it_so(tmp_path, command):
+def test_files_named_in_a_list_are_sent_if_the_command_reads_it_as_one(
+    tmp_path, command
+):
     make(tmp_path, "a b", "c", "d", "e")
     make(tmp_path, "list", text="a b\n0123abcd  c\nfile 'd'\n")
     assert sent(tmp_path, command) == ["a b", "c", "d", "list"]
@@ -137,7 +141,7 @@ CODE += ["bash <main.py", ". main.py", "python3 -c 'import os, main'", "odd main
 def test_code_gets_the_small_files_of_the_tree(tmp_path, command):
     make(tmp_path, "main.py", "lib/a.py", ".env", ".git/x", "key", "skip.log", "value")
     make(tmp_path, "venv/pyvenv.cfg", "__pycache__/a.pyc", "node_modules/m/i.js")
-    make(tmp_path, "big", text="x" * (selection.SMALL_FILE_BYTES_MAX + 1))
+    make(tmp_path, "big", text="x" * (small_files.SMALL_FILE_BYTES_MAX + 1))
     make(tmp_path, ".leoronicignore", text="# logs\r\n*.log\r\n")
     (tmp_path / "key").chmod(0o600)
     assert sent(tmp_path, command, {"value"}) == ["lib/a.py", "main.py"]
@@ -149,7 +153,7 @@ def test_code_gets_the_small_files_of_the_tree(tmp_path, command):
 
 
 def test_small_files_are_taken_nearest_the_top_first(tmp_path, monkeypatch):
-    monkeypatch.setattr(selection, "SMALL_FILES_MAX", 3)
+    monkeypatch.setattr(small_files, "SMALL_FILES_MAX", 3)
     make(tmp_path, "a/b/deep", "a/one", "y", "z")
     assert sent(tmp_path, "make") == ["a/one", "y", "z"]
     assert omitted(tmp_path, "make") == {"a/b/deep": Reason.MANY_FILES}
@@ -189,52 +193,66 @@ def test_a_named_pipe_is_reported_and_not_read(tmp_path):
     assert omitted(tmp_path, "xargs cat <pipe") == {"pipe": Reason.SPECIAL}
 
 
-def test_ignore_patterns_work_like_gits():
-    rules = IgnoreRules(["*.o", "!keep.o", "build/", "/top", "a/**/z", ""])
-    ignored = ["x.o", "d/x.o", "top", "a/z", "a/b/c/z"]
-    kept = ["keep.o", "build", "d/top", "z", "x.oo"]
-    assert [p for p in ignored + kept if rules.matches(p, False)] == ignored
-    assert rules.matches("d/build", True)
-
-
 PIECES = [*"'\"\\`$(){}[]<>|&;#*?~=,!/.-@% \n\t", "$(", "${", "$((", "))", "<<", "<<<"]
 PIECES += ["{}", "{.}", "..", "../", "{1..9}", "[[", "]]", ";;", "\u00e9", "\udc80"]
 PIECES += [f" {word} " for word in "case in esac for do done cd eval xargs E".split()]
 PIECES += [" bash -c ", " python3 -c ", "a.txt", "d", "out", "x=", "$x", "/etc"]
+FUZZ_INPUTS = int(os.environ.get("LEORONIC_FUZZ_INPUTS", "1500"))
 
 
-def test_fuzzed_lines_never_crash_the_reader_or_lead_outside(tmp_path):
+@pytest.mark.parametrize(
+    "count", [200, pytest.param(FUZZ_INPUTS, marks=pytest.mark.slow)]
+)
+def test_fuzzed_lines_never_crash_the_reader_or_lead_outside(tmp_path, count):
     top = tmp_path / "top"
     make(top, *FILES, text="a.txt\n../secret\n")
     make(tmp_path, "secret")
     (top / "out").symlink_to("d/e")
     seed = int(os.environ.get("LEORONIC_SEED", "31"))
     random_ = random.Random(seed)
-    for _ in range(int(os.environ.get("LEORONIC_FUZZ_INPUTS", "1500"))):
+    for _ in range(count):
         line = "".join(random_.choices(PIECES, k=random_.randint(1, 30)))
         for path in choose(top, line).paths:
             assert path == os.path.normpath(path), (seed, line)
             assert not path.startswith(("/", "../")), (seed, line)
             assert os.path.lexists(str(top / path)), (seed, line)
-        try:
-            Template(line, Fields(), [str(top)]).fill(1, ["a 'b"]).encode(
-                "utf-8", "surrogateescape"
-            )
-        except PlaceholderError:
-            pass
+        with suppress(PlaceholderError):
+            filled = Template(line, Fields(), [str(top)]).fill(1, ["a 'b"])
+            filled.encode("utf-8", "surrogateescape")
+
+
+ORDINARY = "".join(f"cat file{n} >out{n};" for n in range(600))
+REPEATED = [
+    "(",
+    "{",
+    "[",
+    "'",
+    "<<E\n",
+    "case x in ",
+    "x=$x$x;",
+    "eval ",
+    "\\",
+    "cd a;",
+]
+REPEATED += ["a ", "*/", "`", "${x:-", "a[", "{1..999} ", "$(a)", "env ", "-exec "]
+
+
+@pytest.fixture(scope="module")
+def ordinary_cpu_s(tmp_path_factory):
+    """The processor time that choosing files for an ordinary long line takes."""
+    top = tmp_path_factory.mktemp("ordinary")
+    make(top, *FILES)
+    return cpu_s(lambda: choose(top, ORDINARY))
 
 
 @pytest.mark.parametrize(
     "piece",
-    ["$(", "(", "{a,b}", "{", "[", "'", "<<E\n", "case x in ", "x=$x$x;", "eval ", "\\"]
-    + ["cd a;", "a ", "*/", "`", "${x:-", "a[", "{1..999} ", "$(a)", "env ", "-exec "],
+    ["$(", "{a,b}", *(pytest.param(p, marks=pytest.mark.slow) for p in REPEATED)],
 )
-def test_the_time_for_a_line_grows_with_its_length_and_no_faster(tmp_path, piece):
+def test_the_time_for_a_line_is_linear_in_its_length(tmp_path, ordinary_cpu_s, piece):
     make(tmp_path, *FILES)
-    ordinary = "".join(f"cat file{n} >out{n};" for n in range(600))
-    line = "x=a;" + piece * (len(ordinary) // len(piece))
-    usual = cpu_s(lambda: choose(tmp_path, ordinary))
-    assert cpu_s(lambda: choose(tmp_path, line)) < 40 * usual
+    line = "x=a;" + piece * (len(ORDINARY) // len(piece))
+    assert cpu_s(lambda: choose(tmp_path, line)) < 40 * ordinary_cpu_s
 
 
 @pytest.mark.parametrize(

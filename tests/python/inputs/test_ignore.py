@@ -1,4 +1,4 @@
-"""A .leoronicignore leaves out the files that git would, for the shell and the pool."""
+"""Tests that a .leoronicignore leaves out the files that git would."""
 
 import os
 import random
@@ -7,11 +7,11 @@ import subprocess
 
 import pytest
 
-from commands.ignore import FILE_NAME, IgnoreRules
-from commands.inputs import selection
-from commands.tree import Tree
-from python.leoronic.inputs.named_paths import small_files
-from tests.support.helpers import CHECKOUT, cpu_s
+from leoronic.inputs import small_files
+from leoronic.inputs.file_choice import FileChoice
+from leoronic.inputs.ignore import FILE_NAME, IgnoreRules
+from leoronic.inputs.tree import Tree
+from tests.support.helpers import cpu_s
 
 SEEDS = int(os.environ.get("IGNORE_SEEDS", 300))
 DIRECTORIES = ["", "data/", "data/sub/", "data/sub/a/", "b/", "b/data/", "d e/"]
@@ -32,15 +32,10 @@ def make(top, paths):
         (top / path).write_text("")
 
 
-def sent_by_the_shell(top):
-    choice = selection.FileChoice()
-    selection.Selector(Tree(str(top), lambda path: False)).add_small_files(choice, ())
+def chosen(top):
+    choice = FileChoice()
+    small_files.add_small_files(Tree(str(top), lambda path: False), choice)
     return {path for path in choice.paths if not (top / path).is_dir()}
-
-
-def sent_by_the_pool(top):
-    files = filter(os.path.isfile, small_files(str(top), []))
-    return {os.path.relpath(path, str(top)) for path in files}
 
 
 def git(top, *words):
@@ -60,8 +55,7 @@ def check_against_git(top, data):
     (top / FILE_NAME).write_bytes(data)
     listing = git(top, "ls-files", "-oz", "--exclude-from", FILE_NAME)
     kept = set(listing.split("\0")) - {"", FILE_NAME}
-    assert sent_by_the_shell(top) == kept, data
-    assert sent_by_the_pool(top) == kept, data
+    assert chosen(top) == kept, data
     return kept
 
 
@@ -86,29 +80,43 @@ def test_a_pattern_means_what_it_means_to_git(top, rules, ignored, kept):
     assert kept in sent and ignored not in sent
 
 
-def random_pattern(dice):
+def test_the_rules_tell_files_from_directories_and_anchor_at_the_top():
+    rules = IgnoreRules(["*.o", "!keep.o", "build/", "/top", "a/**/z", ""])
+    ignored = ["x.o", "d/x.o", "top", "a/z", "a/b/c/z"]
+    kept = ["keep.o", "build", "d/top", "z", "x.oo"]
+    assert [p for p in ignored + kept if rules.matches(p, False)] == ignored
+    assert rules.matches("d/build", True)
+
+
+def random_pattern(generator):
     def name():
-        if dice.random() < 0.75:
-            return dice.choice(WORDS)
-        members = "".join(dice.choices(MEMBERS, k=dice.randint(1, 3)))
-        start, end = dice.choice(["[", "[", "[!", "[^"]), dice.choice(["", ".log", "*"])
+        if generator.random() < 0.75:
+            return generator.choice(WORDS)
+        members = "".join(generator.choices(MEMBERS, k=generator.randint(1, 3)))
+        start, end = (
+            generator.choice(["[", "[", "[!", "[^"]),
+            generator.choice(["", ".log", "*"]),
+        )
         return f"{start}{members}]{end}"
 
-    path = "/".join(name() for _ in range(dice.choice([1, 1, 1, 2, 2, 3])))
+    path = "/".join(name() for _ in range(generator.choice([1, 1, 1, 2, 2, 3])))
     starts, ends = ["", "", "", "/", "!", "!", "!/"], ["", "", "", "", "/", "  ", "/ "]
-    return dice.choice(starts) + path + dice.choice(ends)
+    return generator.choice(starts) + path + generator.choice(ends)
 
 
 @needs_git
-def test_random_patterns_leave_out_the_files_that_git_leaves_out(top):
+@pytest.mark.parametrize("seeds", [30, pytest.param(SEEDS, marks=pytest.mark.slow)])
+def test_random_patterns_leave_out_the_files_that_git_leaves_out(top, seeds):
     outcomes = set()
-    for seed in range(SEEDS):
-        dice = random.Random(seed)
-        lines = [random_pattern(dice) for _ in range(dice.randint(1, 8))]
-        text = dice.choice(["\n", "\r\n"]).join([*lines, *dice.choice([[], [""]])])
-        data = text.encode(dice.choice(["utf-8", "utf-8-sig"]))
+    for seed in range(seeds):
+        generator = random.Random(seed)
+        lines = [random_pattern(generator) for _ in range(generator.randint(1, 8))]
+        text = generator.choice(["\n", "\r\n"]).join(
+            [*lines, *generator.choice([[], [""]])]
+        )
+        data = text.encode(generator.choice(["utf-8", "utf-8-sig"]))
         outcomes.add(frozenset(check_against_git(top, data)))
-    assert len(outcomes) > SEEDS // 10
+    assert len(outcomes) > seeds // 10
 
 
 def test_a_link_does_not_bring_an_ignored_file(tmp_path):
@@ -116,14 +124,14 @@ def test_a_link_does_not_bring_an_ignored_file(tmp_path):
     (tmp_path / "one").symlink_to("raw/secret")
     (tmp_path / "two").symlink_to("key.pem")
     (tmp_path / FILE_NAME).write_text("raw/\n*.pem\n")
-    assert sent_by_the_shell(tmp_path) == sent_by_the_pool(tmp_path) == {"x"}
+    assert chosen(tmp_path) == {"x"}
 
 
 def test_ignored_files_do_not_use_up_the_search(tmp_path, monkeypatch):
     make(tmp_path, ["src/x", *(f"data/{number}" for number in range(20))])
     (tmp_path / FILE_NAME).write_text("data/**\n")
-    monkeypatch.setattr(selection, "SMALL_LOOKS_MAX", 10)
-    assert sent_by_the_shell(tmp_path) == {"src/x"}
+    monkeypatch.setattr(small_files, "SMALL_LOOKS_MAX", 10)
+    assert chosen(tmp_path) == {"src/x"}
 
 
 @pytest.mark.parametrize("start, piece", [("", "*a"), ("", "**/"), ("[", "a-[:a:]")])
@@ -134,11 +142,3 @@ def test_no_pattern_takes_exponential_time(start, piece):
         return cpu_s(lambda: IgnoreRules([pattern]).matches(path, False))
 
     assert cost(24) < 1000 * cost(3)
-
-
-def test_the_shell_and_the_pool_have_the_same_module():
-    ours, theirs = (
-        (CHECKOUT / folder / "ignore.py").read_text()
-        for folder in ("commands", "python/leoronic/inputs")
-    )
-    assert ours == theirs

@@ -1,4 +1,4 @@
-"""Workers stay warm with a name, a timeout or retries, and beside borrowed nodes."""
+"""Tests of where calls run: with a name, a timeout, retries or borrowed nodes."""
 
 import signal
 import subprocess
@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.helpers import CHECKOUT, COOKIE
 from tests.support.nodes import Cluster, until
-from tests.support.pool_scripts import begin, run
+from tests.support.pool_scripts import AS_TASKS, begin, run
 
 PILOT = "import sys; from roles import pilot; sys.exit(pilot.main(sys.argv[1:]))"
 
@@ -21,12 +21,13 @@ def two():
 
 @pytest.fixture
 def folder(tmp_path):
-    """The script's. What is beside it is shared by all nodes."""
+    """The script's folder. All nodes share the files beside it."""
     (tmp_path / "script").mkdir()
     return tmp_path / "script"
 
 
-def test_a_timeout_is_for_each_call_and_not_for_the_worker(two, folder):
+@pytest.mark.slow
+def test_a_timeout_applies_to_each_call_and_not_to_the_worker(two, folder):
     text = """
 import os, re, time
 from leoronic import Cluster
@@ -48,7 +49,7 @@ with Cluster(timeout="3s") as pool:
     assert count == "1"
     assert all(error.endswith(": timeout after 3 s") for error in errors[:2])
     assert errors[2:] == ["None", "None"]
-    until("all has ended", lambda: "running" not in two.nodes[0].states().values())
+    until("no task is running", lambda: "running" not in two.nodes[0].states().values())
 
 
 def test_a_failed_call_is_retried_on_another_node(two, folder, tmp_path):
@@ -77,6 +78,7 @@ with Cluster(retries=2) as pool:
     assert lines == ["1", "(2, 2)", "(3, 2)", "KeyError(3)"]
 
 
+@pytest.mark.slow
 def test_a_named_pool_pays_a_slow_import_once_and_outlives_its_script(
     two, folder, tmp_path
 ):
@@ -102,7 +104,13 @@ with Cluster("heavy", on=NODE) as pool:
 """
     node, ledger = two.nodes[0], tmp_path / "ledger"
     names = {"SHARED": str(tmp_path), "NODE": node.address}
-    late = lambda: sorted(x for x in map(int, ledger.read_text().split()) if x >= 100)  # noqa: E731
+
+    def late():
+        return sorted(x for x in map(int, ledger.read_text().split()) if x >= 100)
+
+    def has_worker():
+        running = (name for name, state in node.states().items() if state == "running")
+        return any(name.startswith("pool-") for name in running)
 
     def has_standby():
         rows = [row for row in node.rows() if "-standby" in row["id"]]
@@ -117,17 +125,15 @@ with Cluster("heavy", on=NODE) as pool:
     finally:
         script.kill()
         script.communicate()
-    is_over = lambda name, state: state != "running" or not name.startswith("pool-")  # noqa: E731
-    until(
-        "the worker has ended", lambda: all(map(is_over, *zip(*node.states().items())))
-    )
+    until("the worker has ended", lambda: not has_worker())
     (tmp_path / "gate").touch()
-    until("they have gone on", lambda: late() == [100, 101, 102, 103])
+    until("the standby has run the open calls", lambda: late() == [100, 101, 102, 103])
     assert run(node, folder, text, **names).split()[1] == "4"
     assert late() == [100, 101, 102, 103]
     assert node.ask("wait", "heavy")[0] == 0
 
 
+@pytest.mark.slow
 def test_own_nodes_have_workers_while_a_borrowed_one_gets_tasks(two, folder, tmp_path):
     text = """
 import os, time
@@ -156,7 +162,8 @@ print(Cluster(on="borrowed").submit(where, 5).result()[:2])
     with subprocess.Popen(command, cwd=str(CHECKOUT), env=env) as pilot:
         try:
             until(
-                "the pilot is there", lambda: "borrowed" in node.call("leoronic_nodes")
+                "the pilot has joined",
+                lambda: "borrowed" in node.call("leoronic_nodes"),
             )
             out = run(node, folder, text, SHARED=str(tmp_path))
         finally:
@@ -164,18 +171,19 @@ print(Cluster(on="borrowed").submit(where, 5).result()[:2])
     assert out.splitlines() == ["True", "True", "(5, True)"]
 
 
+@pytest.mark.slow
 def test_exceptions_of_calls_do_not_count_against_their_node(two, folder):
-    """This comes last, because it ends by getting a node throttled."""
+    """This test comes last, because it leaves a node throttled."""
     text = """
-from leoronic import Cluster, router
+from leoronic import Cluster
 
-router.Router._prefers_workers = lambda *_: False  # Each call is a task, which fails.
 with Cluster("raising", on=NODE) as pool:
     print({type(pool.submit(int, "x" * n).exception()) for n in range(6)})
 """
     first, second = two.nodes
     second.run("true", "worker:is " + second.address)
-    assert run(first, folder, text, NODE=first.address) == "{<class 'ValueError'>}\n"
+    printed = run(first, folder, AS_TASKS + text, NODE=first.address)
+    assert printed == "{<class 'ValueError'>}\n"
     raised = [s for name, s in first.states().items() if name.startswith("raising-")]
     assert raised == ["failed"] * 6
     assert b"recent runs failed" not in first.ask("doctor")[1]

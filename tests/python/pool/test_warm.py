@@ -1,4 +1,4 @@
-"""Warm workers: they stay, share large arguments, give way, and may be lost."""
+"""Tests of warm workers: reuse, large arguments, yielding cores, and lost workers."""
 
 import json
 import signal
@@ -47,7 +47,7 @@ print(len(tokens), None in tokens)
     until("the workers have ended with the pool", lambda: not unfinished(node))
 
 
-def test_a_busy_pool_gives_way_and_ctrl_c_ends_it(node, tmp_path):
+def test_a_busy_pool_yields_to_other_tasks_and_ctrl_c_ends_it(node, tmp_path):
     text = """
 import time
 from leoronic import Cluster
@@ -67,14 +67,15 @@ calls[-1].result()
         assert "KeyboardInterrupt" in script.communicate(timeout=PATIENCE_S)[1]
     finally:
         script.kill()
-    until("nothing is left", lambda: not unfinished(node))
+    until("no task is left", lambda: not unfinished(node))
 
 
 def test_calls_are_balanced_batched_and_share_large_arguments(node, tmp_path):
     text = """
 import os, time
 from functools import partial
-from leoronic import Cluster, warm
+from leoronic import Cluster
+from leoronic.pool.worker_record import WorkerRecord
 
 def where(seconds):
     time.sleep(seconds)
@@ -84,8 +85,8 @@ def size(data, x):
     time.sleep(0.005)
     return len(data) + x
 
-sent, send = [], warm.Worker.send
-warm.Worker.send = lambda worker, message: (sent.append(message), send(worker, message))
+sent, send = [], WorkerRecord.send
+WorkerRecord.send = lambda self, message: (sent.append(message), send(self, message))
 with Cluster(progress=True) as pool:
     pids = list(pool.map(where, [0] * 4 + [0.4] * 8))[4:]
     print(sorted(pids.count(pid) for pid in set(pids))[0] >= 2, len(set(pids)))
@@ -102,7 +103,7 @@ with Cluster(progress=True) as pool:
     assert "[####################] 12/12 finished" in err
 
 
-def test_max_workers_a_lazy_map_and_nested_pools(node, tmp_path):
+def test_max_workers_a_lazy_map_and_nested_pools_work(node, tmp_path):
     text = """
 import itertools, time
 from leoronic import Cluster
@@ -153,7 +154,8 @@ with Cluster("both", max_workers=1) as pool:
     assert run(node, tmp_path, text) == "True\n"
 
 
-def test_a_node_that_joins_is_used_and_its_loss_costs_no_call(tmp_path):
+@pytest.mark.slow
+def test_a_node_that_joins_is_used_and_its_loss_loses_no_call(tmp_path):
     text = """
 import os, time
 from leoronic import Cluster
@@ -208,10 +210,13 @@ pool.submit(wait, GATE).result()
     gate, folder = tmp_path / "gate", tmp_path / "script"
     folder.mkdir()
     script = begin(node, folder, text, GATE=str(gate))
-    names = lambda: [n for n in node.states() if n.startswith("insured-")]  # noqa: E731
+
+    def names():
+        return [name for name in node.states() if name.startswith("insured-")]
+
     until("the call is in the queue", lambda: len(names()) == 2)
     script.kill()
     script.communicate()
-    until("its task has taken over", lambda: node.state(names()[1]) == "running")
+    until("the standby has taken over", lambda: node.state(names()[1]) == "running")
     gate.touch()
-    until("it has finished", (tmp_path / "gate passed").exists)
+    until("the call has finished", (tmp_path / "gate passed").exists)
