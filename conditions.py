@@ -1,34 +1,29 @@
 """Conditions: what must hold before a task may start. Pure (D6).
 
-A condition is a verb and, after one blank, its argument. `parse` turns what a user
-wrote into such texts once, when the task is added, and records store them:
+A condition is a verb and, after one blank, its argument. Its text is parsed where it
+enters a node, from a user, a record or a frame, and only by this module:
 
     "queue:is_first; worker:tag  gpu"  --parse-->  ["queue:is_first", "worker:tag gpu"]
 
-VERBS lists each verb with its argument and its line of help. `holds` decides the
-`worker:` conditions, and backlog.py the `queue:` ones.
+Other modules ask a `Condition` for its `kind` and its `argument`, and make one with
+`ConditionKind.TAG.of("gpu")`. `holds` decides the `worker:` conditions, and backlog.py
+the `queue:` ones.
 
-`split` refuses from a peer what `parse` refuses from a user (D9), except that it does
-not compile regular expressions: versions of Python disagree about which are valid.
+`Condition` refuses from a peer what `parse` refuses from a user (D9), except that it
+does not compile regular expressions: versions of Python disagree about which are valid.
 """
 
 from __future__ import annotations
 
 import re
-from typing import Callable, Mapping, NamedTuple
+from enum import Enum
+from typing import Callable, Iterable, Mapping
 
 from records.checks import sequence
 from records.compat import Protocol
 
 BLANKS = " \t\r\n"  # trimmed from list items; other white space may be part of a name
 SHOWN_CHARS = 200  # of an invalid condition, in a message
-IS_FIRST = "queue:is_first"
-DONE = "queue:done"
-AFTER = "queue:after"
-MAY_PLACE = "worker:may_place"  # made from --keep-names
-ON = "worker:on"  # made from --on NODE|TAG
-IS_NOT = "worker:is_not"  # made by a Python pool, for a node that lacks a module
-ON_DISK = ("worker:has_file", "worker:has_command", MAY_PLACE)
 
 
 class Disk(Protocol):
@@ -103,52 +98,111 @@ ARGUMENTS: Mapping[str, tuple[Callable[[str], bool], str]] = {
 }
 
 
-class Verb(NamedTuple):
-    """What follows a verb, and what it means."""
+class ConditionKind(Enum):
+    """A verb, the name of its argument (a key of ARGUMENTS), and its line of help.
 
-    takes: str  # a key of ARGUMENTS
-    help: str  # '' for a verb that only an option produces
+    Only options produce the kinds that have no help.
+    """
+
+    IS_FIRST = "queue:is_first", "", "all older tasks are complete"
+    ALL_DONE = (
+        "queue:all_with_cmd_done",
+        "REGEX",
+        "all other tasks whose command matches REGEX are complete",
+    )
+    ALL_OK = (
+        "queue:all_with_cmd_ok",
+        "REGEX",
+        "all other tasks whose command matches REGEX are complete with exit 0",
+    )
+    DONE = "queue:done", "ID", "the task ID is complete"
+    AFTER = "queue:after", "ID", "the task ID is complete with exit 0"
+    TAG = "worker:tag", "TAG", "the node has the tag TAG"
+    HAS_FILE = (
+        "worker:has_file",
+        "PATH",
+        "the node has the file PATH in its working directory",
+    )
+    HAS_COMMAND = (
+        "worker:has_command",
+        "NAME",
+        "the node has the command NAME on its PATH",
+    )
+    IS = "worker:is", "NODE", "it is the node with the name or address NODE"
+    ON = "worker:on", "NODE", ""  # from --on NODE|TAG
+    IS_NOT = "worker:is_not", "NODE", ""  # from a pool, for a node that lacks a module
+    MAY_PLACE = "worker:may_place", "DIGEST NAME", ""  # from --keep-names
+
+    def __init__(self, verb: str, takes: str, meaning: str) -> None:
+        self.verb, self.takes, self.meaning = verb, takes, meaning
+        self.is_worker = verb.startswith("worker:")  # Each node decides it for itself.
+
+    def of(self, argument: str = "") -> Condition:
+        """Make a condition of this kind. A record checks the argument, not this."""
+        text = f"{self.verb} {argument}" if argument else self.verb
+        condition = str.__new__(Condition, text)
+        condition.kind = self
+        return condition
 
 
-VERBS: Mapping[str, Verb] = {
-    IS_FIRST: Verb("", "all older tasks are complete"),
-    "queue:all_with_cmd_done": Verb(
-        "REGEX", "all other tasks whose command matches REGEX are complete"
-    ),
-    "queue:all_with_cmd_ok": Verb(
-        "REGEX", "all other tasks whose command matches REGEX are complete with exit 0"
-    ),
-    DONE: Verb("ID", "the task ID is complete"),
-    AFTER: Verb("ID", "the task ID is complete with exit 0"),
-    "worker:tag": Verb("TAG", "the node has the tag TAG"),
-    "worker:has_file": Verb(
-        "PATH", "the node has the file PATH in its working directory"
-    ),
-    "worker:has_command": Verb("NAME", "the node has the command NAME on its PATH"),
-    "worker:is": Verb("NODE", "it is the node with the name or address NODE"),
-    ON: Verb("NODE", ""),
-    IS_NOT: Verb("NODE", ""),
-    MAY_PLACE: Verb("DIGEST NAME", ""),
-}
+_KINDS = {kind.verb: kind for kind in ConditionKind}
+ON_ONE_TASK = (ConditionKind.DONE, ConditionKind.AFTER)  # unless `is_on_job`
+ON_COMMANDS = (ConditionKind.ALL_DONE, ConditionKind.ALL_OK)
+ANY_END_WILL_DO = (ConditionKind.DONE, ConditionKind.ALL_DONE)
+ON_DISK = (ConditionKind.HAS_FILE, ConditionKind.HAS_COMMAND, ConditionKind.MAY_PLACE)
 
 # What users may write, and what it means.
-HELP = {
-    f"{verb} {row.takes}".strip(): row.help for verb, row in VERBS.items() if row.help
-}
+HELP = {f"{k.verb} {k.takes}".strip(): k.meaning for k in ConditionKind if k.meaning}
 
 
-def parse(text: str) -> list[str]:
+class Condition(str):
+    """A parsed condition. It is stored, sent, compared and hashed as its text."""
+
+    __slots__ = ("kind",)  # Each of 100,000 tasks may have a condition of its own.
+    kind: ConditionKind
+
+    def __init__(self, text: str) -> None:
+        """Parse the text of one condition, or raise WrongCondition."""
+        verb, blank, argument = text.partition(" ")
+        if verb not in _KINDS:
+            raise WrongCondition(text, "one of " + ", ".join(HELP))
+        self.kind = _KINDS[verb]
+        takes = self.kind.takes
+        is_valid, expected = ARGUMENTS[takes]
+        if not is_valid(argument) or (blank and not argument):
+            remedy = f"{verb} {takes}; {takes} is {expected}" if takes else verb
+            raise WrongCondition(text, remedy)
+
+    @property
+    def argument(self) -> str:
+        """What follows the verb, or ''."""
+        return self.partition(" ")[2]
+
+    @property
+    def is_on_job(self) -> bool:
+        """Whether it waits for the success of a job. The argument is then a label."""
+        return "/" in self and self.kind is ConditionKind.AFTER
+
+    @property
+    def placed_name(self) -> str:
+        """The NAME of a MAY_PLACE condition."""
+        return self.argument.partition(" ")[2]
+
+
+IS_FIRST = ConditionKind.IS_FIRST.of()
+
+
+def parse(text: str) -> list[Condition]:
     """Read a user's CONDITIONS; duplicates are dropped, the order is kept.
 
     Raises WrongCondition for the first invalid one.
     """
-    parsed: dict[str, None] = {}
+    parsed: dict[Condition, None] = {}
     for piece in split_list(text):
-        condition = " ".join(piece.split(None, 1)) or piece
-        verb, argument = split(condition)
-        if VERBS[verb].takes == "REGEX":
+        condition = Condition(" ".join(piece.split(None, 1)) or piece)
+        if condition.kind in ON_COMMANDS:
             try:
-                re.compile(argument)
+                re.compile(condition.argument)
             # re.error is not the only one: deep nesting raises RecursionError, and
             # a{99999999999} raises OverflowError.
             except Exception as why:
@@ -158,44 +212,38 @@ def parse(text: str) -> list[str]:
     return list(parsed)
 
 
-def split(text: str) -> tuple[str, str]:
-    """Return the verb and the argument of a condition, or raise WrongCondition."""
-    verb, blank, argument = text.partition(" ")
-    if verb not in VERBS:
-        raise WrongCondition(text, "one of " + ", ".join(HELP))
-    takes = VERBS[verb].takes
-    is_valid, expected = ARGUMENTS[takes]
-    if not is_valid(argument) or (blank and not argument):
-        remedy = f"{verb} {takes}; {takes} is {expected}" if takes else verb
-        raise WrongCondition(text, remedy)
-    return verb, argument
+def valid_among(texts: Iterable[str]) -> list[Condition]:
+    """Parse the conditions in a peer's frame. An invalid one never holds: omit it."""
+    parsed = []
+    for text in texts:
+        try:
+            parsed.append(Condition(text))
+        except WrongCondition:
+            continue
+    return parsed
 
 
-def is_worker(text: str) -> bool:
-    """Return whether each node decides this condition for itself."""
-    return text.startswith("worker:")
-
-
-def holds(text: str, offer: Mapping[str, object], disk: Disk) -> bool:
+def holds(condition: Condition, offer: Mapping[str, object], disk: Disk) -> bool:
     """Return whether a `worker:` condition holds on the node with this offer."""
-    verb, argument = split(text)
-    if verb == "worker:has_file":
+    kind, argument = condition.kind, condition.argument
+    if kind is ConditionKind.HAS_FILE:
         return disk.has_file(argument)
-    if verb == "worker:has_command":
+    if kind is ConditionKind.HAS_COMMAND:
         return disk.has_command(argument)
-    if verb == MAY_PLACE:
+    if kind is ConditionKind.MAY_PLACE:
         return disk.may_place(argument)
-    if verb == IS_NOT:
+    if kind is ConditionKind.IS_NOT:
         return not is_called(argument, offer)
-    is_named = verb in ("worker:is", ON) and is_called(argument, offer)
-    is_tagged = verb in ("worker:tag", ON) and argument in sequence(offer["tags"])
-    return is_named or is_tagged
+    if kind in (ConditionKind.IS, ConditionKind.ON) and is_called(argument, offer):
+        return True
+    may_be_tag = kind in (ConditionKind.TAG, ConditionKind.ON)
+    return may_be_tag and argument in sequence(offer["tags"])
 
 
-def may_hold(text: str, offer: Mapping[str, object]) -> bool:
+def may_hold(condition: Condition, offer: Mapping[str, object]) -> bool:
     """Return whether a node's offer leaves it possible that a condition holds there."""
-    is_decidable = is_worker(text) and not text.startswith(ON_DISK)
-    return not is_decidable or holds(text, offer, NO_DISK)
+    is_decidable = condition.kind.is_worker and condition.kind not in ON_DISK
+    return not is_decidable or holds(condition, offer, NO_DISK)
 
 
 def is_called(word: str, offer: Mapping[str, object]) -> bool:

@@ -17,12 +17,14 @@ node/software/sentry.py adds the submitter's variables, and notices missing prog
 
 from __future__ import annotations
 
+import errno
 import os
 import time
 from functools import partial
 from typing import Iterable, Mapping, Sequence
 
 import conditions
+from conditions import Condition
 from node.config.node_settings import Settings
 from node.futures import Activity, Event, spawn
 from node.loop import Loop, clock
@@ -37,7 +39,7 @@ from node.running.supervisor import Supervisor
 from node.software.sentry import Sentry, Watch
 from node.units import format_size
 from records.compat import Protocol
-from records.ended import CROWDED, Ended
+from records.ended import CROWDED, DELETED, CauseKind, Ended, was_returned
 from records.record import Content, Record
 
 # `wait` knows only bash's own children. Descriptor 9 reaches all that they start too.
@@ -49,7 +51,6 @@ CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
 VOID_GRACE_S = 0.2  # for a trap to clean up; a stub waits meanwhile
 PAGE_BYTES = 4096
-DELETED = "deleted"  # the executor's reason for stopping a run whose files are wanted
 
 
 class RunListener(Protocol):
@@ -169,7 +170,7 @@ class Sandbox:
 
     # --- conditions and room ----------------------------------------------------------
 
-    async def check(self, wanted: Sequence[str]) -> None:
+    async def check(self, wanted: Sequence[Condition]) -> None:
         """Report which of these conditions hold here, and what is free."""
         held = await self._holding(wanted)
         await self.disks.refresh()
@@ -178,19 +179,19 @@ class Sandbox:
         disk = 0 if self.disks.trouble else latest.free_disk
         self._executor.on_found(held, memory, disk)
 
-    async def _holding(self, wanted: Iterable[str]) -> set[str]:
+    async def _holding(self, wanted: Iterable[Condition]) -> set[Condition]:
         """Return the `worker:` conditions that hold; a slow one does not."""
-        on_disk = [text for text in wanted if text.startswith(conditions.ON_DISK)]
-        held = {text for text in wanted if text not in on_disk and self._holds(text)}
+        on_disk = [each for each in wanted if each.kind in conditions.ON_DISK]
+        held = set(filter(self._holds, set(wanted).difference(on_disk)))
         if on_disk:
             done, found = Event(self._loop.timers), filter(self._holds, on_disk)
             self._finder.submit(partial(held.update, found)).when_done(done.set)
             await done.wait(clock() + ANSWER_S)
         return held.copy()  # The thread may still be adding to it.
 
-    def _holds(self, text: str) -> bool:
+    def _holds(self, condition: Condition) -> bool:
         try:
-            return conditions.holds(text, self._executor.offer, self)
+            return conditions.holds(condition, self._executor.offer, self)
         except (OSError, ValueError):  # No file can have such a name.
             return False
 
@@ -292,7 +293,7 @@ class Sandbox:
     async def _check_conditions(self, record: Record) -> None:
         """Raise ValueError unless the conditions of its grant still hold."""
         if record.needs.conditions:
-            wanted = set(filter(conditions.is_worker, record.needs.conditions))
+            wanted = set(record.needs.worker_conditions)
             missing = wanted - await self._holding(wanted)
             if missing:
                 raise ValueError(min(missing) + " no longer holds")
@@ -329,7 +330,7 @@ class Sandbox:
         run.capture.connect(partial(slot.launch, task._replace(variables=variables)))
         run.execution = self.supervisor.execute(slot, run.changed.set)
         run.execution.oom_kills = self.disks.latest.oom_kills
-        if needs.results is not None:  # Its files are collected as soon as it is gone.
+        if needs.has_workspace:  # Its files are collected as soon as it is gone.
             run.execution.linger_s = LINGER_S
         return run.execution
 
@@ -374,7 +375,8 @@ class Sandbox:
             ended = ended._replace(cpu=cpu_s, peak=execution.peak_bytes)
         if run.watch.setting.catalog:
             ended = await self._judge_software(run, ended)
-        if code and await self._was_crowded_out(run.record, cause):
+        is_out_of_space = code and _has_run_out_of_space(run, execution)
+        if is_out_of_space and await self._was_crowded_out(run.record):
             self._executor.killed.setdefault(run.key, CROWDED)
         small: dict[str, bytes] = {}
         try:
@@ -401,13 +403,14 @@ class Sandbox:
             return ended._replace(exit=ended.exit or 1, lack=run.watch.lack)
         return ended._replace(difference=difference)
 
-    async def _was_crowded_out(self, record: Record, cause: str) -> bool:
+    async def _was_crowded_out(self, record: Record) -> bool:
         """Return whether a task deserves one more run because the store took its room.
 
         Only a run in a workspace can be repeated without a trace.
         """
-        whys = (run.detail.get("why") for run in record.runs.values())
-        if NO_SPACE not in cause or record.needs.results is None or CROWDED in whys:
+        runs = record.runs.values()
+        is_repeated = any(was_returned(run, CauseKind.CROWDED) for run in runs)
+        if is_repeated or not record.needs.has_workspace:
             return False
         return await self.disks.yield_room(sum(f.size for f in record.needs.files))
 
@@ -438,12 +441,19 @@ class Sandbox:
         return ended._replace(left=left, large=large)
 
 
+def _has_run_out_of_space(run: LocalRun, execution: Execution) -> bool:
+    """Return whether a run failed on a full disk, by our error or by its command's."""
+    if run.capture.error is not None:
+        return run.capture.error.errno == errno.ENOSPC
+    return not execution.cause and NO_SPACE in run.capture.err.last_line()
+
+
 def _has_cut_work(run: LocalRun, ended: Ended) -> bool:
     """Return whether the user must hear that processes were stopped after bash."""
     execution = run.execution
     if execution is None or not execution.was_interrupted:
         return False
-    is_private = run.record.needs.results is not None
+    is_private = run.record.needs.has_workspace
     return execution.has_cut_consumers or (is_private and not ended.exit)
 
 
@@ -453,7 +463,7 @@ def _cut_output(run: LocalRun, ended: Ended) -> str:
     In a workspace, stdout is a result. For a seven-field task it may be a mere log.
     """
     dropped = run.capture.out.dropped
-    if not dropped or ended.exit or ended.cause or run.record.needs.results is None:
+    if not dropped or ended.exit or ended.cause or not run.record.needs.has_workspace:
         return ""
     return f"its output filled the node's disk, so {format_size(dropped)} were dropped"
 

@@ -36,7 +36,7 @@ from cluster.contents.inheritance import InheritedResult, parents_of
 from cluster.effects import Acked, OnAcked, Want
 from cluster.frames import Fields, Order, first_facts, parse_order
 from cluster.replication.acknowledging import Adding, Safety
-from cluster.replication.adding import Adder
+from cluster.replication.adding import Adder, IdConflict
 from cluster.replication.membership import Membership
 from cluster.scheduling.backlog import Matcher
 from cluster.scheduling.deadends import DeadEnds
@@ -272,9 +272,12 @@ class Core(Node):
         for file in {f for task in tasks if not task.origin for f in task.needs.files}:
             self.stock.on_stored(file.digest, file.size)
 
-        def on_added(keys: list[str], are_all_new: bool, error: str) -> None:
-            if error:
-                self.emit(Acked(callback, [], error))
+        def on_added(
+            keys: list[str], are_all_new: bool, error: ValueError | None
+        ) -> None:
+            if error is not None:
+                is_id_taken = isinstance(error, IdConflict)
+                self.emit(Acked(callback, [], str(error), is_id_taken=is_id_taken))
             else:
                 tracker = adding if wait_for_files else None
                 self.safety.secure_added(callback, keys, are_all_new, tracker)

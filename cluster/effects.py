@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Callable, Mapping, NamedTuple, Sequence, Union
 
+from conditions import Condition
 from records.encoding import LazyText
 from records.record import Record
 
@@ -34,7 +35,7 @@ class Persist(NamedTuple):
 class Check(NamedTuple):
     """Find out which conditions hold here, and what is free: `executor.on_found`."""
 
-    conditions: Sequence[str]
+    conditions: Sequence[Condition]
 
 
 class LookUp(NamedTuple):
@@ -111,6 +112,7 @@ class Acked(NamedTuple):
     keys: Sequence[str]
     error: str
     note: str = ""
+    is_id_taken: bool = False  # whether the error is that another task has an id
 
 
 class Dial(NamedTuple):

@@ -8,8 +8,9 @@ encodes and authenticates frames.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Iterable, Mapping, NamedTuple, Sequence
+from typing import Iterable, Mapping, NamedTuple, Sequence, TypeVar
 
+from conditions import Condition, valid_among
 from records.checks import (
     DIGEST,
     NUMBER,
@@ -37,8 +38,10 @@ CLIPPED_BYTES_MAX = 190 << 10  # of those that a node sends; peers accept a litt
 
 _word = text_to(1000)
 
+Text = TypeVar("Text", bound=str)
 
-def clipped(texts: Iterable[str]) -> list[str]:
+
+def clipped(texts: Iterable[Text]) -> list[Text]:
     """Return the first texts, in sorted order, that fit into a frame.
 
     A condition that is left out counts as false until earlier ones are not needed.
@@ -222,7 +225,7 @@ class News(TypedDict):
     name: str  # of its clairvoyant
     addresses: Sequence[str]  # of all comrades
     term: int
-    conditions: Sequence[str]  # the `worker:` conditions that tasks wait for
+    conditions: Sequence[Condition]  # the `worker:` conditions that tasks wait for
     requirements: Sequence[str]  # of the unfinished tasks
     on: bool  # whether any task waits
 
@@ -233,7 +236,7 @@ def parse_news(fields: Fields) -> News:
         name=field(fields, "name", string),
         addresses=field(fields, "addresses", _list_of(string)),
         term=field(fields, "term", NUMBER),
-        conditions=field(fields, "conditions", _list_of(string)),
+        conditions=valid_among(field(fields, "conditions", _list_of(string))),
         requirements=field(fields, "requirements", _list_of(string)),
         on=field(fields, "on", flag),
     )

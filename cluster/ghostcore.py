@@ -30,7 +30,9 @@ from cluster.frames import (
 )
 from cluster.owner import NEVER
 from cluster.replication.membership import HEARTBEAT_S
-from cluster.working.worker import HANDED_BACK, Identity
+from cluster.working.worker import Identity
+from conditions import Condition
+from records.ended import CauseKind, was_returned
 from records.record import SMALL_BYTES, UNFINISHED, Phase, Record, Run, State
 
 __all__ = ["Attachment", "GhostCore"]
@@ -52,7 +54,7 @@ class GhostCore(Node):
         self.untold: dict[str, float] = {}
         self.former: list[str] = []  # the writers of its earlier processes
         self._session = 0
-        self._wanted: Sequence[str] | None = None  # conditions; None: no task waits
+        self._wanted: Sequence[Condition] | None = None  # None: no task waits
         self._requirements: Sequence[str] = ()
         self._offered: Offer | None = None  # on this link
         self._heard_at = self._beat_at = 0.0
@@ -135,7 +137,7 @@ class GhostCore(Node):
             run
             for run in record.runs.values()
             if run.worker in ours
-            and (run.phase is Phase.ENDED or run.detail.get("why") == HANDED_BACK)
+            and (run.phase is Phase.ENDED or was_returned(run, CauseKind.HANDED_BACK))
         ]
 
     def send(self, peer: str, kind: str, fields: Mapping[str, object]) -> None:

@@ -128,7 +128,9 @@ def find_typography(text: str) -> str:
         (SPACES, "a no-break or wide space"),
         (INVISIBLE, "an invisible character"),
     )
-    for character in "" if text.isascii() else text:
+    if text.isascii():
+        return ""
+    for character in text:
         for characters, name in kinds:
             if character in characters:
                 return f"{name} (U+{ord(character):04X})"

@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Iterable, Mapping, cast
 
 import conditions
+from conditions import Condition
 from records.checks import (
     DIGEST,
     NUMBER,
@@ -63,6 +64,7 @@ _key = matching(KEY)
 _mode = number_to(0o777)
 _path = text_to(PATH_BYTES_MAX)
 _file_name = text_to(PATH_BYTES_MAX, 1)
+_condition_text = text_to(CONDITION_BYTES_MAX)
 _long_texts = many(text_to(COMMAND_BYTES_MAX), 10000)
 _shared = lru_cache(maxsize=256)  # makes many equal values share one object
 
@@ -157,13 +159,12 @@ def _encode_submitter(submitter: Submitter) -> dict[str, object]:
     return _unusual(SUBMITTER, submitter, Submitter())
 
 
-def _condition(value: object) -> str:
-    text = text_to(CONDITION_BYTES_MAX)(value)
-    verb, argument = conditions.split(text)
-    is_on_job = verb == conditions.AFTER and LABEL.fullmatch(argument)
-    if verb in (conditions.DONE, conditions.AFTER) and not is_on_job:
-        split_key(argument)
-    return text
+def _condition(value: object) -> Condition:
+    condition = Condition(_condition_text(value))
+    if condition.kind in conditions.ON_ONE_TASK:
+        if not (condition.is_on_job and LABEL.fullmatch(condition.argument)):
+            split_key(condition.argument)
+    return condition
 
 
 def _runs(value: object) -> dict[str, Run]:

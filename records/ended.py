@@ -1,14 +1,63 @@
-"""How a run ended, as the process that ran it reports it. Pure (D6)."""
+"""How a run ended, as its process reports it and as a record keeps it. Pure (D6)."""
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from typing import NamedTuple, Sequence
 
-from records.record import NO_CONTENT, Content, File
+from records.record import NO_CONTENT, Content, File, Run
 
+# Our own words for a run's `cause` and `why`, and for a task's `given_up` and
+# `undelivered`. Records of all formats store them, so they must not change.
+HANDED_BACK = "handed back"
+DELETED = "deleted"  # Unlike other runs that are stopped, it ends and keeps its files.
 LEASE_ENDED = "the allocation ended"  # the cause when a borrowed node must leave
 CROWDED = "stored files had taken the disk space that it needed"  # why it is requeued
+OUT_OF_MEMORY = "out of memory"
+TIMED_OUT = "time-out"  # is followed by the limit
 NO_MACHINE = "no machine can run it; "  # begins the cause of a task that is given up
+HOME_IS_GONE = "the directory has been moved or removed"  # ends a delivery's error
+
+
+class CauseKind(Enum):
+    """The stored causes on which a decision or a piece of advice depends."""
+
+    HANDED_BACK = auto()
+    LEASE_ENDED = auto()
+    CROWDED = auto()
+    OUT_OF_MEMORY = auto()
+    TIMED_OUT = auto()
+    NO_MACHINE = auto()
+    HOME_IS_GONE = auto()
+    OTHER = auto()
+
+
+_BEGINNINGS = {
+    HANDED_BACK: CauseKind.HANDED_BACK,
+    LEASE_ENDED: CauseKind.LEASE_ENDED,
+    CROWDED: CauseKind.CROWDED,
+    OUT_OF_MEMORY: CauseKind.OUT_OF_MEMORY,
+    TIMED_OUT: CauseKind.TIMED_OUT,
+    NO_MACHINE: CauseKind.NO_MACHINE,
+}
+
+
+def classify(stored: str) -> CauseKind:
+    """Return the kind of a cause in a record.
+
+    Records have only the text, and no code. This is the one place that interprets it.
+    """
+    if stored.endswith(HOME_IS_GONE):
+        return CauseKind.HOME_IS_GONE
+    for beginning, kind in _BEGINNINGS.items():
+        if stored.startswith(beginning):
+            return kind
+    return CauseKind.OTHER
+
+
+def was_returned(run: Run, kind: CauseKind) -> bool:
+    """Return whether a run was handed back for a cause of this kind."""
+    return "why" in run.detail and classify(run.detail["why"]) is kind
 
 
 class Ended(NamedTuple):

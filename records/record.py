@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import Enum, IntEnum
 from typing import NamedTuple, Sequence
 
+from conditions import Condition, ConditionKind
 from records.compat import TypedDict
 from records.keys import NUMBER_MAX, run_order
 from records.submitter import CATALOG_NAME, VARIABLES_NAME, Submitter
@@ -124,7 +125,7 @@ class Needs(NamedTuple):
     cores: int = 1
     storage: int = 0  # bytes
     concurrency: bool = True
-    conditions: tuple[str, ...] = ()
+    conditions: tuple[Condition, ...] = ()
     files: tuple[File, ...] = ()
     keep_names: bool = False
     timeout: float = 0.0  # seconds; 0: none
@@ -139,6 +140,35 @@ class Needs(NamedTuple):
     own_failure: int = 0
     # None: the task has its node's programs and variables, whatever they are.
     submitter: Submitter | None = None
+
+    @property
+    def has_workspace(self) -> bool:
+        """Whether the task runs in a private directory, not in its node's."""
+        return self.results is not None
+
+    @property
+    def worker_conditions(self) -> tuple[Condition, ...]:
+        """The conditions that each node decides for itself."""
+        if not self.conditions:
+            return ()
+        return tuple([each for each in self.conditions if each.kind.is_worker])
+
+    @property
+    def queue_conditions(self) -> list[Condition]:
+        """The conditions on other tasks."""
+        return [each for each in self.conditions if not each.kind.is_worker]
+
+    @property
+    def written_conditions(self) -> tuple[Condition, ...]:
+        """The conditions without those that --keep-names implies."""
+        implied = ConditionKind.MAY_PLACE
+        return tuple(each for each in self.conditions if each.kind is not implied)
+
+    @property
+    def after(self) -> tuple[str, ...]:
+        """The keys of the tasks and the labels of the jobs that must succeed first."""
+        after = ConditionKind.AFTER
+        return tuple([each.argument for each in self.conditions if each.kind is after])
 
     @property
     def disk(self) -> int:
@@ -254,7 +284,7 @@ class Shape(NamedTuple):
     cores: int
     memory: int
     storage: int
-    conditions: tuple[str, ...]  # only the `worker:` ones
+    conditions: tuple[Condition, ...]  # only the `worker:` ones
     is_alone: bool
     is_foreign: bool  # it is in the share of another side of a partition
     is_private: bool  # it runs in a directory of its own

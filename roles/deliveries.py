@@ -11,7 +11,6 @@ from node.contents.delivery_notes import split_report
 from node.contents.protected import Protected
 from node.delivery.conflicts import Origin
 from node.delivery.delivery import (
-    HOME_IS_GONE,
     Deliveries,
     DeliveryOutcome,
     DeliveryRequest,
@@ -27,6 +26,7 @@ from node.transfer.fetching import Transfers
 from node.workspace.earlier_results import ChainQueue, EarlierResults, ResultLocation
 from node.workspace.runs import RunFiles
 from records.compat import Protocol
+from records.ended import CauseKind, classify
 from records.record import Record, State
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ class TaskFiles:
         if outcome.status is DeliveryStatus.DELIVERED and record.delivery_error:
             if self._is_home(record, node, directory):
                 self._report(record, run_key, outcome)
-            elif record.delivery_error.endswith(HOME_IS_GONE):
+            elif classify(record.delivery_error) is CauseKind.HOME_IS_GONE:
                 text = f"its results were fetched to {directory}"
                 self._report(
                     record, run_key, DeliveryOutcome(DeliveryStatus.DELIVERED, text)

@@ -14,7 +14,6 @@ from collections import Counter
 from fnmatch import fnmatchcase
 from typing import Iterable, Iterator, NamedTuple, Tuple
 
-import conditions
 from records.record import SMALL_BYTES, UNFINISHED, Content, File, Record, State
 from taskqueue import Queue
 
@@ -36,11 +35,7 @@ class InheritedResult(NamedTuple):
 
 def parents_of(record: Record) -> Parents:
     """Return the tasks and jobs whose results a task receives directly."""
-    if record.needs.workspace is None:
-        return ()
-    prefix = conditions.AFTER + " "
-    texts = record.needs.conditions
-    return tuple(text[len(prefix) :] for text in texts if text.startswith(prefix))
+    return () if record.needs.workspace is None else record.needs.after
 
 
 class Inheritance:

@@ -22,8 +22,12 @@ ESCAPED_MAX = 14  # the most bytes that one character takes in a frame
 TOO_LONG = "CONDITIONS and names in FILES are too long for one task; split it"
 DISK_IS_SILENT = "this node's disk doesn't answer"
 
-# Receives the keys of the tasks, whether all of them are new, and an error or ''.
-OnAdded = Callable[["list[str]", bool, str], None]
+# Receives the keys of the tasks, whether all of them are new, and any error.
+OnAdded = Callable[["list[str]", bool, "ValueError | None"], None]
+
+
+class IdConflict(ValueError):
+    """A new task's own id belongs to a different task, in the queue or being added."""
 
 
 class Adder:
@@ -73,7 +77,7 @@ class Adder:
                     yield True
             yield from self._write(new, size)
         except ValueError as problem:
-            then([], False, str(problem))
+            then([], False, problem)
         else:
             for number, record in enumerate(new.values(), 1):
                 self._queue.join(record)
@@ -82,7 +86,7 @@ class Adder:
                     self._disk.dirty.pop(record.key, None)
                 if number % SLICE == 0:
                     yield True
-            then(keys, len(new) == len(keys), "")
+            then(keys, len(new) == len(keys), None)
         for record in new.values():
             self._reserved.pop(record.name, None)
 
@@ -111,7 +115,7 @@ class Adder:
             reserved = self._reserved.get(task.name, key)
             if key not in (self._queue.names.get(task.name) or [reserved]):
                 text = "ID is %s; it belongs to another task; choose another"
-                raise ValueError(text % task.name)
+                raise IdConflict(text % task.name)
         else:
             self.count += 1
             key = "%d-%s" % (self.count, self._writer)

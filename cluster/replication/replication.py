@@ -270,9 +270,8 @@ class Replication:
                 box.came[key] = None
             if is_equal:  # Do not echo it.
                 box.drop(key)
-            elif (
-                key in self._queue.records
-            ):  # Others may be as far behind as this peer.
+            elif key in self._queue.records:
+                # Others may be as far behind as this peer.
                 for other in self._recipients(self._queue.records[key]):
                     self._put(other, key)
         self._owner.send(box.peer, "GOT", {"n": number})

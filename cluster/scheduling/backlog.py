@@ -27,6 +27,7 @@ from cluster.contents.inventory import Inventory
 from cluster.frames import Holding, Presence
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.verdicts import Verdicts
+from conditions import Condition, ConditionKind
 from records.keys import hash64
 from records.record import UNFINISHED, Record, Shape, State
 from records.submitter import demands_of
@@ -47,13 +48,13 @@ def rank(shape: Shape, record: Record) -> Rank:
     return -shape.priority, shape.is_foreign, record.order, record.key
 
 
-def waits_for(condition: str, newest: Record | None) -> bool:
+def waits_for(condition: Condition, newest: Record | None) -> bool:
     """Return whether a condition still waits for a task, given its newest try."""
     if newest is None:  # It is purged.
         return False
     if newest.state in UNFINISHED:
         return True
-    any_end_will_do = condition.partition(" ")[0].endswith("done")
+    any_end_will_do = condition.kind in conditions.ANY_END_WILL_DO
     return newest.state is not State.DONE and not any_end_will_do
 
 
@@ -81,11 +82,11 @@ class Backlog:
         self.in_line = 0  # how many tasks they hold
         self.version = 0  # grows with every change of a line
         # What holds tasks back -> the keys of those tasks.
-        self.wanted: dict[str, set[str]] = {}  # `worker:` conditions
-        self._awaited: dict[str, set[str]] = {}  # `queue:` conditions
+        self.wanted: dict[Condition, set[str]] = {}  # `worker:` conditions
+        self._awaited: dict[Condition, set[str]] = {}  # `queue:` conditions
         self.starved: dict[str, set[str]] = {}  # digests that no present node has
         self.starved_heirs: dict[str, str] = {}  # those that may be results -> one task
-        self.searches: dict[str, Search] = {}  # by condition
+        self.searches: dict[Condition, Search] = {}
         self._held: set[str] = set()  # the conditions that hold on some worker
         self._unplaced: deque[Record] = deque()  # to be placed in later turns
         # The ids of the comrades on this side of a partition, and on other sides.
@@ -103,8 +104,8 @@ class Backlog:
         self.inputs.on_change(record, old, new)
         self.verdicts.on_change(record, is_gone=new is None)
         if old is not new:
-            for text in record.needs.conditions:
-                self._index_condition(text, record.key, new is State.WAITING)
+            for condition in record.needs.conditions:
+                self._index_condition(condition, record.key, new is State.WAITING)
             if new in UNFINISHED and old not in UNFINISHED:
                 _enter(self.unfinished, record)
                 self._count_requirements(record, 1)
@@ -112,27 +113,30 @@ class Backlog:
                 _leave(self.unfinished, record)
                 self._count_requirements(record, -1)
             # A done task is undone when its results are lost.
-            for text in list(self.searches):
-                self._note(text, record, may_be_new=old is None or old is State.DONE)
+            for condition in list(self.searches):
+                may_be_new = old is None or old is State.DONE
+                self._note(condition, record, may_be_new)
         if new is State.WAITING:
             self.place(record)
         else:
             self._move(record, None)
         if new not in UNFINISHED and self._awaited:
-            self._reopen(f"{conditions.DONE} {record.root}")
-            self._reopen(f"{conditions.AFTER} {record.root}")
+            self._reopen(ConditionKind.DONE.of(record.root))
+            self._reopen(ConditionKind.AFTER.of(record.root))
             self._reopen(conditions.IS_FIRST)
 
-    def _index_condition(self, text: str, key: str, is_waiting: bool) -> None:
-        index = self.wanted if conditions.is_worker(text) else self._awaited
-        keys = index.setdefault(text, set())
+    def _index_condition(
+        self, condition: Condition, key: str, is_waiting: bool
+    ) -> None:
+        index = self.wanted if condition.kind.is_worker else self._awaited
+        keys = index.setdefault(condition, set())
         if is_waiting:
             keys.add(key)
         else:
             keys.discard(key)
         if not keys:
-            del index[text]
-            self.searches.pop(text, None)
+            del index[condition]
+            self.searches.pop(condition, None)
 
     def _count_requirements(self, record: Record, step: int) -> None:
         if record.needs.submitter is not None:
@@ -150,8 +154,8 @@ class Backlog:
         """Place the tasks that the workers, as they are now, may be able to run."""
         former = self._held
         self._held = set().union(*(worker.holds for worker in self.workers.values()))
-        for text in sorted(self._held - former):
-            self._reopen(text)
+        for condition in conditions.valid_among(sorted(self._held - former)):
+            self._reopen(condition)
         if has_newcomer:
             for digest in list(filter(self.is_available, self.starved)):
                 self.unstarve(digest)
@@ -210,10 +214,10 @@ class Backlog:
             needs.cores,
             needs.memory,
             needs.storage,
-            tuple(filter(conditions.is_worker, needs.conditions)),
+            needs.worker_conditions,
             record.is_alone(),
             self.is_foreign(record.key),
-            needs.results is not None,
+            needs.has_workspace,
             needs.timeout,
             bool(large),
             demands_of(needs.submitter),
@@ -260,10 +264,10 @@ class Backlog:
         else:
             del self.lines[shape]
 
-    def _reopen(self, text: str, only: Iterable[str] | None = None) -> None:
+    def _reopen(self, condition: Condition, only: Iterable[str] | None = None) -> None:
         """Place again the tasks that have a condition and are in no line, or some."""
-        keys = self.wanted.get(text) or self._awaited.get(text, set())
-        if text == conditions.IS_FIRST:
+        keys = self.wanted.get(condition) or self._awaited.get(condition, set())
+        if condition == conditions.IS_FIRST:
             only = [record.key for record in islice(self.unfinished, 1)]
         if only is not None:
             keys = keys.intersection(only)
@@ -278,62 +282,59 @@ class Backlog:
 
     def is_unblocked(self, record: Record) -> bool:
         """Return whether all conditions of a task hold."""
-        return all(self.is_met(text, record) for text in record.needs.conditions)
+        return all(self.is_met(each, record) for each in record.needs.conditions)
 
-    def is_met(self, text: str, record: Record) -> bool:
+    def is_met(self, condition: Condition, record: Record) -> bool:
         """Return whether a task's condition holds; a `worker:` one, on any worker."""
-        if conditions.is_worker(text):
-            return text in self._held
-        if text == conditions.IS_FIRST:
+        if condition.kind.is_worker:
+            return condition in self._held
+        if condition == conditions.IS_FIRST:
             return bool(self.unfinished) and self.unfinished[0] is record
-        search = self.search_of(text)
+        search = self.search_of(condition)
         if search is not None:
             return not search.left and search.roots <= {record.root}
-        root = text.partition(" ")[2]
+        root = condition.argument
         other = self.queue.newest(root)
         is_known = other is not None or self.queue.purged.covers(root)
-        return is_known and not waits_for(text, other)
+        return is_known and not waits_for(condition, other)
 
-    def search_of(self, text: str) -> Search | None:
+    def search_of(self, condition: Condition) -> Search | None:
         """Return the search for a condition on many tasks; None if it is on one."""
-        verb, _, argument = text.partition(" ")
-        is_on_job = verb == conditions.AFTER and "/" in argument
-        if not (is_on_job or verb.startswith("queue:all_")):
+        if not (condition.is_on_job or condition.kind in conditions.ON_COMMANDS):
             return None
-        if text not in self.searches:
-            if is_on_job:
-                keys = list(self.queue.labels.get(argument, ()))
+        if condition not in self.searches:
+            if condition.is_on_job:
+                keys = list(self.queue.labels.get(condition.argument, ()))
             else:
                 heads = self.queue.records.heads()
                 keys = [key for _, key, state in heads if state is not State.DONE]
-            self.searches[text] = Search(keys)
-        return self.searches[text]
+            self.searches[condition] = Search(keys)
+        return self.searches[condition]
 
-    def _matches(self, text: str, record: Record) -> bool:
-        verb, _, argument = text.partition(" ")
-        if verb == conditions.AFTER:
-            return record.label == argument
+    def _matches(self, condition: Condition, record: Record) -> bool:
+        if condition.is_on_job:
+            return record.label == condition.argument
         try:
-            return self.search(argument, record.command)
+            return self.search(condition.argument, record.command)
         except TimeoutError:  # Waiting too long is safer than starting too early.
             return True
 
-    def _note(self, text: str, record: Record, may_be_new: bool) -> None:
+    def _note(self, condition: Condition, record: Record, may_be_new: bool) -> None:
         """Add a task to a search or remove it, as its newest try requires."""
-        search, root = self.searches[text], record.root
+        search, root = self.searches[condition], record.root
         if root not in search.roots:
             try:
-                if not (may_be_new and self._matches(text, record)):
+                if not (may_be_new and self._matches(condition, record)):
                     return
             except BlockingIOError:
                 search.left.append(record.key)
                 return
-        if waits_for(text, self.queue.newest(root)):
+        if waits_for(condition, self.queue.newest(root)):
             search.roots.add(root)
             return
         search.roots.discard(root)
         if len(search.roots) <= 1:  # A task does not wait for itself.
-            self._reopen(text, self.tries_of(search.roots) or None)
+            self._reopen(condition, self.tries_of(search.roots) or None)
 
     def tries_of(self, roots: Iterable[str]) -> list[str]:
         """Return the keys of all tries of some tasks."""
@@ -354,33 +355,33 @@ class Backlog:
                 self.place(record)
         if self._purged != self.queue.purged.changes:  # maybe of tasks never seen here
             self._purged = self.queue.purged.changes
-            for text in list(self._awaited):
-                self._reopen(text)
-        for text, search in list(self.searches.items()):
-            if search.left and not self._continue_search(text, search):
+            for condition in list(self._awaited):
+                self._reopen(condition)
+        for condition, search in list(self.searches.items()):
+            if search.left and not self._continue_search(condition, search):
                 return True
         is_searching = any(search.left for search in self.searches.values())
         return is_searching or bool(self._unplaced)
 
-    def _continue_search(self, text: str, search: Search) -> bool:
+    def _continue_search(self, condition: Condition, search: Search) -> bool:
         """Examine some more tasks; return whether the search is complete."""
         for _ in range(min(SCAN, len(search.left))):
             count = len(search.left)
             record = self.queue.records.get(search.left[0])
             if record is not None:
-                self._note(text, record, may_be_new=waits_for(text, record))
+                self._note(condition, record, may_be_new=waits_for(condition, record))
             search.left.popleft()
             if len(search.left) == count:  # It was put back, for lack of time.
                 break
         if not search.left:
-            self._reopen(text)
+            self._reopen(condition)
         return not search.left
 
     def may_forget(self, key: str) -> bool:
         """Return whether no task waits for this one's success or needs its results."""
         record = self.queue.records[key]
         for name in filter(None, (record.root, record.label)):
-            if f"{conditions.AFTER} {name}" in self._awaited:
+            if ConditionKind.AFTER.of(name) in self._awaited:
                 return False
         return record.root not in self.chains.ancestors()
 

@@ -118,12 +118,12 @@ class DeadEnds:
 
     def _may_be_away(self, record: Record) -> bool:
         """Return whether a node that is not connected may be able to run a task."""
-        scheduler, texts = self._scheduler, record.needs.conditions
+        scheduler, wanted = self._scheduler, record.needs.conditions
         for facts in self._members.everyone().values():
             if facts["writer"] in scheduler.workers:
                 continue
             worker = Worker(facts["writer"], {}, facts, facts["name"])
-            worker.holds = frozenset(t for t in texts if conditions.may_hold(t, facts))
+            worker.holds = frozenset(c for c in wanted if conditions.may_hold(c, facts))
             if scheduler.fits(worker, record):
                 return True
         return False

@@ -21,14 +21,13 @@ from __future__ import annotations
 
 from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
 
-import conditions
 from cluster.contents.demand import InputDemand
 from cluster.contents.inventory import Inventory
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.speeds import Speeds
 from cluster.scheduling.verdicts import Verdicts
 from records.compat import Protocol
-from records.ended import LEASE_ENDED
+from records.ended import CauseKind, was_returned
 from records.record import Checking, File, Record
 from records.submitter import MINE, shown_requirement
 
@@ -120,8 +119,9 @@ class Rule(NamedTuple):
 
 
 def _unmet_conditions(pairing: Pairing) -> list[str]:
-    wanted = filter(conditions.is_worker, pairing.needs.conditions)
-    return [text for text in wanted if text not in pairing.worker.holds]
+    """Return the Condition objects themselves, so that `why` can show them its way."""
+    holds = pairing.worker.holds
+    return [c for c in pairing.needs.conditions if c not in holds and c.kind.is_worker]
 
 
 def _awaited_files(pairing: Pairing) -> list[str]:
@@ -181,8 +181,8 @@ def _refusal(pairing: Pairing) -> str:
 
 
 def _has_outlasted_pilots(record: Record) -> bool:
-    whys = [run.detail.get("why") for run in record.runs.values()]
-    return whys.count(LEASE_ENDED) >= LEASES_MAX
+    runs = record.runs.values()
+    return sum(was_returned(run, CauseKind.LEASE_ENDED) for run in runs) >= LEASES_MAX
 
 
 def _is_longer_than_lease(pairing: Pairing) -> bool:
@@ -247,7 +247,7 @@ SIZE = {  # by attribute of Needs
 HARDWARE = (
     CONDITIONS,
     Rule(
-        lambda p: p.worker.lease and p.needs.results is None,
+        lambda p: p.worker.lease and not p.needs.has_workspace,
         "it runs in a node's own working directory",
         for_borrow="needing a node's own working directory",
     ),

@@ -170,9 +170,8 @@ class Placement:
             keepers[file] and not self.transfers.has_free_source(file, Urgency.SECOND)
             for file in missing
         ):
-            return (
-                CopyOutcome.BUSY
-            )  # Usual while a job is fed; ranking all nodes is slow.
+            # This is usual during a prefetch, and ranking all nodes is slow.
+            return CopyOutcome.BUSY
         outcome = CopyOutcome.BLOCKED
         for worker in self._best_keepers(key, missing, keepers):
             lacking = [file for file in missing if worker.writer not in keepers[file]]

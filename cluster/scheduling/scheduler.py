@@ -40,7 +40,7 @@ from cluster.scheduling.eligibility import (
     Pairing,
 )
 from cluster.scheduling.speeds import Speeds, job_of
-from records.ended import CROWDED
+from records.ended import CauseKind, was_returned
 from records.record import LIVING, UNFINISHED, Phase, Record, Run, Shape, State
 from taskqueue import Queue
 
@@ -103,7 +103,8 @@ class Scheduler(Backlog):
         if run.phase is Phase.RETURNED:
             # With many workers, refusals would otherwise use up RUNS_MOST in minutes.
             is_hopeless = len(record.runs) > RUNS_MOST / 6
-            for refuser in self.workers.values() if is_hopeless else [worker]:
+            refusers = self.workers.values() if is_hopeless else [worker]
+            for refuser in refusers:
                 self._refuse(refuser, record.key, run.detail.get("why", ""), now)
         elif run.is_good:
             worker.failed = 0
@@ -252,7 +253,7 @@ class Scheduler(Backlog):
             run.worker
             for run in runs
             if (run.phase is Phase.ENDED and not (run.is_good or run.is_suspect))
-            or run.detail.get("why") == CROWDED
+            or was_returned(run, CauseKind.CROWDED)
         }
 
     def is_failing(self, worker: Worker) -> bool:

@@ -141,8 +141,7 @@ class Releases:
     def _could_run(self, worker: Worker, facts: Facts, record: Record) -> bool:
         pairing = Pairing(self._board, worker, record, self._owner.now)
         # Nodes report on conditions only for tasks that are waiting.
-        wanted = filter(conditions.is_worker, record.needs.conditions)
         return pairing.passes(rule for rule in FIT if rule is not CONDITIONS) and all(
-            text in worker.holds or conditions.holds(text, facts, conditions.NO_DISK)
-            for text in wanted
+            each in worker.holds or conditions.holds(each, facts, conditions.NO_DISK)
+            for each in record.needs.worker_conditions
         )

@@ -25,7 +25,8 @@ from cluster.effects import Check, Kill, Start, Want
 from cluster.frames import Offer, clipped
 from cluster.owner import Owner
 from cluster.scheduling.verdicts import verdict_on
-from records.ended import Ended
+from conditions import Condition
+from records.ended import DELETED, HANDED_BACK, Ended
 from records.keys import run_order
 from records.record import File, Phase, Record, State
 from records.submitter import VARIABLES_NAME
@@ -40,9 +41,7 @@ MUCH_MEMORY = 64 << 20  # a task that frees this much causes a measurement at on
 SIZE_STEP = 1 << 20  # free space is rounded to this, or it would change all the time
 CLAIRVOYANT = "clairvoyant"  # the tag of a comrade that has ghosts
 
-# Why a run was stopped or handed back.
-HANDED_BACK = "handed back"
-DELETED = "deleted"
+# Why a run was stopped or handed back, besides DELETED and HANDED_BACK.
 DUPLICATE = "a duplicate: the same task started earlier on another node"
 SUPERFLUOUS = "the task has already finished"
 SUSPENDED = "this process was suspended for a while"
@@ -141,7 +140,7 @@ class RunKeeper:
         self.offer["stuck"] = max(self._troubles.values())
         self.check_at = 0.0
 
-    def check(self, wanted: Iterable[str]) -> None:
+    def check(self, wanted: Iterable[Condition]) -> None:
         """Measure this machine if the last result is old or lacks a condition."""
         wanted = frozenset(wanted)
         is_old = not wanted <= self._checked or self._owner.is_due(self.check_at)

@@ -11,6 +11,7 @@ from commands.following import lookup, reasons
 from commands.port.call import Call
 from commands.port.errors import CommandError, IdTaken, Refused, UsageError
 from commands.port.wording import amount
+from conditions import ON_ONE_TASK, Condition, ConditionKind
 from node.futures import LoopFuture, spawn
 from records.keys import is_name
 from records.record import NewTask, Record
@@ -22,34 +23,35 @@ if TYPE_CHECKING:
 
 CHECKED_MAX = 10  # of the tasks just added, how many are checked for being impossible
 PROGRESS_S = 0.5
-_ON_ONE_TASK = ("queue:done", "queue:after")
 
 
-def names_a_task(condition: str) -> bool:
+def names_a_task(condition: Condition) -> bool:
     """Return whether a condition holds an id that must be resolved."""
-    return condition.partition(" ")[0] in _ON_ONE_TASK
+    return condition.kind in ON_ONE_TASK
 
 
-def resolve_condition(core: Core, condition: str, keys: Mapping[str, str]) -> str:
+def resolve_condition(
+    core: Core, condition: Condition, keys: Mapping[str, str]
+) -> Condition | None:
     """Replace the id in a condition by a key. `keys` has ids not yet in the queue.
 
-    Returns '' if the task has been cleaned away, which only finished tasks are.
+    Returns None if the task has been cleaned away, which only finished tasks are.
     """
     if not names_a_task(condition):
         return condition
-    verb, _, name = condition.partition(" ")
+    kind, name = condition.kind, condition.argument
     try:
-        return f"{verb} {keys.get(name) or lookup.find_task(core, name).root}"
+        return kind.of(keys.get(name) or lookup.find_task(core, name).root)
     except CommandError as error:
-        label = core.queue.last_under(name) if verb == "queue:after" else ""
+        label = core.queue.last_under(name) if kind is ConditionKind.AFTER else ""
         if label and name in core.deliveries.growing_jobs():
             raise Refused(
                 f"the tasks of {name} are still being added. Try again when all are"
             ) from None
         if label:
-            return f"{verb} {label}"
+            return kind.of(label)
         if core.queue.is_id_purged(name):
-            return ""
+            return None
         raise UsageError(f"CONDITIONS has {condition}: {error}") from None
 
 
@@ -95,13 +97,15 @@ async def add_to_queue(
     finally:
         progress.cancel()
     if acked.error:
-        is_id_taken = "belongs to another task" in acked.error  # by a concurrent call
-        raise (IdTaken if is_id_taken else Refused)(f"nothing was added: {acked.error}")
+        error_class = IdTaken if acked.is_id_taken else Refused
+        raise error_class(f"nothing was added: {acked.error}")
     if acked.note and not is_quiet:
         call.err(acked.note)
     call.unwaited.update(acked.keys)
     added = [record for record in map(core.queue.records.get, acked.keys) if record]
-    for record in () if is_tied or is_quiet else added[-CHECKED_MAX:]:
+    if is_tied or is_quiet:
+        return added
+    for record in added[-CHECKED_MAX:]:
         obstacle = reasons.impossible(core, record)
         if obstacle:
             call.err(f"{record.shown} can't start as things are: {obstacle}")

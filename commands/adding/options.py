@@ -69,7 +69,7 @@ class Options:
             if node.split() != [node]:
                 remedy = "Write a node's name or address, or a tag"
                 raise invalid_argument("--on", node, remedy)
-            resolved.append(f"{conditions.ON} {node}")
+            resolved.append(conditions.ConditionKind.ON.of(node))
         patterns = [os.path.normpath(text) for text in self.all("--results")]
         results = "" if "--no-results" in self else ";".join(patterns or ["*"])
         return needs._replace(conditions=tuple(filter(None, resolved)), results=results)

@@ -147,7 +147,9 @@ def input_text(command: syntax.Command) -> str | None:
 
 
 def _shell_script(command: syntax.Command) -> str | None:
-    for words in invocations(command.words) if command.words else ():
+    if not command.words:
+        return None
+    for words in invocations(command.words):
         program = program_of(words[0])
         if program == "eval":
             return " ".join(map(literal, words[1:]))
@@ -168,7 +170,9 @@ def inner_line(command: syntax.Command) -> syntax.Line | None:
 def lines_within(line: syntax.Line, depth: int = 0) -> Iterator[syntax.Line]:
     """Yield a line, then the lines that it hands to other shells, outermost first."""
     yield line
-    for command in line.commands if depth < SCRIPTS_MAX else ():
+    if depth >= SCRIPTS_MAX:
+        return
+    for command in line.commands:
         inner = inner_line(command)
         if inner is not None:
             yield from lines_within(inner, depth + 1)

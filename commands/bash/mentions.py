@@ -158,7 +158,8 @@ class _MentionReader:
         known += values[: ALTERNATIVES_MAX + 1 - len(known)]
         is_code = name.endswith(("PATH", "LIB"))
         for value in values:
-            for piece in value.split(":") if is_code else [value]:
+            pieces = value.split(":") if is_code else [value]
+            for piece in pieces:
                 extent = Extent.ENTRY if literal(piece) == "." else Extent.WHOLE
                 self._add(piece, Mention("", extent, is_code=is_code))
             self._add_fragments(value)
@@ -257,7 +258,9 @@ class _MentionReader:
                 self._add_in_earlier_directories(literal(alternative))
 
     def _add_in_earlier_directories(self, path: str) -> None:
-        for directory in self._earlier if self._expanded < EXPANDED_CHARS_MAX else ():
+        if self._expanded >= EXPANDED_CHARS_MAX:
+            return
+        for directory in self._earlier:
             self._expanded += len(directory) + len(path)
             self.paths[Mention(literal(directory) + path, Extent.GUESS)] = None
 

@@ -249,12 +249,13 @@ class Template:
 
     def _value(self, hole: _Hole, value: str, variables: list[str]) -> str:
         context = hole.contexts[0]
-        for root in self._roots if value[:1] == "/" and not hole.keeps_paths else ():
-            if value == root:
-                return self._workspace(context)
-            if value.startswith(root + "/"):
-                rest = value[len(root) :]
-                return self._workspace(context) + _quote(rest, context, variables)
+        if value[:1] == "/" and not hole.keeps_paths:
+            for root in self._roots:
+                if value == root:
+                    return self._workspace(context)
+                if value.startswith(root + "/"):
+                    rest = value[len(root) :]
+                    return self._workspace(context) + _quote(rest, context, variables)
         return _quote(value, context, variables)
 
     def _workspace(self, context: _Context) -> str:
@@ -292,7 +293,8 @@ def _contexts(lines: Sequence[syntax.Line]) -> dict[str, list[_Context]]:
         is_inner = line is not lines[0]
         code = {c.words[0] for c in line.commands if c.words and is_inner}
         compared = {m for command in line.commands for m in _compared_markers(command)}
-        for marker in MARKER.findall(line.text) if is_inner else line.places:
+        markers = MARKER.findall(line.text) if is_inner else line.places
+        for marker in markers:
             if marker in compared:
                 contexts[marker].insert(0, _Context(Quoting.EVALUATED))
             elif marker not in code:

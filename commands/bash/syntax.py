@@ -202,9 +202,8 @@ class _Parser(Scanner):
         elif self.take("("):
             with self.nested(None):
                 self._read_subshell(")")
-            self.functions += command.words[
-                :1
-            ]  # A word before it is a function's name.
+            # A word before it is a function's name.
+            self.functions += command.words[:1]
             command.words.clear()
         elif command.words:
             command.words.append(self.read_word(is_argument=True))

@@ -10,7 +10,7 @@ from commands.following import reasons
 from commands.following.lookup import title
 from commands.port.call import Call
 from commands.port.wording import counted, lacking, listed
-from records.ended import NO_MACHINE
+from records.ended import CauseKind, classify
 from records.record import Record, State
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def _cause_of(record: Record) -> object:
 def describe(core: Core, group: list[Record]) -> str:
     """Say in one line how some tasks ended alike, where, and what to do next."""
     first = max(group, key=lambda record: reasons.detail(record).get("peak", 0))
-    if not reasons.cause(first).startswith(reasons.OUT_OF_MEMORY):
+    if classify(reasons.cause(first)) is not CauseKind.OUT_OF_MEMORY:
         first = group[0]
     text = reasons.ending(first)
     if len(group) > 1 and first.state is State.FAILED and not first.delivery_error:
@@ -83,9 +83,9 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
         return (
             "Install it there, or drop --retries 0 so that another machine takes over"
         )
-    if record.given_up.startswith(NO_MACHINE):
+    if classify(record.given_up) is CauseKind.NO_MACHINE:
         return "Install what is missing, or allow more machines"
-    if reasons.cause(record).startswith("time-out"):
+    if classify(reasons.cause(record)) is CauseKind.TIMED_OUT:
         return "Allow more with --timeout"
     findings = core.scheduler.verdicts.findings(record)
     is_unchecked = findings is None or not findings.has_own_failure

@@ -20,6 +20,7 @@ class Cause(NamedTuple):
 
     problem: str  # follows "the output of TASK"
     can_return: bool = False
+    plural: str = ""  # the problem of several tasks, if its words differ
 
 
 DROPPED = Cause("is gone: it was dropped to free disk space")
@@ -28,7 +29,8 @@ REMOVED = Cause("is gone: it was removed from the queue")
 
 def out_of_reach(node: str) -> Cause:
     """Return the cause for an output whose node does not answer."""
-    return Cause(f"is not available from {node}, where it ran", can_return=True)
+    start = f"is not available from {node}, where"
+    return Cause(f"{start} it ran", can_return=True, plural=f"{start} they ran")
 
 
 class OutputUnavailable(Refused):
@@ -70,7 +72,7 @@ class Gaps:
             if len(gaps) == 1:
                 yield _one_line(noun, cause, gaps[0])
                 continue
-            problem = cause.problem.replace("where it", "where they")
+            problem = cause.plural or cause.problem
             yield f"the {noun} of {counted(len(gaps))} {problem}"
             yield from ("  " + span for span in _spans(gaps))
             if cause is not REMOVED:

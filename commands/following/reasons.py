@@ -11,7 +11,6 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Iterator, NamedTuple
 
-import conditions
 from cluster.scheduling.eligibility import (
     CONDITIONS,
     FAVOUR,
@@ -30,16 +29,17 @@ from commands.following.lookup import title
 from commands.machines.nodes import node_state
 from commands.port.call import Call
 from commands.port.wording import counted, listed
+from conditions import Condition, ConditionKind
 from node.units import format_size
+from records.ended import CauseKind, classify
 from records.keys import run_order
-from records.record import UNFINISHED, Detail, Phase, Record, State
+from records.record import UNFINISHED, Detail, Label, Phase, Record, State
 
 if TYPE_CHECKING:
     from cluster.core import Core
     from cluster.scheduling.capacity import Worker
 
 UNSUCCESSFUL = (State.FAILED, State.DELETED)
-OUT_OF_MEMORY = "out of memory"  # the cause that the sandbox records
 PROBLEMS_SHOWN = 3  # then the rest are only counted
 DEPENDENCIES_MAX = 1000  # tasks examined to find out whether one can ever start
 
@@ -51,6 +51,7 @@ class Requirement(NamedTuple):
     is_met: bool
     text: str
     remedy: str = ""
+    is_about_tasks: bool = False  # so its text is clear without the subject
 
 
 async def why(call: Call) -> None:
@@ -149,7 +150,7 @@ def cause(record: Record) -> str:
 
 def _memory_advice(record: Record) -> str:
     """Suggest a size if a task was killed for lack of memory, or return ""."""
-    if not cause(record).startswith(OUT_OF_MEMORY):
+    if classify(cause(record)) is not CauseKind.OUT_OF_MEMORY:
         return ""
     option = "-m" if record.home else "MEMORY"
     peak = detail(record).get("peak", 0)
@@ -208,8 +209,9 @@ def reason(core: Core, record: Record) -> str:
         return ""
     for check in _cluster_checks(core, record):
         if not check.is_met:
-            is_about_task = check.subject.startswith(("queue:", "--after"))
-            return check.text if is_about_task else f"{check.subject}: {check.text}"
+            return (
+                check.text if check.is_about_tasks else f"{check.subject}: {check.text}"
+            )
     for check in _node_checks(core, record):
         return f"fits on {check.subject}" if check.is_met else check.text
     return ""
@@ -218,23 +220,30 @@ def reason(core: Core, record: Record) -> str:
 # --- what holds everywhere or nowhere -------------------------------------------------
 
 
-def shown_condition(core: Core, text: str) -> str:
-    """Return a stored condition as the user wrote it, and other texts unchanged."""
-    verb, _, argument = text.partition(" ")
-    if verb == conditions.MAY_PLACE:
-        name = argument.partition(" ")[2]
-        return f"{name} is free or has the same content (--keep-names)"
-    if verb == conditions.ON:
+def shown_condition(core: Core, condition: Condition) -> str:
+    """Return a stored condition as the user wrote it."""
+    kind, argument = condition.kind, condition.argument
+    if kind is ConditionKind.MAY_PLACE:
+        return f"{condition.placed_name} is free or has the same content (--keep-names)"
+    if kind is ConditionKind.ON:
         return f"--on {argument}"
-    if verb == "queue:after" and "/" in argument:
-        return "--after " + argument.partition("/")[0]
+    if condition.is_on_job:
+        return "--after " + Label(argument).name
     record = core.queue.records.get(argument) or core.queue.newest(argument)
-    return f"{verb} {record.shown}" if record is not None else text
+    return kind.of(record.shown) if record is not None else condition
+
+
+def _shown_objection(core: Core, objection: str) -> str:
+    """Return what a rule says, which is a message or a condition that is not met."""
+    if isinstance(objection, Condition):
+        return shown_condition(core, objection)
+    return objection
 
 
 def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
-    for text in record.needs.conditions:
-        yield _condition_check(core, record, text)
+    for condition in record.needs.conditions:
+        check = _condition_check(core, record, condition)
+        yield check._replace(is_about_tasks=not condition.kind.is_worker)
     yield from _oversized(core, record)
     missing = [file.shown for file in core.missing_files(record)]
     if missing:
@@ -261,7 +270,7 @@ def unequipped(core: Core, record: Record) -> str:
         if not closed:
             machines.setdefault(objection, []).append(worker.name)
         if pairing.is_at_home:
-            home = closed and f"{worker.name}: {shown_condition(core, closed)}"
+            home = closed and f"{worker.name}: {_shown_objection(core, closed)}"
     clauses = [f"{listed(names, 3)}: {text}" for text, names in machines.items()]
     return "; ".join(filter(None, [*clauses[:PROBLEMS_SHOWN], home])) if clauses else ""
 
@@ -282,14 +291,15 @@ def _pairing(core: Core, worker: Worker, record: Record) -> Pairing:
     return Pairing(core.scheduler, worker, record, core.now)
 
 
-def _condition_check(core: Core, record: Record, text: str) -> Requirement:
-    subject, scheduler = shown_condition(core, text), core.scheduler
-    if conditions.is_worker(text):
-        names = sorted(w.name for w in scheduler.workers.values() if text in w.holds)
+def _condition_check(core: Core, record: Record, condition: Condition) -> Requirement:
+    subject, scheduler = shown_condition(core, condition), core.scheduler
+    if condition.kind.is_worker:
+        workers = scheduler.workers.values()
+        names = sorted(worker.name for worker in workers if condition in worker.holds)
         return Requirement(subject, bool(names), "on " + (listed(names) or "no node"))
-    if scheduler.is_met(text, record):
+    if scheduler.is_met(condition, record):
         return Requirement(subject, True, "met")
-    others = _awaited_by(core, text, record)
+    others = _awaited_by(core, condition, record)
     if not others:
         return Requirement(subject, False, "that task is not known here yet")
     first = min(others, key=lambda other: (other.state not in UNSUCCESSFUL, other))
@@ -302,13 +312,13 @@ def _condition_check(core: Core, record: Record, text: str) -> Requirement:
     return Requirement(subject, False, ending(first) + more)
 
 
-def _awaited_by(core: Core, condition: str, record: Record) -> list[Record]:
+def _awaited_by(core: Core, condition: Condition, record: Record) -> list[Record]:
     """Return the newest tries of the tasks that one condition still waits for."""
-    if condition == conditions.IS_FIRST:
+    if condition.kind is ConditionKind.IS_FIRST:
         oldest = islice(core.scheduler.unfinished, 1)
         return [other for other in oldest if other is not record]
     search = core.scheduler.search_of(condition)
-    roots = search.roots if search is not None else {condition.split()[1]}
+    roots = search.roots if search is not None else {condition.argument}
     tries = (core.queue.newest(root) for root in sorted(roots - {record.root}))
     return [other for other in tries if other is not None]
 
@@ -319,9 +329,9 @@ def waits_for(core: Core, record: Record) -> list[Record]:
         return []
     return [
         other
-        for text in record.needs.conditions
-        if not conditions.is_worker(text) and not core.scheduler.is_met(text, record)
-        for other in _awaited_by(core, text, record)
+        for condition in record.needs.queue_conditions
+        if not core.scheduler.is_met(condition, record)
+        for other in _awaited_by(core, condition, record)
     ]
 
 
@@ -376,7 +386,7 @@ def _obstacles(core: Core, worker: Worker, record: Record) -> Iterator[str]:
     """Yield what the rules say, but nothing that follows from an earlier objection."""
     pairing = _pairing(core, worker, record)
     yield from pairing.objections(OPEN)
-    unfit = [shown_condition(core, text) for text in pairing.objections(FIT)]
+    unfit = [_shown_objection(core, text) for text in pairing.objections(FIT)]
     texts = unfit or list(pairing.objections((*ROOM, *HISTORY)))
     yield from texts or islice(pairing.objections(TIMING), 1)
     yield from pairing.objections(FAVOUR)

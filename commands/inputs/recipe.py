@@ -27,7 +27,7 @@ class Recipe(NamedTuple):
 
 def recipe_of(needs: Needs) -> Recipe | None:
     """Return a task's recipe, or None if its inputs cannot be read again."""
-    if needs.results is None:
+    if not needs.has_workspace:
         return None
     if needs.workspace is None:  # Format 2 lists what was sent, by name.
         names = [file.name for file in needs.files]

@@ -339,7 +339,9 @@ class Selector:
             for name in {line, line.partition(" ")[2][1:], *fragments(line)}:
                 is_whole = name == line and bool(name.strip("./"))
                 extent = Extent.WHOLE if is_whole else Extent.GUESS
-                for path in {name, join(directory, name)} if name else ():
+                if not name:
+                    continue
+                for path in {name, join(directory, name)}:
                     with suppress(Outside):
                         location = self.tree.locate(path)
                         if self._may_exist(location):

@@ -7,12 +7,12 @@ from collections import Counter
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Iterator
 
-import conditions
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import FIT, HISTORY, Pairing
 from commands.port.call import Call
 from commands.port.errors import parse_argument
 from commands.port.wording import counted
+from conditions import Condition, ConditionKind
 from records.keys import NUMBER_MAX
 from records.lease import BORROWED, usable_s
 from records.record import Record, State
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from cluster.scheduling.scheduler import Scheduler
 
 SCAN_MAX = 2000  # tasks that are examined one by one, in a line or outside all lines
-NAMING = ("worker:tag", "worker:is", conditions.ON)  # They choose among nodes.
+NAMING = (ConditionKind.TAG, ConditionKind.IS, ConditionKind.ON)  # They choose nodes.
 NOT_READY = "waiting for other tasks or for input files"
 
 
@@ -79,7 +79,7 @@ def _ready(backlog: Backlog) -> Iterator[tuple[Record, int]]:
             yield line[-1], len(line) - len(tried)
     for key in set(islice(chain.from_iterable(backlog.wanted.values()), SCAN_MAX)):
         record = backlog.queue.records.live[key]
-        on_queue = (c for c in record.needs.conditions if not conditions.is_worker(c))
+        on_queue = record.needs.queue_conditions
         if record.line is None and all(backlog.is_met(c, record) for c in on_queue):
             yield record, 1
 
@@ -90,7 +90,8 @@ def _future_pilot(core: Core, cores: int, memory: int, lease_s: int) -> Worker:
     facts["id"] = facts["writer"] = BORROWED
     facts["cores"], facts["memory"] = cores, memory or NUMBER_MAX
     facts["free_disk"], facts["lease"] = NUMBER_MAX, max(lease_s, 1)
-    facts["holds"], facts["awaits"] = list(filter(_may_hold, core.scheduler.wanted)), []
+    facts["holds"] = [each for each in core.scheduler.wanted if _may_hold(each)]
+    facts["awaits"] = []
     return Worker(BORROWED, {}, facts, BORROWED)
 
 
@@ -103,9 +104,10 @@ def _give_software(pilot: Worker, scheduler: Scheduler, session: str) -> None:
         pilot.system, pilot.meets = last.system, {**pilot.meets, **last.meets}
 
 
-def _may_hold(condition: str) -> bool:
-    verb, _, argument = condition.partition(" ")
-    return argument == BORROWED if verb in NAMING else verb != "worker:has_file"
+def _may_hold(condition: Condition) -> bool:
+    if condition.kind in NAMING:
+        return condition.argument == BORROWED
+    return condition.kind is not ConditionKind.HAS_FILE
 
 
 def _misfit(pairing: Pairing) -> str:

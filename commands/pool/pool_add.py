@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING, Iterable
 
-import conditions
 from commands.adding.enqueue import add_to_queue
 from commands.following import lookup, reasons
 from commands.following.printing import STDOUT, print_so_far
@@ -17,6 +16,7 @@ from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import IdTaken, Refused, invalid_argument, parse_seconds
 from commands.submit.run import make_tasks
 from commands.tasks import wait
+from conditions import ConditionKind
 from node.futures import NEVER
 from node.terminal import printable
 from records.keys import is_name
@@ -66,8 +66,8 @@ def calls_of(record: Record) -> str:
 async def _add_missing(call: Call, tasks: list[NewTask]) -> None:
     """Add the tasks whose ids are new, and follow all of them.
 
-    Another run of the same script may be adding some of them at this moment. If the
-    pool were refused for that, it would add their calls again under other ids.
+    Another run of the same script may be adding some of them at this moment. That is
+    settled here, so a pool is refused a taken id only if its own list has it twice.
     """
     core = call.core
     needs = (task.needs._replace(own_failure=CALL_RAISED) for task in tasks)
@@ -80,8 +80,11 @@ async def _add_missing(call: Call, tasks: list[NewTask]) -> None:
             break
         except IdTaken:
             ids = [task.name for task in new]
-            if not any(i in core.queue.names or core.is_being_added(i) for i in ids):
-                raise  # The list has an id twice.
+            has_rival = any(
+                i in core.queue.names or core.is_being_added(i) for i in ids
+            )
+            if not has_rival and len(set(ids)) < len(ids):
+                raise
             while any(map(core.is_being_added, ids)):
                 await call.sleep(RIVAL_S)
     _follow(call, [task.name for task in tasks])
@@ -121,7 +124,7 @@ async def pool_move(call: Call) -> None:
     record = lookup.find_task(call.core, name)
     if node.split() != [node]:
         raise invalid_argument("NODE", node, "Give a node's name")
-    exclusion = f"{conditions.IS_NOT} {node}"
+    exclusion = ConditionKind.IS_NOT.of(node)
     if exclusion in record.needs.conditions:
         raise Refused(f"{record.shown} already avoids {node}")
     wanted = (*record.needs.conditions, exclusion)

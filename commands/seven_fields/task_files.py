@@ -17,6 +17,7 @@ from commands.adding import delimited, fields
 from commands.port.errors import UsageError
 from commands.seven_fields import sheets
 from commands.seven_fields.sheets import Header
+from conditions import IS_FIRST
 from node import text
 
 LINE_CHARS_MAX = 1_000_000  # room for the longest command and the most FILES
@@ -31,7 +32,7 @@ _PIECE = re.compile(rf"""[ \t\r]+|[^ \t\r'"\\]+|{_QUOTED}|(?P<open>.)""", re.DOT
 _SIMPLE_WORD = re.compile(r"""'[^']*'|"[^"\\]*"|[^ \t\r'"\\#]+""")
 _SIMPLE_LINE = re.compile(rf"[ \t\r]*(?:(?:{_SIMPLE_WORD.pattern})(?:[ \t\r]+|$))*")
 _WHOLE_LINE = re.compile(r'[0-9][^"\\]*')  # the usual: not empty, and not continued
-_CONDITIONS = re.compile(r"|\s*(?:queue:is_first|\w+:\w+\s).*", re.DOTALL)
+_CONDITIONS = re.compile(rf"|\s*(?:{IS_FIRST}|\w+:\w+\s).*", re.DOTALL)
 _EMPTY_ROW = re.compile(r"[\s,;]*(?:#.*)?|sep=.|```\w*", re.DOTALL)
 _NUMBERED_HEADER = re.compile(f"#[{delimited.SEPARATORS}]")  # with a column called #
 _TIGHT_COMMENT = re.compile(r"[\s,;]*(#+[^# ].*)")  # without a blank after the #

@@ -121,9 +121,10 @@ def search(
         path = waiting.popleft()
         code = _code_in(tree, path, left_bytes)
         left_bytes -= len(code)
-        for name in _read_by(path, code) if code else ():
-            if len(readers) < NAMES_MAX:
-                readers.setdefault(name, path)
+        if code:
+            for name in _read_by(path, code):
+                if len(readers) < NAMES_MAX:
+                    readers.setdefault(name, path)
         paths.update(dict.fromkeys(paths_in(code)))
         waiting.extendleft(mentioned_in(code))
     return Code(True, readers, list(paths)[:NAMES_MAX])

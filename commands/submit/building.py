@@ -232,7 +232,7 @@ def _request(
         names=placeholders.names,
         sends=options.all("--send"),
         no_send="--no-send" in options,
-        has_after=any(text.startswith("queue:after") for text in needs.conditions),
+        has_after=bool(needs.after),
         is_dry_run="--dry-run" in options,
     )
 

@@ -11,6 +11,7 @@ from commands.machines.nodes import node_rows
 from commands.port.call import Call
 from commands.port.errors import Refused
 from commands.tasks import wait
+from conditions import ConditionKind
 from node.futures import Cancelled
 from records.record import NewTask, Record
 
@@ -24,7 +25,7 @@ async def run_everywhere(call: Call, task: NewTask) -> int:
         task._replace(
             value=name,
             needs=task.needs._replace(
-                conditions=(*task.needs.conditions, f"worker:is {place}")
+                conditions=(*task.needs.conditions, ConditionKind.IS.of(place))
             ),
         )
         for place, name in places.items()

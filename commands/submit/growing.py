@@ -13,14 +13,14 @@ from commands.port.errors import CommandError, Refused
 from commands.port.remote_work import NOTHING_ADDED
 from commands.port.wording import counted
 from commands.submit.building import Builder
-from records.record import UNFINISHED, NewTask, Record, State
+from records.record import UNFINISHED, Label, NewTask, Record, State
 
 
 async def add_while_reading(
     call: Call, first: list[NewTask], rest: Builder
 ) -> list[Record]:
     """Add the first tasks, which have their label, and the rest as they are made."""
-    name, total = first[0].label.partition("/")[0], len(first) + rest.remaining
+    name, total = Label(first[0].label).name, len(first) + rest.remaining
     remedy = (
         f"Repeat the command to add the rest, or stop them: leoronic_del_task {name}"
     )

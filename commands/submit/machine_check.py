@@ -16,6 +16,7 @@ from commands.port.call import Call
 from commands.port.errors import NoSuchProgram
 from commands.port.wording import lacking, listed, quoted
 from commands.software.survey import Survey
+from conditions import ConditionKind
 from records.lease import BORROWED, JOB_TAG
 from records.record import Needs
 from records.submitter import MINE, Submitter, shown_requirement
@@ -25,24 +26,26 @@ if TYPE_CHECKING:
     from cluster.scheduling.capacity import Worker
 
 Answers = Mapping[str, Mapping[str, object]]  # by node id, then by requirement
-# A program may be installed while a task waits for one of these conditions.
-MAY_BRING_PROGRAMS = ("queue:", "worker:has_command", "worker:has_file")
+# A program may be installed while a task waits for one of these, or for other tasks.
+MAY_BRING_PROGRAMS = (ConditionKind.HAS_COMMAND, ConditionKind.HAS_FILE)
 
 
 def is_for_one_machine(core: Core, needs: Needs) -> bool:
     """Return whether a task's conditions name a node, as opposed to a tag."""
-    for text in needs.conditions:
-        verb, _, argument = text.partition(" ")
-        nodes = core.members.everyone().values() if verb == conditions.ON else ()
-        if verb == "worker:is" or any(conditions.is_called(argument, n) for n in nodes):
+    for condition in needs.conditions:
+        if condition.kind is ConditionKind.IS:
             return True
+        if condition.kind is ConditionKind.ON:
+            nodes = core.members.everyone().values()
+            if any(conditions.is_called(condition.argument, node) for node in nodes):
+                return True
     return False
 
 
 def is_for_borrowed(needs: Needs) -> bool:
     """Return whether a task's conditions ask for a borrowed node."""
-    pairs = (text.partition(" ")[::2] for text in needs.conditions)
-    tags = (tag for verb, tag in pairs if verb in ("worker:tag", conditions.ON))
+    on_tags = (ConditionKind.TAG, ConditionKind.ON)
+    tags = (each.argument for each in needs.conditions if each.kind in on_tags)
     return any(tag == BORROWED or tag.startswith(JOB_TAG) for tag in tags)
 
 
@@ -93,7 +96,7 @@ def _permitted(core: Core, needs: Needs, submitter: Submitter) -> list[Worker]:
         if submitter.programs == MINE and worker.lasting_id != submitter.node:
             return False
         facts = core.members.facts_of(worker.node_id)
-        return all(conditions.may_hold(text, facts) for text in needs.conditions)
+        return all(conditions.may_hold(each, facts) for each in needs.conditions)
 
     return list(filter(is_permitted, core.scheduler.workers.values()))
 
@@ -127,7 +130,8 @@ async def _foreign(
 
     found = [text for text in absent if is_anywhere([text])]
     certain = [text for text, is_certain in absent.items() if is_certain]
-    if any(text.startswith(MAY_BRING_PROGRAMS) for text in needs.conditions):
+    kinds = (condition.kind for condition in needs.conditions)
+    if any(kind in MAY_BRING_PROGRAMS or not kind.is_worker for kind in kinds):
         certain = [text for text in certain if text in found]
     is_final = len(answers) == len(workers) and any(
         worker.is_open and worker.cores >= needs.cores and worker.memory >= needs.memory

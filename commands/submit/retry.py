@@ -128,7 +128,6 @@ async def _renew(
     is_map = any(record.value for record in records)
     keys = queue.labels.get(group.label, ()) if is_map else ()
     job = await lookup.load(call, list(keys))
-    conditions = {text for record in records for text in record.needs.conditions}
     request = InputRequest(
         directory=directory,
         commands=[record.command for record in records],
@@ -137,15 +136,14 @@ async def _renew(
         no_send=group.no_send,
         variables=dict(text.split("=", 1) for text in group.env),
         other_values=[record.value for record in job],
-        has_after=any(text.startswith("queue:after") for text in conditions),
+        has_after=any(record.needs.after for record in records),
         wants_versions=True,
         shell=await _stored_shell(call, group, records[0]),
     )
     reply, survey = await chosen_files.choose_inputs(call, node, request)
     submitter = group.submitter
-    if (
-        submitter is not None and survey is not None
-    ):  # Programs may have been installed.
+    if submitter is not None and survey is not None:
+        # Programs may have been installed.
         now = await machine_check.settle(call, records[0].needs, submitter, survey)
         submitter = now._replace(variables_read=submitter.variables_read)
     history, recipe = History(call, reply), Recipe(group.no_send, group.sends, ())

@@ -20,7 +20,7 @@ from commands.submit.everywhere import run_everywhere
 from commands.submit.resuming import Continuation
 from commands.tasks import wait
 from node.futures import Cancelled
-from records.record import NewTask, Record, State
+from records.record import Label, NewTask, Record, State
 from records.submitter import MINE
 
 CAUSES_MAX = 20  # failed tasks whose last error message is searched for file names
@@ -174,7 +174,7 @@ async def _run_job(
     call: Call, options: Options, built: Built, continuation: Continuation, label: str
 ) -> int:
     """Add the tasks that are needed, and wait for the whole job."""
-    count, name = len(built.tasks), label.partition("/")[0]
+    count, name = len(built.tasks), Label(label).name
     new = resuming.new_tasks(call, built.tasks, continuation, label)
     built.tasks.clear()
     waits = "--no-wait" not in options

@@ -52,9 +52,9 @@ class _Use:
             self.assigned.update(name for name, _ in command.assignments)
             if _SETTERS.intersection(command.words[:1]):
                 self.assigned.update(w.partition("=")[0] for w in command.words[1:])
-            for words in (
-                known_programs.invocations(command.words) if command.words else ()
-            ):
+            if not command.words:
+                continue
+            for words in known_programs.invocations(command.words):
                 code = known_programs.inline_code(words) or known_programs.input_text(
                     command
                 )
@@ -105,9 +105,10 @@ def referred_by(command: str, variables: Mapping[str, str]) -> list[str]:
         if _MAY_READ.search(text):
             use = _Use(text)
             referred += [*use.expanded, *use.inherited]
-        for word in sorted(functions.keys() & _WORD.findall(text)) if functions else ():
-            referred.append(functions.pop(word))
-            texts.append(variables[referred[-1]][len("()") :])
+        if functions:
+            for word in sorted(functions.keys() & _WORD.findall(text)):
+                referred.append(functions.pop(word))
+                texts.append(variables[referred[-1]][len("()") :])
     return [name for name in dict.fromkeys(referred) if name in variables]
 
 

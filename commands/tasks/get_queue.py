@@ -11,7 +11,6 @@ import re
 import time
 from typing import TYPE_CHECKING, Iterable, Iterator
 
-import conditions
 from commands.following import lookup, reasons
 from commands.inputs.recipe import input_names
 from commands.port.call import Call
@@ -181,8 +180,7 @@ def rows(core: Core, keys: Iterable[str]) -> Iterator[Row]:
     shared: dict[int, str] = {}  # reasons, by the identity of a task's Needs
     for record in filter(None, map(core.queue.records.get, keys)):
         needs = record.needs
-        waits_for_tasks = any(text.startswith("queue:") for text in needs.conditions)
-        if record.state is not State.WAITING or record.runs or waits_for_tasks:
+        if record.state is not State.WAITING or record.runs or needs.queue_conditions:
             yield _row(core, record, reasons.reason(core, record))
             continue
         if id(needs) not in shared:
@@ -192,7 +190,7 @@ def rows(core: Core, keys: Iterable[str]) -> Iterator[Row]:
 
 def _row(core: Core, record: Record, reason: str) -> Row:
     needs, run = record.needs, reasons.detail(record)
-    written = (x for x in needs.conditions if not x.startswith(conditions.MAY_PLACE))
+    written = needs.written_conditions
     has_delivery = bool(record.home) and record.state in (State.DONE, State.FAILED)
     return {
         "id": record.shown,
@@ -205,7 +203,7 @@ def _row(core: Core, record: Record, reason: str) -> Row:
         "started": run.get("at"),
         "finished": run.get("end"),
         "reason": reason,
-        "conditions": [reasons.shown_condition(core, text) for text in written],
+        "conditions": [reasons.shown_condition(core, each) for each in written],
         "files": list(input_names(needs)),
         "memory": needs.memory,
         "cores": needs.cores,

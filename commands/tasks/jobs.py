@@ -18,7 +18,7 @@ from commands.port.columns import table_lines
 from commands.port.wording import counted
 from commands.tasks import get_queue
 from node.units import format_duration
-from records.record import UNFINISHED, Record, State
+from records.record import UNFINISHED, Label, Record, State
 
 HEADINGS = ("NAME", "WAITING", "RUNNING", "DONE", "FAILED", "LEFT", "SAFE", "DELETED")
 SAFETY_BATCH = 1000  # tasks examined between two checkpoints
@@ -126,7 +126,7 @@ async def _summarize_one(
         sample = await lookup.load(call, done[-SAMPLE_TASKS:])
         time_left = estimate_time_left(sample, unfinished, time.time())
     return Job(
-        name=label.partition("/")[0],
+        name=Label(label).name,
         waiting=counts[State.WAITING],
         running=counts[State.RUNNING],
         done=counts[State.DONE] - done_undelivered,

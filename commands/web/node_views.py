@@ -91,7 +91,9 @@ async def _transfers(call: Call, since: float) -> list[tuple[object, ...]]:
     answers = await live.ask_nodes(call, everyone, "transfers", since=since)
     for node_id, answer in answers.items():
         transfers = answer.get("transfers")
-        for began, ended, size, source in transfers if type(transfers) is list else ():
+        if type(transfers) is not list:
+            continue
+        for began, ended, size, source in transfers:
             source_name = names.get(members.present.get(source, source), "another node")
             found.append((names.get(node_id, "?"), source_name, began, ended, size))
     return found

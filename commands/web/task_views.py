@@ -5,7 +5,6 @@ from __future__ import annotations
 import codecs
 from typing import Iterator, NamedTuple
 
-import conditions
 from commands.following import lookup, reasons
 from commands.following.printing import read_piece
 from commands.port.call import Call
@@ -150,10 +149,11 @@ async def waits(call: Call) -> object:
         elif not awaited:
             ready.append(record)
         steps.add(record, awaited)
-        for other in awaited if len(boxes) < GRAPH_TASKS_MAX else ():
-            arrows.append((record.shown, other.shown))
-            for one in (record, other):
-                boxes[one.shown] = (one.state.value, one.command[:COMMAND_CHARS])
+        if len(boxes) < GRAPH_TASKS_MAX:
+            for other in awaited:
+                arrows.append((record.shown, other.shown))
+                for one in (record, other):
+                    boxes[one.shown] = (one.state.value, one.command[:COMMAND_CHARS])
         await call.checkpoint()
     return {
         "tasks": boxes,
@@ -180,7 +180,9 @@ class _Steps:
         for other in sorted(awaited, key=lambda other: URGENCY.get(other.state, 0)):
             is_apart = not other.label or other.label == record.label
             chosen[other.key if is_apart else other.label] = other
-        for other in chosen.values() if len(self.boxes) < GRAPH_TASKS_MAX else ():
+        if len(self.boxes) >= GRAPH_TASKS_MAX:
+            return
+        for other in chosen.values():
             is_apart = other.label == record.label
             self.links[self._box(record, is_apart), self._box(other, is_apart)] = None
 
@@ -198,7 +200,7 @@ class _Steps:
 
 def _no_node_qualifies(call: Call, record: Record) -> bool:
     """Say whether every node fails some `worker:` condition of a task."""
-    wanted = {text for text in record.needs.conditions if conditions.is_worker(text)}
+    wanted = set(record.needs.worker_conditions)
     return not any(
         wanted <= node.holds for node in call.core.scheduler.workers.values()
     )

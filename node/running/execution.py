@@ -20,6 +20,7 @@ from node.running import resources
 from node.running.consumers import Consumers
 from node.running.processes import Process, send_signal, signal_name
 from node.running.slots import Slot
+from records.ended import OUT_OF_MEMORY, TIMED_OUT
 
 GRACE_S = 5.0  # between TERM and KILL
 LINGER_S = 2.0  # for what outlives its bash by a moment, such as `cp a b &`
@@ -101,7 +102,7 @@ class Execution:
         if self.exit is None and not self.cause:
             self._parent_signal = number
             cause = "its parent process received signal " + signal_name(number)
-            self.stop("out of memory" if self._is_oom(number) else cause, GRACE_S)
+            self.stop(OUT_OF_MEMORY if self._is_oom(number) else cause, GRACE_S)
 
     def on_parent_ended(self, status: int) -> None:
         """End the task, because nobody can report its exit code any more."""
@@ -120,7 +121,7 @@ class Execution:
         elif self.cause:
             code = code or SIGNALLED + signal.SIGTERM
         elif self._is_oom(code - SIGNALLED):
-            self.cause = "out of memory"
+            self.cause = OUT_OF_MEMORY
         elif number:
             self.cause = "signal " + signal_name(number)
         self._ended_at = self.paused_at or clock()
@@ -166,7 +167,7 @@ class Execution:
         """Stop it because its time is up."""
         seconds, self.timeout_s = self.timeout_s, 0.0
         limit = "%gs" % seconds if seconds % 60 else "%dm" % (seconds / 60)
-        self.stop("time-out after " + limit, GRACE_S)
+        self.stop(f"{TIMED_OUT} after {limit}", GRACE_S)
 
     def press(self, processes: Sequence[Process]) -> None:
         """Signal the processes that are left, and notice when none is."""

@@ -112,10 +112,10 @@ class Stubs:
 
     def calls(self) -> Iterator[StubCall]:
         """Yield the calls that have been reported. Each line was written at once."""
+        if self.fd < 0:
+            return
         with suppress(BlockingIOError):
-            for line in (
-                os.read(self.fd, READ_BYTES).splitlines() if self.fd >= 0 else ()
-            ):
+            for line in os.read(self.fd, READ_BYTES).splitlines():
                 pids, _, name = os.fsdecode(line).partition("/")
                 yield StubCall({int(p) for p in pids.split() if p.isdecimal()}, name)
 

@@ -80,15 +80,16 @@ class Archive:
     def _remove(self, is_chosen: Callable[[str], bool], size: int) -> int:
         step: list[tuple[int]] = []
         count = step_bytes = 0
-        for number, digest, length in self._scan() if size > 0 else ():
-            if is_chosen(digest):
-                step.append((number,))
-                step_bytes, size = step_bytes + length, size - length
-            if size <= 0:
-                break
-            if step_bytes >= STEP_BYTES:
-                count += self._delete(step)
-                step, step_bytes = [], 0
+        if size > 0:
+            for number, digest, length in self._scan():
+                if is_chosen(digest):
+                    step.append((number,))
+                    step_bytes, size = step_bytes + length, size - length
+                if size <= 0:
+                    break
+                if step_bytes >= STEP_BYTES:
+                    count += self._delete(step)
+                    step, step_bytes = [], 0
         return count + self._delete(step)
 
     def _delete(self, numbers: Sequence[tuple[int]]) -> int:
@@ -119,7 +120,8 @@ class Archive:
             try:
                 with closing(connect(self._path, timeout=0)) as db, db:
                     db.text_factory = bytes
-                    for statement in SETUP if self.size else CREATION + SETUP:
+                    statements = SETUP if self.size else CREATION + SETUP
+                    for statement in statements:
                         db.execute(statement).fetchall()
                     return action(db)
             except DatabaseError as problem:

@@ -173,9 +173,8 @@ class DatabaseWriter:
         changes = [change for change, _ in pending]
         has_work = changes or self.unsaved_outputs or self._facts != self._saved_facts
         if self._is_healthy and not has_work:
-            return WriteOutcome(
-                (), "", set()
-            )  # The previous transaction took everything.
+            # The previous transaction took everything.
+            return WriteOutcome((), "", set())
         trouble = "" if self._is_healthy else self._probe_disk()
         trouble = trouble or self._commit(changes)
         errors = [""] * len(changes)

@@ -82,7 +82,7 @@ class RunFiles:
 
     def open(self, run_key: str, record: Record) -> SharedRun | PrivateRun:
         """Return the files of a new run, without touching a disk."""
-        if record.needs.results is None:
+        if not record.needs.has_workspace:
             return SharedRun(self, run_name(run_key), record)
         return PrivateRun(self, run_name(run_key), record)
 
@@ -321,8 +321,9 @@ class PrivateRun:
         for layer in layers_of(needs):
             source = files.contents.path(layer.manifest)
             layout.add_inputs(files.read_manifest(layer.manifest, source), layer.only)
-        for path, target in needs.submitter.links if needs.submitter else ():
-            layout.add_link(path, target)
+        if needs.submitter:
+            for path, target in needs.submitter.links:
+                layout.add_link(path, target)
         if results and needs.workspace is not None:
             layout.add_results(results, needs.workspace.named)
         self._notes, self._is_confined = layout.notes, layout.is_confined
@@ -366,5 +367,4 @@ def _has_inputs(record: Record) -> bool:
 
 
 def _follows_others(record: Record) -> bool:
-    is_after = (text.startswith("queue:after ") for text in record.needs.conditions)
-    return record.needs.workspace is not None and any(is_after)
+    return record.needs.workspace is not None and bool(record.needs.after)

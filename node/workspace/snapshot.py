@@ -31,7 +31,7 @@ from typing import (
 
 from node.contents import sqlite_files
 from node.contents.content_store import ContentStore
-from node.contents.filesystem import CHANGED, PART_PREFIX, unchanging_pieces
+from node.contents.filesystem import PART_PREFIX, unchanging_pieces
 from node.contents.manifest import (
     LARGE_BYTES,
     LARGE_FILES_MAX,
@@ -201,7 +201,8 @@ class Snapshot:
         ]
         inputs: dict[Sequence[str], Inputs] = {(): common}
         is_split = may_split and self._is_worth_splitting(wanted)
-        for batch in self._batches(wanted) if is_split else [wanted]:
+        batches = self._batches(wanted) if is_split else [wanted]
+        for batch in batches:
             self._bundle(paths for paths in batch if len(paths) <= OWN_PATHS_MAX)
             for paths in batch:
                 if paths not in inputs:
@@ -400,7 +401,7 @@ def _read_small(contents: ContentStore, path: str, name: str) -> list[bytes]:
         try:
             return list(_read(contents, path, name))
         except InputError as error:
-            if error.strerror != CHANGED:
+            if error.errno != errno.EAGAIN:  # It changed while it was read.
                 raise
     return list(_read(contents, path, name))
 
