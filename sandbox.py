@@ -144,7 +144,7 @@ class Sandbox:
             loop, config.directory, self._folder, store, self._on_trouble
         )
         self._finder, self._writer, self._keeper = (loop.thread() for _ in range(3))
-        # Threads start with their first job. Later, tasks may use up all processes.
+        # A thread starts at its first use. Later, tasks may use up all processes.
         self._keeper.do(bool)
         os.makedirs(self._folder, 0o700, exist_ok=True)
         self._writer.do(partial(self._remove_outputs, os.listdir(self._folder)))

@@ -11,14 +11,13 @@ from __future__ import annotations
 import re
 from typing import Iterable, Mapping, NamedTuple
 
-from leoronic.task_options import options_of
-
 from commands.following import lookup
 from commands.machines import nodes
 from commands.port import usage
 from commands.port.call import Call
 from commands.port.usage import PREFIX
 from commands.verbs import VERBS
+from leoronic.task_options import options_of
 from records.record import State
 
 CANDIDATES_MAX = 500

@@ -47,9 +47,8 @@ class Sharing:
         }
         self._sensed = [name for name, is_set in wanted.items() if is_set]  # by psutil
         if self._is_watching():
-            core.pausing.on_reading(
-                SensorReading(self._is_off_hours())
-            )  # before any grant
+            # The first reading must come before any grant.
+            core.pausing.on_reading(SensorReading(self._is_off_hours()))
             spawn(self._watch())
 
     def apply(self) -> None:

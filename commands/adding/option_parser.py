@@ -7,6 +7,7 @@ from functools import lru_cache, partial
 from getopt import GetoptError, getopt
 from typing import NamedTuple, Sequence, Tuple
 
+from commands.port.errors import invalid_argument, parse_argument, parse_seconds
 from leoronic.task_options import (
     TASK_OPTIONS,
     Duration,
@@ -16,8 +17,6 @@ from leoronic.task_options import (
     TaskOption,
     options_of,
 )
-
-from commands.port.errors import invalid_argument, parse_argument, parse_seconds
 from node import text
 from node.units import parse_size
 from records.record import NO_NEEDS, Needs

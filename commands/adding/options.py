@@ -58,7 +58,10 @@ class Options:
 
     def needs(self, call: Call) -> Needs:
         """Return what the options ask of a node, without any files."""
-        texts = [*self.all("--if"), *(f"queue:after {n}" for n in self.all("--after"))]
+        texts = [
+            *self.all("--if"),
+            *(ConditionKind.AFTER.of(n) for n in self.all("--after")),
+        ]
         needs = NO_NEEDS._replace(conditions=fields.parse_conditions(";".join(texts)))
         needs = option_parser.with_options(needs, self._given)
         resolved = [

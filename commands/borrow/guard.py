@@ -13,7 +13,6 @@ from __future__ import annotations
 import re
 from typing import Callable, NamedTuple, Pattern
 
-import conditions
 from cluster.frames import (
     Offer,
     parse_ghost_offer,
@@ -21,6 +20,7 @@ from cluster.frames import (
     parse_order,
     parse_records,
 )
+from conditions import Condition, ConditionKind, valid_among
 from net import Fields
 from node.contents.manifest import NOT_INLINE
 from node.links.services import PilotAccess, Service, with_access
@@ -158,7 +158,8 @@ class Guard:
             offer["tags"].append(offer["architecture"])
         offer["name"] = self._own_name(offer["name"])
         offer["lasting_id"] = session_of(self._writer)  # It is nobody's last resort.
-        offer["holds"] = [text for text in offer["holds"] if _may_hold(text, offer)]
+        claimed = valid_among(offer["holds"])
+        offer["holds"] = [each for each in claimed if _may_hold(each, offer)]
         offer["lease"], offer["whole"] = max(offer["lease"], 1), False
         return {**frame, "former": [], "term": min(frame["term"], self._term)}
 
@@ -186,12 +187,12 @@ class Guard:
         return True
 
 
-def _may_hold(condition: str, offer: Offer) -> bool:
+def _may_hold(condition: Condition, offer: Offer) -> bool:
     """Keep a pilot from claiming the tasks that are meant for nodes with other tags."""
-    verb, _, argument = condition.partition(" ")
-    if verb == "worker:tag":
+    kind, argument = condition.kind, condition.argument
+    if kind is ConditionKind.TAG:
         return argument in offer["tags"]
-    if verb in ("worker:is", conditions.ON):
+    if kind in (ConditionKind.IS, ConditionKind.ON):
         return argument in offer["tags"] or argument.lower() == offer["name"].lower()
     return True
 

@@ -19,13 +19,14 @@ from commands.bash import syntax
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
 from commands.bash.placeholders import Fields, Template
 from commands.bash.scanner import MARKER
-from commands.inputs.selection import FileChoice, Omission, Reason, Selector
+from commands.inputs.selection import Selector
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.remote_work import Json, SiteUnreachable, WorkSite
 from commands.port.wording import quoted
 from commands.software import code_variables
 from commands.software.survey import Shell, Surveyor
-from commands.tree import Outside, Tree
+from leoronic.inputs.file_choice import FileChoice, Omission, Reason
+from leoronic.inputs.tree import Outside, Tree
 from node.contents.manifest import Reach
 from node.software.job_setting import OF_ONE_MACHINE
 from node.software.probing import ENVIRONMENT_MARKS

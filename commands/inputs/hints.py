@@ -11,13 +11,13 @@ from typing import Sequence
 from commands.bash.mentions import fragments
 from commands.inputs.choosing import ChosenInputs, existing_paths
 from commands.inputs.report import NAMES_SHOWN, omissions
-from commands.inputs.selection import Reason
 from commands.machines import live
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import CommandError
 from commands.port.wording import listed
 from commands.software.survey import Shell, installed_programs
+from leoronic.inputs.file_choice import Reason
 from node.links.services import Service
 from node.running.environment import not_found_in
 from records.record import Record

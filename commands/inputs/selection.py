@@ -17,25 +17,20 @@ import re
 import stat
 from collections import deque
 from contextlib import suppress
-from enum import Enum
-from typing import Collection, Iterable, NamedTuple
+from typing import Collection, Iterable
 
-from commands import ignore
 from commands.bash import known_programs
 from commands.bash.mentions import Extent, Mention, fragments
-from commands.tree import SHELL_OPTIONS, Location, Outside, Tree, join
-from node import text
+from leoronic.inputs.file_choice import FileChoice, Reason
+from leoronic.inputs.small_files import add_small_files
+from leoronic.inputs.tree import SHELL_OPTIONS, Location, Outside, Tree, join
 from node.contents.manifest import Reach, parents
 
 MIB = 1 << 20
 DIRECTORY_BYTES_MAX, DIRECTORY_ENTRIES_MAX = 100 * MIB, 10_000
-SMALL_FILE_BYTES_MAX, SMALL_BYTES_MAX, SMALL_FILES_MAX = MIB, 20 * MIB, 1000
-SMALL_LOOKS_MAX = 20_000  # entries examined in search of small files
 OUTSIDE_MAX = 4  # directories outside the tree that are reported
 LIST_BYTES_MAX = MIB  # a larger file is not searched for the names of other files
 
-_CACHES = frozenset(["__pycache__", "node_modules", "site-packages", "lost+found"])
-_CACHE_MARKS = ("pyvenv.cfg", "conda-meta", "CACHEDIR.TAG")
 # Every machine has its own of these, so a command that names one means the node's.
 _SYSTEM = re.compile(
     r"/+(?:(?:s?bin|usr|lib\w*|etc|dev|proc|sys|opt|var|run|boot|snap|nix)(?:/.*)?"
@@ -48,57 +43,6 @@ _INSTALLED = re.compile(
 # A line with one of these may pass by a link that it names.
 _LINK_TEST = re.compile(r"\bfind\s|(?:\[|\btest|!)\s+-[Lh]\s")
 _DEVICE = re.compile(r"/+(?:dev(?!/shm)|proc|sys)(?:/|$)")
-
-
-class Reason(str, Enum):
-    """Why something was not sent. The value is shown to the user."""
-
-    OUTSIDE = "outside this directory"
-    WRITTEN_OUTSIDE = "outside this directory, so it will not come back"
-    LARGE_DIRECTORY = "over 100 MB or 10,000 entries"
-    HOME = "the home directory is not sent as a whole"
-    UNREADABLE = "not readable"
-    UNEXAMINED = "its size and date cannot be read"
-    SPECIAL = "not a regular file"
-    LARGE_FILE = "over 1 MB"
-    PRIVATE = "private"
-    MANY_FILES = "beyond the first 20 MB or 1,000 files"
-    CHANGING = "it keeps changing"
-
-    @property
-    def can_be_sent(self) -> bool:
-        """Whether --send overrides it."""
-        outside = Reason.OUTSIDE, Reason.WRITTEN_OUTSIDE
-        unusable = Reason.UNREADABLE, Reason.UNEXAMINED, Reason.SPECIAL
-        return self not in (*outside, *unusable)
-
-
-class Omission(NamedTuple):
-    """Something that was left out."""
-
-    path: str
-    reason: Reason
-    is_named: bool = True  # False: only the rule for code could have sent it
-
-
-class FileChoice:
-    """The files chosen for some mentions. The dictionaries are ordered sets."""
-
-    def __init__(self) -> None:
-        self.paths: dict[str, None] = {}  # every entry to send
-        self.named: dict[str, None] = {}  # the files and whole directories asked for
-        self.omitted: dict[Omission, None] = {}
-        self.runs_code = False
-
-    def add(self, paths: Iterable[str]) -> None:
-        """Add entries to send. The top is always there."""
-        for path in paths:
-            if path:
-                self.paths[path] = None
-
-    def omit(self, path: str, reason: Reason, is_named: bool = True) -> None:
-        """Note something that is left out."""
-        self.omitted[Omission(path or ".", reason, is_named)] = None
 
 
 class _TooLarge(Exception):
@@ -281,22 +225,13 @@ class Selector:
                 self._add_entry(choice, location)
                 continue
             choice.add([location.path])
-            names = self._list(choice, location.path)
+            names = choice.list_directory(self.tree, location.path)
             is_many = len(seen) + len(pending) + len(names) > DIRECTORY_ENTRIES_MAX + 1
             if is_limited and (is_many or size > DIRECTORY_BYTES_MAX):
                 raise _TooLarge
             pending += self._children(choice, location.path, names)
         if is_limited and size > DIRECTORY_BYTES_MAX:
             raise _TooLarge
-
-    def _list(
-        self, choice: FileChoice, directory: str, is_named: bool = True
-    ) -> list[str]:
-        try:
-            return self.tree.names_in(directory)
-        except OSError:
-            choice.omit(directory, Reason.UNREADABLE, is_named)
-            return []
 
     def _children(
         self, choice: FileChoice, directory: str, names: Iterable[str]
@@ -309,20 +244,11 @@ class Selector:
             except Outside:
                 choice.omit(path, Reason.OUTSIDE)
                 continue
-            if child.is_directory and self._leads_back(child.path):
+            if child.is_directory and self.tree.leads_back(child.path):
                 choice.omit(path, Reason.OUTSIDE)
             else:
                 children.append(child)
         return children
-
-    def _leads_back(self, path: str) -> bool:
-        """Return whether following a link to a directory would go round in circles."""
-        if path not in self.tree.followed:
-            return False
-        target = os.path.realpath(self.tree.full(path)).rstrip("/") + "/"
-        above = ["", *parents(path)]
-        real_parents = (os.path.realpath(self.tree.full(each)) for each in above)
-        return any((parent + "/").startswith(target) for parent in real_parents)
 
     def add_listed(self, choice: FileChoice, lists: Iterable[str]) -> None:
         """Add the files whose names are written in other files."""
@@ -349,73 +275,8 @@ class Selector:
 
     def add_small_files(self, choice: FileChoice, skipped: Collection[str]) -> None:
         """Add the small files of the tree, nearest the top first."""
-        if self.tree.is_home:
-            if "" not in self._forced:
-                choice.omit("", Reason.HOME, is_named=False)
-            return
-        rules = self._ignore_rules()
-        budget = _Budget()
-        directories = deque([""])
-        while directories:
-            directory = directories.popleft()
-            for name in self._list(choice, directory, is_named=False):
-                path = join(directory, name)
-                if name.startswith(".") or path in skipped:
-                    continue
-                if rules.matches(path, False) and rules.matches(path, True):
-                    continue  # It costs no look, however many there are.
-                if not budget.may_look():
-                    choice.omit(directory, Reason.MANY_FILES, is_named=False)
-                    return
-                with suppress(Outside):
-                    location = self.tree.locate("./" + path)
-                    names = {path, location.path}  # A link would bring its target.
-                    if any(rules.matches(n, location.is_directory) for n in names):
-                        continue
-                    if self._add_if_small(choice, location, path, budget):
-                        directories.append(path)
-
-    def _add_if_small(
-        self, choice: FileChoice, location: Location, path: str, budget: _Budget
-    ) -> bool:
-        """Add one entry; return whether it is a directory to descend into."""
-        if location.path in self.tree.unexamined:
-            choice.omit(path, Reason.UNEXAMINED, is_named=False)
-        if location.status is None or "/." in "/" + location.path:
-            return False
-        is_private = not location.status.st_mode & 0o044
-        if location.is_directory:
-            if self._is_cache(location.path) or self._leads_back(location.path):
-                return False
-            choice.add([*location.via, location.path])
-            return location.path == path  # A link's target is visited by its own name.
-        if not location.is_file or location.path in choice.paths:
-            choice.add(location.via)
-        elif is_private:
-            choice.omit(path, Reason.PRIVATE, is_named=False)
-        elif location.size > SMALL_FILE_BYTES_MAX:
-            choice.omit(path, Reason.LARGE_FILE, is_named=False)
-        elif not os.access(self.tree.full(location.path), os.R_OK):
-            choice.omit(path, Reason.UNREADABLE, is_named=False)
-        elif budget.take(location.size):
-            choice.add([*location.via, location.path])
-        else:
-            choice.omit(path, Reason.MANY_FILES, is_named=False)
-        return False
-
-    def _is_cache(self, directory: str) -> bool:
-        marks = (self.tree.full(join(directory, mark)) for mark in _CACHE_MARKS)
-        return os.path.basename(directory) in _CACHES or any(map(os.path.exists, marks))
-
-    def _ignore_rules(self) -> ignore.IgnoreRules:
-        path = self.tree.full(ignore.FILE_NAME)
-        if not os.path.isfile(path):
-            return ignore.IgnoreRules()
-        try:
-            with open(path, "rb") as file:
-                return ignore.IgnoreRules(text.split_lines(text.decode(file.read(MIB))))
-        except text.TextError as error:
-            raise OSError(0, f"it {error}", ignore.FILE_NAME) from None
+        if not (self.tree.is_home and "" in self._forced):
+            add_small_files(self.tree, choice, skipped)
 
 
 def _written_directory(mention: Mention) -> list[str]:
@@ -435,22 +296,3 @@ def _written_directory(mention: Mention) -> list[str]:
     while real.strip("/") and not os.path.lexists(real):  # It may be made first.
         real = os.path.dirname(real)
     return [directory] if real.strip("/") and os.access(real, os.W_OK) else []
-
-
-class _Budget:
-    """What is left of the limits for small files."""
-
-    def __init__(self) -> None:
-        self._bytes, self._files = SMALL_BYTES_MAX, SMALL_FILES_MAX
-        self._looks = SMALL_LOOKS_MAX
-
-    def may_look(self) -> bool:
-        self._looks -= 1
-        return self._looks >= 0
-
-    def take(self, size: int) -> bool:
-        if not self._files or size > self._bytes:
-            return False
-        self._bytes -= size
-        self._files -= 1
-        return True

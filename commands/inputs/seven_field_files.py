@@ -6,12 +6,12 @@ import os
 import stat
 from typing import Iterable, Sequence
 
-import conditions
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import UsageError
 from commands.port.remote_work import Json, WorkSite
 from commands.port.wording import quoted
+from conditions import ConditionKind
 from node.workspace.copy_names import kept_name, renames
 from node.workspace.snapshot import InputError, store_whole_files
 from records.encoding import FILES_MAX
@@ -90,7 +90,7 @@ def with_files(needs: Needs, stored: Sequence[File]) -> Needs:
     digests = {place_of(file.name): file.digest for file in files}
     if len(digests) < len(files):
         raise UsageError("two FILES have the same name. Leave out --keep-names")
-    places = (f"{conditions.MAY_PLACE} {d} {name}" for name, d in digests.items())
+    places = (ConditionKind.MAY_PLACE.of(f"{d} {name}") for name, d in digests.items())
     return needs._replace(files=files, conditions=(*needs.conditions, *places))
 
 

@@ -89,9 +89,10 @@ async def nodes(call: Call) -> None:
     heading, entries = table(call.core, call.width)
     for line in chain([heading], *entries):
         call.line(line)
-    for row in [] if call.width else node_rows(call.core).values():
-        if row["state"] == "paused":
-            call.err(f"{row['name']} is paused: {row['paused']}")
+    if not call.width:
+        for row in node_rows(call.core).values():
+            if row["state"] == "paused":
+                call.err(f"{row['name']} is paused: {row['paused']}")
     strangers = cast(Mapping[str, str], call.role.health()["strange"])
     for address, why in strangers.items():
         call.err(f"{address} is not a node of this cluster: {why}")

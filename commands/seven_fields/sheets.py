@@ -9,11 +9,10 @@ from __future__ import annotations
 import re
 from typing import Sequence
 
-from leoronic.task_options import options_of
-
 from commands.adding import delimited, fields
 from commands.port.errors import UsageError
 from commands.port.wording import quoted
+from leoronic.task_options import options_of
 from node import text
 
 HEADER_CHARS_MAX = 1000

@@ -12,7 +12,7 @@ from collections import deque
 from typing import Iterable, Mapping, NamedTuple, Sequence
 
 from commands.bash import known_programs
-from commands.tree import Tree
+from leoronic.inputs.tree import Tree
 
 FILES_MAX, BYTES_MAX = 200, 2 << 20  # that are searched for one call
 NAMES_MAX = 1000

@@ -1,6 +1,6 @@
 """Finding out what a call's tasks need of the caller's software.
 
-This is a part of the job in choosing.py, so it runs in a thread on the caller's
+This is a part of the generator in choosing.py, so it runs in a thread on the caller's
 machine. It looks up what the line calls, and stores the caller's catalog and variables.
 """
 
@@ -274,7 +274,7 @@ def _keep(store: ContentStore, name: str, data: bytes) -> File:
 
 
 def installed_programs(site: WorkSite, request: Json) -> Json:
-    """A job: return those of some names that are programs on a PATH."""
+    """A remote function: return those of some names that are programs on a PATH."""
     path, names = request
     environ = {"PATH": path or site.environ["PATH"]}
     return [name for name in names if probing.find_program(name, environ)]

@@ -17,6 +17,7 @@ from commands.port.errors import NoSuchProgram
 from commands.port.wording import lacking, listed, quoted
 from commands.software.survey import Survey
 from conditions import ConditionKind
+from node.links.services import Service
 from records.lease import BORROWED, JOB_TAG
 from records.record import Needs
 from records.submitter import MINE, Submitter, shown_requirement
@@ -111,7 +112,7 @@ async def _ask(call: Call, workers: list[Worker], requirements: list[str]) -> An
     for start in range(0, len(workers), live.NODES_ASKED_MAX):
         ids = [w.node_id for w in workers[start : start + live.NODES_ASKED_MAX]]
         answers.update(
-            await live.ask_nodes(call, ids, "look_up", requirements=requirements)
+            await live.ask_nodes(call, ids, Service.LOOK_UP, requirements=requirements)
         )
     return answers
 

@@ -12,8 +12,6 @@ from collections import defaultdict, deque
 from contextlib import contextmanager
 from typing import Iterator, NamedTuple, Sequence
 
-from leoronic.task_options import OUTCOME, TASK_OPTIONS
-
 from commands.adding import enqueue
 from commands.following import lookup
 from commands.inputs.choosing import existing_paths
@@ -22,7 +20,8 @@ from commands.port import remote_work
 from commands.port.call import Call
 from commands.submit.building import Built
 from commands.submit.values import Values
-from records.record import UNFINISHED, Needs, NewTask, Record, State, Workspace
+from leoronic.task_options import OUTCOME, TASK_OPTIONS
+from records.record import UNFINISHED, Label, Needs, NewTask, Record, State, Workspace
 from records.submitter import Submitter
 
 _attending: set[Call] = set()  # the maps whose callers are still there
@@ -46,9 +45,9 @@ async def earlier_tasks(
     queue = call.core.queue
     if only_interrupted and _has_twin(call):
         return []
-    start = name if is_prefix else name + "/"
+    names = {job for job in queue.jobs if job.startswith(name)} if is_prefix else {name}
     jobs = []
-    for label in [label for label in queue.labels if label.startswith(start)]:
+    for label in [label for label in queue.labels if Label(label).name in names]:
         if only_interrupted and not _is_unattended(call, queue.labels.get(label, ())):
             continue
         tries = await lookup.newest_tries(call, list(queue.labels.get(label, ())))
@@ -194,7 +193,7 @@ def _lasting(submitter: Submitter | None) -> Submitter:
 
 def _meaning(needs: Needs) -> object:
     """Return the part of a task's needs that can affect its results."""
-    after = [text for text in needs.conditions if text.startswith("queue:after")]
     variables = _lasting(needs.submitter).variables_read
     chosen = [getattr(needs, field) for field in _OUTCOME_FIELDS]
-    return after, needs.results, _without_inputs(needs).workspace, variables, chosen
+    workspace = _without_inputs(needs).workspace
+    return needs.after, needs.results, workspace, variables, chosen

@@ -11,6 +11,7 @@ from commands.port.call import Call
 from commands.port.errors import parse_argument
 from commands.tasks import get_queue
 from commands.web.task_views import COMMAND_CHARS, attempts, rows
+from node.links.services import Service
 
 FAILURES_SHOWN = 5
 RUNS_MAX = 3000  # bars of the timeline
@@ -54,7 +55,7 @@ async def now(call: Call) -> object:
 
 async def usage(call: Call) -> object:
     """Return a sample of each node's load (load.py), by node id."""
-    return await live.ask_nodes(call, call.core.members.present.values(), "usage")
+    return await live.ask_nodes(call, call.core.members.present.values(), Service.USAGE)
 
 
 async def memory(call: Call) -> object:
@@ -88,7 +89,7 @@ async def _transfers(call: Call, since: float) -> list[tuple[object, ...]]:
     names = members.names()
     found: list[tuple[object, ...]] = []
     everyone = members.present.values()
-    answers = await live.ask_nodes(call, everyone, "transfers", since=since)
+    answers = await live.ask_nodes(call, everyone, Service.TRANSFERS, since=since)
     for node_id, answer in answers.items():
         transfers = answer.get("transfers")
         if type(transfers) is not list:

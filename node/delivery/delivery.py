@@ -34,11 +34,11 @@ from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
 from node.transfer.fetching import STALL_S, Transfers
+from records.ended import HOME_IS_GONE
 
 ATTEMPTS = 6  # then the result counts as lost; its worker may be restarting meanwhile
 PAUSE_S = 2.0  # between two attempts
 LINGER_S = 1.0  # an idle directory keeps its thread this long
-HOME_IS_GONE = "the directory has been moved or removed"
 
 
 class DeliveryStatus(Enum):

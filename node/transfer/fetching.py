@@ -119,10 +119,8 @@ class Transfers:
         self._store, self._owner, self._core = store, owner, core
         self._downloads = self.server.downloads
         self._wanted: set[tuple[str, bool]] = set()  # digest and is_file
-        self._small, self._large = (
-            FetchQueue(),
-            FetchQueue(),
-        )  # so that none waits for a large one
+        # Two queues, so that a small content never waits for a large one.
+        self._small, self._large = FetchQueue(), FetchQueue()
 
     # --- what the core asks for -------------------------------------------------------
 
@@ -313,7 +311,9 @@ class Transfers:
     async def _get_small(self, batch: Sequence[Wanted]) -> list[Wanted]:
         """Get small contents that have the same `node`; return those still missing."""
         missing = await self._not_here(batch)
-        for source in self._sources(missing[0]) if missing else ():
+        if not missing:
+            return missing
+        for source in self._sources(missing[0]):
             digests = [wanted.digest for wanted in missing]
             answer = await self._streams.ask(
                 source, Service.SMALL, STALL_S, digests=digests

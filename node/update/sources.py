@@ -70,8 +70,13 @@ class Sources:
         return program.read(found).decode(errors="replace") if found else ""
 
     def _path_of(self, module: str) -> str:
+        """Return a module's file. An earlier module hides a later package."""
         base = module.replace(".", "/")
-        return next(filter(self._find, (f"{base}/__init__.py", f"{base}.py")), "")
+        for folder in self._folders:
+            for path in (f"{base}/__init__.py", f"{base}.py"):
+                if os.path.isfile(f"{folder}/{path}"):
+                    return path
+        return ""
 
     def _need(self, module: str) -> None:
         """Note a module and its packages, or that it is missing."""

@@ -40,9 +40,8 @@ class ResultLocation(NamedTuple):
 class ChainQueue(NamedTuple):
     """What chains need of a comrade's queue."""
 
-    links: Callable[
-        [str], Sequence[ResultLocation]
-    ]  # of the task with a key, oldest first
+    # Returns the results behind the task with a key, oldest first.
+    links: Callable[[str], Sequence[ResultLocation]]
     report_lost: Callable[[str, str], object]  # task and run: it is to run again
 
 

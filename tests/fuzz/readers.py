@@ -30,13 +30,13 @@ from cluster.frames import Order
 from cluster.ghostcore import Attachment, GhostCore
 from cluster.replication import replication
 from cluster.working.worker import Identity
-from commands import ignore
 from commands.adding import fields as task_fields
 from commands.following import reasons
 from commands.machines import nodes
 from commands.port.errors import CommandError
 from commands.seven_fields import task_files
 from commands.submit.csv_table import TableSpec, read_table
+from leoronic.inputs import ignore
 from node import wire
 from node.config import node_settings
 from node.contents.filesystem import PART_PREFIX, remove_tree
@@ -355,7 +355,7 @@ def condition(dice):
     good += (b"queue:done 12-abc;worker:has_file a b/c", b"worker:is old1;worker:x y")
     text = mangled(dice.choice(good), dice, good).decode("utf-8", "surrogateescape")
     for one in conditions.parse(text):
-        assert " ".join(conditions.split(one)).strip(" ") == one
+        assert one.kind.of(one.argument) == one
 
 
 TASK = (b"--retries", b"2", b"1K", b"2", b"1M", b"true", b"queue:is_first")

@@ -43,7 +43,7 @@ LAYERS = {
         workspace
         delivery
         relay""",
-    "commands": """port ignore tree
+    "commands": """port
         bash machines
         following software
         inputs
@@ -73,7 +73,12 @@ BELOW_NET, ABOVE_NET = "node.wire", "node.links"
 SAME_THING = {
     "control": "the control port: its server, and the pool's client of it",
     "errors": "the errors that end a program, and those that end a verb",
-    "ignore": "one module, copied",
+}
+# The modules of the Python package that the node's code imports too.
+SHARED = {
+    "python.leoronic." + name
+    for name in """control inputs.decoding inputs.file_choice inputs.ignore
+        inputs.small_files inputs.tree task_options""".split()
 }
 # These parts of the core work only through core.py, which decides their order.
 MIDDLE = {
@@ -201,8 +206,14 @@ def test_node_and_cluster_do_not_know_each_other_and_the_clients_know_neither():
         ours = [x for name in names for x in imported(name) & set(SOURCES)]
         return {name.partition(".")[0] for name in ours}
 
-    assert not tops("node.", "net", "sandbox") & {"cluster", "python"}
+    assert "cluster" not in tops("node.", "net", "sandbox")
     assert tops("python.") == {"python"}
+
+
+def test_a_node_imports_only_the_shared_modules_of_the_pool():
+    users = [name for name in SOURCES if not name.startswith("python.")]
+    used = {x for name in [*users, *SHARED] for x in imported(name)}
+    assert {name for name in used if name.startswith("python.")} == SHARED
 
 
 def test_no_two_files_share_a_name_unless_they_are_the_same_thing():
@@ -217,7 +228,7 @@ def test_no_two_classes_share_a_name():
     modules = defaultdict(list)
     for name, tree in SOURCES.items():
         for node in ast.walk(tree):
-            if isinstance(node, ast.ClassDef) and name != "commands.ignore":
+            if isinstance(node, ast.ClassDef):
                 modules[node.name].append(name)
     assert not {name: found for name, found in modules.items() if len(found) > 1}
 
@@ -244,7 +255,11 @@ def test_there_is_no_cycle_and_the_middle_files_do_not_know_each_other():
 
 def test_a_long_lived_process_imports_no_heavy_module_at_its_start():
     found = [(name, HEAVY & imported(name, at_start=True)) for name in SOURCES]
-    found = [each for each in found if not SHORT_LIVED.fullmatch(each[0])]
+    found = [
+        each
+        for each in found
+        if each[0] in SHARED or not SHORT_LIVED.fullmatch(each[0])
+    ]
     assert not [each for each in found if each[1]]
 
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 import conditions
-from conditions import WrongCondition
+from conditions import Condition, WrongCondition
 
 DIGEST = "0123456789abcdef" * 4
 OFFER = {"name": "old1", "address": "10.0.0.7", "tags": ["gpu", "ssd"]}
@@ -38,7 +38,7 @@ def test_conditions_are_parsed_in_order_without_duplicates_and_round_trip():
     assert len(wires) == len(conditions.HELP)
     text = "; ".join(wire.replace(";", r"\;") for wire in wires)
     assert conditions.parse(text + ";worker:tag   gpu") == wires
-    assert [" ".join(filter(None, conditions.split(wire))) for wire in wires] == wires
+    assert [each.kind.of(each.argument) for each in map(Condition, wires)] == wires
 
 
 @pytest.mark.parametrize(
@@ -79,19 +79,19 @@ def test_a_peer_cannot_send_a_condition_that_a_user_could_not_write_d9():
     wrong += ["worker:has_file ../x", "queue:is_first x", "worker:may_place abc name"]
     for text in [*wrong, f"worker:may_place {DIGEST} ../x"]:
         with pytest.raises(WrongCondition):
-            conditions.split(text)
+            Condition(text)
 
 
 def test_worker_conditions_are_checked_against_the_nodes_offer_and_disk():
     has = dict(has_file="a/b c", has_command="gcc", may_place=DIGEST + " in/a b")
     disk = SimpleNamespace(**{verb: what.__eq__ for verb, what in has.items()})
     for both in (*has.items(), ("tag", "gpu"), ("on", "ssd"), ("on", "old1")):
-        text = "worker:%s %s" % both
-        assert conditions.is_worker(text) and conditions.holds(text, OFFER, disk)
-        assert not conditions.holds(text + "x", OFFER, disk)
+        text = Condition("worker:%s %s" % both)
+        assert text.kind.is_worker and conditions.holds(text, OFFER, disk)
+        assert not conditions.holds(Condition(text + "x"), OFFER, disk)
     for node in ("old1", "OLD1", "10.0.0.7", "old1@10.0.0.7"):
-        assert conditions.holds("worker:is " + node, OFFER, disk)
+        assert conditions.holds(Condition("worker:is " + node), OFFER, disk)
     for node in ("old", "old11", "10.0.0.70", "old1@10.0.0.8", "@"):
-        assert not conditions.holds("worker:is " + node, OFFER, disk)
-    assert not conditions.is_worker("queue:is_first")
-    assert not conditions.holds("queue:is_first", OFFER, disk)
+        assert not conditions.holds(Condition("worker:is " + node), OFFER, disk)
+    assert not conditions.IS_FIRST.kind.is_worker
+    assert not conditions.holds(conditions.IS_FIRST, OFFER, disk)

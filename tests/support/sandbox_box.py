@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 import sandbox
+from conditions import Condition
 from node import futures
 from node.loop import Loop, clock
 from node.running import disks
@@ -74,6 +75,7 @@ class Box(Told):
     def start(self, command, **needs):
         self.count += 1
         record = Record("1-00000000000000aa")
+        needs["conditions"] = tuple(map(Condition, needs.get("conditions", ())))
         record.command, record.needs = command, Needs(**needs)
         run = "1.1.%s.%d" % (self.base.name, self.count)
         self.sandbox.start(run, record, 1)
@@ -99,7 +101,7 @@ class Box(Told):
 
     def holds(self, *conditions):
         self.clear()
-        futures.spawn(self.sandbox.check(conditions))
+        futures.spawn(self.sandbox.check(list(map(Condition, conditions))))
         self.until(lambda: self.of("on_found"))
         return sorted(self.of("on_found")[0][0])
 

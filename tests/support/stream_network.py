@@ -60,8 +60,8 @@ class Node:
     def __init__(self, net, name):
         self.net, self.name, self.served = net, name, []
         self.streams = Streams(name, net, {}, self)
-        self.streams.verbs["take"] = self.take
-        self.streams.verbs["echo"] = self.echo
+        self.streams.handlers["take"] = self.take
+        self.streams.handlers["echo"] = self.echo
 
     async def take(self, stream):
         self.served.append(stream)

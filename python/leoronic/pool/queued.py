@@ -322,12 +322,9 @@ class Queued:
         except (OSError, ValueError) as problem:
             if isinstance(problem, ConnectionError):
                 raise
-            if "belongs to another task" in str(problem):
-                await link.follow(list(groups))  # Another run of the script added it.
-            else:
-                self._backlog.fail(calls, problem)
-                for name in groups:
-                    link.end(name, Ending("gone", str(problem)))
+            self._backlog.fail(calls, problem)
+            for name in groups:
+                link.end(name, Ending("gone", str(problem)))
         finally:
             self.adding -= 1
 

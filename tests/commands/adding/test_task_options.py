@@ -4,11 +4,11 @@ The tests are generated from the table, so they cover a new option without a cha
 """
 
 import pytest
+
+from commands.adding import option_parser
 from leoronic import task_options
 from leoronic.pool import pool_options
 from leoronic.task_options import TASK_OPTIONS, Duration, Integer, OneOf, Size
-
-from commands.adding import option_parser
 from records import encoding
 from records.record import NO_NEEDS, Needs
 from tests.support.offline_comrade import OfflineComrade

@@ -15,6 +15,7 @@ from tests.support.offline_comrade import OfflineComrade
 from tests.support.real_ghosts import GhostCluster
 from tests.support.releases import checkout
 from tests.support.slicing import slices
+from tests.support.updates import edit
 
 
 def asking(question, **head):
@@ -109,6 +110,8 @@ def cluster(tmp_path_factory):
     program = copy_program(tmp_path_factory.mktemp("questions") / "program")
     with open(str(program / "commands/tasks/jobs.py"), "a") as module:
         module.write(PROBE_VERB)
+    entry = 'VerbEntry("probe", "commands.tasks.jobs"),'
+    edit(program / "commands/verbs.py", r"^_ENTRIES = \($", r"\g<0>" + entry)
     cluster = GhostCluster(1, 1, first=161)
     cluster.nodes[0].program = program
     with cluster:

@@ -22,7 +22,7 @@ class Ghost:
     def __init__(self, loop, name, cookie):
         self.name, self.other = name * 16, None
         self.streams = Streams(self.name, loop, {}, self)
-        self.streams.verbs.update(content=self.serve, secret=self.serve)
+        self.streams.handlers.update(content=self.serve, secret=self.serve)
         self.detours = ghost_links.Detours(
             self.streams,
             net.PeerHello(self.name, self.name),

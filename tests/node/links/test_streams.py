@@ -111,7 +111,7 @@ def test_an_error_in_a_thread_is_reported_to_the_other_end(net):
         yield DATA
         raise OSError(5, "the disk is broken")
 
-    net.nodes["b"].streams.verbs["give"] = serve
+    net.nodes["b"].streams.handlers["give"] = serve
     stream = net.nodes["a"].open("b", "give")
     received = read(stream)
     net.run()
