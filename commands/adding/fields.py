@@ -74,7 +74,7 @@ def parse_needs(fields: tuple[str, ...], options: Given) -> Needs:
     return with_options(needs, options)
 
 
-def parse_conditions(condition_list: str) -> tuple[str, ...]:
+def parse_conditions(condition_list: str) -> tuple[conditions.Condition, ...]:
     """Read conditions that are separated by semicolons."""
     try:
         with time_limit():  # for a regular expression that is slow to compile

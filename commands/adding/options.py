@@ -10,10 +10,10 @@ import os
 import re
 from getopt import GetoptError
 
-import conditions
 from commands.adding import enqueue, fields, option_parser
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument
+from conditions import ConditionKind
 from records.record import NO_NEEDS, Needs
 
 
