@@ -22,7 +22,8 @@ from itertools import count
 from typing import Iterable, NamedTuple, Sequence
 
 from node.loop import Loop
-from node.wire import VERSION, Closed, Codec, End, Fields, Frame, PeerHello, encode
+from node.version import PROTOCOL
+from node.wire import Closed, Codec, End, Fields, Frame, PeerHello, encode
 from records.compat import Protocol
 
 # A link's owner needs no other import: the types in these signatures are included.
@@ -123,7 +124,7 @@ class Link:
     def why(self) -> str:
         """Why it ended, as a message for a user."""
         theirs, message = self.codec.version, str((self.ended or End.CLOSED).value)
-        return message.format(theirs, VERSION, "this" if theirs > VERSION else "that")
+        return message.format(theirs, PROTOCOL, "this" if theirs > PROTOCOL else "that")
 
     @property
     def how(self) -> str:

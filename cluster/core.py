@@ -45,7 +45,8 @@ from cluster.scheduling.scheduler import Scheduler
 from cluster.working.pausing import Releases
 from cluster.working.worker import Identity
 from records.keys import NUMBER_MAX, run_order
-from records.record import FINAL, SMALL_BYTES, UNFINISHED, File, NewTask, Record, State
+from records.needs import File
+from records.record import FINAL, SMALL_BYTES, UNFINISHED, NewTask, Record, State
 
 START_S = 3.0  # after a start, the comrades known from before are awaited this long
 MEET_S = 2.0  # a new peer has this long to report which tasks are done

@@ -9,13 +9,13 @@ from commands.port import bookmark
 from commands.port.call import Call
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import counted
-from commands.submit import everywhere, run
+from commands.submit import everywhere, map, run
 from commands.tasks import wait
 
 # Each takes the call, the remaining records and the bookmark's facts.
 ENDINGS: dict[str, Callable[..., Awaitable[int]]] = {
     "everywhere": everywhere.resume,
-    "map": run.resume_map,
+    "map": map.resume_map,
     "run": run.finish_run,
     "wait": wait.resume_wait,
 }

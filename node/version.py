@@ -1,3 +1,5 @@
-"""The version of the program. The protocol's is in node/wire.py."""
+"""The three version numbers. Once a release has one, a change must raise it."""
 
-VERSION = "1.3"  # the first two releases both call themselves 1.0
+VERSION = "1.3"  # of the program; the first two releases both call themselves 1.0
+PROTOCOL = 11  # of frames, streams and records; nodes that differ refuse each other
+FORMAT = 4  # of the state directory and its records; see migrations.py

@@ -32,8 +32,9 @@ from hashlib import blake2b, shake_256
 from hmac import compare_digest
 from typing import Any, Callable, Dict, NamedTuple, Sequence, Tuple
 
+from node.version import PROTOCOL
+
 MAGIC = b"Leoronic"
-VERSION = 11  # of the protocol; nodes of different versions refuse each other
 HELLO = struct.Struct("!8sH16s8s8s32s")  # the same in every version
 HEAD = struct.Struct("!IB")
 FINGERPRINT_BYTES, PROOF_BYTES, SEAL_BYTES = 16, 32, 16
@@ -45,7 +46,7 @@ Fields = Dict[str, Any]  # decoded JSON, which the receiver validates
 Frame = Tuple[str, Fields]  # a kind and its fields
 
 # The kinds of frames, by number; docs/internals.md describes them. Any change needs a
-# new VERSION.
+# new PROTOCOL.
 KINDS = (
     "HEARTBEAT MEMBER RECORDS GOT PURGED TREE LEAF MARK MARKED OFFER NEWS BYE"
     " OUTPUT OPEN DATA MORE END HOLDS FETCH COOKIE RELEASE"
@@ -147,14 +148,14 @@ class Codec:
         """`former` are earlier cookies that are still accepted, the newest first."""
         self.is_client = is_client
         self.peer: PeerHello | None = None
-        self.version = VERSION  # the peer's
+        self.version = PROTOCOL  # the peer's
         self.keys: Sequence[bytes] = ()  # for sending and for receiving
         self._me = self._claimed = me
         self._cookie = cookie  # the one that both ends have, once that is known
         accepted = [cookie, *former][:COOKIES_MAX]
         self._cookies = {fingerprint(each): each for each in accepted}
         ids = bytes.fromhex(me.node), bytes.fromhex(me.writer)
-        hello = HELLO.pack(MAGIC, VERSION, fingerprint(cookie), *ids, os.urandom(32))
+        hello = HELLO.pack(MAGIC, PROTOCOL, fingerprint(cookie), *ids, os.urandom(32))
         self._hello = hello
         self.out = hello if is_client else b""
         self._transcript = b""  # messages 1 and 2
@@ -186,7 +187,7 @@ class Codec:
             raise Closed(End.NOT_OURS)
         if not self.is_client:
             self.out = self._hello  # in any case, so that the client sees our version
-        if self.version != VERSION:
+        if self.version != PROTOCOL:
             raise Closed(End.WRONG_VERSION)
         self._claimed = PeerHello(node.hex(), writer.hex())
         if self.is_client:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple, Sequence
 
-from records.record import NO_CONTENT, Content, File, Run
+from records.needs import File
+from records.record import NO_CONTENT, Content, Run
 
 # Our own words for a run's `cause` and `why`, and for a task's `given_up` and
 # `undelivered`. Records of all formats store them, so they must not change.

@@ -14,8 +14,9 @@ higher incarnation wins, and then the later phase (GRANTED < STARTED < LOST).
 
 from __future__ import annotations
 
-from records.encoding import RUNS_MAX, encode_needs
+from records.encoding import RUNS_MAX
 from records.keys import run_order
+from records.needs import encode_needs
 from records.record import FINAL, Record, Run
 
 

@@ -5,15 +5,14 @@ from __future__ import annotations
 from enum import Enum, IntEnum
 from typing import NamedTuple, Sequence
 
-from conditions import Condition, ConditionKind
 from records.compat import TypedDict
 from records.keys import NUMBER_MAX, run_order
-from records.submitter import CATALOG_NAME, VARIABLES_NAME, Submitter
+from records.needs import NO_NEEDS, File, Needs
+from records.submitter import Submitter
 
 SHOWN_CHARS = 16  # the longest generated id
 LOSSES_ALONE = 2  # after this many lost attempts a task gets a node to itself
 SMALL_BYTES = 65536  # a content up to this size is copied to every comrade at once
-PROFILE_NAMES = (CATALOG_NAME, VARIABLES_NAME)  # inputs that are not put in place
 
 
 class State(Enum):
@@ -48,22 +47,6 @@ FINAL = Phase.RETURNED  # this phase and the later ones cannot be refuted
 HOME = "home"  # Record.brought: the results were delivered, with nothing to report
 
 
-class File(NamedTuple):
-    """A content with the name and the mode bits under which a task knows it."""
-
-    name: str
-    digest: str  # SHA-256 in hex
-    size: int
-    mode: int
-
-    @property
-    def shown(self) -> str:
-        """What messages call it."""
-        if self.name in PROFILE_NAMES:
-            return f"the list of the caller's {self.name.lstrip('/')}"
-        return self.name
-
-
 class Content(NamedTuple):
     """A byte string that is stored by its SHA-256. An empty one has the digest ''."""
 
@@ -94,94 +77,6 @@ class Home(str):
 
 
 NO_LABEL, NO_HOME = Label(), Home()
-
-
-class Layer(NamedTuple):
-    """One manifest of a workspace. Later layers override earlier ones."""
-
-    manifest: str  # its digest; the content is one of the task's `Needs.files`
-    only: tuple[str, ...] = ()  # the paths to take from it; (): all
-
-
-class Workspace(NamedTuple):
-    """How to build the private directory of a task, and what else it is given."""
-
-    layers: tuple[Layer, ...] = ()
-    stdin: str = ""  # the digest of its standard input, one of `Needs.files`
-    env: tuple[str, ...] = ()  # NAME=VALUE
-    # Paths and patterns that the command names. If some match results of the tasks that
-    # it runs after, it receives only those; otherwise it receives all of them.
-    named: tuple[str, ...] = ()
-    withheld: tuple[str, ...] = ()  # paths that the command names but were not sent
-    mirror: bool = False  # what the task removes is removed at home, too
-    recipe: tuple[str, ...] = ()  # what leoronic_retry needs to read the inputs again
-    umask: int | None = None  # the caller's; None if that is unknown
-
-
-class Needs(NamedTuple):
-    """What a task asks for. Tasks with equal needs share one object."""
-
-    memory: int = 0  # bytes
-    cores: int = 1
-    storage: int = 0  # bytes
-    concurrency: bool = True
-    conditions: tuple[Condition, ...] = ()
-    files: tuple[File, ...] = ()
-    keep_names: bool = False
-    timeout: float = 0.0  # seconds; 0: none
-    retries: int = 0
-    priority: int = 0
-    # For a task with a private directory: patterns for the results that go home, joined
-    # by ';'. None: the task runs in its node's working directory.
-    results: str | None = None
-    # None, while `results` is set: a task of format 2, whose `files` are tar archives.
-    workspace: Workspace | None = None
-    # An exit code by which the command says that it failed on a healthy node; 0: none.
-    own_failure: int = 0
-    # None: the task has its node's programs and variables, whatever they are.
-    submitter: Submitter | None = None
-
-    @property
-    def has_workspace(self) -> bool:
-        """Whether the task runs in a private directory, not in its node's."""
-        return self.results is not None
-
-    @property
-    def worker_conditions(self) -> tuple[Condition, ...]:
-        """The conditions that each node decides for itself."""
-        if not self.conditions:
-            return ()
-        return tuple([each for each in self.conditions if each.kind.is_worker])
-
-    @property
-    def queue_conditions(self) -> list[Condition]:
-        """The conditions on other tasks."""
-        return [each for each in self.conditions if not each.kind.is_worker]
-
-    @property
-    def written_conditions(self) -> tuple[Condition, ...]:
-        """The conditions without those that --keep-names implies."""
-        implied = ConditionKind.MAY_PLACE
-        return tuple(each for each in self.conditions if each.kind is not implied)
-
-    @property
-    def after(self) -> tuple[str, ...]:
-        """The keys of the tasks and the labels of the jobs that must succeed first."""
-        after = ConditionKind.AFTER
-        return tuple([each.argument for each in self.conditions if each.kind is after])
-
-    @property
-    def disk(self) -> int:
-        """The bytes that must be free where the task runs: STORAGE and its files."""
-        sizes = [file.size for file in self.files if file.name not in PROFILE_NAMES]
-        return self.storage + sum(sizes)
-
-    def file(self, name: str) -> File | None:
-        """Return the file with this name, if it has one."""
-        return next((file for file in self.files if file.name == name), None)
-
-
-NO_NEEDS = Needs()
 
 
 class NewTask(NamedTuple):
@@ -281,14 +176,9 @@ class Shape(NamedTuple):
     """What a waiting task asks of a worker. Tasks of one shape wait in one line."""
 
     priority: int
-    cores: int
-    memory: int
-    storage: int
-    conditions: tuple[Condition, ...]  # only the `worker:` ones
+    asks: tuple[object, ...]  # see eligibility.asks_of
     is_alone: bool
     is_foreign: bool  # it is in the share of another side of a partition
-    is_private: bool  # it runs in a directory of its own
-    timeout: float
     is_bulky: bool  # it has large inputs, and runs only where they are
     demands: Submitter | None
     standing: Standing

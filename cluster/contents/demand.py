@@ -11,7 +11,8 @@ from collections import Counter
 from typing import Callable, Iterable
 
 from cluster.contents.inheritance import Chains, parents_of
-from records.record import SMALL_BYTES, UNFINISHED, File, Record, State
+from records.needs import File
+from records.record import SMALL_BYTES, UNFINISHED, Record, State
 
 
 def is_large(file: File) -> bool:

@@ -14,7 +14,8 @@ from collections import Counter
 from fnmatch import fnmatchcase
 from typing import Iterable, Iterator, NamedTuple, Tuple
 
-from records.record import SMALL_BYTES, UNFINISHED, Content, File, Record, State
+from records.needs import File
+from records.record import SMALL_BYTES, UNFINISHED, Content, Record, State
 from taskqueue import Queue
 
 CACHED_MAX = 64  # sets of conditions whose results are remembered

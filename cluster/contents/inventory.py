@@ -14,7 +14,7 @@ from collections import deque
 from typing import Callable, Container, Iterable, Mapping
 
 from cluster.frames import Holding, Presence
-from records.record import File
+from records.needs import File
 
 FORGET_S = 600.0  # the holdings of a process that is absent this long are dropped
 _NOBODY: Mapping[str, Holding] = {}

@@ -11,8 +11,9 @@ from typing import Callable, Iterator
 from cluster.owner import Owner
 from cluster.replication.persistence import Persistence
 from records.checks import canonical
-from records.encoding import NEEDS_BYTES_MAX, LazyText, text_of, text_of_needs
+from records.encoding import LazyText, text_of
 from records.keys import split_key
+from records.needs import NEEDS_BYTES_MAX, text_of_needs
 from records.record import NewTask, Record
 from taskqueue import Queue
 

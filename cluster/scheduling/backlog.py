@@ -26,6 +26,7 @@ from cluster.contents.inheritance import Chains, parents_of
 from cluster.contents.inventory import Inventory
 from cluster.frames import Holding, Presence
 from cluster.scheduling.capacity import Worker
+from cluster.scheduling.eligibility import asks_of
 from cluster.scheduling.verdicts import Verdicts
 from conditions import Condition, ConditionKind
 from records.keys import hash64
@@ -210,18 +211,13 @@ class Backlog:
                 self._starve(record, file.digest)
                 return
         shape = _shared_shape(
-            needs.priority,
-            needs.cores,
-            needs.memory,
-            needs.storage,
-            needs.worker_conditions,
-            record.is_alone(),
-            self.is_foreign(record.key),
-            needs.has_workspace,
-            needs.timeout,
-            bool(large),
-            demands_of(needs.submitter),
-            self.verdicts.standing(record),
+            priority=needs.priority,
+            asks=asks_of(record),
+            is_alone=record.is_alone(),
+            is_foreign=self.is_foreign(record.key),
+            is_bulky=bool(large),
+            demands=demands_of(needs.submitter),
+            standing=self.verdicts.standing(record),
         )
         self._move(record, shape)
 

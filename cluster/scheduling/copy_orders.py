@@ -24,7 +24,7 @@ from cluster.frames import Holding, Order, Presence
 from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.scheduler import Scheduler
-from records.record import File
+from records.needs import File
 
 # A link takes another transfer while it carries fewer transfers and bytes than these.
 OVERLAPS = ((4, 16 << 20), (8, 2 << 20))

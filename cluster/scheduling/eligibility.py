@@ -12,13 +12,16 @@ is in sections, so that each reader can ask its own question:
     FAVOUR    Is it held back, so that it gets only some tasks?
     TIMING    Are the inputs there, and would no other worker be sooner?
 
-To add a rule, add a row. If its verdict depends on a field of the task, either that
-field is part of the Shape or the row says `covers_line=_never`. Otherwise one task that
-may not run would hide others in its line that may.
+To add a rule, add a row. The scheduler gives up on a line of waiting tasks as soon as a
+rule forbids one of them, so tasks that a rule treats differently must be in different
+lines: `asks_of` must return what the rule reads. It does so by itself for a new field
+of Needs, but not for a task's job, say. Only for what differs from task to task, say
+`covers_line=_never`; then the first backlog.SCAN tasks of the line are tried.
 """
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
 
 from cluster.contents.demand import InputDemand
@@ -28,11 +31,28 @@ from cluster.scheduling.speeds import Speeds
 from cluster.scheduling.verdicts import Verdicts
 from records.compat import Protocol
 from records.ended import CauseKind, was_returned
-from records.record import Checking, File, Record
+from records.needs import File, Needs
+from records.record import Checking, Record
 from records.submitter import MINE, shown_requirement
 
 LEASES_MAX = 2  # borrowed nodes that left during a task, before it avoids them
 LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
+
+
+# The fields of Needs that no rule reads as they are, or that differ within a job.
+_NOT_ASKED = (
+    "conditions files keep_names retries results workspace own_failure submitter"
+)
+_asked = attrgetter(
+    *(field for field in Needs._fields if field not in _NOT_ASKED.split()),
+    *("worker_conditions", "has_workspace"),
+)
+
+
+def asks_of(record: Record) -> tuple[object, ...]:
+    """Return what the rules read of a task. Tasks that differ in it get two lines."""
+    asks: tuple[object, ...] = _asked(record.needs)
+    return asks
 
 
 class Board(Protocol):

@@ -30,7 +30,8 @@ from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import PAUSE_S, CopyOrders, Urgency
 from cluster.scheduling.prefetch import BUSY_MAX, Round
 from cluster.scheduling.scheduler import Scheduler
-from records.record import File, Phase, State
+from records.needs import File
+from records.record import Phase, State
 
 ROUND_S = 0.01  # the least time between two rounds ...
 TASK_S = 0.0003  # ... plus this for each task examined, to leave the loop time for more

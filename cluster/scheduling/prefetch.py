@@ -21,7 +21,8 @@ from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
 from cluster.scheduling.eligibility import FIT, HISTORY, ROOM, SPEED, Pairing
 from cluster.scheduling.scheduler import Scheduler
-from records.record import File, Record
+from records.needs import File
+from records.record import Record
 
 AHEAD = 2  # tasks for each core whose inputs are fetched before the core is free
 SPARE_TASKS = 16  # examined beyond the workers' appetite, in case some do not fit

@@ -28,7 +28,8 @@ from cluster.scheduling.verdicts import verdict_on
 from conditions import Condition
 from records.ended import DELETED, HANDED_BACK, Ended
 from records.keys import run_order
-from records.record import File, Phase, Record, State
+from records.needs import File
+from records.record import Phase, Record, State
 from records.submitter import VARIABLES_NAME
 from taskqueue import Queue
 

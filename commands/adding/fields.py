@@ -15,9 +15,19 @@ from commands.adding.option_parser import BY_FIELD, Given, with_options
 from commands.port.errors import UsageError, invalid_argument, parse_argument
 from node import text
 from node.patterns import time_limit
-from records import encoding
 from records.keys import is_name
-from records.record import NO_NEEDS, File, Needs, NewTask
+from records.needs import (
+    COMMAND_BYTES_MAX,
+    CONDITION_BYTES_MAX,
+    CONDITIONS_MAX,
+    NEEDS_BYTES_MAX,
+    NO_NEEDS,
+    PATH_BYTES_MAX,
+    File,
+    Needs,
+    encode_needs,
+)
+from records.record import NewTask
 
 TASKS_MAX = 1_000_000  # in one call
 LINES_PER_TASK_MAX = 3  # on average, with blank lines and comments
@@ -109,9 +119,9 @@ def check_command(command: str) -> None:
     """Refuse a command that a record cannot hold."""
     if not command.strip():
         raise UsageError("COMMANDS is empty. Write what bash should run")
-    if len(os.fsencode(command)) > encoding.COMMAND_BYTES_MAX:
+    if len(os.fsencode(command)) > COMMAND_BYTES_MAX:
         raise UsageError(
-            f"COMMANDS is too long: the limit is {encoding.COMMAND_BYTES_MAX:,} bytes. "
+            f"COMMANDS is too long: the limit is {COMMAND_BYTES_MAX:,} bytes. "
             "Put it into a script, and name that instead"
         )
 
@@ -119,13 +129,13 @@ def check_command(command: str) -> None:
 def check_needs(needs: Needs) -> None:
     """Refuse needs that a record cannot hold."""
     try:
-        size = len(encoding.encode_needs(needs))
+        size = len(encode_needs(needs))
     except ValueError:
         raise UsageError(_too_large(needs)) from None
-    if size > encoding.NEEDS_BYTES_MAX:
+    if size > NEEDS_BYTES_MAX:
         raise UsageError(
             f"the list of a task's FILES, CONDITIONS and variables is too large: "
-            f"{size:,} bytes, and the limit is {encoding.NEEDS_BYTES_MAX:,}. Pack the "
+            f"{size:,} bytes, and the limit is {NEEDS_BYTES_MAX:,}. Pack the "
             "files into an archive, or use leoronic_add"
         )
 
@@ -134,14 +144,14 @@ def _too_large(needs: Needs) -> str:
     """Say which part of needs a record cannot hold, and what the limit is."""
     variables = needs.workspace.env if needs.workspace else ()
     parts = (
-        ("a variable for --env", variables, encoding.COMMAND_BYTES_MAX),
-        ("one of CONDITIONS", needs.conditions, encoding.CONDITION_BYTES_MAX),
-        ("--results", [needs.results or ""], encoding.PATH_BYTES_MAX),
-        ("a name in FILES", [f.name for f in needs.files], encoding.PATH_BYTES_MAX),
+        ("a variable for --env", variables, COMMAND_BYTES_MAX),
+        ("one of CONDITIONS", needs.conditions, CONDITION_BYTES_MAX),
+        ("--results", [needs.results or ""], PATH_BYTES_MAX),
+        ("a name in FILES", [f.name for f in needs.files], PATH_BYTES_MAX),
     )
     for name, texts, most in parts:
         if any(len(os.fsencode(each)) > most for each in texts):
             return f"{name} is too large: the limit is {most:,} bytes"
-    if len(needs.conditions) > encoding.CONDITIONS_MAX:
-        return f"CONDITIONS is too large: the limit is {encoding.CONDITIONS_MAX:,}"
+    if len(needs.conditions) > CONDITIONS_MAX:
+        return f"CONDITIONS is too large: the limit is {CONDITIONS_MAX:,}"
     return "a size, or the number of files or variables, is too large"

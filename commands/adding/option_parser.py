@@ -19,7 +19,7 @@ from leoronic.task_options import (
 )
 from node import text
 from node.units import parse_size
-from records.record import NO_NEEDS, Needs
+from records.needs import NO_NEEDS, Needs
 
 OPTION_WORDS_MAX = 4000  # getopt copies its words for each option that it finds
 BY_FIELD = {option.field: option for option in TASK_OPTIONS if option.field}

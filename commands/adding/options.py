@@ -14,7 +14,7 @@ from commands.adding import enqueue, fields, option_parser
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument
 from conditions import ConditionKind
-from records.record import NO_NEEDS, Needs
+from records.needs import NO_NEEDS, Needs
 
 
 class Options:
@@ -72,7 +72,7 @@ class Options:
             if node.split() != [node]:
                 remedy = "Write a node's name or address, or a tag"
                 raise invalid_argument("--on", node, remedy)
-            resolved.append(conditions.ConditionKind.ON.of(node))
+            resolved.append(ConditionKind.ON.of(node))
         patterns = [os.path.normpath(text) for text in self.all("--results")]
         results = "" if "--no-results" in self else ";".join(patterns or ["*"])
         return needs._replace(conditions=tuple(filter(None, resolved)), results=results)

@@ -1,4 +1,4 @@
-"""Why a task is waiting, and how it ended: leoronic_why and the column REASON.
+"""Why a task is waiting, and how it ended: for leoronic_why, and the column REASON.
 
 A waiting task is examined in the scheduler's order: its conditions, needs that no node
 can meet, its input files, and then each node. The short reason is the first check that
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from cluster.core import Core
     from cluster.scheduling.capacity import Worker
 
+
 UNSUCCESSFUL = (State.FAILED, State.DELETED)
 PROBLEMS_SHOWN = 3  # then the rest are only counted
 DEPENDENCIES_MAX = 1000  # tasks examined to find out whether one can ever start
@@ -54,31 +55,13 @@ class Requirement(NamedTuple):
     is_about_tasks: bool = False  # so its text is clear without the subject
 
 
-async def why(call: Call) -> None:
-    """leoronic_why ID|NAME: explain why a task is waiting, or how it ended.
-
-    For a waiting task, each condition and each node is listed with "ok" or
-    "not yet". For a job, each of its tasks is explained.
-    """
-    _, words = call.parse(1, 1)
-    for record in await lookup.select(call, words):
-        # Scripts read the id at the start of the first line.
-        name = title(record) if call.width else record.shown
-        call.line(_headline(name, record))
-        if name != title(record):
-            call.line("  job " + lookup.short_title(record.label.name, record.value))
-        for line in _explanation(call.core, record):
-            call.line("  " + line)
-        await call.checkpoint()
-
-
 def explain(core: Core, record: Record) -> list[str]:
     """Return the lines that leoronic_why shows on a terminal."""
-    lines = ["  " + line for line in _explanation(core, record)]
-    return [_headline(title(record), record), *lines]
+    lines = ["  " + line for line in explanation(core, record)]
+    return [headline(title(record), record), *lines]
 
 
-def _headline(name: str, record: Record) -> str:
+def headline(name: str, record: Record) -> str:
     run = detail(record)
     line = f"{name} is {record.state.value}"
     if "node" in run:
@@ -88,7 +71,7 @@ def _headline(name: str, record: Record) -> str:
     return line
 
 
-def _explanation(core: Core, record: Record) -> Iterator[str]:
+def explanation(core: Core, record: Record) -> Iterator[str]:
     if record.state is State.FAILED and cause(record):
         yield cause(record) + _memory_advice(record)
     if record.delivery_error:
@@ -132,9 +115,6 @@ def _repeats(record: Record) -> Iterator[str]:
                 outcome = f"was checked on {record.adder}, where it failed too"
             what = run.detail.get("cause") or f"exit {run.detail.get('exit')}"
             yield f"a failure on {node} ({run.detail['sign']}) {outcome}: {what}"
-
-
-# --- how a task ended -----------------------------------------------------------------
 
 
 def detail(record: Record) -> Detail:
@@ -215,9 +195,6 @@ def reason(core: Core, record: Record) -> str:
     for check in _node_checks(core, record):
         return f"fits on {check.subject}" if check.is_met else check.text
     return ""
-
-
-# --- what holds everywhere or nowhere -------------------------------------------------
 
 
 def shown_condition(core: Core, condition: Condition) -> str:
@@ -364,9 +341,6 @@ def impossible(core: Core, record: Record) -> str:
         return ""
     oversized = (f"{c.subject}: {c.text}" for c in _oversized(core, record))
     return hopeless(core, record) or "; ".join(oversized) or unequipped(core, record)
-
-
-# --- what each node lacks -------------------------------------------------------------
 
 
 def _node_checks(core: Core, record: Record) -> list[Requirement]:

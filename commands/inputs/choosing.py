@@ -31,7 +31,7 @@ from node.contents.manifest import Reach
 from node.software.job_setting import OF_ONE_MACHINE
 from node.software.probing import ENVIRONMENT_MARKS
 from node.workspace.snapshot import Inputs, Snapshot
-from records.record import File, Layer
+from records.needs import File, Layer
 
 NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier results
 INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row

@@ -9,7 +9,8 @@ from commands.port.call import Call
 from node.contents.manifest import BadManifest, Kind
 from node.legacy.format2 import load_manifest
 from node.workspace.snapshot import layers_of
-from records.record import Layer, Record
+from records.needs import Layer
+from records.record import Record
 
 ABSENT = ""  # the version of a path that does not exist
 

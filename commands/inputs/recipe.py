@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Sequence
 
-from records.record import Needs
+from records.needs import Needs
 
 FILES_MAX = 100  # of the named files, how many a record lists
 

@@ -14,8 +14,8 @@ from commands.port.wording import quoted
 from conditions import ConditionKind
 from node.workspace.copy_names import kept_name, renames
 from node.workspace.snapshot import InputError, store_whole_files
-from records.encoding import FILES_MAX
-from records.record import File, Needs, NewTask
+from records.needs import FILES_MAX, File, Needs
+from records.record import NewTask
 
 _STAND_IN = File("", "0" * 64, 10**12, 0o777)  # as long as any file's description
 

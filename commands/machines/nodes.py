@@ -1,31 +1,21 @@
-"""Listing and steering nodes: nodes, tags, drain, stop and config.
+"""leoronic_nodes, and how other verbs find and address nodes.
 
-What concerns the caller's own node also works on a machine that runs only a ghost, so
-those verbs use nothing that only a comrade's core has.
+A ghost answers the verbs that concern itself, so what they use here must not need
+anything that only a comrade's core has.
 """
 
 from __future__ import annotations
 
 import json
-import os
 from itertools import chain
 from typing import TYPE_CHECKING, Mapping, cast
 
 from cluster.replication.membership import GONE_SILENT_S, in_order
-from commands.port.call import ANY_NUMBER, Call
+from commands.port.call import Call
 from commands.port.columns import cut, table_lines
-from commands.port.errors import (
-    NO_COMRADE,
-    TIMED_OUT,
-    Refused,
-    Unreachable,
-    invalid_argument,
-    parse_seconds,
-)
-from commands.port.wording import counted, quoted
-from node.config import node_settings, setting_slips
+from commands.port.errors import NO_COMRADE, Refused, Unreachable
+from commands.port.wording import quoted
 from node.links.services import Service
-from node.running import resources
 from node.terminal import printable
 from node.units import format_size
 from records.compat import TypedDict
@@ -34,15 +24,14 @@ from records.lease import is_borrowed
 if TYPE_CHECKING:
     from cluster.core import Core
 
+
 HEADINGS = "ADDRESS NAME ROLE STATE CORES MEMORY DISK RUNNING TAGS".split()
 ELASTIC = {"NAME": 10, "ROLE": 15, "TAGS": 8}
-TAG_CHARS_MAX = 200
 WAIT_S = 60.0  # a node or a disk that is silent for this long is hanging
 ORDER_S = 5.0  # for a node to confirm that it stops or drains
 GHOST_ANSWER_S = 0.1  # an answer to a ghost has left by then
 MEASURE_S = 0.02  # for this node to find out what is free
 QUIET_S = 1.0  # without a run; by then a grant that was under way has arrived
-DRAIN_POLL_S = 0.25  # a ghost's queue announces no changes
 
 
 class NodeRow(TypedDict):
@@ -209,163 +198,11 @@ def find_node(core: Core, word: str) -> str:
     return reachable[0]
 
 
-def _node_or_this(core: Core, words: list[str]) -> str:
+def node_or_this(core: Core, words: list[str]) -> str:
     return find_node(core, words[0]) if words else core.me.node_id
 
 
-# --- tags and settings ----------------------------------------------------------------
-
-
-async def add_tag(call: Call) -> None:
-    """leoronic_add_tag TAG...: give tags to this node, until it stops."""
-    tags = _parse_tags(call)
-    call.core.executor.tag(tags)
-    meant = setting_slips.tags_meant(" ".join(tags))
-    if meant:
-        added = setting_slips.listed_tags(" ".join(tags))
-        call.err(f"added {added}. You may mean: leoronic_add_tag {meant}")
-    await call.wait_for_room()  # The scheduler sees them in the next turn.
-
-
-async def del_tag(call: Call) -> None:
-    """leoronic_del_tag TAG...: remove tags from this node."""
-    executor, tags = call.core.executor, _parse_tags(call)
-    unknown = [tag for tag in tags if tag not in executor.given_tags]
-    executor.tag((), tags)
-    await call.wait_for_room()
-    if unknown:
-        raise Refused(
-            f"this node has no tag {' '.join(unknown)}. See: leoronic_get_tags"
-        )
-
-
-def _parse_tags(call: Call) -> list[str]:
-    _, tags = call.parse(1, ANY_NUMBER)
-    for tag in tags:
-        if tag.split() != [tag] or not tag.isprintable() or len(tag) > TAG_CHARS_MAX:
-            remedy = f"Write one word of at most {TAG_CHARS_MAX} characters"
-            raise invalid_argument("TAG", tag, remedy)
-    return tags
-
-
-async def get_tags(call: Call) -> None:
-    """leoronic_get_tags: print the tags that this node was given, one on each line.
-
-    Its architecture, such as x86_64, is a tag too; leoronic_nodes shows it.
-    """
-    call.parse(0, 0)
-    for tag in call.core.executor.given_tags:
-        call.line(tag)
-
-
-async def config(call: Call) -> None:
-    """leoronic_config [--json]: show the settings of this machine's running node.
-
-    Each value is followed by its origin: environment, default or the machine.
-
-    --json   a JSON list of objects with name, value, origin and meaning
-    """
-    options, _ = call.parse(0, 0, "json")
-    cores, memory, _ = await call.in_thread(resources.measure)
-    rows = await call.in_thread(node_settings.describe, call.role.config, cores, memory)
-    if "json" in options:
-        await call.print_all([json.dumps([row._asdict() for row in rows]) + "\n"])
-    else:
-        for line in chain.from_iterable(map(node_settings.lines_of, rows)):
-            call.line(line)
-    user_home = call.role.config.user_home
-    for notice in await call.in_thread(setting_slips.notices, os.environ, user_home):
-        call.err(notice)
-
-
-# --- draining and stopping ------------------------------------------------------------
-
-
-async def drain(call: Call) -> int:
-    """leoronic_drain [--timeout T] [NODE]: stop giving new tasks to a node.
-
-    The node finishes what it is running. Without NODE, this node is drained.
-
-    --timeout T   wait until it runs nothing. After T, return 124; the node
-                  keeps draining
-    """
-    options, words = call.parse(0, 1, "timeout=")
-    timeout = None
-    if "timeout" in options:
-        timeout = parse_seconds("--timeout", options["timeout"])
-    node_id = _node_or_this(call.core, words)
-    code = await _order(call, node_id, Service.DRAIN, is_on=True)
-    if code or timeout is None:
-        return code
-    return await _wait_until_idle(call, node_id, timeout)
-
-
-async def _wait_until_idle(call: Call, node_id: str, timeout: float) -> int:
-    core = call.core
-    deadline, busy_at = core.now + timeout, core.now
-    while True:
-        running = _count_runs(core, node_id)
-        if running:
-            busy_at = core.now
-        if not running and core.now >= min(busy_at + QUIET_S, deadline):
-            return 0
-        if core.now >= deadline:
-            call.err(
-                f"timed out with {counted(running)} still running. The node keeps "
-                "draining; to undo that, type: leoronic_undrain"
-            )
-            return TIMED_OUT
-        await call.sleep(min(DRAIN_POLL_S, deadline - core.now))
-
-
-def _count_runs(core: Core, node_id: str) -> int:
-    if node_id == core.me.node_id:
-        return len(core.executor.mine)
-    worker = core.scheduler.workers.get(
-        core.members.facts_of(node_id).get("writer", "")
-    )
-    return len(worker.runs) if worker is not None else 0
-
-
-async def undrain(call: Call) -> int:
-    """leoronic_undrain [NODE]: let a drained node take tasks again.
-
-    Without NODE, this node is meant.
-    """
-    _, words = call.parse(0, 1)
-    return await _order(
-        call, _node_or_this(call.core, words), Service.DRAIN, is_on=False
-    )
-
-
-async def stop(call: Call) -> int:
-    """leoronic_stop [NODE|all]: stop this node, another node or the whole cluster.
-
-    Tasks that are running there are requeued.
-    """
-    core = call.core
-    _, words = call.parse(0, 1)
-    if words == ["all"]:
-        others = [i for i in core.members.everyone() if node_state(core, i) != "lost"]
-        others.remove(core.me.node_id)
-        # Ghosts go first, while their clairvoyants can still reach them.
-        others.sort(key=core.members.is_ghost, reverse=True)
-        chosen = [*others, core.me.node_id]
-    else:
-        chosen = [_node_or_this(core, words)]
-    code = 0
-    for node_id in chosen:
-        if node_id != core.me.node_id:
-            code |= await _order(call, node_id, Service.STOP)
-        elif call.ghost:  # The answer has to reach the ghost first.
-            call.role.loop.timers[call.role.stop] = core.now + GHOST_ANSWER_S
-        else:
-            call.role.stop()
-            await call.control.stopped.wait()
-    return code
-
-
-async def _order(call: Call, node_id: str, service: Service, **args: bool) -> int:
+async def send_order(call: Call, node_id: str, service: Service, **args: bool) -> int:
     """Tell a node to do something. Return 1 if it does not confirm."""
     if await call.role.streams.ask(node_id, service, ORDER_S, **args):
         return 0

@@ -14,7 +14,7 @@ from commands.following import lookup, reasons
 from commands.following.printing import STDOUT, print_so_far
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import IdTaken, Refused, invalid_argument, parse_seconds
-from commands.submit.run import make_tasks
+from commands.submit.steps import make_tasks
 from commands.tasks import wait
 from conditions import ConditionKind
 from node.futures import NEVER

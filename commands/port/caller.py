@@ -31,7 +31,7 @@ from commands.port.channel import Inbox, UnsentAnswer
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.wording import amount, quoted
 from node.terminal import printable
-from records.encoding import COMMAND_BYTES_MAX
+from records.needs import COMMAND_BYTES_MAX
 
 MARK_BYTES = 16
 COMPLETE, NOT_AVAILABLE = b"0", b"1"  # any other status: reading failed midway

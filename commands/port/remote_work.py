@@ -25,7 +25,7 @@ from node.futures import NEVER, LoopFuture, spawn
 from node.links.services import Service
 from node.running.environment import task_environ
 from node.workspace.snapshot import InputError
-from records.record import File
+from records.needs import File
 
 if TYPE_CHECKING:
     from commands.port.call import Call

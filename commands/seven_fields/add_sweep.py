@@ -20,7 +20,8 @@ from commands.port.errors import UsageError
 from commands.seven_fields.batch import Draft, DraftBatch
 from commands.submit import values
 from node.workspace.copy_names import renames
-from records.record import File, Needs, NewTask
+from records.needs import File, Needs
+from records.record import NewTask
 
 # With --send, the value's file is called this plus its last part, both in FILES and in
 # the command, where the node replaces it by a unique name. No other text of the command

@@ -14,7 +14,8 @@ from commands.inputs import seven_field_files
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import UsageError
-from records.record import UNFINISHED, File, Needs, NewTask
+from records.needs import File, Needs
+from records.record import UNFINISHED, NewTask
 
 WARNINGS_MAX = 10  # for one call; a list tends to repeat its mistake in every line
 

@@ -22,7 +22,8 @@ from node.running.environment import is_executable
 from node.software import probing, profile
 from node.software.job_setting import OF_ONE_MACHINE
 from records.checks import canonical
-from records.record import SMALL_BYTES, File
+from records.needs import File
+from records.record import SMALL_BYTES
 from records.submitter import (
     ARCHITECTURE,
     CATALOG_NAME,

@@ -25,7 +25,8 @@ from commands.software.survey import Shell, Survey
 from commands.submit import machine_check, stdin
 from commands.submit.values import Values, parse_aside
 from commands.submit.variables import describe_shell, warn_of_unsent
-from records.record import PROFILE_NAMES, Needs, NewTask, Workspace
+from records.needs import PROFILE_NAMES, Needs, Workspace
+from records.record import NewTask
 from records.submitter import Submitter
 
 VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer

@@ -19,7 +19,7 @@ from commands.software.survey import Survey
 from conditions import ConditionKind
 from node.links.services import Service
 from records.lease import BORROWED, JOB_TAG
-from records.record import Needs
+from records.needs import Needs
 from records.submitter import MINE, Submitter, shown_requirement
 
 if TYPE_CHECKING:

@@ -21,7 +21,8 @@ from commands.port.call import Call
 from commands.submit.building import Built
 from commands.submit.values import Values
 from leoronic.task_options import OUTCOME, TASK_OPTIONS
-from records.record import UNFINISHED, Label, Needs, NewTask, Record, State, Workspace
+from records.needs import Needs, Workspace
+from records.record import UNFINISHED, Label, NewTask, Record, State
 from records.submitter import Submitter
 
 _attending: set[Call] = set()  # the maps whose callers are still there

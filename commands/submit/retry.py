@@ -18,7 +18,8 @@ from commands.port.wording import listed
 from commands.software.survey import Shell
 from commands.submit import building, machine_check, variables
 from node.software import profile
-from records.record import UNFINISHED, File, Needs, NewTask, Record, State, Workspace
+from records.needs import File, Needs, Workspace
+from records.record import UNFINISHED, NewTask, Record, State
 from records.submitter import VARIABLES_NAME, Submitter
 
 

@@ -12,7 +12,7 @@ from commands.port.caller import Reply
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import amount
 from node.contents.content_store import ContentStore, PartialContent
-from records.record import File
+from records.needs import File
 
 NAME = "(standard input)"  # stands in `Needs.files` where a file's name would
 BYTES_MAX = 1 << 30  # `yes | leoronic_run ...` must not fill the disk

@@ -177,15 +177,16 @@ def totals(core: Core) -> str:
 
 def rows(core: Core, keys: Iterable[str]) -> Iterator[Row]:
     """Yield the rows of those tasks that still exist."""
-    shared: dict[int, str] = {}  # reasons, by the identity of a task's Needs
+    shared: dict[tuple[int, str], str] = {}  # reasons, by a task's Needs and job
     for record in filter(None, map(core.queue.records.get, keys)):
         needs = record.needs
         if record.state is not State.WAITING or record.runs or needs.queue_conditions:
             yield _row(core, record, reasons.reason(core, record))
             continue
-        if id(needs) not in shared:
-            shared[id(needs)] = reasons.reason(core, record)
-        yield _row(core, record, shared[id(needs)])
+        alike = id(needs), record.label
+        if alike not in shared:
+            shared[alike] = reasons.reason(core, record)
+        yield _row(core, record, shared[alike])
 
 
 def _row(core: Core, record: Record, reason: str) -> Row:

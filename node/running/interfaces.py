@@ -6,7 +6,8 @@ import os
 from typing import Mapping, NamedTuple, Sequence
 
 from records.compat import Protocol
-from records.record import File, Record
+from records.needs import File
+from records.record import Record
 
 
 class Prepared(NamedTuple):

@@ -24,7 +24,7 @@ from node.software import probing, profile
 from node.software.job_setting import JobSetting, setting_at_home, setting_elsewhere
 from node.software.stubs import Stubs
 from node.software.tripwire import Tripwire
-from records.record import Needs
+from records.needs import Needs
 from records.submitter import (
     CATALOG_NAME,
     LIBRARY,

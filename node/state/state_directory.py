@@ -11,8 +11,8 @@ import time
 from node.config.homes import LOCK_NAME
 from node.disk import write_atomically
 from node.errors import Misuse, Quit
+from node.version import FORMAT
 
-FORMAT = 4  # what this version writes; see migrations.py
 FORMAT_NAME = "format"  # the file with the number; formats 1 and 2 have none
 UNUSED = "unused"  # a file: no start has succeeded here yet; `leoronic` looks for it
 DAMAGED = "damaged-"  # the prefix of what could not be read and was set aside

@@ -15,8 +15,8 @@ may be tasks in both.
 Every step is one rename or one transaction, and what it replaces stays until it is
 complete. After a crash the next start therefore sees which steps remain, and does them.
 
-To add a format: raise directory.FORMAT, change database.SCHEMA, add a step to
-`_upgrade_tables`, and add the last release to releases.py.
+To add a format: raise version.FORMAT, change database.SCHEMA, add a step to
+`_upgrade_tables`, and add the last release to tests/support/releases.py.
 """
 
 from __future__ import annotations

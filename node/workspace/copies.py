@@ -34,7 +34,7 @@ from node.contents.filesystem import (
 from node.workspace.copy_names import kept_name, unique_name
 from node.workspace.reuse import Reuse, is_worth_keeping
 from node.workspace.workspace import copy_content
-from records.record import File, Needs
+from records.needs import File, Needs
 
 RUN_PREFIX = "leoronic-"  # of a run's name, which its notes and its copies begin with
 DIGESTS_CACHED = 20_000  # more than the FILES of one task

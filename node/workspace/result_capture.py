@@ -33,7 +33,7 @@ from node.contents.manifest import (
 )
 from node.disk import discard
 from node.workspace.changes import Changes
-from records.record import File
+from records.needs import File
 
 EVERYTHING = ["*"]  # the patterns of a task that has no --results
 OVERFLOW_PREFIX = ".leoronic_result_"  # of a content that did not fit the state disk

@@ -16,7 +16,7 @@ from itertools import count
 from typing import Callable, Iterable, NamedTuple
 
 from node.contents.filesystem import COARSE_NS, Signature, signature
-from records.record import File
+from records.needs import File
 
 WORTH_KEEPING_BYTES = 16 << 20
 TICK_S = 0.02  # after this, a change gets a later time than the copy has

@@ -46,7 +46,7 @@ from node.contents.manifest import (
 )
 from node.contents.permissions import with_audience
 from node.legacy.format2 import load_manifest
-from records.record import File, Layer, Needs
+from records.needs import File, Layer, Needs
 
 MANIFEST_NAME = "(inputs)"  # stands in `Needs.files` where a file's name would
 OWN_PATHS_MAX = 32  # that a record lists; a task with more gets its own manifest

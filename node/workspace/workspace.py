@@ -34,7 +34,7 @@ from node.contents.manifest import Entry, Kind, local_times
 from node.workspace.changes import Baseline, Changes, Comparison, Placed
 from node.workspace.layout import Item, Layout
 from node.workspace.stand_ins import StandIns
-from records.record import File
+from records.needs import File
 
 FICLONE = 0x40049409  # the ioctl that makes a reflink; fcntl names it since 3.12
 COPY_BYTES = 4 << 20  # between two looks at whether the run was stopped

@@ -15,9 +15,9 @@ from cluster.effects import Bring
 from cluster.working import worker
 from node import wire
 from records.checks import canonical
-from records.encoding import encode_needs
 from records.hashtree import FAN
-from records.record import File, Needs, NewTask, Phase
+from records.needs import File, Needs, encode_needs
+from records.record import NewTask, Phase
 from tests.support.core_network import SOUND, Lan, M
 from tests.support.sample_members import GHOST, A, B, facts, process
 from tests.support.scheduler_bench import calls_of

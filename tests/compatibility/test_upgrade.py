@@ -10,7 +10,7 @@ import subprocess
 
 import pytest
 
-from node.state.state_directory import FORMAT
+from node.version import FORMAT
 from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import Cluster, Member, await_component, await_equal
 from tests.support.released_state import INPUT, fill, upgrade

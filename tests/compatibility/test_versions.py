@@ -1,6 +1,6 @@
 """Nodes with different protocol versions refuse each other, and both report why.
 
-The newer node runs a copy of the program whose wire.VERSION is greater by one.
+The newer node runs a copy of the program whose version.PROTOCOL is greater by one.
 """
 
 import re
@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node import wire
+from node import version
 from node.links.discovery import ALONE
 from tests.support.helpers import copy_program, free_port, until
 from tests.support.nodes import Member
@@ -26,11 +26,11 @@ def mixed(tmp_path_factory):
     """Yield an old and a new comrade and an old ghost, after all have reported."""
     folder, port = tmp_path_factory.mktemp("versions"), free_port([OLD, NEW])
     program = copy_program(folder / "newer")
-    text = (program / "node/wire.py").read_text()
-    line = r"(?m)^VERSION = %d\b" % wire.VERSION
-    text, count = re.subn(line, "VERSION = %d" % (wire.VERSION + 1), text)
+    text = (program / "node/version.py").read_text()
+    line = r"(?m)^PROTOCOL = %d\b" % version.PROTOCOL
+    text, count = re.subn(line, "PROTOCOL = %d" % (version.PROTOCOL + 1), text)
     assert count == 1
-    (program / "node/wire.py").write_text(text)
+    (program / "node/version.py").write_text(text)
     older = Member(OLD, port, [NEW])
     newer = Member(NEW, port, [OLD], program=program)
     ghost = Ghost(folder, newer, 1, [NEW])
@@ -55,7 +55,7 @@ def reports(node, about=""):
 
 
 def test_both_comrades_report_the_versions_and_the_remedy_once(mixed):
-    one, two = wire.VERSION, wire.VERSION + 1
+    one, two = version.PROTOCOL, version.PROTOCOL + 1
     (at_older,) = reports(mixed.older)
     assert NEW + ": " + THEIRS % (two, one) + "update this node" in at_older
     (at_newer,) = reports(mixed.newer, OLD)

@@ -22,9 +22,8 @@ from node.links.beacons import bound
 from node.links.discovery import STRANGERS_MAX
 from node.wire import KINDS, Closed, End, PeerHello
 from records.checks import canonical
-from records.encoding import encode_needs
 from records.keys import NUMBER_MAX
-from records.record import Needs
+from records.needs import Needs, encode_needs
 from tests.support import figures
 from tests.support.figures import took
 from tests.support.helpers import PATIENCE_S, free_port, memory_of, until

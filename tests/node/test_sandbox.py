@@ -15,8 +15,7 @@ import pytest
 
 import sandbox
 from node.running import disks, output_capture, resources, slots
-from records.encoding import COMMAND_BYTES_MAX
-from records.record import File
+from records.needs import COMMAND_BYTES_MAX, File
 from tests.support import sandbox_box
 from tests.support.helpers import CHECKOUT, is_alive
 from tests.support.sandbox_box import LEAVE_A_PROCESS, MIB, Box, are_gone, processes_in

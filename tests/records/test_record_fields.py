@@ -2,16 +2,16 @@
 
 import pytest
 
-from node import wire
-from node.state.state_directory import FORMAT
-from records import encoding, record
+from node.version import FORMAT, PROTOCOL
+from records import encoding, needs, record
+from records.needs import NEEDS, SUBMITTER
 from records.submitter import Submitter
 from tests.support.helpers import copy_program, until
 from tests.support.nodes import Cluster
 from tests.support.updates import Ghost, edit
 
 # Older nodes set aside a record with any other field or phase. So if this changes after
-# a release, raise wire.VERSION and state_directory.FORMAT too.
+# a release, raise PROTOCOL and FORMAT in node/version.py, and here.
 PROTOCOL_AND_FORMAT = 11, 4
 FIELDS = {
     "Record": "k o by at id label re home c n del gu up got fail val runs",
@@ -33,22 +33,25 @@ def test_the_fields_of_a_record_change_only_with_the_protocol_and_the_format():
     tuples = "Workspace Layer File Content Run".split()
     found = {
         "Record": encoding.FIELDS,
-        "Needs": encoding.NEEDS,
-        "Submitter": encoding.SUBMITTER,
+        "Needs": [name for name, _ in NEEDS.values()],
+        "Submitter": SUBMITTER,
         "Detail": encoding.DETAIL,
         "Phase": [record.Phase(number).name for number in range(len(record.Phase))],
-        **{name: getattr(record, name)._fields for name in tuples},
+        **{
+            name: (getattr(needs, name, 0) or getattr(record, name))._fields
+            for name in tuples
+        },
     }
     assert {name: " ".join(fields) for name, fields in found.items()} == FIELDS
-    assert (wire.VERSION, FORMAT) == PROTOCOL_AND_FORMAT
+    assert (PROTOCOL, FORMAT) == PROTOCOL_AND_FORMAT
 
 
 def test_every_field_of_a_record_is_encoded_or_known_to_be_local():
     encoded = {attribute for attribute, _ in encoding.FIELDS.values()}
     local = {"state", "digest", "text", "same", "line"}
     assert set(record.Record.__slots__) == encoded | local
-    assert len(record.Needs._fields) == len(encoding.NEEDS)
-    assert len(Submitter._fields) == len(encoding.SUBMITTER)
+    assert set(needs.Needs._fields) == set(NEEDS)
+    assert len(Submitter._fields) == len(SUBMITTER)
     assert list(record.Detail.__annotations__) == list(encoding.DETAIL)
 
 
@@ -58,7 +61,7 @@ def test_a_comrade_and_a_ghost_report_a_field_that_they_do_not_know():
     newer, older = cluster.nodes
     ghost = cluster.node("127.0.0.31", kind=Ghost, env={"LEORONIC_TAGS": "far"})
     newer.program = copy_program(newer.top / "program")
-    edit(newer.program / "records/encoding.py", '"pri": ', '"rank": ')
+    edit(newer.program / "records/needs.py", '"pri", ', '"rank", ')
     with cluster:
         ghost.start()
         older.stop()  # A leader that does not know the task could not grant it.

@@ -16,7 +16,8 @@ from records.checks import canonical
 from records.encoding import decode, text_of
 from records.keys import NUMBER_MAX, format_1_mark, is_name
 from records.merging import absorb, birth
-from records.record import FINAL, Needs, NewTask, Phase, State
+from records.needs import Needs
+from records.record import FINAL, NewTask, Phase, State
 from tests.support.helpers import CHECKOUT
 from tests.support.sample_records import GOOD, KEY, MALFORMED, RUN_KEY, V, W, add, make
 from tests.support.seed_tiers import seed_tiers

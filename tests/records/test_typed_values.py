@@ -5,8 +5,8 @@ import pytest
 import conditions
 from conditions import Condition, ConditionKind
 from records.checks import canonical
-from records.encoding import decode_needs, text_of_needs
 from records.ended import CauseKind, classify
+from records.needs import decode_needs, text_of_needs
 
 KEY, DIGEST = "7-0123456789abcdef", "0123456789abcdef" * 4
 STORED = {

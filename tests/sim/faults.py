@@ -27,7 +27,8 @@ from cluster.scheduling.scheduler import DOUBT_S
 from cluster.working import pausing
 from cluster.working.pausing import SensorReading
 from commands.following.reasons import reason
-from records.record import LIVING, UNFINISHED, File, Phase, State
+from records.needs import File
+from records.record import LIVING, UNFINISHED, Phase, State
 from records.submitter import Submitter
 from tests.sim.judge import FINISHED, Broken
 from tests.sim.machines import NEW, OLD

@@ -19,7 +19,7 @@ from ghost import FORMER_MAX
 from net import DEAD_S
 from node.relay import FRESH_S
 from records.ended import Ended
-from records.record import File
+from records.needs import File
 from records.submitter import PROGRAM, requirement
 from tests.sim.contents import RATE, Store
 

@@ -7,7 +7,8 @@ import hashlib
 
 import pytest
 
-from records.record import File, Needs, NewTask, Phase, State, Workspace
+from records.needs import File, Needs, Workspace
+from records.record import NewTask, Phase, State
 from tests.sim.contents import RATE
 from tests.sim.scenes import begun, cluster, finish, healthy
 from tests.support.seed_tiers import slow

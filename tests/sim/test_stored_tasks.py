@@ -2,7 +2,8 @@
 
 import pytest
 
-from records.record import File, State
+from records.needs import File
+from records.record import State
 from tests.sim.faults import SHAPES
 from tests.sim.scenes import added, begun, cluster, finish, healthy, settle
 

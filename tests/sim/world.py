@@ -15,7 +15,8 @@ import random
 from heapq import heappop, heappush
 from math import ceil
 
-from records.record import Needs, NewTask, State
+from records.needs import Needs
+from records.record import NewTask, State
 from tests.sim.contents import Network
 from tests.sim.judge import Judge
 from tests.sim.machines import TICK_S, Comrade, Disk, Ghost, Machine

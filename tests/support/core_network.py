@@ -5,7 +5,8 @@ from cluster.effects import Acked, Check, Persist, Send, Start
 from cluster.working import worker
 from node import wire
 from records.ended import Ended
-from records.record import Needs, NewTask
+from records.needs import Needs
+from records.record import NewTask
 from tests.support.sample_members import OFFER, A, D, process
 from tests.support.scheduler_bench import matches
 

@@ -4,7 +4,8 @@ import json
 import re
 
 from records.checks import canonical
-from records.record import Needs, NewTask
+from records.needs import Needs
+from records.record import NewTask
 from taskqueue import Queue
 
 W, V = "0123456789abcdef", "fedcba9876543210"

@@ -15,7 +15,8 @@ from node import futures
 from node.loop import Loop, clock
 from node.running import disks
 from node.workspace.runs import RunFiles
-from records.record import File, Needs, Record
+from records.needs import File, Needs
+from records.record import Record
 from tests.support.helpers import CHECKOUT, Told, is_alive
 
 PATIENCE_S = 30.0  # for what takes milliseconds on an idle machine

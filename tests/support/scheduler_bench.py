@@ -6,7 +6,8 @@ import sys
 from cluster.contents.inventory import Inventory
 from cluster.frames import Ballot
 from cluster.scheduling.scheduler import Scheduler
-from records.record import Needs, NewTask, Phase
+from records.needs import Needs
+from records.record import NewTask, Phase
 from taskqueue import Queue
 from tests.support.sample_members import facts
 

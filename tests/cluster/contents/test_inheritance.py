@@ -2,7 +2,8 @@
 
 from cluster.contents.due_results import AT_ONCE, Delivery
 from cluster.effects import Bring
-from records.record import File, Needs, NewTask, Phase, State, Workspace
+from records.needs import File, Needs, Workspace
+from records.record import NewTask, Phase, State
 from tests.support.core_network import Lan
 from tests.support.sample_members import A, process
 from tests.support.sample_records import V, W

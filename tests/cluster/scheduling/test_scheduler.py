@@ -11,7 +11,8 @@ from cluster.scheduling.eligibility import HISTORY, Pairing
 from cluster.scheduling.scheduler import DOUBT_S, PATIENCE_S
 from records.checks import canonical
 from records.encoding import text_of
-from records.record import UNFINISHED, File, Phase, State
+from records.needs import File
+from records.record import UNFINISHED, Phase, State
 from tests.support.scheduler_bench import Bench, W, calls_of, matches
 from tests.support.seed_tiers import seed_tiers, slow
 

@@ -10,7 +10,7 @@ from leoronic import task_options
 from leoronic.pool import pool_options
 from leoronic.task_options import TASK_OPTIONS, Duration, Integer, OneOf, Size
 from records import encoding
-from records.record import NO_NEEDS, Needs
+from records.needs import NO_NEEDS, Needs
 from tests.support.offline_comrade import OfflineComrade
 
 FIELDS = "0", "1", "0", "true", "", "", "true"

@@ -14,7 +14,8 @@ import pytest
 from commands.borrow.guard import NOT_ALLOWED
 from node.transfer.serving import RELAY
 from node.wire import End
-from records.record import Needs, NewTask
+from records.needs import Needs
+from records.record import NewTask
 from tests.support.fake_pilots import FakePilots
 from tests.support.helpers import COOKIE, until
 from tests.support.offline_comrade import request

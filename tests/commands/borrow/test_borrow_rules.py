@@ -12,7 +12,8 @@ from commands.port.errors import UsageError
 from node.contents.manifest import Entry, Kind, ManifestWriter
 from records.encoding import decode, text_of
 from records.lease import parse_time_left
-from records.record import File, Needs, NewTask, Phase
+from records.needs import File, Needs
+from records.record import NewTask, Phase
 from records.submitter import CATALOG_NAME, VARIABLES_NAME
 from taskqueue import Queue
 from tests.support.scheduler_bench import Bench, W

@@ -5,7 +5,8 @@ import pytest
 from cluster.scheduling.scheduler import STREAK
 from commands.following.reasons import reason
 from commands.machines.nodes import node_rows
-from records.record import File, Needs, NewTask, Phase
+from records.needs import File, Needs
+from records.record import NewTask, Phase
 from records.submitter import CATALOG_NAME
 from tests.support.offline_comrade import GIB, OfflineComrade, task
 from tests.support.sample_members import B, facts, process

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from records.record import Needs, NewTask, Phase
+from records.needs import Needs
+from records.record import NewTask, Phase
 from tests.support.distant_worker import unshare_command
 from tests.support.helpers import PATIENCE_S, until
 from tests.support.nodes import Cluster, Member

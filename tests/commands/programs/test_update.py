@@ -156,7 +156,7 @@ def test_the_latest_release_loses_no_task_when_its_trial_of_a_version_fails(tmp_
 
 @pytest.mark.slow
 def test_calls_and_runs_outlast_an_update_that_changes_the_protocol(new):
-    edit(new / "node/wire.py", r"^VERSION = \d+", "VERSION = 99")
+    edit(new / "node/version.py", r"^PROTOCOL = \d+", "PROTOCOL = 99")
     cluster = Cluster(3, env={"LEORONIC_CORES": "1"})
     ghost, ledger = cluster.node("127.0.0.31", kind=Ghost), cluster.ledger
     first, second, third = with_own_folders(cluster).nodes

@@ -11,7 +11,7 @@ import conditions
 from commands.adding import fields
 from commands.seven_fields import task_files
 from node.workspace.copy_names import renames
-from records.record import Needs
+from records.needs import Needs
 from tests.support.helpers import cpu_s
 from tests.support.offline_comrade import OfflineComrade, task
 

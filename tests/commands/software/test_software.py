@@ -13,8 +13,7 @@ from node.software import probing, system
 from node.software.job_setting import setting_at_home, setting_elsewhere
 from node.software.profile import Catalog, Variables
 from node.software.stubs import Stubs
-from records import encoding
-from records.record import Needs
+from records.needs import Needs, decode_needs, encode_needs, text_of_needs
 from records.submitter import Submitter
 from tests.support import requires
 from tests.support.helpers import until
@@ -159,10 +158,7 @@ def test_a_submitter_survives_its_encoding_and_a_link_cannot_leave_the_workspace
     )
     for submitter in (Submitter(), full):
         needs = Needs(submitter=submitter)
-        text = encoding.encode_needs(needs)
-        assert (encoding.decode_needs(text), encoding.text_of_needs(needs)) == (
-            needs,
-            text,
-        )
+        text = encode_needs(needs)
+        assert (decode_needs(text), text_of_needs(needs)) == (needs, text)
     with pytest.raises(ValueError):
-        encoding.decode_needs(text.replace('".venv"', '"../x"'))
+        decode_needs(text.replace('".venv"', '"../x"'))

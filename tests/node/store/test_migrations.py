@@ -22,8 +22,8 @@ from node.contents.content_store import digest_of
 from node.legacy import format1_import
 from node.loop import Loop
 from node.state import database
-from node.state.state_directory import FORMAT
 from node.store import Store, migrations
+from node.version import FORMAT
 from records.encoding import decode, text_of
 from tests.support.helpers import until
 from tests.support.nodes import Member

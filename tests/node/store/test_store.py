@@ -27,7 +27,8 @@ from node.loop import Loop, clock
 from node.state import database, writer
 from node.state.archive import Archive
 from node.store import InUse, Store
-from records.record import File, Needs, NewTask
+from records.needs import File, Needs
+from records.record import NewTask
 from taskqueue import Queue
 from tests.support.helpers import CHECKOUT, Told
 

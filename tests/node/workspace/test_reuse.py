@@ -7,7 +7,7 @@ import pytest
 from node.contents.content_store import ContentStore
 from node.workspace import reuse
 from node.workspace.copies import Copies, run_name
-from records.record import File, Needs
+from records.needs import File, Needs
 
 DATA = b"scene" * 1000
 

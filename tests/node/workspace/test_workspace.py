@@ -14,7 +14,7 @@ from node.workspace import workspace as workspaces
 from node.workspace.layout import EarlierResult
 from node.workspace.result_capture import OVERFLOW_PREFIX
 from node.workspace.snapshot import InputError, Snapshot, store_file, stored_versions
-from records.record import Needs, Workspace
+from records.needs import Needs, Workspace
 from tests.support.round_trips import RoundTrips, tree, write
 
 LARGE = "x" * LARGE_BYTES

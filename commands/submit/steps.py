@@ -1,0 +1,77 @@
+"""The steps that run, map, add and the pool's verbs share."""
+
+from __future__ import annotations
+
+from typing import Iterable
+
+from commands.adding.options import Options
+from commands.following import reasons
+from commands.inputs import hints, report
+from commands.port.call import Call
+from commands.submit import building, machine_check, values
+from commands.submit.building import Built
+from records.record import NewTask, Record, State
+
+CAUSES_MAX = 20  # failed tasks whose last error message is searched for file names
+
+
+async def build_single(call: Call, options: Options) -> Built | None:
+    """Make the task of run or add; for --dry-run, print it and return None."""
+    built = await building.build(call, options, values.single(options))
+    announce(call, built)
+    if "--dry-run" in options:
+        await print_dry_run(call, built, [0])
+        return None
+    label = building.label_for(call, options.name)
+    return built._replace(tasks=[built.tasks[0]._replace(label=label)])
+
+
+async def make_tasks(call: Call) -> list[NewTask]:
+    """Make the tasks of a map for a program. With --ids, each value is also an id."""
+    options = Options(call, "submit")
+    built = await building.build(call, options, await values.read_values(call, options))
+    _say(call, built.summary)
+    label, has_ids = building.label_for(call, options.name), "--ids" in options
+    return [
+        task._replace(label=label, name=task.value, value="")
+        if has_ids
+        else task._replace(label=label)
+        for task in built.tasks
+    ]
+
+
+def announce(call: Call, built: Built) -> None:
+    """Say what is sent, and what would not come back from another machine."""
+    _say(call, built.summary)
+    if built.reply.outside and built.shell is not None and built.tasks:
+        home = machine_check.home_unless_alone(call.core, built.tasks[0].needs)
+        _say(call, home and report.outside_warning(built.reply, home))
+
+
+def _say(call: Call, message: str) -> None:
+    if message:
+        call.err(message)
+
+
+async def print_dry_run(call: Call, built: Built, rows: Iterable[int]) -> None:
+    commands = ((row, built.tasks[row].command) for row in rows)
+    await call.print_all(report.dry_run(built.reply, commands))
+
+
+async def give_hint(
+    call: Call,
+    built: Built,
+    key: str,
+    problems: list[Record],
+    complaints: hints.Complaints,
+) -> None:
+    """Say what the tasks seem to have lacked. `key` is that of any of them."""
+    record = call.core.queue.records.get(key) if complaints.lines else None
+    hint = record and await hints.program_hint(call, built.shell, record, complaints)
+    failed = [record for record in problems if record.state is State.FAILED]
+    if not hint and failed:
+        errors = [reasons.detail(each).get("cause", "") for each in failed[:CAUSES_MAX]]
+        hint = await hints.failure_hint(call, call.cwd, built.reply, errors)
+    elif not hint and not problems:
+        hint = await hints.success_hint(call, built.reply, complaints)
+    _say(call, hint or "")

@@ -1,0 +1,102 @@
+"""leoronic_clean: forget finished tasks, with their outputs and files.
+
+It answers only once the change is durable (D10). A word that means no task is reported,
+and the other words still take effect.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from commands.following import lookup, reasons
+from commands.following.lookup import Match, title
+from commands.following.unread_outputs import unread_tasks
+from commands.port.call import ANY_NUMBER, Call
+from commands.port.wording import counted
+from commands.tasks.del_task import matches, not_durable
+from records.record import UNFINISHED, Record, State
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+
+
+async def clean(call: Call) -> int:
+    """leoronic_clean [--force] [ID|NAME...]: remove finished tasks from the queue.
+
+    Their output and stored files go with them, and their ids become free. Without
+    arguments, all finished tasks are removed. A task stays if another task is
+    waiting for its success, if its results have not been delivered, or if a
+    running command has yet to print its output.
+
+    --force   remove tasks even if their results or output have not arrived
+    """
+    core = call.core
+    options, words = call.parse(0, ANY_NUMBER, "force")
+    problems: list[str] = []
+    is_all = words in ([], ["all"])
+    by_id: set[str] = set()
+    if is_all:
+        heads = core.queue.records.heads()
+        keys = [key for _, key, state in heads if state not in UNFINISHED]
+    else:
+        keys, by_id = _all_tries(core, await matches(call, words, problems))
+    if "force" not in options:
+        keys = await _without_unread(call, keys)
+    for key in dict.fromkeys(keys):
+        await call.checkpoint()
+        record = core.queue.records.get(key)
+        if record is None:
+            continue
+        if record.state in UNFINISHED or record.living():
+            if not is_all:
+                advice = f"To stop it, type: leoronic_del_task {record.shown}"
+                problems.append(f"{title(record)} has not finished. {advice}")
+            continue
+        objection = _objection(core, record, key in by_id, "force" in options)
+        if objection:
+            problems.append(f"{title(record)} was kept, because {objection}")
+        else:
+            core.queue.purge([key])
+    problems += not_durable(await call.sync())
+    return reasons.report(call, problems, "all")
+
+
+def _all_tries(core: Core, matches: list[Match]) -> tuple[list[str], set[str]]:
+    """Return the keys that some words mean, and those that were named by id."""
+    keys, by_id = [], set()
+    for found in matches:
+        if found.job:
+            for newest in found.records:
+                keys += [newest.root, *core.queue.tries.get(newest.root, ())]
+        else:
+            keys.append(found.records[0].key)
+            by_id.add(found.records[0].key)
+    return keys, by_id
+
+
+async def _without_unread(call: Call, keys: list[str]) -> list[str]:
+    """Leave out the finished tasks that a command has yet to print, and say so."""
+    unread = await unread_tasks(call)
+    kept = {
+        key for key in unread.intersection(keys) if not lookup.is_open(call.core, key)
+    }
+    if kept:
+        why = "because a running command has yet to print the output"
+        call.err(f"kept {counted(len(kept))}, {why}")
+    return [key for key in keys if key not in kept]
+
+
+def _objection(core: Core, record: Record, is_named: bool, is_forced: bool) -> str:
+    """Say why a finished task must stay, or return ""."""
+    discard = f"discard them with: leoronic_clean --force {record.shown}"
+    if record.delivery_error and not is_forced:
+        fetch = f"Fetch them with: leoronic_get {record.shown} [DEST]"
+        return f"its results were not delivered. {fetch}, or {discard}"
+    if record.is_away and not (is_named or is_forced):
+        return f"its results are still on their way. Wait, or {discard}"
+    if core.scheduler.may_forget(record.key):
+        return ""
+    if record.state is State.DONE:
+        return "unfinished tasks depend on it"
+    retry = f"Run it again with: leoronic_retry {record.shown}"
+    return f"other tasks are waiting for its success. {retry}"

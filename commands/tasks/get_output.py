@@ -1,0 +1,69 @@
+"""leoronic_get_output: print what tasks have printed."""
+
+from __future__ import annotations
+
+from commands.following import lookup, printing
+from commands.following.gaps import Gaps
+from commands.following.lookup import title
+from commands.following.printing import Streams
+from commands.following.unread_outputs import UnreadOutputs, catch_up
+from commands.port.call import Call
+from commands.port.errors import Refused, WrongOutput
+from commands.tasks.wait import attend
+from node.units import format_size
+from records.record import Record
+
+
+async def get_output(call: Call) -> int:
+    """leoronic_get_output [--stderr] [--follow] ID|NAME: print a task's output.
+
+    The output is exact, byte for byte, and is available while the task runs. For a
+    job, the outputs follow each other in the order of its tasks. If an output
+    or a part of one is gone, it prints the rest, names those tasks and returns 1.
+
+    --stderr   print its standard error instead of its standard output
+    --follow   keep printing until the task has finished
+    """
+    options, words = call.parse(1, 1, "stderr", "follow")
+    streams = printing.STDERR_AS_DATA if "stderr" in options else printing.STDOUT
+    records = await lookup.select(call, words)
+    if "follow" in options:
+        code = await _print_to_the_end(call, records, streams)
+    else:
+        code = await _print_all_so_far(call, records, streams)
+    for record in records:
+        record = printing.newest(call.core, record)
+        dropped = await printing.dropped_bytes(call, record, streams[0][0])
+        if dropped:
+            lack = f"{format_size(dropped)} are missing from its middle"
+            call.err(f"the output of {title(record)} filled its node's disk: {lack}")
+            code = 1
+        await call.checkpoint()
+    return code
+
+
+async def _print_to_the_end(call: Call, records: list[Record], streams: Streams) -> int:
+    try:
+        await attend(call, list(records), streams)
+    except WrongOutput as error:
+        call.err(str(error))
+        return error.code
+    return 0
+
+
+async def _print_all_so_far(call: Call, records: list[Record], streams: Streams) -> int:
+    gaps = Gaps()
+    with UnreadOutputs(call, records, streams) as reading:
+        behind = await catch_up(call, records)
+        try:
+            for record in records:
+                record = printing.newest(call.core, record)
+                if record.key in behind and record.living():
+                    what = f"{title(record)} has ended, but this node has not heard how"
+                    raise Refused(f"{what}. Try again later")
+                gaps.note(record, await printing.print_so_far(call, record, streams))
+                reading.on_printed(record)
+                await call.checkpoint()
+        finally:
+            code = gaps.report(call)
+    return code

@@ -1,0 +1,303 @@
+"""What a task asks for, and how that is written as JSON. Pure (D6).
+
+A field of Needs has its JSON name and its parser in NEEDS. Default values are left out
+of the text, so a field can be added without changing older records.
+"""
+
+from __future__ import annotations
+
+import json
+from functools import lru_cache
+from typing import Iterable, Mapping, NamedTuple
+
+import conditions
+from conditions import Condition, ConditionKind
+from records.checks import (
+    DIGEST,
+    NUMBER,
+    Parser,
+    canonical,
+    flag,
+    many,
+    mapping,
+    matching,
+    number_to,
+    real,
+    sequence,
+    string,
+    text_to,
+)
+from records.keys import LABEL, split_key
+from records.submitter import (
+    CATALOG_NAME,
+    MINE,
+    NODE,
+    REQUIREMENTS_MAX,
+    VARIABLES_NAME,
+    Submitter,
+)
+
+PROFILE_NAMES = (CATALOG_NAME, VARIABLES_NAME)  # inputs that are not put in place
+
+
+class File(NamedTuple):
+    """A content with the name and the mode bits under which a task knows it."""
+
+    name: str
+    digest: str  # SHA-256 in hex
+    size: int
+    mode: int
+
+    @property
+    def shown(self) -> str:
+        """What messages call it."""
+        if self.name in PROFILE_NAMES:
+            return f"the list of the caller's {self.name.lstrip('/')}"
+        return self.name
+
+
+class Layer(NamedTuple):
+    """One manifest of a workspace. Later layers override earlier ones."""
+
+    manifest: str  # its digest; the content is one of the task's `Needs.files`
+    only: tuple[str, ...] = ()  # the paths to take from it; (): all
+
+
+class Workspace(NamedTuple):
+    """How to build the private directory of a task, and what else it is given."""
+
+    layers: tuple[Layer, ...] = ()
+    stdin: str = ""  # the digest of its standard input, one of `Needs.files`
+    env: tuple[str, ...] = ()  # NAME=VALUE
+    # Paths and patterns that the command names. If some match results of the tasks that
+    # it runs after, it receives only those; otherwise it receives all of them.
+    named: tuple[str, ...] = ()
+    withheld: tuple[str, ...] = ()  # paths that the command names but were not sent
+    mirror: bool = False  # what the task removes is removed at home, too
+    recipe: tuple[str, ...] = ()  # what leoronic_retry needs to read the inputs again
+    umask: int | None = None  # the caller's; None if that is unknown
+
+
+class Needs(NamedTuple):
+    """What a task asks for. Tasks with equal needs share one object."""
+
+    memory: int = 0  # bytes
+    cores: int = 1
+    storage: int = 0  # bytes
+    concurrency: bool = True
+    conditions: tuple[Condition, ...] = ()
+    files: tuple[File, ...] = ()
+    keep_names: bool = False
+    timeout: float = 0.0  # seconds; 0: none
+    retries: int = 0
+    priority: int = 0
+    # For a task with a private directory: patterns for the results that go home, joined
+    # by ';'. None: the task runs in its node's working directory.
+    results: str | None = None
+    # None, while `results` is set: a task of format 2, whose `files` are tar archives.
+    workspace: Workspace | None = None
+    # An exit code by which the command says that it failed on a healthy node; 0: none.
+    own_failure: int = 0
+    # None: the task has its node's programs and variables, whatever they are.
+    submitter: Submitter | None = None
+
+    @property
+    def has_workspace(self) -> bool:
+        """Whether the task runs in a private directory, not in its node's."""
+        return self.results is not None
+
+    @property
+    def worker_conditions(self) -> tuple[Condition, ...]:
+        """The conditions that each node decides for itself."""
+        if not self.conditions:
+            return ()
+        return tuple([each for each in self.conditions if each.kind.is_worker])
+
+    @property
+    def queue_conditions(self) -> list[Condition]:
+        """The conditions on other tasks."""
+        return [each for each in self.conditions if not each.kind.is_worker]
+
+    @property
+    def written_conditions(self) -> tuple[Condition, ...]:
+        """The conditions without those that --keep-names implies."""
+        implied = ConditionKind.MAY_PLACE
+        return tuple(each for each in self.conditions if each.kind is not implied)
+
+    @property
+    def after(self) -> tuple[str, ...]:
+        """The keys of the tasks and the labels of the jobs that must succeed first."""
+        after = ConditionKind.AFTER
+        return tuple([each.argument for each in self.conditions if each.kind is after])
+
+    @property
+    def disk(self) -> int:
+        """The bytes that must be free where the task runs: STORAGE and its files."""
+        sizes = [file.size for file in self.files if file.name not in PROFILE_NAMES]
+        return self.storage + sum(sizes)
+
+    def file(self, name: str) -> File | None:
+        """Return the file with this name, if it has one."""
+        return next((file for file in self.files if file.name == name), None)
+
+
+NO_NEEDS = Needs()
+
+
+# --- as JSON --------------------------------------------------------------------------
+
+
+COMMAND_BYTES_MAX = 120000  # one argument of execve holds 128 KiB; files add names
+NEEDS_BYTES_MAX = 600000  # as JSON; a record must fit into one frame
+FILES_MAX = 10000  # of one task
+CONDITIONS_MAX = FILES_MAX + 1000  # --keep-names adds one for each file
+CONDITION_BYTES_MAX = 10000
+PATH_BYTES_MAX = 5000
+RETRIES_MAX = 100
+_mode = number_to(0o777)
+parse_path = text_to(PATH_BYTES_MAX)
+_file_name = text_to(PATH_BYTES_MAX, 1)
+_condition_text = text_to(CONDITION_BYTES_MAX)
+_long_texts = many(text_to(COMMAND_BYTES_MAX), 10000)
+shared = lru_cache(maxsize=256)  # makes many equal values share one object
+
+
+def parse_optional_digest(value: object) -> str:
+    return "" if value == "" else DIGEST(value)
+
+
+def parse_file(value: object) -> File:
+    name, digest, size, mode = sequence(value)
+    parse = _job_file if name in PROFILE_NAMES else _new_file
+    return parse(name, digest, size, mode)
+
+
+def _new_file(name: object, digest: object, size: object, mode: object) -> File:
+    return File(_file_name(name), DIGEST(digest), NUMBER(size), _mode(mode))
+
+
+_job_file = lru_cache(maxsize=256, typed=True)(_new_file)  # All its tasks have it.
+
+
+def _layer(value: object) -> Layer:
+    manifest, only = sequence(value)
+    return Layer(DIGEST(manifest), many(parse_path, 10000)(only))
+
+
+def _workspace(value: object) -> Workspace:
+    layers, stdin, env, named, withheld, mirror, recipe, umask = sequence(value)
+    return Workspace(
+        layers=many(_layer, 10000)(layers),
+        stdin=parse_optional_digest(stdin),
+        env=_long_texts(env),
+        named=_long_texts(named),
+        withheld=_long_texts(withheld),
+        mirror=flag(mirror),
+        recipe=_long_texts(recipe),
+        umask=None if umask is None else _mode(umask),
+    )
+
+
+def _build(value: object) -> tuple[str, int]:
+    name, size = sequence(value)
+    return parse_path(name), NUMBER(size)
+
+
+def _link(value: object) -> tuple[str, str]:
+    path, target = sequence(value)
+    if not conditions.relative_inside(parse_path(path)):
+        raise ValueError("not a path in a workspace")
+    return parse_path(path), parse_path(target)
+
+
+@shared
+def _decode_submitter(text: object) -> Submitter:
+    values: dict[str, object] = dict(zip(SUBMITTER, Submitter()))
+    for name, each in mapping(json.loads(string(text))).items():
+        values[name] = SUBMITTER[name](each)
+    return Submitter._make(values.values())
+
+
+@shared
+def _encode_submitter(submitter: Submitter) -> dict[str, object]:
+    return _unusual(SUBMITTER, submitter, Submitter())
+
+
+def _condition(value: object) -> Condition:
+    condition = Condition(_condition_text(value))
+    if condition.kind in conditions.ON_ONE_TASK:
+        if not (condition.is_on_job and LABEL.fullmatch(condition.argument)):
+            split_key(condition.argument)
+    return condition
+
+
+@lru_cache(maxsize=256)
+def encode_needs(needs: Needs) -> str:
+    """Return the JSON text of needs, or raise ValueError if they exceed a limit."""
+    fields = _unusual(_NEEDS_IN_ORDER, needs._replace(submitter=None), NO_NEEDS)
+    if needs.submitter is not None:
+        fields["by"] = _encode_submitter(needs.submitter)
+    return canonical(fields)
+
+
+@lru_cache(maxsize=256)
+def text_of_needs(needs: Needs) -> str:
+    """Return the JSON text of a record's needs, which have been checked already."""
+    values = zip(_NEEDS_IN_ORDER, needs, NO_NEEDS)
+    fields: dict[str, object] = {
+        n: value for n, value, usual in values if value != usual
+    }
+    if needs.submitter is not None:
+        fields["by"] = _encode_submitter(needs.submitter)
+    return canonical(fields)
+
+
+def _unusual(
+    table: Mapping[str, Parser[object]],
+    values: Iterable[object],
+    defaults: Iterable[object],
+) -> dict[str, object]:
+    """Check the values that differ from their defaults; return them by JSON name."""
+    fields = zip(table.items(), values, defaults)
+    return {name: parse(each) for (name, parse), each, usual in fields if each != usual}
+
+
+@lru_cache(maxsize=256)
+def decode_needs(text: object) -> Needs:
+    """Read what `encode_needs` wrote; equal texts give the same object."""
+    values: dict[str, object] = dict(zip(_NEEDS_IN_ORDER, NO_NEEDS))
+    for name, value in mapping(json.loads(string(text))).items():
+        values[name] = _NEEDS_IN_ORDER[name](value)
+    return Needs._make(values.values())
+
+
+NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name, parser
+    "memory": ("mem", NUMBER),
+    "cores": ("cores", number_to(1000000, 1)),
+    "storage": ("sto", NUMBER),
+    "concurrency": ("con", flag),
+    "conditions": ("if", many(_condition, CONDITIONS_MAX)),
+    "files": ("files", many(parse_file, FILES_MAX)),
+    "keep_names": ("keep", flag),
+    "timeout": ("time", real),
+    "retries": ("try", number_to(RETRIES_MAX)),
+    "priority": ("pri", number_to(1 << 31, -(1 << 31))),
+    "results": ("res", parse_path),
+    "workspace": ("ws", _workspace),
+    "own_failure": ("own", number_to(255)),
+    "submitter": ("by", lambda value: _decode_submitter(canonical(value))),
+}
+_NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
+SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter
+    "id": text_to(1000),
+    "os": text_to(1000),
+    "use": matching(f"{MINE}|{NODE}"),
+    "one": flag,
+    "req": many(parse_path, REQUIREMENTS_MAX),
+    "far": many(parse_path, REQUIREMENTS_MAX),
+    "size": many(_build, REQUIREMENTS_MAX),
+    "exe": flag,
+    "ln": many(_link, REQUIREMENTS_MAX),
+    "var": text_to(64),
+    "rep": flag,
+}
