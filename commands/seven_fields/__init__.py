@@ -1,1 +1,4 @@
-"""The verbs that add tasks with all seven fields, alone, from lists or as sweeps."""
+"""The verbs that add tasks with all seven fields: alone, from lists or as sweeps.
+
+Nothing is expanded here: no globs, no variables, no ~.
+"""

@@ -1,8 +1,8 @@
 """This machine's programs and variables, and those of a task's submitter.
 
-elf, system, lookup   what this machine has
+elf, system, probing  what this machine has
 profile               what the submitter has, as contents that travel with a job
-setting               what follows from the two for a run
+job_setting           what follows from the two for a run
 stubs, tripwire       noticing that a run calls for something that is missing
 sentry                all of this, for the sandbox
 """

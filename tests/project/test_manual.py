@@ -23,6 +23,8 @@ PATHS = [CHECKOUT / "README.md", CHECKOUT / "tests/README.md"]
 PATHS += sorted(CHECKOUT.glob("docs/*.md"))
 PAGES = {str(p.relative_to(CHECKOUT)): p.read_text(encoding="utf-8") for p in PATHS}
 README_LINES_MAX = 150
+DEVELOPERS_PAGES = "docs/contributing.md", "docs/internals.md", "docs/running.md"
+EXAMPLE_FILES = {"commands/tasks/count.py", "leoronic.py", "re.py", "train.py"}
 
 
 def first_cells(page):
@@ -62,7 +64,7 @@ def test_every_function_that_is_mentioned_exists():
     real = set(re.findall(r"^(leoronic_[a-z]\w*)\(\)", source, re.MULTILINE))
     text = "".join(PAGES.values())
     mentioned = set(re.findall(r"(?<![.\w])leoronic_[a-z]\w*", text))
-    assert mentioned - real <= {"leoronic_utilities"}
+    assert mentioned - real <= {"leoronic_utilities", "leoronic_count"}  # an example
     assert real <= mentioned
 
 
@@ -79,11 +81,39 @@ def test_links_lead_somewhere():
 
 def test_the_page_on_tests_names_real_files_and_options():
     text = PAGES["tests/README.md"]
-    for name in re.findall(r"`(\w+(?:\.py|\.txt|/))`", text):
+    for name in re.findall(r"`([\w/]+(?:\.py|\.txt|/))`", text):
         assert (CHECKOUT / "tests" / name).exists(), name
     usage = subprocess.check_output(["bash", str(CHECKOUT / "tests/run"), "--help"])
     for option in re.findall(r"bash tests/run (--\w+)", text):
         assert option in usage.decode()
+
+
+def test_every_python_file_that_is_mentioned_exists():
+    sources = [name for name in program.list_files() if name.endswith(".py")]
+    tests = [str(p.relative_to(CHECKOUT)) for p in CHECKOUT.glob("tests/**/*.py")]
+    texts = {name: (CHECKOUT / name).read_text("utf-8") for name in sources}
+    texts.update((page, PAGES[page]) for page in DEVELOPERS_PAGES)
+    missing = {
+        (name, path)
+        for name, text in texts.items()
+        for path in re.findall(r"(?<![\w/{}*.\"'-])(?:\w+/)*\w+\.py\b", text)
+        if not any(("/" + real).endswith("/" + path) for real in sources + tests)
+    }
+    assert {pair for pair in missing if pair[1] not in EXAMPLE_FILES} == set()
+
+
+def test_the_guide_lists_every_folder_in_two_screens():
+    opening = PAGES["docs/contributing.md"].partition("## Recipes")[0].splitlines()
+    assert len(opening) <= 2 * 24 and max(map(len, opening)) <= 80
+    (tree,) = fenced("tree", "\n".join(opening) + "\n")
+    packages = [p.parent for p in CHECKOUT.glob("[a-z]*/**/__init__.py")]
+    folders = {
+        path.name
+        for path in [*packages, *CHECKOUT.glob("tests/[a-z]*/")]
+        if path.is_dir()
+    }
+    folders.remove("snakemake_executor_plugin_leoronic")  # It is named under python/.
+    assert set(re.findall(r"(\w+)/", tree)) == folders | {"docs", "packaging"}
 
 
 def test_nothing_cites_a_document_that_readers_do_not_have():
