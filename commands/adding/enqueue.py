@@ -98,7 +98,7 @@ async def add_to_queue(
         progress.cancel()
     if acked.error:
         error_class = IdTaken if acked.is_id_taken else Refused
-        raise error_class(f"nothing was added: {acked.error}")
+        raise error_class(acked.error, nothing_added=True)
     if acked.note and not is_quiet:
         call.err(acked.note)
     call.unwaited.update(acked.keys)

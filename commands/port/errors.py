@@ -22,6 +22,11 @@ class CommandError(Exception):
 
     code: int
 
+    def __init__(self, problem: str, *, nothing_added: bool = False) -> None:
+        """With `nothing_added`, the message first says that no task was added."""
+        super().__init__(f"nothing was added: {problem}" if nothing_added else problem)
+        self.problem = problem
+
 
 class Refused(CommandError):
     """The arguments are valid, but the answer is no."""

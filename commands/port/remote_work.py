@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from commands.port.role import Role
     from node.contents.content_store import ContentStore
 
-NOTHING_ADDED = "nothing was added: "
-
 Json = Any
 _task_environ = lru_cache(maxsize=1)(task_environ)
 
@@ -96,7 +94,7 @@ def _encode_error(error: UsageError | SiteUnreachable | OSError) -> bytes:
         problem = f"cannot send {quoted(error.filename)}: {error.strerror}"
         return _encode("usage", problem)
     if isinstance(error, OSError):
-        return _encode("refused", f"{NOTHING_ADDED}{error.strerror or error}")
+        return _encode("refused", error.strerror or str(error))
     kind = "usage" if isinstance(error, UsageError) else "unavailable"
     return _encode(kind, str(error))
 
@@ -104,15 +102,17 @@ def _encode_error(error: UsageError | SiteUnreachable | OSError) -> bytes:
 def _decode(line: bytes) -> Json:
     """Return a remote function's reply, or raise its error."""
     outcome = json.loads(line)
-    errors = {"usage": UsageError, "unavailable": SiteUnreachable, "refused": Refused}
-    for kind, error_class in errors.items():
-        if kind in outcome:
-            raise error_class(outcome[kind])
+    if "usage" in outcome:
+        raise UsageError(outcome["usage"])
+    if "unavailable" in outcome:
+        raise SiteUnreachable(outcome["unavailable"])
+    if "refused" in outcome:
+        raise Refused(outcome["refused"], nothing_added=True)
     return outcome["reply"]
 
 
 def _unreachable(why: object) -> SiteUnreachable:
-    return SiteUnreachable(f"{NOTHING_ADDED}the machine with the files: {why}")
+    return SiteUnreachable(f"the machine with the files: {why}", nothing_added=True)
 
 
 async def run_on(
@@ -206,7 +206,8 @@ async def fetch(call: Call, node: str, files: Iterable[File]) -> None:
         call.progress(f"sending the input files: {amount(done)} of {amount(total)}")
         if await call.role.files.find(file.digest, file.size, node, True) is None:
             raise Refused(
-                f"{NOTHING_ADDED}{quoted(file.shown)} could not be copied to the "
-                "comrade. See: leoronic_doctor"
+                f"{quoted(file.shown)} could not be copied to the comrade. "
+                "See: leoronic_doctor",
+                nothing_added=True,
             )
         done += file.size

@@ -10,7 +10,6 @@ from __future__ import annotations
 from commands.adding.enqueue import add_to_queue
 from commands.port.call import Call
 from commands.port.errors import CommandError, Refused
-from commands.port.remote_work import NOTHING_ADDED
 from commands.port.wording import counted
 from commands.submit.building import Builder
 from records.record import UNFINISHED, Label, NewTask, Record, State
@@ -37,9 +36,8 @@ async def add_while_reading(
                 tasks = [task._replace(label=added[0].label) for task in tasks]
                 added += await add_to_queue(call, tasks, False, is_quiet=True)
             except CommandError as error:
-                problem = str(error).replace(NOTHING_ADDED, "")
                 part = f"Only the first {len(added)} of {counted(total)} were added"
-                raise Refused(f"{problem}. {part}. {remedy}") from None
+                raise Refused(f"{error.problem}. {part}. {remedy}") from None
         if len(added) < total:
             raise Refused(f"{name} was deleted while its tasks were being added")
         return added

@@ -80,7 +80,7 @@ async def _chosen(call: Call, words: Sequence[str]) -> list[Record]:
         if record.state in UNFINISHED:
             problem = f"{record.shown} is {record.state.value} already"
             if len(chosen) == 1:
-                raise Refused(f"nothing was added: {problem}")
+                raise Refused(problem, nothing_added=True)
             call.err(problem)
     return finished
 
@@ -89,8 +89,9 @@ def _stored_needs(call: Call, record: Record) -> Needs:
     missing = call.core.missing_files(record)
     if missing:
         raise Refused(
-            f"nothing was added: {missing[0].shown}, which "
-            f"{record.shown} needs, is no longer stored. Add the task again"
+            f"{missing[0].shown}, which {record.shown} needs, is no longer stored. "
+            "Add the task again",
+            nothing_added=True,
         )
     return record.needs
 

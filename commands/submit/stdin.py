@@ -50,7 +50,7 @@ async def store(call: Call) -> Stdin:
             return Stdin(await _store_long(call, source, chunk))
         digest = await call.in_thread(contents.keep, [chunk], len(chunk))
     except OSError as error:
-        raise Refused(f"nothing was added: {error.strerror or error}") from None
+        raise Refused(error.strerror or str(error), nothing_added=True) from None
     return Stdin(File(NAME, digest, len(chunk), 0o600), os.fsdecode(chunk))
 
 
