@@ -43,6 +43,7 @@ class Download:
         self.stream: Stream | None = None
         # '' once it is stored, or why it failed
         self.outcome: LoopFuture[str] = LoopFuture()
+        self.is_disk_full = False  # it failed because this node has no space for it
         self.began, self.ended = time.time(), 0.0  # wall clock, for display
         self._part: PartialContent | None = None
         self._has_ended = False

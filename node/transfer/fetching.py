@@ -13,7 +13,6 @@ thousand round trips and syncs. The other end is serving.py.
 from __future__ import annotations
 
 import errno
-import os
 from collections import deque
 from contextlib import closing
 from functools import partial
@@ -244,7 +243,7 @@ class Transfers:
             error = await self._download(download)
             if not error:
                 return True
-            if error == os.strerror(errno.ENOSPC):
+            if download.is_disk_full:
                 break  # No other node can help with that.
             if not is_awaited and not self._is_wanted(wanted):
                 break
@@ -302,6 +301,7 @@ class Transfers:
         try:
             await self._loop.in_thread(download.receive, self._store.contents, pieces)
         except OSError as problem:
+            download.is_disk_full = problem.errno == errno.ENOSPC
             stream.close(words(problem))
             return words(problem)
         return ""
