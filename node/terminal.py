@@ -9,6 +9,8 @@ import sys
 
 from node.errors import Quit
 
+MESSAGE_MARK = "leoronic: "  # starts our lines in a log that other programs share
+
 
 def printable(text: str) -> str:
     """Return a text as one line, with control characters escaped."""
@@ -27,7 +29,7 @@ def say(text: str) -> None:
     with contextlib.suppress(OSError):
         _, writable, _ = select.select((), (2,), (), 0)
         if writable:
-            print("leoronic: " + harmless(text), file=sys.stderr, flush=True)
+            print(MESSAGE_MARK + harmless(text), file=sys.stderr, flush=True)
 
 
 def show(text: str) -> int:

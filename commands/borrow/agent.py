@@ -26,6 +26,7 @@ SILENT_S = 60
 COMMAND_S = 120.0  # A busy Slurm controller can take this long to answer.
 LOG_BYTES = 16 << 10
 RECEIPT = "made-by"  # a file in the directory; it holds the mark
+READY = "listening at"  # marks the line with which the forwarder reports its start
 
 
 class Agent:
@@ -79,7 +80,7 @@ class Agent:
         script = self._directory + "/program/commands/borrow/forwarder.py"
         address_file = self._directory + "/address"
         self._forwarder = subprocess.Popen(
-            [sys.executable, "-I", script, str(tunnel_port), address_file],
+            [sys.executable, "-I", script, str(tunnel_port), address_file, READY],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -88,7 +89,7 @@ class Agent:
         said = b""
         with self._forwarder.stdout as lines:
             for said in lines:
-                if b"listening at" in said:
+                if READY in _text(said):
                     return
         raise OSError("cannot listen for pilots: " + _text(said).strip())
 

@@ -1,11 +1,11 @@
 """On the login node: accept the pilots' connections and pass them into the ssh tunnel.
 
-    python3 forwarder.py TUNNEL_PORT ADDRESS_FILE
+    python3 forwarder.py TUNNEL_PORT ADDRESS_FILE READY
 
 sshd binds a reverse tunnel to loopback, where compute nodes cannot reach it. This
 script listens on a free port of the login node instead, and writes that address to the
-file that pilots read before they dial. It ends when its standard input does, which is
-a pipe from agent.py.
+file that pilots read before they dial. It then prints a line that starts with READY. It
+ends when its standard input does, which is a pipe from agent.py.
 
 It is a standalone script and imports nothing of Leoronic's. It has one thread, because
 login nodes often limit their number.
@@ -42,7 +42,7 @@ async def forward(
         await asyncio.gather(copy(from_pilot, to_home), copy(from_home, to_pilot))
 
 
-async def serve(tunnel_port: int, address_file: str) -> None:
+async def serve(tunnel_port: int, address_file: str, ready: str) -> None:
     """Serve until borrow has gone."""
     on_pilot = partial(forward, tunnel_port)
     server = await asyncio.start_server(on_pilot, "0.0.0.0", 0, backlog=BACKLOG)
@@ -50,7 +50,7 @@ async def serve(tunnel_port: int, address_file: str) -> None:
     with open(address_file + ".new", "w") as file:
         file.write(address)
     os.replace(address_file + ".new", address_file)
-    print("listening at", address, flush=True)
+    print(ready, address, flush=True)
     stdin = asyncio.StreamReader()
     protocol = partial(asyncio.StreamReaderProtocol, stdin)
     await asyncio.get_running_loop().connect_read_pipe(protocol, sys.stdin)
@@ -60,4 +60,4 @@ async def serve(tunnel_port: int, address_file: str) -> None:
 if __name__ == "__main__":
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)  # two for each pilot
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    asyncio.run(serve(int(sys.argv[1]), sys.argv[2]))
+    asyncio.run(serve(int(sys.argv[1]), sys.argv[2], sys.argv[3]))

@@ -27,6 +27,7 @@ from commands.borrow import setup
 from commands.borrow.ssh_master import Disconnected, SiteError, SshMaster
 from commands.programs import ssh
 from node import program
+from node.terminal import MESSAGE_MARK
 from records.checks import Parser, T, flag, mapping, string
 
 AGENT = program.FOLDER + "/commands/borrow/agent.py"
@@ -100,9 +101,9 @@ class Site:
         if failure:
             return f"{failure} (--setup failed)"
         # A site's epilog may have added its own lines.
-        own = [line for line in log.splitlines() if line.startswith("leoronic: ")]
+        own = [line for line in log.splitlines() if line.startswith(MESSAGE_MARK)]
         if own:
-            return own[-1].replace("leoronic: ", "", 1)
+            return own[-1][len(MESSAGE_MARK) :]
         return reader.answers[-1].said or "it left no log"
 
     def remove_directory(self) -> bool:
