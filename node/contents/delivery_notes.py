@@ -45,7 +45,10 @@ def make_report(notes: Sequence[str], not_removed: Sequence[str]) -> str:
 
 
 def split_report(brought: str) -> tuple[str, str]:
-    """Return the notes of a report and, apart from them, the one about removals."""
+    """Return the notes of a report and, apart from them, the one about removals.
+
+    Records store a report as one text, and this is the only function that parses it.
+    """
     if brought == DELIVERED:
         return "", ""
     notes, found, removal = (SEPARATOR + brought).partition(SEPARATOR + REMOVAL)
