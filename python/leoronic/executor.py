@@ -145,8 +145,9 @@ class Cluster(futures.Executor):
                 submitted[0].exception(deadline and deadline - time.monotonic())
                 yield submitted.popleft().result()  # No reference to it stays here.
         finally:
-            for future in () if self._options.name else submitted:
-                future.cancel()
+            if not self._options.name:
+                for future in submitted:
+                    future.cancel()
 
     def shell(self, command: str, send: PathLike | Iterable[PathLike] = ()) -> Future:
         """Schedule a line for bash. The result is a subprocess.CompletedProcess.

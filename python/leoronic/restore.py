@@ -131,8 +131,9 @@ def find_sentinel(token: str) -> object:
 def find(module: str, qualname: str = "") -> object:
     """Return a module, or what a dotted name means in it."""
     found: object = sys.modules.get(module) or importlib.import_module(module)
-    for name in qualname.split(".") if qualname else ():
-        found = getattr(found, name)
+    if qualname:
+        for name in qualname.split("."):
+            found = getattr(found, name)
     return found
 
 

@@ -164,9 +164,11 @@ class Interest:
     def originals(self) -> dict[str, str]:
         """Return the files that calls may read by their absolute paths."""
         named = {place for place, text in self._named.items() if text[:1] == "/"}
+        if not named:
+            return {}
         return {
             place: file.path
-            for place, file in (self.view.files.items() if named else ())
+            for place, file in self.view.files.items()
             if place in named
             or (("." in named or is_under(place, named)) and self.resembles(place))
         }
@@ -216,10 +218,11 @@ class FileReader:
         sent = [entry for path in send for entry in walk(os.path.abspath(path))]
         others = [entry for text in named.values() for entry in named_entries(text)]
         is_fresh = False
-        for index, root in enumerate(roots if uses_files else ()):
-            if index == 0 or "__file__" in names or is_under_any(strings, root):
-                is_fresh |= self._scan_tree(root.path, is_burst)
-                others += self._trees[root.path][0].entries
+        if uses_files:
+            for index, root in enumerate(roots):
+                if index == 0 or "__file__" in names or is_under_any(strings, root):
+                    is_fresh |= self._scan_tree(root.path, is_burst)
+                    others += self._trees[root.path][0].entries
         # A large tree that was not scanned again is not looked at again either.
         asked = os.getcwd(), sent, others
         latest = self._latest.get(uses_files)

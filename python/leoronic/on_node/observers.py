@@ -73,8 +73,9 @@ class FileWatch:
         self._workspace, self._plan = workspace, plan
         self._unread = dict(plan.files)
         self._records_reads = not plan.files or self._probe()
-        for place in plan.files if self._records_reads else ():
-            _mark_unread(os.path.join(workspace, place))
+        if self._records_reads:
+            for place in plan.files:
+                _mark_unread(os.path.join(workspace, place))
         self._originals = {path: _signature(path) for path in plan.originals.values()}
         self._baseline = self._list()
         self._has_written = False

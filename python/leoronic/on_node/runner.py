@@ -123,11 +123,12 @@ class Runner:
     def _load(self, definitions: Definitions) -> None:
         if definitions.python not in ("", PYTHON):
             raise ImportError(f"it needs Python {definitions.python}, not {PYTHON}")
-        for root in definitions.roots if self._workspace else ():
-            mirror = os.path.normpath(os.path.join(self._workspace, root.place))
-            self._originals[mirror] = root.path.rstrip("/")
-            if identity_of(root.path) != root.identity:
-                restore.context.moved[root.path] = mirror
+        if self._workspace:
+            for root in definitions.roots:
+                mirror = os.path.normpath(os.path.join(self._workspace, root.place))
+                self._originals[mirror] = root.path.rstrip("/")
+                if identity_of(root.path) != root.identity:
+                    restore.context.moved[root.path] = mirror
         for package in definitions.packages:
             importlib.import_module(package)
         if definitions.runs_script:

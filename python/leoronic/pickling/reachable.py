@@ -138,9 +138,10 @@ class Reachable:
         for name in sorted(usage.stored):
             self.stored.add((module, name))
             self._bind_global(module, name, is_required=False)
-        for text in sorted(usage.strings) if "query" in usage.names else ():
-            for name in re.findall(r"@(\w+)", text):  # as in pandas
-                self._bind_global(module, name, is_required=False)
+        if "query" in usage.names:
+            for text in sorted(usage.strings):
+                for name in re.findall(r"@(\w+)", text):  # as in pandas
+                    self._bind_global(module, name, is_required=False)
         if usage.names & ANY_GLOBAL:
             self._bind_module(module)
 
@@ -223,10 +224,11 @@ class Reachable:
         self._bind(cls, "__annotations__", classes.annotations_of(cls), False)
         if pickler.is_named(cls) and "." not in cls.__qualname__:
             self._bind_global(cls.__module__, cls.__qualname__)  # for pickling results
-        for member in list(cls) if issubclass(cls, enum.Enum) else ():
-            for name, value in vars(member).items():
-                if not (name.startswith("_") and name.endswith("_")):
-                    self._bind(member, name, value)
+        if issubclass(cls, enum.Enum):
+            for member in list(cls):
+                for name, value in vars(member).items():
+                    if not (name.startswith("_") and name.endswith("_")):
+                        self._bind(member, name, value)
 
     def _add_subclasses(self) -> None:
         for cls in list(self.uses.classes):

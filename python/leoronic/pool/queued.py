@@ -117,8 +117,9 @@ class Queued:
         if self._to_follow:
             self._link.spawn(self._link.follow(self._to_follow))
             self._to_follow = []
-        for task in list(self._tasks.values()) if has_cancelled else ():
-            self._drop_if_unwanted(task)
+        if has_cancelled:
+            for task in list(self._tasks.values()):
+                self._drop_if_unwanted(task)
         for stuck in self._link.status.stuck():
             if stuck.id in self._tasks:
                 self._on_stuck(self._tasks[stuck.id], stuck.obstacle)
@@ -365,8 +366,9 @@ class Queued:
         for report in reports:
             files_read.update(report.files_read)
         self._backlog.known_inputs.update(files_read)
-        for report in () if task.is_own else reports:
-            files_read.update(report.originals_read)
+        if not task.is_own:
+            for report in reports:
+                files_read.update(report.originals_read)
         results = [result for report in reports for result in report.results]
         if results and task.calls:
             call = next(iter(task.calls.values()))
