@@ -225,10 +225,13 @@ class Reachable:
         if pickler.is_named(cls) and "." not in cls.__qualname__:
             self._bind_global(cls.__module__, cls.__qualname__)  # for pickling results
         if issubclass(cls, enum.Enum):
-            for member in list(cls):
-                for name, value in vars(member).items():
-                    if not (name.startswith("_") and name.endswith("_")):
-                        self._bind(member, name, value)
+            self._bind_members(cls)
+
+    def _bind_members(self, cls: type[enum.Enum]) -> None:
+        for member in list(cls):
+            for name, value in vars(member).items():
+                if not (name.startswith("_") and name.endswith("_")):
+                    self._bind(member, name, value)
 
     def _add_subclasses(self) -> None:
         for cls in list(self.uses.classes):
