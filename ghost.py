@@ -211,7 +211,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
             self._ask_around()
             self._named.refresh()
         else:
-            self._dial_errors[link.address] = link.why
+            self._dial_errors[link.address] = str(link.why)
             self.choice.on_failed(clock())
 
     def _tell_lonely(self) -> None:

@@ -23,12 +23,12 @@ from typing import Iterable, NamedTuple, Sequence
 
 from node.loop import Loop
 from node.version import PROTOCOL
-from node.wire import Closed, Codec, End, Fields, Frame, PeerHello, encode
+from node.wire import Closed, Codec, End, Fields, Frame, PeerHello, Why, encode
 from records.compat import Protocol
 
 # A link's owner needs no other import: the types in these signatures are included.
 __all__ = ["Handover", "Link", "LinkOwner", "adopt", "dial", "flush"]
-__all__ += ["Codec", "End", "Fields", "Frame", "PeerHello"]
+__all__ += ["Codec", "End", "Fields", "Frame", "PeerHello", "Why"]
 
 DEAD_S = 4.8  # a peer that sends no frame for this long is dead
 DIAL_S = 2.0  # to connect and authenticate; a lost SYN is sent again after 1 s
@@ -121,10 +121,12 @@ class Link:
         return self.ended is None and bool(self._wire or self._waiting)
 
     @property
-    def why(self) -> str:
+    def why(self) -> Why:
         """Why it ended, as a message for a user."""
-        theirs, message = self.codec.version, str((self.ended or End.CLOSED).value)
-        return message.format(theirs, PROTOCOL, "this" if theirs > PROTOCOL else "that")
+        problem, remedy = (self.ended or End.CLOSED).value
+        theirs = self.codec.version
+        older = "this" if theirs > PROTOCOL else "that"
+        return Why(problem.format(theirs, PROTOCOL), remedy.format(older))
 
     @property
     def how(self) -> str:

@@ -58,22 +58,38 @@ _to_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
 _from_json = json.JSONDecoder().decode
 
 
+class Why(NamedTuple):
+    """Why there is no link, and what a user can do about it."""
+
+    problem: str
+    remedy: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.problem}; {self.remedy}" if self.remedy else self.problem
+
+
 class End(Enum):
     """How a dial, a handshake or a link ended. The value explains it to a user."""
 
-    REFUSED = "it refuses connections: no Leoronic runs there"
-    SILENT = "it doesn't answer: is it on, and Leoronic's port open in its firewall?"
-    NOT_OURS = "what answers there is not Leoronic"
-    WRONG_VERSION = (
-        "it speaks version {} of Leoronic's protocol, this node version {}; "
-        "update {} node: copy the newer folder to it and start it again"
+    REFUSED = Why("it refuses connections: no Leoronic runs there")
+    SILENT = Why(
+        "it doesn't answer: is it on, and Leoronic's port open in its firewall?"
     )
-    WRONG_COOKIE = "it has another cookie; copy one machine's cookie file to the others"
-    SELF = "it is this very process"
-    COPY = "its state directory is a copy; remove it there, and start that node again"
-    STOPPING = "it is being stopped"
-    EOF = "it hung up"  # its process has ended, or is too busy for a stranger
-    CLOSED = "the link was closed"  # by a BYE, or from this end
+    NOT_OURS = Why("what answers there is not Leoronic")
+    WRONG_VERSION = Why(
+        "it speaks version {} of Leoronic's protocol, this node version {}",
+        "update {} node: copy the newer folder to it and start it again",
+    )
+    WRONG_COOKIE = Why(
+        "it has another cookie", "copy one machine's cookie file to the others"
+    )
+    SELF = Why("it is this very process")
+    COPY = Why(
+        "its state directory is a copy", "remove it there, and start that node again"
+    )
+    STOPPING = Why("it is being stopped")
+    EOF = Why("it hung up")  # its process has ended, or is too busy for a stranger
+    CLOSED = Why("the link was closed")  # by a BYE, or from this end
 
 
 class Closed(Exception):

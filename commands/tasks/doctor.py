@@ -38,7 +38,7 @@ class NodeReport(KnownNode, total=False):
 
     port: int
     hears: list[str]  # the ids of the comrades that it has links to
-    strange: dict[str, str]  # address -> why what answers there is not one of us
+    strange: dict[str, tuple[str, str]]  # address -> why it cannot join, and a remedy
     failing: list[tuple[str, str]]  # an address, and how dialling it ended
     failing_runs: list[str]  # the names of nodes on which all runs fail
     never: dict[str, str]  # task id -> why it cannot start
@@ -137,8 +137,7 @@ def _check_links(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]
                 f"it has no link with {other['name']}; TCP port {port} may be closed",
                 f"on {node['name']}: {test}; on {other['name']}: sudo ufw allow {port}",
             )
-    for address, why in node["strange"].items():
-        problem, _, remedy = why.partition("; ")
+    for address, (problem, remedy) in node["strange"].items():
         yield Problem(f"{address} is not a node of this cluster: {problem}", remedy)
     known = {*node["strange"], *(other["address"] for other in nodes)}
     for address, outcome in node["failing"]:

@@ -27,7 +27,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 import net
-from net import End
+from net import End, Why
 from node.config.node_settings import Settings
 from node.links.beacons import (
     ADDRESSES_MAX,
@@ -100,13 +100,13 @@ class Unmet(NamedTuple):
 
     at: float
     how: str  # as Link.how
-    why: str  # as Link.why
+    why: Why  # as Link.why
 
 
 class Health(TypedDict):
     """What leoronic_doctor learns about a comrade's links."""
 
-    strange: dict[str, str]  # addresses of nodes that cannot join, and why
+    strange: dict[str, Why]  # addresses of nodes that cannot join, and why
     hears: list[str]  # node ids
     failing: list[tuple[str, str]]  # addresses, and how dialling them ends
     port: int
@@ -278,7 +278,7 @@ class Links:
 
     # --- messages for the user --------------------------------------------------------
 
-    def _note(self, address: str, how: str, why: str) -> None:
+    def _note(self, address: str, how: str, why: Why) -> None:
         """Remember why an address has no link. Report a node that cannot join, once."""
         former, now = self._unmet.get(address), self._loop.clock()
         if former and former.how in REPORTED and now < former.at + UNMET_S:
@@ -307,8 +307,9 @@ class Links:
         since = self._loop.clock() - UNMET_S
         recent = {a: unmet for a, unmet in self._unmet.items() if unmet.at >= since}
         strange = {a: unmet.why for a, unmet in recent.items() if unmet.how in REPORTED}
+        unresolved = {name: Why(text) for name, text in self._peers.failures.items()}
         return Health(
-            strange={**self._peers.failures, **strange},
+            strange={**unresolved, **strange},
             hears=sorted(self.links),
             failing=[(address, unmet.how) for address, unmet in recent.items()],
             port=self._config.port,

@@ -138,7 +138,12 @@ def node(number):
             "9: Leoronic is not running",
             "bash leo",
         ),
-        ("strange", {"10.0.0.9": "it is old; update"}, "not a node of this", "update"),
+        (
+            "strange",
+            {"10.0.0.9": ["it is old", "update"]},
+            "not a node of this",
+            "update",
+        ),
     ],
 )
 def test_doctor_reports_each_problem_once_with_its_fix(name, value, text, remedy):

@@ -218,10 +218,13 @@ def test_a_node_of_another_version_that_misses_a_dial_is_not_reported_again(lan)
     a = lan.peer(1, "a")
     for how in ("wrong_version", "silent", "wrong_version", "eof"):
         dial = Dial("127.0.0.2", [])
-        dial.ended, dial.how, dial.why = wire.End[how.upper()], how, "it is " + how
+        dial.ended, dial.how = wire.End[how.upper()], how
+        dial.why = wire.Why("it is " + how, "update")
         a.links.on_ended(dial)
-    assert a.notices == ["127.0.0.2: it is wrong_version"]
-    assert a.links.health()["strange"] == {"127.0.0.2": "it is wrong_version"}
+    assert a.notices == ["127.0.0.2: it is wrong_version; update"]
+    assert a.links.health()["strange"] == {
+        "127.0.0.2": ("it is wrong_version", "update")
+    }
 
 
 def test_with_discovery_off_only_named_addresses_are_dialled(lan, monkeypatch):
