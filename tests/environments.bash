@@ -108,3 +108,16 @@ keep_mounts_private() { # SCRIPT ARGUMENT...
 	# shellcheck disable=SC2016 # the inner bash expands them
 	exec unshare --mount bash -c 'TESTS_MOUNTS=$(readlink /proc/self/ns/mnt) exec bash "$@"' bash "$@"
 }
+
+# A node refuses tasks when its disk stalls for two seconds, which tests beside it can cause.
+# So temporary files go to a RAM disk, where one can be mounted after keep_mounts_private.
+use_ram_disk() {
+	local folder=${TMPDIR:-/tmp}
+	[[ ${TESTS_MOUNTS-} == "$(readlink /proc/self/ns/mnt)" && $(stat -f -c %T "$folder") != tmpfs ]] || return 0
+	(($(awk '/^MemAvailable/ { print $2 }' /proc/meminfo) > 12 << 20)) || return 0
+	folder+=/leo.ram
+	mkdir "$folder" 2>/dev/null || :
+	if [[ -O $folder && ! -L $folder ]] && mount -t tmpfs -o size=90% tmpfs "$folder" 2>/dev/null; then
+		export TMPDIR=$folder
+	fi
+}

@@ -18,6 +18,7 @@ from commands.port.wording import quoted
 from node.links.services import Service
 from node.terminal import printable
 from node.units import format_size
+from node.wire import Why
 from records.compat import TypedDict
 from records.lease import is_borrowed
 
@@ -82,7 +83,7 @@ async def nodes(call: Call) -> None:
         for row in node_rows(call.core).values():
             if row["state"] == "paused":
                 call.err(f"{row['name']} is paused: {row['paused']}")
-    strangers = cast(Mapping[str, str], call.role.health()["strange"])
+    strangers = cast(Mapping[str, Why], call.role.health()["strange"])
     for address, why in strangers.items():
         call.err(f"{address} is not a node of this cluster: {why}")
 

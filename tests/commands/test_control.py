@@ -198,7 +198,7 @@ class Port:
 
         self.waits = []
         self.loop = Loop(lambda: self.control.flush(), print)
-        streams = SimpleNamespace(verbs={})
+        streams = SimpleNamespace(handlers={})
         role = SimpleNamespace(loop=self.loop, core=None, streams=streams)
         verbs = {"verb": verb, "count": count, "take": take}
         self.control = control.Control(role, verbs)

@@ -102,11 +102,11 @@ def cluster(tmp_path_factory):
 
 
 def messages(err):
-    """Return the lines of stderr without ids, and without those about files."""
+    """Return the lines of stderr without ids, except those on files and disks."""
     lines = re.sub(r" \(\d+-[0-9a-f]{8}\)", "", err).splitlines()
-    return [
-        line for line in lines if " sends " not in line and "leoronic test" not in line
-    ]
+    # The last is a correct notice whenever the machine's disk stalls for 2 s.
+    others = " sends ", "leoronic test", "kept on this node only so far"
+    return [line for line in lines if not any(text in line for text in others)]
 
 
 @pytest.mark.parametrize("name", slow_except(NAMES, *QUICK_NAMES))
