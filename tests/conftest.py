@@ -1,8 +1,7 @@
-"""What every test starts from: an importable product, and a known environment.
+"""The known environment in which every test starts.
 
-Clears LEORONIC_* of whoever runs the tests, as it would steer comrades to their real
-cluster, fails a test that leaves such a variable behind, and hears Ctrl-C however the
-tests were started. The time limit for each test stands in .pytest.ini.
+The user's LEORONIC_* variables are cleared, because they would lead nodes to a real
+cluster, and a test that leaves one behind fails. .pytest.ini has the time limit.
 """
 
 import os
@@ -16,7 +15,7 @@ TOLD = "PYTHON SIM_SEEDS SIM_FIRST SEED LAB_ROUNDS FUZZ_INPUTS".split()
 
 
 def clear():
-    """Remove all that begins with LEORONIC_, but for what is told; give the names."""
+    """Remove the LEORONIC_* variables except TOLD, and return their names."""
     names = [n for n in os.environ if n.startswith("LEORONIC_") and n[9:] not in TOLD]
     return [name for name in names if os.environ.pop(name) is not None]
 

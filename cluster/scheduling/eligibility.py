@@ -1,14 +1,15 @@
 """The one table of rules that answers "may this task run on this worker?". Pure (D6).
 
-The scheduler, the prefetch, `why`, `doctor` and `borrow` all read it. A rule has a
+The scheduler, the prefetch, `why`, `doctor`, `borrow` and pools read it. A rule has a
 predicate, which must be cheap, and a message, which is built only for a user. The table
 is in sections, so that each reader can ask its own question:
 
     OPEN      Does the worker take tasks at all?
     FIT       Could it run this task if it were idle? That is HARDWARE, which includes
               the user's conditions, and SOFTWARE.
-    HISTORY   Do earlier runs speak against it, for now?
-    ROOM      Do its running tasks leave room?
+    HISTORY   Does anything else hold it back for now, such as earlier runs?
+    ROOM      Do its running tasks leave room? If not, the worker may be kept free for
+              the task, and `borrow` asks for another.
     FAVOUR    Is it held back, so that it gets only some tasks?
     TIMING    Are the inputs there, and would no other worker be sooner?
 
@@ -56,7 +57,10 @@ def asks_of(record: Record) -> tuple[object, ...]:
 
 
 class Board(Protocol):
-    """What the rules need to know beyond one task and one worker: the scheduler."""
+    """What the rules need to know beyond one task and one worker.
+
+    The scheduler is the board. Declare here any attribute of it that a rule needs.
+    """
 
     inputs: InputDemand
     inventory: Inventory

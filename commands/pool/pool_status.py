@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Iterator, NamedTuple
 
+from cluster.scheduling.eligibility import FIT, HISTORY, Pairing
 from commands.following import reasons
 from commands.machines.nodes import node_rows
 from commands.pool.pool_add import calls_of
@@ -100,8 +101,9 @@ def _status(
     worker = next(filter(None, workers), None)
     rival, must_leave, is_paused = None, False, False
     if worker is not None:
-        fitting = (other for other in rivals if core.scheduler.fits(worker, other))
-        rival = max((other.needs.priority for other in fitting), default=None)
+        pairings = (Pairing(core.scheduler, worker, task, core.now) for task in rivals)
+        able = (pairing for pairing in pairings if pairing.passes((*FIT, *HISTORY)))
+        rival = max((pairing.needs.priority for pairing in able), default=None)
         must_leave, is_paused = not worker.is_open, bool(worker.paused)
     obstacle = _obstacle(core, record) if explains else ""
     name, state = record.name, record.state.value

@@ -59,7 +59,7 @@ class TaskOption(NamedTuple):
 
     term: str  # as help shows it: the spelling, and a placeholder if it takes a value
     help: str  # "": it is not listed
-    takers: tuple[str, ...]
+    takers: tuple[str, ...]  # SHELL, SHELL_AND_POOL, ALL, or single verbs
     effect: OptionEffect
     # The first version that has it. An abbreviation means the oldest option that fits,
     # so a new option never takes one away.
