@@ -253,6 +253,7 @@ if __name__ == "__main__":
     assert not (tmp_path / "made").exists()
 
 
+@pytest.mark.slow
 def test_a_call_that_kills_its_task_fails_alone(script):
     text = """
 import os
@@ -276,6 +277,7 @@ if __name__ == "__main__":
     assert rest == ["[1, 2, 3, 4, 6, 7]", "1 2"]
 
 
+@pytest.mark.slow
 def test_a_named_pool_runs_failed_calls_again(script, tmp_path):
     text = """
 import os

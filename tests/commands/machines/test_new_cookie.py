@@ -164,6 +164,7 @@ def cookie_of(node):
         return file.read()
 
 
+@pytest.mark.slow
 def test_comrades_and_ghosts_get_the_new_cookie_even_if_they_were_off(tmp_path):
     port = free_port(ADDRESSES)
     comrades = [Member(address, port, ADDRESSES) for address in ADDRESSES]

@@ -170,6 +170,7 @@ def test_doctor_blames_the_one_wrong_clock_of_three_but_neither_of_two():
     assert "on the one that is wrong: sudo date" in fix
 
 
+@pytest.mark.slow
 def test_doctor_notices_a_killed_node_and_stop_all_ends_a_real_cluster():
     with GhostCluster(2, 1, first=61) as cluster:
         first, second = cluster.nodes

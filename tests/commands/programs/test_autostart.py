@@ -60,6 +60,7 @@ class User:
         )
 
 
+@pytest.mark.slow
 def test_the_cron_line_starts_a_node_with_the_settings_of_the_install(tmp_path):
     user = User(tmp_path, crontab=CRONTAB)
     preview = user.run("--install").stdout

@@ -46,6 +46,7 @@ class Demo:
         assert os.listdir(str(self.top / "tmp")) == []
 
 
+@pytest.mark.slow
 def test_the_demo_shows_a_cluster_at_work_and_leaves_nothing(tmp_path):
     demo = Demo(tmp_path)
     demo.read_until()

@@ -209,6 +209,7 @@ def test_calls_and_runs_outlast_an_update_that_changes_the_protocol(new):
         assert ghost.stop() == 0
 
 
+@pytest.mark.slow
 def test_a_node_is_updated_and_keeps_its_queue(new):
     with with_own_folders(Cluster(1)) as cluster:
         (node,) = cluster.nodes
@@ -278,6 +279,7 @@ def test_an_installed_or_incomplete_copy_and_a_wrong_folder_are_refused(new, tmp
         assert not is_new(node)
 
 
+@pytest.mark.slow
 def test_replacing_keeps_the_users_files_and_removes_obsolete_modules(new, tmp_path):
     old, backup = copy_program(tmp_path / "old"), tmp_path / "backup"
     mark(old, OWN_LINES)

@@ -180,6 +180,7 @@ def test_a_ghost_forwards_large_or_abandoned_calls_and_answers_local_ones(all_th
     assert "Traceback" not in first.told() + ghost.told()
 
 
+@pytest.mark.slow
 def test_a_killed_clairvoyant_ends_a_call_with_3_and_the_next_one_takes_over(all_three):
     first, second, ghost = all_three
     task = ghost.add("echo begun; sleep 600", "worker:is " + second.address)

@@ -11,6 +11,7 @@ from tests.support.nodes import await_equal
 from tests.support.real_ghosts import GhostCluster
 
 
+@pytest.mark.slow
 def test_clean_frees_inputs_outputs_and_results_on_comrades_and_ghosts():
     with GhostCluster(2, 1) as cluster:
         first, second = cluster.nodes

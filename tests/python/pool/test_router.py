@@ -52,6 +52,7 @@ with Cluster(timeout="3s") as pool:
     until("no task is running", lambda: "running" not in two.nodes[0].states().values())
 
 
+@pytest.mark.slow
 def test_a_failed_call_is_retried_on_another_node(two, folder, tmp_path):
     text = """
 import os

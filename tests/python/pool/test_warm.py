@@ -47,6 +47,7 @@ print(len(tokens), None in tokens)
     until("the workers have ended with the pool", lambda: not unfinished(node))
 
 
+@pytest.mark.slow
 def test_a_busy_pool_yields_to_other_tasks_and_ctrl_c_ends_it(node, tmp_path):
     text = """
 import time
@@ -103,6 +104,7 @@ with Cluster(progress=True) as pool:
     assert "[####################] 12/12 finished" in err
 
 
+@pytest.mark.slow
 def test_max_workers_a_lazy_map_and_nested_pools_work(node, tmp_path):
     text = """
 import itertools, time
