@@ -25,7 +25,6 @@ from node import become
 if __name__ == "__main__":
     become("ghost")
 
-from random import Random
 from typing import Sequence
 
 import net
@@ -67,6 +66,11 @@ The settings are those that `bash leoronic --help` lists.
 """
 
 
+def _random_fraction() -> float:
+    """Return a number from 0 up to 1, without the memory of the module `random`."""
+    return int.from_bytes(os.urandom(4), "big") / (1 << 32)
+
+
 class Ghost(Machine[ghostcore.GhostCore]):
     """The parts of one ghost."""
 
@@ -79,7 +83,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
             text = "there is no cookie at %s. Copy it from a comrade's folder"
             raise Misuse(text % where)
         self.keyring = Keyring(self.loop, self, config, config.home, cookie)
-        self.choice = ghostcore.Attachment(wanted, Random().random)
+        self.choice = ghostcore.Attachment(wanted, _random_fraction)
         self.links: dict[str, net.Link] = {}
         self.core = self._load()
         self.equip(self.links)

@@ -42,7 +42,7 @@ from cluster.scheduling.backlog import Matcher
 from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.placement import Placement
 from cluster.scheduling.scheduler import Scheduler
-from cluster.working.pausing import Releases
+from cluster.working.releasing import Releases
 from cluster.working.worker import Identity
 from records.keys import NUMBER_MAX, run_order
 from records.needs import File

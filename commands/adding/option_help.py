@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import re
-import textwrap
-from typing import Callable, TypeVar
+from typing import Callable, Iterator, TypeVar
 
 from leoronic.task_options import SEVEN_FIELDS, options_of
 
-COLUMNS = 79
 MARKER = re.compile(r"^( *)OPTIONS$", re.MULTILINE)
 
 Function = TypeVar("Function")
@@ -22,7 +20,7 @@ def lists_options(verb: str, besides: str = "") -> Callable[[Function], Function
 
     def fill(function: Function) -> Function:
         function.__doc__ = MARKER.sub(
-            lambda marker: textwrap.indent(_listing(verb, besides), marker[1]),
+            lambda marker: "\n".join(marker[1] + x for x in _lines(verb, besides)),
             str(function.__doc__),
         )
         return function
@@ -30,16 +28,11 @@ def lists_options(verb: str, besides: str = "") -> Callable[[Function], Function
     return fill
 
 
-def _listing(verb: str, besides: str) -> str:
+def _lines(verb: str, besides: str) -> Iterator[str]:
     options = [o for o in options_of(verb) if o.help and besides not in o.takers]
     has_fields = verb in SEVEN_FIELDS
     width = max(len(option.term) for option in options) + (3 if has_fields else 2)
-    return "\n".join(
-        textwrap.fill(
-            (option.seven_field_help if has_fields else "") or option.help,
-            COLUMNS,
-            initial_indent=option.term.ljust(width),
-            subsequent_indent=" " * width,
-        )
-        for option in options
-    )
+    for option in options:
+        text = (option.seven_field_help if has_fields else "") or option.help
+        for number, line in enumerate(text.split("\n")):
+            yield ("" if number else option.term).ljust(width) + line

@@ -11,7 +11,6 @@ from commands.adding.option_help import lists_options
 from commands.port import usage as verb_help
 from commands.port.call import Call
 from commands.port.errors import UsageError
-from commands.seven_fields import task_files
 from commands.seven_fields.batch import Draft, DraftBatch
 
 LIST_BYTES_MAX = 128 << 20  # a million tasks of ordinary length
@@ -75,6 +74,8 @@ async def add_tasks_from_str(call: Call) -> None:
 
 
 async def _add_list(call: Call, data: bytes) -> None:
+    from commands.seven_fields import task_files  # Few nodes ever need it.
+
     fields.check_line_count(data, "the list")
     batch = DraftBatch(call, "line")
 

@@ -15,7 +15,6 @@ from commands.bash.placeholders import SIMPLE, Fields, join_words
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.wording import quoted
-from commands.submit import csv_table
 from commands.submit.braces import KEYED, check_keys, unusual_names
 from node import text
 
@@ -194,6 +193,8 @@ def _combinations(factors: list[list[Row]]) -> list[Row]:
 
 
 async def _from_table(call: Call, options: Options) -> Values:
+    from commands.submit import csv_table  # Few nodes ever need it.
+
     words, path = options.words, options.get("--csv")
     keys = {key for word in words for key in KEYED.findall(word)}
     wanted = csv_table.TableSpec(keys, _separator(options), _has_header(options))
@@ -214,7 +215,9 @@ def _separator(options: Options) -> str:
     if "--separator" not in options:
         return ""
     word = options.get("--separator")
-    by_name = {name: each for each, name in csv_table.SEPARATOR_NAMES.items()}
+    from commands.submit.csv_table import SEPARATOR_NAMES
+
+    by_name = {name: each for each, name in SEPARATOR_NAMES.items()}
     separator = {"\\t": "\t", **by_name}.get(word.lower(), word)
     if len(separator) != 1 or separator in '"\r\n ':
         remedy = "Write tab, none, or one character that is not a blank or a quote"

@@ -12,7 +12,6 @@ import time
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Iterator, NamedTuple, cast
 
-from commands.following import reasons
 from commands.following.lookup import title
 from commands.machines.nodes import WAIT_S, KnownNode, known_nodes
 from commands.port.call import Call
@@ -56,6 +55,8 @@ def health_of_core(core: Core) -> dict[str, object]:
     """Return the part of a comrade's report that is about the queue."""
     scheduler = core.scheduler
     oldest = islice(scheduler.unfinished, TASKS_EXAMINED)
+    from commands.following import reasons  # A ghost never needs it.
+
     blockers = {record.shown: reasons.impossible(core, record) for record in oldest}
     away = islice(core.deliveries.away, TASKS_EXAMINED)
     return {

@@ -13,23 +13,27 @@ from typing import Awaitable, Callable
 
 from commands.port.call import Call
 from commands.port.errors import Refused
-from commands.web import job_views, node_views, task_views
 
-VIEWS: dict[str, Callable[..., Awaitable[object]]] = {
-    "images": job_views.images,
-    "job": job_views.job,
-    "jobs": job_views.recent_jobs,
-    "memory": node_views.memory,
-    "nodes": node_views.nodes,
-    "now": node_views.now,
-    "output": task_views.output,
-    "results_version": task_views.results_version,
-    "task": task_views.task,
-    "tasks": task_views.tasks,
-    "timeline": node_views.timeline,
-    "usage": node_views.usage,
-    "waits": task_views.waits,
-}
+
+def all_views() -> dict[str, Callable[..., Awaitable[object]]]:
+    """Return the views by name. Only a node that serves the page loads them."""
+    from commands.web import job_views, node_views, task_views
+
+    return {
+        "images": job_views.images,
+        "job": job_views.job,
+        "jobs": job_views.recent_jobs,
+        "memory": node_views.memory,
+        "nodes": node_views.nodes,
+        "now": node_views.now,
+        "output": task_views.output,
+        "results_version": task_views.results_version,
+        "task": task_views.task,
+        "tasks": task_views.tasks,
+        "timeline": node_views.timeline,
+        "usage": node_views.usage,
+        "waits": task_views.waits,
+    }
 
 
 async def view(call: Call) -> None:
@@ -38,7 +42,7 @@ async def view(call: Call) -> None:
     options = dict(word.split("=", 1) for word in words if "=" in word)
     arguments = [word for word in words if "=" not in word]
     try:
-        answer = VIEWS[name](call, *arguments, **options)
+        answer = all_views()[name](call, *arguments, **options)
     except (KeyError, TypeError):
         raise Refused("there is no such view") from None
     await call.print_all([json.dumps(await answer)])

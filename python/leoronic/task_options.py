@@ -58,7 +58,7 @@ class TaskOption(NamedTuple):
     """One option."""
 
     term: str  # as help shows it: the spelling, and a placeholder if it takes a value
-    help: str  # "": it is not listed
+    help: str  # lines that fit 80 columns beside the terms; "": it is not listed
     takers: tuple[str, ...]  # SHELL, SHELL_AND_POOL, ALL, or single verbs
     effect: OptionEffect
     # The first version that has it. An abbreviation means the oldest option that fits,
@@ -140,8 +140,8 @@ TASK_OPTIONS = (
     ),
     TaskOption(
         "--keep-names",
-        "keep the names of FILES; otherwise each gets a unique name, which replaces "
-        "the original in COMMANDS",
+        "keep the names of FILES; otherwise each gets a unique name,\n"
+        "which replaces the original in COMMANDS",
         SEVEN_FIELDS, OTHER, V1_0, field="keep_names",
     ),
     TaskOption(

@@ -106,7 +106,7 @@ SHORT_LIVED = re.compile(  # modules that no lasting node loads
 # What only a comrade has: 0.6 MiB that others don't load.
 NOT_LOADED = {
     "ghost": {
-        *("cluster.core", "cluster.scheduling.scheduler"),
+        *("cluster.core", "cluster.scheduling.eligibility"),
         *("commands.adding.enqueue", "comrade"),
     },
     "node.relay": {"cluster.core", "cluster.ghostcore", "taskqueue", "comrade"},
