@@ -53,10 +53,10 @@ class Problem(NamedTuple):
 
 def health_of_core(core: Core) -> dict[str, object]:
     """Return the part of a comrade's report that is about the queue."""
-    scheduler = core.scheduler
-    oldest = islice(scheduler.unfinished, TASKS_EXAMINED)
     from commands.following import reasons  # A ghost never needs it.
 
+    scheduler = core.scheduler
+    oldest = islice(scheduler.unfinished, TASKS_EXAMINED)
     blockers = {record.shown: reasons.impossible(core, record) for record in oldest}
     away = islice(core.deliveries.away, TASKS_EXAMINED)
     return {
