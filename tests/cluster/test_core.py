@@ -147,6 +147,7 @@ def test_purged_intervals_are_sent_in_small_frames():
     assert max(sizes) < wire.FRAME_BYTES_MAX / 10
 
 
+@pytest.mark.slow
 def test_finished_tasks_that_are_needed_do_not_keep_others_from_being_purged():
     lan = Lan(A)
     core = lan.cores[A]

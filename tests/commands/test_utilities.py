@@ -271,6 +271,7 @@ def test_a_call_gives_up_on_the_silent_port_of_a_comrade_that_is_gone(control, h
     assert_unreachable(ran, b"%d" % control.port)
 
 
+@pytest.mark.slow
 def test_a_silent_but_living_comrade_is_waited_for(control, hurried):
     # In the second case, a byte arrives just as the timeout expires.
     for control.pause_s, control.early in ((2.5, 0), (1.5, 1)):
@@ -278,6 +279,7 @@ def test_a_silent_but_living_comrade_is_waited_for(control, hurried):
         assert ran == (0, b"x\n", b"")
 
 
+@pytest.mark.slow
 def test_a_suspended_comrade_is_reported_once(control, hurried):
     stopped = subprocess.Popen(["sleep", "60"])
     try:

@@ -385,6 +385,7 @@ def test_storing_a_large_output_delays_no_other_task(box, monkeypatch):
     assert box.ends[large].out == (100000, "digest")
 
 
+@pytest.mark.slow
 def test_many_tasks_can_start_at_once(box):
     runs = {box.start("true") for _ in range(64)}
     box.until(lambda: set(box.ends) == runs)

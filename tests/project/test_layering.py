@@ -297,6 +297,7 @@ def test_only_public_modules_are_imported():
     assert not [(name, x) for name, x in found if x[0] == "_" and x != "__future__"]
 
 
+@pytest.mark.slow
 def test_few_signatures_use_any():
     nodes = [node for tree in SOURCES.values() for node in ast.walk(tree)]
     functions = [node for node in nodes if isinstance(node, FUNCTIONS)]

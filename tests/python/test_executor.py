@@ -338,6 +338,7 @@ if __name__ == "__main__":
     assert not is_alive(int((tmp_path / "file").read_text()))
 
 
+@pytest.mark.slow
 def test_shell_commands_and_calls_receive_and_return_files(script, tmp_path):
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "a b").write_text("pear\napple\n")
@@ -372,6 +373,7 @@ if __name__ == "__main__":
     ]
 
 
+@pytest.mark.slow
 def test_functions_without_a_file_are_sent(script):
     cells = [
         "import math, collections\nfrom math import sqrt\nfrom leoronic import Cluster",

@@ -168,6 +168,7 @@ def test_a_named_task_runs_once_wherever_it_is_added(three):
     assert code != 0 and b"named" in err
 
 
+@pytest.mark.slow
 def test_a_large_file_reaches_its_task_without_delaying_heartbeats(three):
     data = os.urandom(MIB) * 20
     source = three.nodes[0].directory / "big file.bin"

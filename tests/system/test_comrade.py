@@ -140,6 +140,7 @@ WRONG_STARTS = [
 ]
 
 
+@pytest.mark.slow
 def test_a_failed_start_exits_100_or_111_and_names_the_cause(new_node):
     for setting, words, code, text in WRONG_STARTS:
         settings = dict([setting.split("=")] if setting else [])
@@ -337,6 +338,7 @@ def test_a_task_has_its_nodes_environment_and_umask_and_can_add_tasks(new_node):
     assert new_node.wait(child) == 0 and new_node.output(child) == b"within\n"
 
 
+@pytest.mark.slow
 def test_a_killed_comrade_ends_its_tasks_and_keeps_its_queue(node):
     command = "sleep 600 & echo $! >a; setsid sleep 600 & echo $! >b; wait"
     task = node.add(command)
@@ -462,6 +464,7 @@ def small_machine():
     folder.rmdir()
 
 
+@pytest.mark.slow
 def test_a_task_that_fills_the_memory_fails_and_its_node_survives_d15(small_machine):
     with Member(
         "127.0.0.61", prefix=small_machine, env={"LEORONIC_MEMORY": ""}

@@ -124,6 +124,7 @@ def test_a_file_is_opened_as_the_caller_would(path, script, reply, control, tmp_
     assert control.replies == [reply]
 
 
+@pytest.mark.slow
 def test_a_large_input_is_not_held_in_the_shell(control):
     control.questions = [(b"I", b"")]
     script = "ulimit -v 50000; head -c 80000000 /dev/zero | leoronic_map x"

@@ -130,6 +130,7 @@ def test_settings_are_checked_before_they_are_installed(tmp_path):
     assert done.returncode == 0 and "LEORONIC_CORES?" in done.stderr
 
 
+@pytest.mark.slow
 def test_other_lines_of_the_crontab_stay_and_ours_is_there_once(tmp_path):
     user = User(tmp_path, crontab=CRONTAB)
     user.crontab.write_text(OTHERS)
@@ -153,6 +154,7 @@ def test_an_unreadable_crontab_is_not_overwritten(tmp_path):
     assert user.crontab.read_text() == OTHERS
 
 
+@pytest.mark.slow
 def test_systemd_gets_a_unit_and_only_our_own_is_replaced_or_removed(tmp_path):
     user = User(tmp_path, crontab=CRONTAB, systemctl=SYSTEMCTL)
     preview = user.run("--install").stdout

@@ -63,6 +63,7 @@ def test_a_mistyped_verb_gets_a_guess_but_never_a_careless_stop(word, guess):
     assert found == guess if guess or word == "zz" else found != "stop"
 
 
+@pytest.mark.slow
 def test_an_unknown_verb_is_a_usage_error():
     message = "leoronic: there is no command kill; did you mean: leoronic del_task\n"
     assert offline("kill") == (2, "", message)

@@ -104,6 +104,7 @@ def test_a_sent_file_reaches_every_node_and_a_task_waits_for_it(all_three):
     assert (second.directory / "data set.~1~").read_text() == "its own"
 
 
+@pytest.mark.slow
 def test_files_from_a_ghosts_machine_reach_the_node_that_runs_the_task(all_three):
     first, second, ghost = all_three
     large = os.urandom(20 * MIB)
@@ -164,6 +165,7 @@ def test_mistakes_are_refused_in_the_same_words_on_every_node(all_three):
             assert found == code and text in err.decode(), (words, err)
 
 
+@pytest.mark.slow
 def test_a_ghost_forwards_large_or_abandoned_calls_and_answers_local_ones(all_three):
     first, _, ghost = all_three
     task = ghost.add("true", "worker:tag never")

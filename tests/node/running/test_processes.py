@@ -147,6 +147,7 @@ def test_exported_functions_and_long_requests_reach_a_task(tmp_path, monkeypatch
         node.close()
 
 
+@pytest.mark.slow
 def test_every_task_is_niced_for_processor_and_disk_without_privileges(tmp_path):
     script = """
 import sys

@@ -71,6 +71,7 @@ calls[-1].result()
     until("no task is left", lambda: not unfinished(node))
 
 
+@pytest.mark.slow
 def test_calls_are_balanced_batched_and_share_large_arguments(node, tmp_path):
     text = """
 import os, time
@@ -133,6 +134,7 @@ with Cluster() as pool:
     assert lines == ["True", "True", "[0, 1, 2, 3, 4] 8", "[0, 6, 12, 18]"]
 
 
+@pytest.mark.slow
 def test_max_workers_counts_tasks_and_workers_together(node, tmp_path):
     text = """
 import time
@@ -194,6 +196,7 @@ with Cluster() as pool:
         cluster.close()
 
 
+@pytest.mark.slow
 def test_a_slow_call_of_a_named_pool_outlives_its_script(node, tmp_path):
     text = """
 import os, time
