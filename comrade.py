@@ -299,8 +299,12 @@ class Comrade(Machine[Core]):
         return self.core.scheduler.workers[self.core.me.writer].name
 
     def on_ghost(self, link: net.Link) -> None:
-        """Hand the link of an authenticated ghost to the relay."""
+        """Hand the link of a ghost that has proved the cookie to the relay."""
         self.relay.adopt(link)
+
+    def on_ghost_link(self, peer: str) -> None:
+        """Send a new ghost the newest cookie, in case it has used a former one."""
+        self.keyring.on_link(peer)
 
     def on_relay(self, is_up: bool) -> None:
         """Keep one core for the relay while it runs, unless there is only one."""

@@ -102,7 +102,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
         )
         self.beacons: beacons.Beacons | None = None
         if config.discovery:
-            who = (self.keyring.fingerprints, self.core.me.node_id, config.port)
+            who = (self.keyring.keys, self.core.me.node_id, config.port)
             self.beacons = beacons.Beacons(self.loop, self.on_hint, *who, beacons.WHO)
             self._ask_around()
         self.loop.timers[self._tell_lonely] = clock() + LONELY_S

@@ -5,7 +5,8 @@ peer. node/wire.py turns its bytes into frames. It does not know what frames mea
 except for BYE and for which ones may wait. Nothing here blocks.
 
 Invariants (D14)
-1. A stranger holds one socket, for HANDSHAKE_S at most.
+1. A stranger holds one socket, for HANDSHAKE_S at most. After a proof of the cookie,
+   TLS has DEAD_S more, since a comrade may have to start its relay.
 2. A peer that reads nothing costs a bounded queue.
 3. A heartbeat waits only for bytes that are already being sent.
 
@@ -19,9 +20,10 @@ import socket
 from collections import deque
 from contextlib import suppress
 from itertools import count
-from typing import Iterable, NamedTuple, Sequence
+from typing import Callable, Iterable, NamedTuple
 
 from node.loop import Loop
+from node.tls.cookie_keys import SessionKeys
 from node.version import PROTOCOL
 from node.wire import Closed, Codec, End, Fields, Frame, PeerHello, Why, encode
 from records.compat import Protocol
@@ -31,8 +33,8 @@ __all__ = ["Handover", "Link", "LinkOwner", "adopt", "dial", "flush"]
 __all__ += ["Codec", "End", "Fields", "Frame", "PeerHello", "Why"]
 
 DEAD_S = 4.8  # a peer that sends no frame for this long is dead
-DIAL_S = 2.0  # to connect and authenticate; a lost SYN is sent again after 1 s
-HANDSHAKE_S = 3.0  # for an incoming connection, in total, however its bytes trickle in
+DIAL_S = 2.0  # to connect and prove the cookie; a lost SYN is sent again after 1 s
+HANDSHAKE_S = 3.0  # for an incoming proof, in total, however its bytes trickle in
 
 PIECE_BYTES = 16 << 10  # sent at once: 2 s at 64 kbit/s, which does not look like death
 SEND_BUFFER_BYTES = 64 << 10  # fills 100 Mbit/s with a round trip of 5 ms
@@ -61,7 +63,7 @@ class LinkOwner(Protocol):
     """Whoever has links. It also calls `flush` at the end of each turn of the loop."""
 
     def on_peer(self, link: Link) -> None:
-        """The other end has authenticated."""
+        """The other end has authenticated, and the link is encrypted."""
 
     def on_frame(self, link: Link, kind: str, fields: Fields) -> None:
         """A frame has arrived."""
@@ -76,15 +78,15 @@ class Handover(NamedTuple):
     name: str
     address: str
     peer: PeerHello
-    keys: Sequence[bytes]
+    keys: SessionKeys
 
 
 class Link:
     """A connection to one node: dial, handshake, then frames in both directions.
 
-    `node` and `writer` are set once the other end has authenticated. What `send` is
-    given leaves at the next `flush`: heartbeats first, then other frames in order, and
-    last the bulk data of streams, one piece at a time.
+    `node` and `writer` are set once the other end has authenticated and TLS is up. From
+    then on, what `send` is given leaves at the next `flush`: heartbeats first, then
+    other frames in order, and last the bulk data of streams, one piece at a time.
     """
 
     is_expendable = True  # a bug in handling its frames closes the link, nothing more
@@ -101,7 +103,9 @@ class Link:
         self.here = ""  # this end's address, once authenticated
         self.name = "link%d" % next(_link_numbers)
         self.codec, self.is_dialled = codec, codec.is_client
-        self.node, self.writer = codec.peer or ("", "")
+        self.node = self.writer = ""
+        # Called between the proof and TLS, the only moment for a `handover`.
+        self.on_proof: Callable[[Link, PeerHello], object] = lambda link, peer: None
         self.ended: End | None = None
         self.bulk: deque[Frame] = deque()
         self._loop, self._owner, self._sock = loop, owner, sock
@@ -109,7 +113,8 @@ class Link:
         self._waiting: deque[tuple[str, bytes]] = deque()
         self._waiting_bytes = 0
         self._wire = bytearray()  # sealed, so it must leave in this order
-        self._expect_within(DIAL_S if self.is_dialled else HANDSHAKE_S)
+        proof_s = DIAL_S if self.is_dialled else HANDSHAKE_S
+        self._expect_within(DEAD_S if codec.peer else proof_s)
         sock.setblocking(False)
         for option in OPTIONS:
             sock.setsockopt(*option)
@@ -137,7 +142,7 @@ class Link:
 
     def send(self, kind: str, fields: Fields) -> None:
         """Queue a frame, unless it is too long. A BYE ends the link."""
-        if self.ended is not None or self._is_leaving:
+        if not self.node or self.ended is not None or self._is_leaving:
             return
         if kind in ("DATA", "END") and fields["at"] + len(fields["body"]) > SMALL_BYTES:
             self.bulk.append((kind, fields))
@@ -194,8 +199,9 @@ class Link:
 
     def on_readable(self) -> None:
         """Handle the bytes that have arrived."""
+        was_proved = self.codec.peer is not None
         try:
-            data = self._sock.recv(READ_BYTES if self.node else self.codec.needs)
+            data = self._sock.recv(READ_BYTES if was_proved else self.codec.needs)
             if not data:
                 raise Closed(End.EOF)
             frames = self.codec.feed(data)
@@ -204,24 +210,28 @@ class Link:
         except OSError as error:
             self.close(ENDS.get(error.errno or 0, End.SILENT))
         except Closed as closed:
-            self.flush()
+            if not self.node:  # The other end learns why the handshake has failed.
+                self.flush()
             self.close(closed.end)
         else:
-            if self.node:
-                self._deliver(frames)
-            else:
-                self._continue_handshake()
+            if not self.node:
+                self._continue_handshake(was_proved)
+            self._deliver(frames)
 
-    def _continue_handshake(self) -> None:
+    def _continue_handshake(self, was_proved: bool) -> None:
         self.flush()
-        if self.codec.peer is not None:
-            self.node, self.writer = self.codec.peer
+        peer = self.codec.peer
+        if peer is not None and not was_proved:
+            self._expect_within(DEAD_S)
+            self.on_proof(self, peer)
+        elif peer is not None and self.codec.is_up:
+            self.node, self.writer = peer
             self.here = self._sock.getsockname()[0]
             self._expect_within(DEAD_S)
             self._owner.on_peer(self)
 
     def _deliver(self, frames: list[Frame]) -> None:
-        if frames and not self._is_leaving:
+        if frames and self.ended is None and not self._is_leaving:
             self._expect_within(DEAD_S)
         for kind, fields in frames:
             if kind == "BYE":
@@ -251,17 +261,16 @@ class Link:
         return self._sock
 
     def handover(self) -> Handover:
-        """Return what `adopt` needs. No frame may have been sent or received yet."""
-        peer = PeerHello(self.node, self.writer)
-        return Handover(self.name, self.address, peer, self.codec.keys)
+        """Return what `adopt` needs. Call it from `on_proof`."""
+        assert self.codec.peer is not None
+        return Handover(self.name, self.address, self.codec.peer, self.codec.keys)
 
 
 def adopt(
     loop: Loop, owner: LinkOwner, sock: socket.socket, handover: Handover
 ) -> Link:
-    """Continue a link that another process has authenticated."""
-    codec = Codec(b"", handover.peer, is_client=False)
-    codec.begin(handover.peer, handover.keys)
+    """Continue a link whose peer has proved the cookie to another process."""
+    codec = Codec.after_proof(handover.peer, handover.keys)
     link = Link(loop, owner, sock, handover.address, codec)
     link.name = handover.name
     return link

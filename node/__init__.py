@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 # warnings. utf8: a file name means the same bytes on all nodes, whatever their locale.
 OPTIONS = ("-ES", "-W", "ignore", "-X", "utf8")
 
+# The programs that have links, and so need OpenSSL with our settings.
+_LINKED = ("comrade", "ghost", "node.relay", "roles.pilot", "commands.borrow.borrow")
+
 _PROGRAM = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 _successor: "list[str]" = []
 
@@ -135,11 +138,15 @@ def _start(module: str, arguments: "list[str]") -> int:
     _cache_only_whole_bytecode()
     _finish_updates(_PROGRAM, module)
     import node  # This file again: here it is __main__, and `node` is another copy.
-
-    main = __import__(module, fromlist=["main"]).main
     from node.errors import Quit
     from node.terminal import say
+    from node.tls import openssl
 
+    why_not = openssl.load() if module in _LINKED else ""
+    if why_not:
+        say(f"links cannot be encrypted, because {why_not}; {openssl.REMEDY}")
+        return Quit.code
+    main = __import__(module, fromlist=["main"]).main
     umask = os.umask(0)  # Nodes change it.
     os.umask(umask)
     try:

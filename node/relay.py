@@ -6,14 +6,16 @@ the relay, so a hundred ghosts cost the comrade almost nothing.
     ghosts --- TCP --- Ghosts ===== a manager ===== Relay --- comrade.py
                   the relay's process             the comrade's
 
-The relay knows frames, but not what they mean. It has no queue and checks no cookie: a
-ghost is handed over only after it has authenticated (D14).
+The relay knows frames, but not what they mean. It has no queue and no cookie. A ghost
+is handed over after it has proved the cookie (D14), with the keys that TLS needs, and
+the comrade's core learns of it once the relay has encrypted the link.
 
-The comrade calls `Ghosts` through a proxy of multiprocessing.managers. The relay
-reports by answering `events`, a call that waits. Calls are made in threads, so that the
-comrade's loop never waits. The relay ends when its standard input does, because the
-comrade has ended or its last ghost has gone. A comrade imports multiprocessing, which
-costs 4 MiB, only when its first ghost arrives.
+The comrade calls `Ghosts` through a proxy of multiprocessing.managers, over a Unix
+socket, so no network interface carries it. The relay reports by answering `events`, a
+call that waits. Calls are made in threads, so that the comrade's loop never waits. The
+relay ends when its standard input does, because the comrade has ended or its last ghost
+has gone. A comrade imports multiprocessing, which costs 4 MiB, only when its first
+ghost arrives.
 
 Invariants
 1. A stuck comrade is not masked: after FRESH_S of silence it must answer a ghost's next
@@ -50,7 +52,15 @@ if TYPE_CHECKING:
 FRESH_S = 3.0  # the relay answers heartbeats this long after the comrade's last frame
 REST_S = 5.0  # it stays this long after its last ghost, in case another is on its way
 KEY_BYTES = 32  # the secret between the manager and its proxies
+ADDRESS_BYTES_MAX = 108  # of a Unix socket
 DESCRIPTOR = struct.Struct("i")
+
+
+class Encrypted(NamedTuple):
+    """A ghost's link is ready for frames."""
+
+    peer: str
+    writer: str
 
 
 class Received(NamedTuple):
@@ -68,7 +78,7 @@ class Lost(NamedTuple):
     how: str
 
 
-Event = Union[Received, Lost]
+Event = Union[Encrypted, Received, Lost]
 
 
 class Outgoing(NamedTuple):
@@ -92,6 +102,9 @@ class RelayHost(Protocol):
     def take(self, peer: str, kind: str, fields: net.Fields) -> None:
         """Handle a frame from a ghost."""
 
+    def on_ghost_link(self, peer: str) -> None:
+        """A ghost's link is ready for frames."""
+
     def on_relay(self, is_up: bool) -> None:
         """The relay's process has started, or has ended."""
 
@@ -111,7 +124,7 @@ class RelayConnection:
         import subprocess
 
         self._reader, self._writer = loop.thread(), loop.thread()
-        # The relay's stdout: its port arrives this way, and ghosts' sockets leave.
+        # The relay's stdout: its address arrives this way, and ghosts' sockets leave.
         self._socket, theirs = socket.socketpair()
         stdin, self._lifeline = os.pipe()
         self._is_ending = False
@@ -132,9 +145,9 @@ class RelayConnection:
 
         key = os.urandom(KEY_BYTES)
         os.write(self._lifeline, key)
-        port = int(self._socket.recv(16))
+        address = self._socket.recv(ADDRESS_BYTES_MAX).decode("ascii")
         BaseManager.register("ghosts")
-        manager = BaseManager(("127.0.0.1", port), key)
+        manager = BaseManager(address, key)
         manager.connect()
         self._ghosts = cast(Manager, manager).ghosts()
 
@@ -206,19 +219,19 @@ class Relay:
         self, loop: Loop, core: GhostListener, owner: RelayHost, home: str
     ) -> None:
         self.links: set[str] = set()  # of ghosts, by the names that the core knows
+        self._arriving: set[str] = set()  # links on which TLS is not up yet
         self._loop, self._core, self._owner, self._home = loop, core, owner, home
         self._connection: RelayConnection | None = None
 
     def adopt(self, link: net.Link) -> None:
-        """Take over the link of a ghost that has just authenticated."""
+        """Take over the link of a ghost that has just proved the cookie."""
         connection = self._connection
         if connection is None:
             connection = self._connection = RelayConnection(self._loop, self._home)
             self._owner.on_relay(True)
             spawn(self._listen(connection))
-        self.links.add(link.name)
+        self._arriving.add(link.name)
         connection.hand_over(link)
-        self._core.on_ghost(link.name, link.writer)
 
     def send(self, peer: str, kind: str, fields: net.Fields) -> None:
         """Send a frame, if the peer is one of our ghosts."""
@@ -245,16 +258,22 @@ class Relay:
             connection.close()
             self._connection = None
             self._owner.on_relay(False)
+            self._arriving.clear()
             links, self.links = self.links, set()
             for peer in links:
                 self._core.on_lost(peer, "relay")
 
     def _handle(self, event: Event) -> None:
-        if event.peer not in self.links:
-            return
-        if isinstance(event, Lost):
-            self.links.discard(event.peer)
-            self._core.on_lost(event.peer, event.how)
+        if isinstance(event, Encrypted):
+            self._arriving.discard(event.peer)
+            self.links.add(event.peer)
+            self._core.on_ghost(*event)
+            self._owner.on_ghost_link(event.peer)
+        elif isinstance(event, Lost):
+            self._arriving.discard(event.peer)
+            if event.peer in self.links:
+                self.links.remove(event.peer)
+                self._core.on_lost(event.peer, event.how)
             self._loop.timers[self._end_if_unused] = clock() + REST_S
         elif event.kind == "HEARTBEAT":  # The relay wants to know that we still answer.
             self.send(*event)
@@ -262,7 +281,7 @@ class Relay:
             self._owner.take(*event)
 
     def _end_if_unused(self) -> None:
-        if self._connection is not None and not self.links:
+        if self._connection is not None and not (self.links or self._arriving):
             self._connection.end()
 
 
@@ -289,7 +308,8 @@ class Ghosts:
     # --- for links and streams --------------------------------------------------------
 
     def on_peer(self, link: net.Link) -> None:
-        """Never called: links arrive here authenticated."""
+        """Tell the comrade that a ghost's link is encrypted."""
+        self._events.put(Encrypted(link.name, link.writer))
 
     def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> None:
         """Answer a ghost's frame, or pass it on to the comrade."""
@@ -354,8 +374,9 @@ def main(arguments: list[str]) -> None:
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # It ends with the comrade.
     key, ghosts = os.read(0, KEY_BYTES), Ghosts(*arguments)
     BaseManager.register("ghosts", lambda: ghosts)
-    server = BaseManager(("127.0.0.1", 0), key).get_server()
+    address = "\0leoronic-relay-" + os.urandom(8).hex()  # abstract: it leaves no file
+    server = BaseManager(address, key).get_server()
     Thread(target=server.serve_forever, daemon=True).start()
-    os.write(1, b"%d" % cast("tuple[str, int]", server.address)[1])
+    os.write(1, address.encode("ascii"))
     ghosts.loop.run()
     ghosts.log.close(CLOSE_S)

@@ -1,25 +1,24 @@
-"""The wire format: the handshake, and how frames are laid out and authenticated.
+"""The wire format: the proof of the cookie, and the layout of frames.
 
 A Codec turns bytes into frames and back. It has no socket and no clock, and does not
 know what frames mean. net.py carries its bytes.
 
-The handshake between a client C and a server S has fixed sizes (| joins):
+The proof between a client C and a server S has fixed sizes (| joins):
 
     1  C  hello: magic, version, cluster, node, writer, nonce
     2  S  hello, then the fingerprints of the cookies that it accepts
     3  C  the fingerprint that it chooses, then MAC("client" | messages 1 and 2)
     4  S  MAC("server" | messages 1 and 2)
 
-A frame is: length u32, kind u8, payload, seal. The seal is a MAC of all frames so far,
-with a key for this direction of this link. The payload is a JSON object; its field
-`body`, if there is one, follows as raw bytes after a NUL.
+Then TLS 1.3 begins (node/tls/), and carries the frames. A frame is: length u32, kind
+u8, payload. The payload is a JSON object; its field `body`, if there is one, follows as
+raw bytes after a NUL.
 
-Invariants (D14)
+Invariants (D14, D21)
 1. A stranger can send only fixed-size data.
 2. No frame is accepted twice, out of order or from another link. The first bad one ends
    the link.
-
-Frames are not encrypted, except for COOKIE.
+3. No frame is sent or accepted without TLS. There is no other mode to fall back to.
 """
 
 from __future__ import annotations
@@ -28,16 +27,20 @@ import json
 import os
 import struct
 from enum import Enum
-from hashlib import blake2b, shake_256
 from hmac import compare_digest
-from typing import Any, Callable, Dict, NamedTuple, Sequence, Tuple
+from typing import TYPE_CHECKING, Any, Callable, Dict, NamedTuple, Sequence, Tuple
 
+from node.tls.cookie_keys import CODE_BYTES, FINGERPRINT_BYTES, SessionKeys, key_of
 from node.version import PROTOCOL
+
+if TYPE_CHECKING:
+    from node.tls.tls_session import TlsSession
 
 MAGIC = b"Leoronic"
 HELLO = struct.Struct("!8sH16s8s8s32s")  # the same in every version
+FIRST_ENCRYPTED = 11  # of the versions of the protocol
 HEAD = struct.Struct("!IB")
-FINGERPRINT_BYTES, PROOF_BYTES, SEAL_BYTES = 16, 32, 16
+PROOF_BYTES = CODE_BYTES
 COOKIES_MAX = 8  # that a node accepts: the newest, and those in their grace period
 ACCEPTED_BYTES = COOKIES_MAX * FINGERPRINT_BYTES
 FRAME_BYTES_MAX = 1 << 20  # fits a record with the longest command, escaped
@@ -52,7 +55,6 @@ KINDS = (
     " OUTPUT OPEN DATA MORE END HOLDS FETCH COOKIE RELEASE"
 ).split()
 STREAMS = frozenset(["OPEN", "DATA", "MORE", "END"])  # for streams.py
-SECRET = "COOKIE"  # the kind whose payload is encrypted
 
 _to_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
 _from_json = json.JSONDecoder().decode
@@ -80,8 +82,18 @@ class End(Enum):
         "it speaks version {} of Leoronic's protocol, this node version {}",
         "update {} node: copy the newer folder to it and start it again",
     )
+    UNENCRYPTED = Why(
+        "it speaks version {} of Leoronic's protocol, this node version {}; "
+        "it runs Leoronic 1.2 or earlier, which does not encrypt",
+        "update that node: copy the newer folder to it and start it again. "
+        "Its Python needs the module ssl",
+    )
     WRONG_COOKIE = Why(
         "it has another cookie", "copy one machine's cookie file to the others"
+    )
+    NO_TLS = Why(
+        "it has the cookie, but encryption could not be agreed with it",
+        "both nodes need a Python whose module ssl has OpenSSL 1.1.1 or newer",
     )
     SELF = Why("it is this very process")
     COPY = Why(
@@ -107,17 +119,6 @@ class PeerHello(NamedTuple):
     writer: str
 
 
-def mac(cookie: bytes, *parts: bytes) -> bytes:
-    """Return a code that only a holder of the cookie can compute."""
-    key = blake2b(cookie).digest()  # A cookie may be longer than a key.
-    return blake2b(b"".join(parts), key=key, digest_size=PROOF_BYTES).digest()
-
-
-def fingerprint(cookie: bytes) -> bytes:
-    """Return a public name for a cookie, which does not reveal it."""
-    return mac(cookie, b"cluster")[:FINGERPRINT_BYTES]
-
-
 def encode(fields: Fields, most: float = FRAME_BYTES_MAX) -> bytes:
     """Return a frame's payload, or raise ValueError if it is too long."""
     text = _to_json({name: value for name, value in fields.items() if name != "body"})
@@ -141,18 +142,15 @@ def decode(payload: bytes) -> Fields:
     return fields
 
 
-def _mask(payload: bytes, key: bytes, previous_seal: bytes) -> bytes:
-    """Encrypt or decrypt a payload. No two frames of a link follow the same seal."""
-    stream = shake_256(b"mask" + key + previous_seal).digest(len(payload))
-    return bytes(a ^ b for a, b in zip(payload, stream))
-
-
 class Codec:
     """One end of a connection. It takes bytes by `feed`; `out` is to be sent.
 
-    `peer` is set when both ends have proved that they have a common cookie. From then
-    on `feed` returns frames, and `seal` makes the bytes of one.
+    `peer` and `keys` are set when both ends have proved that they have a common cookie.
+    A server's TLS begins only with the next bytes, so another process can take over
+    until then. Once `is_up`, `feed` returns frames, and `seal` makes the bytes of one.
     """
+
+    keys: SessionKeys
 
     def __init__(
         self,
@@ -162,16 +160,16 @@ class Codec:
         former: Sequence[bytes] = (),
     ) -> None:
         """`former` are earlier cookies that are still accepted, the newest first."""
-        self.is_client = is_client
+        self.is_client, self.is_up = is_client, False
         self.peer: PeerHello | None = None
         self.version = PROTOCOL  # the peer's
-        self.keys: Sequence[bytes] = ()  # for sending and for receiving
+        self.session: TlsSession | None = None
         self._me = self._claimed = me
-        self._cookie = cookie  # the one that both ends have, once that is known
-        accepted = [cookie, *former][:COOKIES_MAX]
-        self._cookies = {fingerprint(each): each for each in accepted}
+        self._key = key_of(cookie)  # the one that both ends have, once that is known
+        accepted = map(key_of, [cookie, *former][:COOKIES_MAX])
+        self._accepted = {key.fingerprint: key for key in accepted}
         ids = bytes.fromhex(me.node), bytes.fromhex(me.writer)
-        hello = HELLO.pack(MAGIC, PROTOCOL, fingerprint(cookie), *ids, os.urandom(32))
+        hello = HELLO.pack(MAGIC, PROTOCOL, self._key.fingerprint, *ids, os.urandom(32))
         self._hello = hello
         self.out = hello if is_client else b""
         self._transcript = b""  # messages 1 and 2
@@ -179,9 +177,16 @@ class Codec:
         self._on_message: Callable[[bytes], None] = self._on_hello
         self._received = bytearray()
 
+    @classmethod
+    def after_proof(cls, peer: PeerHello, keys: SessionKeys) -> Codec:
+        """Return a server's codec for a link whose proof another process has made."""
+        codec = cls(b"0" * 64, peer, is_client=False)  # This cookie is never used.
+        codec.peer, codec.keys = peer, keys
+        return codec
+
     @property
     def needs(self) -> int:
-        """How many bytes may be read from a stranger; later ones may be frames."""
+        """How many bytes may be read from a stranger; later ones belong to TLS."""
         return self._expected - len(self._received)
 
     def feed(self, data: bytes) -> list[Frame]:
@@ -189,12 +194,14 @@ class Codec:
 
         Raises Closed if they end the link.
         """
-        self._received += data
         if self.peer is not None:
+            self._decrypt(data)
             return self._frames()
+        self._received += data
         if not self.needs:
-            self._on_message(bytes(self._received))
+            message = bytes(self._received)
             self._received.clear()
+            self._on_message(message)
         return []
 
     def _on_hello(self, hello: bytes) -> None:
@@ -203,6 +210,8 @@ class Codec:
             raise Closed(End.NOT_OURS)
         if not self.is_client:
             self.out = self._hello  # in any case, so that the client sees our version
+        if self.version < FIRST_ENCRYPTED:
+            raise Closed(End.UNENCRYPTED)
         if self.version != PROTOCOL:
             raise Closed(End.WRONG_VERSION)
         self._claimed = PeerHello(node.hex(), writer.hex())
@@ -210,7 +219,7 @@ class Codec:
             self._transcript = self._hello + hello
             self._expected, self._on_message = ACCEPTED_BYTES, self._on_accepted
         else:
-            self.out += b"".join(self._cookies).ljust(ACCEPTED_BYTES, b"\0")
+            self.out += b"".join(self._accepted).ljust(ACCEPTED_BYTES, b"\0")
             self._transcript = hello + self.out
             self._expected = FINGERPRINT_BYTES + PROOF_BYTES
             self._on_message = self._on_choice
@@ -220,20 +229,20 @@ class Codec:
         self._transcript += accepted
         offsets = range(0, ACCEPTED_BYTES, FINGERPRINT_BYTES)
         theirs = {accepted[at : at + FINGERPRINT_BYTES] for at in offsets}
-        chosen = next((name for name in self._cookies if name in theirs), None)
+        chosen = next((name for name in self._accepted if name in theirs), None)
         if chosen is None:
             self.out = bytes(FINGERPRINT_BYTES + PROOF_BYTES)  # The server learns why.
             raise Closed(End.WRONG_COOKIE)
-        self._cookie = self._cookies[chosen]
+        self._key = self._accepted[chosen]
         self.out = chosen + self._codes(b"proof")[0]
         self._expected, self._on_message = PROOF_BYTES, self._on_proof
 
     def _on_choice(self, message: bytes) -> None:
         """As the server: check the client's proof against the one cookie it names."""
         chosen, proof = message[:FINGERPRINT_BYTES], message[FINGERPRINT_BYTES:]
-        if chosen not in self._cookies:
+        if chosen not in self._accepted:
             raise Closed(End.WRONG_COOKIE)
-        self._cookie = self._cookies[chosen]
+        self._key = self._accepted[chosen]
         self._on_proof(proof)
 
     def _on_proof(self, proof: bytes) -> None:
@@ -246,26 +255,37 @@ class Codec:
             raise Closed(End.SELF)
         if self._claimed.node == self._me.node:
             raise Closed(End.COPY)
-        self.begin(self._claimed, self._codes(b"key"))
+        self.peer = self._claimed
+        self.keys = SessionKeys(self._key.private_key, *self._codes(b"key"))
+        if self.is_client:
+            self._decrypt(b"")
 
     def _codes(self, purpose: bytes) -> list[bytes]:
         """Return two codes that only the ends of this handshake know: ours, theirs."""
         sides = [b"client", b"server"] if self.is_client else [b"server", b"client"]
-        return [mac(self._cookie, purpose, side, self._transcript) for side in sides]
+        return [self._key.code(purpose, side, self._transcript) for side in sides]
 
-    def begin(self, peer: PeerHello, keys: Sequence[bytes]) -> None:
-        """Switch to frames, with these keys for sending and for receiving."""
-        self.peer, self.keys = peer, keys
-        self._sent_mac = blake2b(key=keys[0], digest_size=SEAL_BYTES)
-        self._received_mac = blake2b(key=keys[1], digest_size=SEAL_BYTES)
+    def _decrypt(self, data: bytes) -> None:
+        """Pass bytes to TLS, which begins with the first call."""
+        from node.tls import tls_session  # Programs without links do not load OpenSSL.
+
+        if self.session is None:
+            self.session = tls_session.TlsSession(self.keys, self.is_client)
+        try:
+            self.session.decrypt(data, self._received)
+        except tls_session.NotAuthentic:
+            raise Closed(End.CLOSED) from None
+        except tls_session.NotAgreed:
+            raise Closed(End.NO_TLS) from None
+        finally:
+            self.out += self.session.take_flights()
+        self.is_up = self.session.is_up
 
     def seal(self, kind: str, payload: bytes) -> bytes:
         """Return the bytes of the next frame. Frames must be sent in this order."""
-        if kind == SECRET:
-            payload = _mask(payload, self.keys[0], self._sent_mac.digest())
-        frame = HEAD.pack(len(payload), KINDS.index(kind)) + payload
-        self._sent_mac.update(frame)
-        return frame + self._sent_mac.digest()
+        assert self.session is not None and self.is_up
+        head = HEAD.pack(len(payload), KINDS.index(kind))
+        return self.session.encrypt(head + payload)
 
     def _frames(self) -> list[Frame]:
         """Remove the complete frames from what was received, and return them."""
@@ -275,18 +295,10 @@ class Codec:
             if size > FRAME_BYTES_MAX or number >= len(KINDS):
                 raise Closed(End.CLOSED)
             end = start + HEAD.size + size
-            if len(data) < end + SEAL_BYTES:
+            if len(data) < end:
                 break
-            kind, frame = KINDS[number], bytes(memoryview(data)[start:end])
-            previous_seal = self._received_mac.digest() if kind == SECRET else b""
-            self._received_mac.update(frame)
-            seal = data[end : end + SEAL_BYTES]
-            if not compare_digest(self._received_mac.digest(), seal):
-                raise Closed(End.CLOSED)
-            payload = frame[HEAD.size :]
-            if kind == SECRET:
-                payload = _mask(payload, self.keys[1], previous_seal)
-            frames.append((kind, decode(payload)))
-            start = end + SEAL_BYTES
+            payload = bytes(memoryview(data)[start + HEAD.size : end])
+            frames.append((KINDS[number], decode(payload)))
+            start = end
         del data[:start]
         return frames

@@ -22,6 +22,7 @@ from node.config.cookie import find_cookie
 from node.errors import Misuse
 from node.loop import Loop
 from node.terminal import say
+from node.tls.cookie_keys import key_of
 
 STRANGERS_MAX = 512  # connections that have not authenticated; the oldest is dropped
 DIALS_MAX = 32  # at a time; a comrade allows only 64 handshakes, and drops the oldest
@@ -71,6 +72,8 @@ class Gateway:
     def start(self) -> int:
         """Start listening on loopback, unless it already does, and return the port."""
         if self._listener is None:
+            with suppress(Misuse):  # A passphrase is stretched before a pilot waits.
+                key_of(find_cookie(self.home, say))
             _, most = resource.getrlimit(resource.RLIMIT_NOFILE)  # two for each pilot
             resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
             self._listener = socket.socket()

@@ -36,7 +36,9 @@ VARIABLES = (START, "SBATCH_CLUSTERS", "SLURM_CLUSTERS")  # that borrow needs to
 NO_PYTHON = "no-python"  # a kind of answer
 STARTING_AGENT = """python3 -c {check} </dev/null || {{ {no_python}; exit 1; }}
 exec python3 -I -c 'import sys; exec(sys.stdin.buffer.read({size}))' {mark}"""
-PYTHON_CHECK = "import sqlite3, sys; sys.exit(sys.version_info < (3, 7))"
+PYTHON_CHECK = """import sqlite3, ssl, sys
+if sys.version_info < (3, 7): sys.exit(1)
+if not ssl.HAS_TLSv1_3: sys.exit("it has " + ssl.OPENSSL_VERSION)"""
 
 
 class Site:
@@ -186,7 +188,8 @@ class Site:
             if kind == NO_PYTHON:
                 return SiteError(
                     f"{self.name} needs python3, version 3.7 or newer, with sqlite3 "
-                    f"({said or 'it is older'}). Try: --setup 'module load python'"
+                    f"and ssl for TLS 1.3 ({said or 'it is older'}). "
+                    "Try: --setup 'module load python'"
                 )
         return Disconnected(answers[-1].said or "the connection has closed")
 

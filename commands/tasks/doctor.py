@@ -113,6 +113,9 @@ async def _ask_for_report(call: Call, node: KnownNode) -> NodeReport:
 def findings(node: NodeReport, nodes: list[NodeReport]) -> list[Problem]:
     """Return the problems of one node, given the reports of all."""
     if "wall" not in node:
+        for other in nodes:  # It may have come back with another version.
+            if node["address"] in other.get("strange", ()):
+                return [Problem(*other["strange"][node["address"]])]
         dials = dict(chain.from_iterable(other.get("failing", ()) for other in nodes))
         return [_unreachable(node["address"], dials.get(node["address"], ""))]
     return [finding for check in CHECKS for finding in check(node, nodes)]

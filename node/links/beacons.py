@@ -3,6 +3,11 @@
 A beacon is only a hint about whom to dial; it proves nothing. All datagrams have one
 size, and questions are answered together by one broadcast, so nothing is amplified.
 With LEORONIC_DISCOVERY=off no Beacons are created.
+
+Nodes of different versions recognize each other's beacons, dial, and so learn why they
+cannot link. Version 1.2 does not stretch a passphrase, and would take its fingerprint
+for another cookie's. Such beacons therefore begin with a word that 1.2 ignores, and it
+is the newer node that recognizes the older.
 """
 
 from __future__ import annotations
@@ -14,6 +19,7 @@ from typing import Callable, Sequence
 
 from node import wire
 from node.loop import Loop
+from node.tls.cookie_keys import CookieKey
 
 LONELY_S, SETTLED_S = 2.0, 60.0  # between two beacons, without and with company
 ANSWER_S = 0.2  # from a question to the answer, which serves all who ask meanwhile
@@ -26,6 +32,8 @@ BEACON = struct.Struct("!8sB16s8sH")  # magic, kind, cluster, node, port
 HERE, WHO = 1, 2  # a comrade is here; which comrades are there?
 ALSO_HERE = 3  # a comrade is here, and still accepts this former cookie
 NO_CLUSTER = bytes(16)  # the fingerprint of a node that has no cookie yet
+NO_COOKIE = CookieKey(b"", NO_CLUSTER, NO_CLUSTER)
+MAGICS = {False: wire.MAGIC, True: b"LeoronSt"}  # by whether the cookie is stretched
 
 CARDS = ("en", "eth", "wl")  # real network cards, as opposed to tunnels and bridges
 UNSPECIFIED = "00000000"
@@ -79,13 +87,13 @@ class Beacons:
         self,
         loop: Loop,
         on_hint: OnHint,
-        fingerprints: Callable[[], Sequence[bytes]],
+        keys: Callable[[], Sequence[CookieKey]],
         node: str,
         port: int,
         kind: int,
     ) -> None:
-        """`fingerprints` returns those of our cookies. OSError: the port is taken."""
-        self._loop, self._on_hint, self._fingerprints = loop, on_hint, fingerprints
+        """`keys` returns those of our cookies. OSError: the port is taken."""
+        self._loop, self._on_hint, self._keys = loop, on_hint, keys
         self._node, self._port, self._kind = bytes.fromhex(node), port, kind
         self.heard: dict[str, float] = {}  # when each address was last reported
         # Ghosts use the same port, because a firewall may open only this one.
@@ -103,14 +111,15 @@ class Beacons:
 
     def say(self) -> None:
         """Broadcast on every network that this machine has now."""
-        newest, *former = self._fingerprints()
+        newest, *former = self._keys()
         # Former cookies go first. A node that has only one of them has then heard of us
         # as a friend, and does not report the newest as another cluster's.
         messages = [(ALSO_HERE if self._kind == HERE else WHO, each) for each in former]
         messages.append((self._kind, newest))
         for _, broadcast in networks():
-            for kind, cluster in messages:
-                beacon = BEACON.pack(wire.MAGIC, kind, cluster, self._node, self._port)
+            for kind, key in messages:
+                magic, cluster = MAGICS[key.is_stretched], key.fingerprint
+                beacon = BEACON.pack(magic, kind, cluster, self._node, self._port)
                 with suppress(OSError):  # That network is down at the moment.
                     self._sock.sendto(beacon, (broadcast, self._port))
 
@@ -130,9 +139,13 @@ class Beacons:
             return
         magic, kind, cluster, node, port = BEACON.unpack(datagram)
         # A cluster has one port, so nobody can aim our dials at other services.
-        if (magic, port) != (wire.MAGIC, self._port) or node == self._node:
+        if magic not in MAGICS.values() or port != self._port or node == self._node:
             return
-        ours = self._fingerprints()
+        ours = [key.fingerprint for key in self._keys()]
+        # Our dial would confirm a guess that cost no stretching. So only this kind may
+        # cause one: right or wrong, it counts against the limits of `_is_news`.
+        if kind == HERE:
+            ours += [key.unstretched_fingerprint for key in self._keys()]
         is_ours = cluster in ours or NO_CLUSTER in ours
         now = self._loop.clock()
         if kind == WHO:
@@ -155,7 +168,7 @@ def find_cluster(port: int) -> list[str]:
     """Return the addresses of comrades on the LAN, whatever their cookie. It blocks."""
     loop = Loop(lambda: None, lambda text: None)
     beacons = Beacons(
-        loop, lambda *hint: None, lambda: [NO_CLUSTER], "00" * 8, port, WHO
+        loop, lambda *hint: None, lambda: [NO_COOKIE], "00" * 8, port, WHO
     )
     beacons.say()
     until = loop.clock() + ASK_S

@@ -49,7 +49,8 @@ REDIAL_S = 2.0  # from a failed dial to the next; this bounds a takeover (D12)
 BROKEN_S = 0.5  # from a broken link to the next dial
 UNMET_S = 150.0  # a failed dial is shown this long
 UNANSWERED = ("silent", "eof")
-REPORTED = ("wrong_cookie", "wrong_version", "copy")  # ends that the user is told about
+# The ends that the user is told about.
+REPORTED = ("wrong_cookie", "wrong_version", "unencrypted", "no_tls", "copy")
 
 ALONE_S = 30.0  # without company; then the user is told the likely reasons
 ALONE = """no other comrade is found. If there is one, both firewalls must let
@@ -89,7 +90,7 @@ class DiscoveryHost(Protocol):
         """Handle a frame from another comrade."""
 
     def on_ghost(self, link: net.Link) -> None:
-        """Take over the link of a ghost that has authenticated."""
+        """Take over the link of a ghost that has proved the cookie."""
 
     def tell(self, text: str) -> None:
         """Tell the user."""
@@ -139,9 +140,9 @@ class Links:
         loop.watch(self._listener.fileno(), self._accept)
         self.beacons: Beacons | None = None
         if config.discovery:
-            names, node_id = keyring.fingerprints, core.me.node_id
+            node_id = core.me.node_id
             self.beacons = Beacons(
-                loop, self.on_hint, names, node_id, config.port, HERE
+                loop, self.on_hint, keyring.keys, node_id, config.port, HERE
             )
             self._announce()
         self._update_targets()
@@ -220,20 +221,23 @@ class Links:
         except OSError:
             return
         codec = self._keyring.codec(self._me, is_client=False)
-        self._open[net.Link(self._loop, self, sock, address, codec)] = None
-        strangers = [link for link in self._open if not (link.is_dialled or link.node)]
+        link = net.Link(self._loop, self, sock, address, codec)
+        link.on_proof = self._on_proof
+        self._open[link] = None
+        strangers = [x for x in self._open if not (x.is_dialled or x.node)]
         if len(strangers) > STRANGERS_MAX:
             strangers[0].close()
 
     # --- what links report ------------------------------------------------------------
 
-    def on_peer(self, link: net.Link) -> None:
-        """A peer has authenticated. The end that dialled decides about the link."""
-        if link.node == link.writer:  # a ghost
+    def _on_proof(self, link: net.Link, peer: net.PeerHello) -> None:
+        """Give a ghost's link away before TLS, whose state cannot change processes."""
+        if peer.node == peer.writer:
             del self._open[link]
             self._owner.on_ghost(link)
-            self._keyring.on_link(link.name)
-            return
+
+    def on_peer(self, link: net.Link) -> None:
+        """A comrade has authenticated. The end that dialled decides about the link."""
         self._unmet.pop(link.address, None)
         if link.address in self.targets:
             self.targets[link.address] = link.node

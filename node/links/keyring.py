@@ -26,14 +26,15 @@ from typing import Iterable, Sequence
 import net
 from node import wire
 from node.config import cookie
-from node.errors import words
+from node.errors import Quit, words
 from node.futures import spawn
 from node.loop import Loop
+from node.tls import openssl
+from node.tls.cookie_keys import RANDOM, CookieKey, key_of
 from records.compat import Protocol
 
 LIST_NAME = "cookies"  # in the state directory: lines of SECONDS COOKIE, newest first
 LIST_LINE = re.compile(rb"(?m)^([0-9]{1,9}) ([ -~]{16,1024})\n")
-CREATED = re.compile(rb"([1-9][0-9]{0,8})-[0-9a-f]{64}")
 RANDOM_BYTES = 32
 SERIAL_LEAD_MAX = 1000  # so that a faulty peer cannot use up the numbers
 GRACE_S_MAX = 366 * 86400.0
@@ -49,10 +50,25 @@ class KeyringHost(Protocol):
     def tell(self, text: str) -> None: ...
 
 
+def _serial(secret: bytes) -> int:
+    created = RANDOM.fullmatch(secret)
+    return int(created.group(1) or 0) if created else 0
+
+
 def rank(secret: bytes) -> tuple[int, str]:
     """Return what orders cookies. It does not reveal the secret."""
-    created = CREATED.fullmatch(secret)
-    return int(created.group(1)) if created else 0, wire.fingerprint(secret).hex()
+    return _serial(secret), key_of(secret).fingerprint.hex()
+
+
+def prepare(secret: bytes) -> None:
+    """Do the slow work for a cookie before any link waits for it, or raise Quit."""
+    from node.tls.tls_session import context_of  # The verbs use this module too.
+
+    try:
+        context_of(key_of(secret).private_key, True)
+    except OSError as error:
+        problem = f"this Python cannot encrypt links ({error})"
+        raise Quit(f"{problem}; {openssl.REMEDY}") from None
 
 
 class Keyring:
@@ -74,6 +90,8 @@ class Keyring:
         self._writer = loop.thread()
         self._pending_saves = 0
         self._load()
+        for each in (self.newest, *self.former()):
+            prepare(each)
 
     def _load(self) -> None:
         try:
@@ -103,15 +121,15 @@ class Keyring:
         """Return a codec for a new connection."""
         return net.Codec(self.newest, me, is_client, self.former())
 
-    def fingerprints(self) -> Sequence[bytes]:
-        """Return the fingerprints of the accepted cookies, the newest first."""
-        return [wire.fingerprint(secret) for secret in (self.newest, *self.former())]
+    def keys(self) -> Sequence[CookieKey]:
+        """Return the keys of the accepted cookies, the newest first."""
+        return [key_of(secret) for secret in (self.newest, *self.former())]
 
     # --- replacing the cookie ---------------------------------------------------------
 
     def rotate(self, grace_s: float) -> tuple[int, str]:
         """Create a new cookie and send it to all peers; return its rank."""
-        serial, _ = rank(self.newest)
+        serial = _serial(self.newest)
         random_part = os.urandom(RANDOM_BYTES).hex().encode("ascii")
         self._learn(b"%d-%s" % (serial + 1, random_part), grace_s, source="")
         return rank(self.newest)
@@ -124,9 +142,9 @@ class Keyring:
     def on_frame(self, peer: str, fields: net.Fields) -> None:
         """Handle a COOKIE frame. KeyError, TypeError, ValueError: it is malformed."""
         secret, grace_s = str(fields["cookie"]).encode("ascii"), float(fields["grace"])
-        if not CREATED.fullmatch(secret) or not 0 <= grace_s <= GRACE_S_MAX:
+        if not _serial(secret) or not 0 <= grace_s <= GRACE_S_MAX:
             raise ValueError("not a cookie that a node has created")
-        if rank(secret)[0] > rank(self.newest)[0] + SERIAL_LEAD_MAX:
+        if _serial(secret) > _serial(self.newest) + SERIAL_LEAD_MAX:
             raise ValueError("a cookie from too far ahead")
         self._learn(secret, grace_s, peer)
         if secret != self.newest:

@@ -64,7 +64,7 @@ def try_alone(folder: str) -> None:
     with tempfile.TemporaryDirectory(prefix="leoronic-trial-") as temporary:
         cookie = os.path.join(temporary, "cookie")
         with open(os.open(cookie, os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
-            file.write(os.urandom(16).hex())
+            file.write(os.urandom(32).hex())
         settings = {
             **isolation(os.path.join(temporary, "state"), "127.0.0.1"),
             "LEORONIC_COOKIE_FILE": cookie,

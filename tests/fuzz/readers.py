@@ -47,6 +47,7 @@ from node.errors import Misuse
 from node.links import beacons
 from node.software import probing
 from node.text import TextError
+from node.tls.cookie_keys import CookieKey
 from records.checks import canonical
 from tests.fuzz.mutations import changed, mangled, words
 from tests.support.core_network import SOUND, Lan, M
@@ -135,10 +136,7 @@ TO_GHOSTS = {"FETCH", "NEWS", *replication.FRAMES}
 
 def decoder(dice):
     """Frames as bytes: some authentic but full of junk, some damaged in transit."""
-    me, data = net.PeerHello(V, V), b""
-    ends = [net.Codec(b"c" * 32, me, False) for _ in range(2)]
-    for end in ends:
-        end.begin(me, (b"k" * 32, b"k" * 32))
+    ends, data = _linked()[0], b""
     for _ in range(dice.randrange(1, 4)):
         good = dice.choice([{"body": b"xyz"}, *GOOD.values()])
         payload = wire.encode(good)
@@ -154,29 +152,43 @@ def decoder(dice):
         data = data[size:]
 
 
-TRANSCRIPT = []  # the messages of a valid handshake
+TRANSCRIPT = []  # the messages of a valid handshake: the proof, and then TLS
 
 
-def _handshake():
-    ends = [
-        net.Codec(b"c" * 32, net.PeerHello(V, V), True),
-        net.Codec(b"c" * 32, net.PeerHello(W, W), False),
-    ]
-    said = []
-    for i in (0, 1, 0, 1):
-        said.append(ends[i].out)
-        for byte in said[-1]:
-            ends[1 - i].feed(bytes([byte]))
-    assert all(end.peer for end in ends)
-    return said
+def _codec(is_client):
+    who = V if is_client else W
+    return net.Codec(b"c" * 64, net.PeerHello(who, who), is_client)
+
+
+def _linked(messages=7):
+    """Return a client and a server after this many messages, and those messages."""
+    ends, said = [_codec(True), _codec(False)], []
+    for n in range(messages):
+        message, ends[n % 2].out = ends[n % 2].out, b""
+        said.append(message)
+        receiver = ends[1 - n % 2]
+        while message:
+            size = len(message) if receiver.peer else receiver.needs
+            receiver.feed(message[:size])
+            message = message[size:]
+    return ends, said
+
+
+def flights(dice):
+    """TLS after a genuine proof: no altered flight is accepted."""
+    number = dice.randrange(4, 7)
+    ends, _ = _linked(number)
+    good, receiver = ends[number % 2].out, ends[1 - number % 2]
+    data = mangled(good, dice)
+    assert receiver.feed(data) == []
+    assert data.startswith(good) or not (receiver.is_up or receiver.out)
 
 
 def handshake(dice):
     """Either end of a handshake: nobody becomes a peer without the cookie."""
-    TRANSCRIPT[:] = TRANSCRIPT or _handshake()
+    TRANSCRIPT[:] = TRANSCRIPT or _linked()[1]
     is_client = dice.random() < 0.5
-    who = V if is_client else W
-    end = net.Codec(b"c" * 32, net.PeerHello(who, who), is_client)
+    end = _codec(is_client)
     good = (
         [TRANSCRIPT[1], TRANSCRIPT[3]] if is_client else [TRANSCRIPT[0], TRANSCRIPT[2]]
     )
@@ -192,8 +204,8 @@ def handshake(dice):
 def beacon(dice):
     """Datagrams from strangers: they are hints at most, and none is answered."""
     one = beacons.Beacons.__new__(beacons.Beacons)
-    hints = []
-    one._port, one._node, one._fingerprints = 7117, b"n" * 8, lambda: [b"c" * 16]
+    hints, key = [], CookieKey(b"", b"c" * 16, b"u" * 16)
+    one._port, one._node, one._keys = 7117, b"n" * 8, lambda: [key]
     one._kind = dice.choice((beacons.HERE, beacons.WHO))
     one.heard = {}
     one._loop = SimpleNamespace(clock=lambda: 1.0, timers={})

@@ -10,6 +10,7 @@ import pytest
 
 from node import wire
 from node.links.beacons import BEACON, HERE
+from node.tls.cookie_keys import key_of
 from tests.support.figures import note, took, within
 from tests.support.helpers import COOKIE, cpu_of, memory_of, until
 from tests.support.netlab import NEVER, PORT
@@ -160,7 +161,7 @@ print(sent)
 def test_ten_thousand_forged_beacons_a_second_keep_no_node_out_and_cost_little(lab):
     lan = lab(2)
     stranger, newcomer, node = lan.machine(), lan.machine(), lan.nodes[0]
-    cluster = wire.fingerprint(COOKIE.strip().encode())
+    cluster = key_of(COOKIE.strip().encode()).fingerprint
     beacon = BEACON.pack(wire.MAGIC, HERE, cluster, bytes(8), PORT)
     words = [beacon.hex(), str(PORT), str(RATE), "%d" % SECONDS]
     command = [*stranger.prefix, sys.executable, "-c", FLOOD, *words]

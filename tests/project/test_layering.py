@@ -32,7 +32,7 @@ LAYERS = {
         base attachment clairvoyance
         core ghostcore""",
     "node": """__init__ disk errors futures log loop patterns program terminal text
-        units version wire
+        units version tls wire
         config
         links
         contents

@@ -10,20 +10,23 @@ BOB = PeerHello("00000000000000bb", "bbbbbbbbbbbbbbbb")
 
 
 class Pair:
-    """Two codecs after a handshake, each message of which passed through `change`."""
+    """Two codecs after a handshake, each message of which passed through `change`.
+
+    The first four messages are the proof, and the other three the flights of TLS.
+    """
 
     def __init__(self, client, server, change=bytes):
         self.ends, self.messages, self.closed = (client, server), [], {}
-        for n in range(4):
-            one, other = self.ends[n % 2], self.ends[1 - n % 2]
+        for n in (0, 1, 0, 1, 0, 1, 0):
+            one, other = self.ends[n], self.ends[1 - n]
             message, one.out = one.out, b""
             self.messages.append(message)
             try:
-                for byte in change(message) if 1 - n % 2 not in self.closed else b"":
-                    assert other.peer is None
+                for byte in change(message) if 1 - n not in self.closed else b"":
+                    assert not other.is_up
                     other.feed(bytes([byte]))
             except Closed as closed:
-                (self.closed[1 - n % 2],) = closed.args
+                (self.closed[1 - n],) = closed.args
 
 
 def client(cookie=SECRET, me=ALICE):

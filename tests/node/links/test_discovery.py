@@ -18,6 +18,7 @@ from node.links import beacons, discovery, peers
 from node.links.beacons import ALSO_HERE, HERE, WHO, Beacons, bound
 from node.links.discovery import Links
 from node.links.keyring import Keyring
+from node.tls.cookie_keys import CookieKey, key_of
 from tests.support.helpers import Told, free_port
 from tests.support.link_pairs import SECRET, Loop
 
@@ -289,7 +290,7 @@ class Hints:
         self.received = []
         self.loop = Loop()
         monkeypatch.setattr(beacons, "networks", lambda: [("10.0.0.7", "127.0.0.1")])
-        self.ours = [wire.fingerprint(SECRET)]
+        self.ours = [key_of(SECRET)]
         ours = self.ours.copy
         self.beacons = Beacons(self.loop, self.on_hint, ours, "a" * 16, PORT, says)
 
@@ -298,7 +299,7 @@ class Hints:
 
     def take(self, address="10.0.0.2", **changed):
         fields = dict(magic=wire.MAGIC, says=HERE)
-        fields.update(cluster=wire.fingerprint(SECRET), node=b"n" * 8, port=PORT)
+        fields.update(cluster=key_of(SECRET).fingerprint, node=b"n" * 8, port=PORT)
         self.beacons.take(beacons.BEACON.pack(*{**fields, **changed}.values()), address)
 
 
@@ -347,7 +348,7 @@ def test_a_comrade_is_recognized_by_any_cookie_that_both_still_accept(hints):
     hints.take(cluster=b"n" * 16)
     hints.take("10.0.0.3", says=ALSO_HERE, cluster=b"o" * 16)  # one that we never had
     hints.take("10.0.0.3")
-    hints.ours.append(b"o" * 16)
+    hints.ours.append(CookieKey(b"", b"o" * 16, b"o" * 16))
     hints.take("10.0.0.4", cluster=b"o" * 16)  # It has only our former one.
     assert [is_ours for _, _, is_ours in hints.received] == [True] * 3
 
