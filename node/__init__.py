@@ -144,7 +144,7 @@ def _start(module: str, arguments: "list[str]") -> int:
 
     why_not = openssl.load() if module in _LINKED else ""
     if why_not:
-        say(f"links cannot be encrypted, because {why_not}; {openssl.REMEDY}")
+        say(f"links cannot be encrypted: {why_not}; {openssl.REMEDY}")
         return Quit.code
     main = __import__(module, fromlist=["main"]).main
     umask = os.umask(0)  # Nodes change it.

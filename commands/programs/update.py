@@ -1,7 +1,7 @@
 """`leoronic update`: bring every node to the version in a folder.
 
 This runs as a process of its own, because it must outlive the restart of this machine's
-node. update_start.py distributes the version, and node/update/ restarts each node.
+node. It tries the version here first, and rollout.py then sends it to every node.
 """
 
 from __future__ import annotations
@@ -10,19 +10,16 @@ import os
 import subprocess
 import sys
 import tempfile
-import time
-from typing import Mapping, Sequence
+from typing import Sequence
 
-from commands.port.errors import CommandError, Refused, UsageError
+from commands.port.errors import Refused, UsageError
 from commands.port.wording import quoted
-from commands.programs import client
+from commands.programs import client, rollout, ssl_check
 from node import program
-from node.errors import words
 from node.terminal import say, show
 from node.update import UpdateError, last_line, trial
 
 RETURN_S = 120.0  # for all nodes to be back; each tries the version first
-POLL_S = 0.5
 # Only a version itself knows which files it has.
 ARCHIVE = (
     "import sys; sys.path.append(sys.argv[1]); from node import program; "
@@ -48,30 +45,21 @@ def update(arguments: Sequence[str]) -> int:
     folder = _parse(arguments)
     client.present_nodes()  # Fail at once if there is no cluster.
     archive = _archive_of(folder)
+    try:
+        _try_here(archive)
+        ssl_check.check(RETURN_S)
+        return int(any([_report(each) for each in rollout.roll_out(archive, RETURN_S)]))
+    except UpdateError as error:
+        raise Refused(f"nothing was changed, because {error}") from None
+
+
+def _try_here(archive: bytes) -> None:
     with tempfile.TemporaryDirectory(prefix="leoronic-update-") as temporary:
         try:
             trial.unpack(archive, f"{temporary}/program")
             trial.try_alone(f"{temporary}/program")
-            with open(f"{temporary}/archive", "wb") as file:
-                file.write(archive)
-        except UpdateError as error:
-            raise Refused(f"nothing was changed, because {error}") from None
         except OSError as error:
-            problem = f"{os.path.dirname(temporary)} cannot hold it: {words(error)}"
-            raise Refused(f"nothing was changed, because {problem}") from None
-        nodes = client.ask_rows("update_start", f"{temporary}/archive")
-
-    failures = [_report(row["name"], row["problem"]) for row in nodes if row["problem"]]
-    restarting = {row["ticket"]: row["name"] for row in nodes if not row["problem"]}
-    deadline = time.monotonic() + RETURN_S
-    while restarting and time.monotonic() < deadline:
-        time.sleep(POLL_S)
-        for row in _outcomes():
-            if row["ticket"] in restarting:
-                failures.append(_report(restarting.pop(row["ticket"]), row["problem"]))
-    for name in restarting.values():
-        say(f"{name}: {MISSING}")
-    return int(any(failures) or bool(restarting))
+            raise rollout.no_room(error) from None
 
 
 def _parse(arguments: Sequence[str]) -> str:
@@ -93,20 +81,15 @@ def _archive_of(folder: str) -> bytes:
     return done.stdout
 
 
-def _outcomes() -> list[Mapping[str, str]]:
-    try:
-        return client.ask_rows("update_status")
-    except CommandError:  # This machine's node is restarting.
-        return []
-
-
-def _report(name: str, problem: str) -> bool:
+def _report(outcome: rollout.NodeOutcome) -> bool:
     """Print one node's outcome; return whether it failed."""
-    if problem:
-        say(f"{name} was not updated: {problem}")
+    if not outcome.is_back:
+        say(f"{outcome.name}: {MISSING}")
+    elif outcome.problem:
+        say(f"{outcome.name} was not updated: {outcome.problem}")
     else:
-        show(f"{name}: updated\n")
-    return bool(problem)
+        show(f"{outcome.name}: updated\n")
+    return bool(outcome.problem) or not outcome.is_back
 
 
 def main(arguments: Sequence[str]) -> int:

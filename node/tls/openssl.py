@@ -8,9 +8,8 @@ import os
 import sys
 
 REMEDY = (
-    "start Leoronic there with a Python that has the module ssl, built with OpenSSL "
-    "1.1.1 or newer. On Debian: apt install python3, or apt install libssl-dev before "
-    "you compile Python"
+    "install a Python whose module ssl has OpenSSL 1.1.1 or newer, and start the node "
+    "with it. On Debian: apt install python3, or libssl-dev before you compile Python"
 )
 
 # Python has no call to choose a cipher of TLS 1.3. The default, AES, costs three to

@@ -1,7 +1,8 @@
 """What a version does before it starts as a trial node; node/__init__.py calls this.
 
 The version that installs is the older one, so what only the new version can know is
-checked here: whether it is complete. roles/updating.py keeps the node from working.
+checked here: whether it is complete, and whether the nodes of version 1.2 can encrypt.
+roles/updating.py keeps the node from working.
 
 The installer of version 1.2 gives a trial node the real state directory and the real
 port, and takes back whatever was acknowledged there if the update fails. Under that
@@ -11,14 +12,15 @@ installer the node therefore isolates itself, as trial.py would have done.
 from __future__ import annotations
 
 import os
+import subprocess
 import threading
 import time
 
-from node import program
+from node import command, program
 from node.disk import discard
 from node.errors import Quit
 from node.state import state_directory
-from node.update import BY_RELEASE_1_2, FOLDER, INSTALLER, STAGED, trial
+from node.update import BY_RELEASE_1_2, FOLDER, INSTALLER, STAGED, last_line, trial
 from node.update.replacing import write_file
 from node.update.sources import Sources
 
@@ -39,6 +41,8 @@ def prepare() -> None:
     threading.Thread(target=_end_with, args=[installer], daemon=True).start()
     if not program.FOLDER.endswith(f"/{FOLDER}/{STAGED}"):
         _check_sources()  # It takes seconds, and every node receives the same files.
+        if is_for_release_1_2:
+            _check_ssl(installer)
     elif is_for_release_1_2:
         _check_names()
         home = os.environ["LEORONIC_HOME"]
@@ -56,6 +60,18 @@ def _check_sources() -> None:
     faults = sorted(Sources(program.FOLDER).faults)
     if faults:
         raise Quit("it is incomplete: " + "; ".join(faults[:FAULTS_SHOWN]))
+
+
+def _check_ssl(installer: int) -> None:
+    """Ask the running cluster, which only the installer's own settings lead to."""
+    entries = program.read(f"/proc/{installer}/environ").split(b"\0")
+    environment = dict(
+        entry.partition(b"=")[::2] for entry in entries if b"=" in entry[1:]
+    )
+    check = command("commands.programs.ssl_check")
+    done = subprocess.run(check, env=environment, input=b"", capture_output=True)
+    if done.returncode:
+        raise Quit(last_line(done.stderr))
 
 
 def _check_names() -> None:

@@ -489,6 +489,7 @@ def executable(dice):
 READERS = [
     Reader("frames", decoder, (wire.Closed,), limit_s=0.1, limit_mb=32.0),
     Reader("handshake", handshake, (wire.Closed,)),
+    Reader("TLS handshake", flights, (wire.Closed,), share=0.5),
     Reader("beacons", beacon),
     Reader("comrade's core", comrade, share=0.1),
     Reader("ghost's core", ghost, share=0.1),
