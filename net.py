@@ -20,13 +20,13 @@ import socket
 from collections import deque
 from contextlib import suppress
 from itertools import count
-from typing import Callable, Iterable, NamedTuple
+from typing import Callable, Iterable
 
 from node.loop import Loop
 from node.tls.cookie_keys import SessionKeys
 from node.version import PROTOCOL
 from node.wire import Closed, Codec, End, Fields, Frame, PeerHello, Why, encode
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 
 # A link's owner needs no other import: the types in these signatures are included.
 __all__ = ["Handover", "Link", "LinkOwner", "adopt", "dial", "flush"]

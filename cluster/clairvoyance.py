@@ -6,13 +6,14 @@ to all comrades, so it is a worker like any other. ghostcore.py is the other end
 
 from __future__ import annotations
 
-from typing import NamedTuple, Sequence
+from typing import Sequence
 
 from cluster.base import Node
 from cluster.frames import Fields, News, clipped, parse_ghost_offer
 from cluster.replication.membership import Membership, in_order
 from cluster.scheduling.scheduler import Scheduler
 from cluster.working.worker import CLAIRVOYANT
+from records.compat import NamedTuple
 
 
 class AttachedGhost(NamedTuple):

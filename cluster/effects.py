@@ -7,9 +7,10 @@ the outcome to the core.
 
 from __future__ import annotations
 
-from typing import Callable, Mapping, NamedTuple, Sequence, Union
+from typing import Callable, Mapping, Sequence, Union
 
 from conditions import Condition
+from records.compat import NamedTuple
 from records.encoding import LazyText
 from records.record import Record
 

@@ -8,7 +8,7 @@ encodes and authenticates frames.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Iterable, Mapping, NamedTuple, Sequence, TypeVar
+from typing import Iterable, Mapping, Sequence, TypeVar
 
 from conditions import Condition, valid_among
 from records.checks import (
@@ -26,7 +26,7 @@ from records.checks import (
     string,
     text_to,
 )
-from records.compat import TypedDict
+from records.compat import NamedTuple, TypedDict
 
 Fields = Mapping[str, object]  # a frame as it was decoded from JSON
 

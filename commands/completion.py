@@ -9,15 +9,16 @@ inserts them unquoted.
 from __future__ import annotations
 
 import re
-from typing import Iterable, Mapping, NamedTuple
+from typing import Iterable, Mapping
 
 from commands.following import lookup
 from commands.machines import nodes
 from commands.port import usage
 from commands.port.call import Call
 from commands.port.usage import PREFIX
-from commands.verbs import VERBS
+from commands.verbs import VERBS, load_late
 from leoronic.task_options import options_of
+from records.compat import NamedTuple
 from records.record import State
 
 CANDIDATES_MAX = 500
@@ -35,6 +36,7 @@ class Expectation(NamedTuple):
 
 async def complete(call: Call) -> None:
     """leoronic_complete COMP_CWORD COMP_WORDS...: print the candidates for Tab."""
+    await load_late(call, expectation({}, call.args).verb)
     expected = expectation(call.control.verbs, call.args)
     words = list(expected.words)
     if "ID" in expected.kinds:

@@ -136,6 +136,7 @@ class Control(CallContext):
             await self._await_comrade(call)
             await _pass_on(connection, call)
             return None
+        await verbs.load_late(call, call.name)
         if call.name not in self.verbs:
             raise UsageError(
                 f"the running node is too old to know {quoted(call.name)}. "

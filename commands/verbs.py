@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from enum import Enum
 from importlib import import_module
-from typing import Callable, NamedTuple, Sequence, cast
+from typing import Callable, Sequence, cast
 
-from commands.port.call import Verb
+from commands.port.call import Call, Verb
+from records.compat import NamedTuple
 from records.record import UNFINISHED, State
 
 FINISHED = tuple(state for state in State if state not in UNFINISHED)
@@ -52,6 +53,9 @@ class VerbEntry(NamedTuple):
     is_program: bool = False  # The launcher starts it; the control port lacks it.
     synonyms: str = ""  # what users of other tools type, for "did you mean"
     tab_states: tuple[State, ...] = tuple(State)  # of the tasks that Tab offers
+    # A node imports it at its first call, since most machines never get one. That needs
+    # a thread, so it is not for a verb that must work during a fork bomb.
+    is_late: bool = False
     function: str = ""  # if it is not called like the verb
 
     def load(self) -> object:
@@ -61,11 +65,13 @@ class VerbEntry(NamedTuple):
 
 RUNNING, WATCHING, REMOVING, FIELDS, MACHINES, OTHER = HelpSection
 _ENTRIES = (
-    VerbEntry("run", "commands.submit.run", RUNNING),
-    VerbEntry("map", "commands.submit.map", RUNNING, function="map_"),
-    VerbEntry("add", "commands.submit.add", RUNNING),
-    VerbEntry("get", "commands.tasks.get", RUNNING, tab_states=FINISHED),
-    VerbEntry("retry", "commands.submit.retry", RUNNING, tab_states=FINISHED),
+    VerbEntry("run", "commands.submit.run", RUNNING, is_late=True),
+    VerbEntry("map", "commands.submit.map", RUNNING, is_late=True, function="map_"),
+    VerbEntry("add", "commands.submit.add", RUNNING, is_late=True),
+    VerbEntry("get", "commands.tasks.get", RUNNING, tab_states=FINISHED, is_late=True),
+    VerbEntry(
+        "retry", "commands.submit.retry", RUNNING, tab_states=FINISHED, is_late=True
+    ),
     VerbEntry("jobs", "commands.tasks.jobs", WATCHING),
     VerbEntry(
         "get_queue",
@@ -95,10 +101,18 @@ _ENTRIES = (
     VerbEntry("add_task", "commands.seven_fields.add_task", FIELDS),
     VerbEntry("add_tasks_from_file", "commands.seven_fields.add_task", FIELDS),
     VerbEntry("add_tasks_from_str", "commands.seven_fields.add_task", FIELDS),
-    VerbEntry("add_sweep", "commands.seven_fields.add_sweep", FIELDS),
+    VerbEntry("add_sweep", "commands.seven_fields.add_sweep", FIELDS, is_late=True),
     VerbEntry("task_format", "commands.seven_fields.add_task", FIELDS),
-    VerbEntry("send_file", "commands.tasks.send_file", FIELDS, local=_always),
-    VerbEntry("get_all_files", "commands.tasks.get_all_files", FIELDS, local=_always),
+    VerbEntry(
+        "send_file", "commands.tasks.send_file", FIELDS, local=_always, is_late=True
+    ),
+    VerbEntry(
+        "get_all_files",
+        "commands.tasks.get_all_files",
+        FIELDS,
+        local=_always,
+        is_late=True,
+    ),
     VerbEntry("nodes", "commands.machines.nodes", MACHINES),
     VerbEntry("doctor", "commands.tasks.doctor", MACHINES, local=_always),
     VerbEntry("config", "commands.machines.config", MACHINES, local=_always),
@@ -125,17 +139,17 @@ _ENTRIES = (
     VerbEntry("borrowable", "commands.machines.borrowable"),
     VerbEntry("update_start", "commands.machines.update_start"),
     VerbEntry("update_status", "commands.machines.update_start"),
-    VerbEntry("update_attach", "commands.attaching"),
+    VerbEntry("update_attach", "commands.attaching", is_late=True),
     # For the Python pool.
-    VerbEntry("submit", "commands.pool.pool_add"),
-    VerbEntry("pool_add", "commands.pool.pool_add"),
-    VerbEntry("pool_follow", "commands.pool.pool_add"),
-    VerbEntry("pool_seconds", "commands.pool.pool_add"),
-    VerbEntry("pool_move", "commands.pool.pool_add"),
-    VerbEntry("results", "commands.pool.pool_add"),
-    VerbEntry("pool_status", "commands.pool.pool_status"),
-    VerbEntry("pool_accept", "commands.pool.pool_join", local=_always),
-    VerbEntry("pool_join", "commands.pool.pool_join", local=_always),
+    VerbEntry("submit", "commands.pool.pool_add", is_late=True),
+    VerbEntry("pool_add", "commands.pool.pool_add", is_late=True),
+    VerbEntry("pool_follow", "commands.pool.pool_add", is_late=True),
+    VerbEntry("pool_seconds", "commands.pool.pool_add", is_late=True),
+    VerbEntry("pool_move", "commands.pool.pool_add", is_late=True),
+    VerbEntry("results", "commands.pool.pool_add", is_late=True),
+    VerbEntry("pool_status", "commands.pool.pool_status", is_late=True),
+    VerbEntry("pool_accept", "commands.pool.pool_join", local=_always, is_late=True),
+    VerbEntry("pool_join", "commands.pool.pool_join", local=_always, is_late=True),
     # For shells that still have the functions of an earlier release.
     VerbEntry(
         "add_tasks", "commands.seven_fields.add_task", function="add_tasks_from_str"
@@ -147,17 +161,25 @@ VERBS = {entry.name: entry for entry in _ENTRIES}
 
 
 def of_ghost() -> dict[str, Verb]:
-    """Return the verbs that a ghost loads."""
+    """Return the verbs that a ghost loads at its start."""
     return _loaded([entry for entry in _ENTRIES if entry.local])
 
 
 def of_comrade() -> dict[str, Verb]:
-    """Return all verbs of the control port."""
+    """Return the verbs that a comrade loads at its start."""
     return _loaded([entry for entry in _ENTRIES if not entry.is_program])
 
 
+async def load_late(call: Call, name: str) -> None:
+    """Import a late verb if need be; in a thread, since Python may have to compile."""
+    if name in VERBS and VERBS[name].is_late and name not in call.control.verbs:
+        verb = await call.role.loop.in_thread(VERBS[name].load)
+        call.control.verbs[name] = cast("Verb", verb)
+
+
 def _loaded(entries: list[VerbEntry]) -> dict[str, Verb]:
-    return {entry.name: cast("Verb", entry.load()) for entry in entries}
+    early = (entry for entry in entries if not entry.is_late)
+    return {entry.name: cast("Verb", entry.load()) for entry in early}
 
 
 def is_local(verb: str, args: Sequence[str]) -> bool:

@@ -20,6 +20,8 @@ SUBFOLDERS = (
     *("cluster", "commands", "docs", "node"),
     *("packaging", "python", "records", "roles"),
 )
+CLIENT = "python/leoronic/"  # the package that a node and a pool's script both use
+CODE_FOLDERS = ("cluster/", "commands/", "node/", "records/", "roles/", CLIENT)
 
 
 def list_files(folder: str = FOLDER) -> list[str]:

@@ -34,7 +34,7 @@ from collections import deque
 from functools import partial
 from queue import SimpleQueue
 from threading import Thread
-from typing import TYPE_CHECKING, NamedTuple, Union, cast
+from typing import TYPE_CHECKING, Union, cast
 
 import net
 from node import command, wire
@@ -44,7 +44,7 @@ from node.log import LogFile
 from node.loop import CLOSE_S, Loop, clock
 from node.store import Store
 from node.transfer.serving import RELAY, ContentServer
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 
 if TYPE_CHECKING:
     from subprocess import Popen

@@ -28,10 +28,11 @@ import os
 import struct
 from enum import Enum
 from hmac import compare_digest
-from typing import TYPE_CHECKING, Any, Callable, Dict, NamedTuple, Sequence, Tuple
+from typing import TYPE_CHECKING, Any, Callable, Dict, Sequence, Tuple
 
 from node.tls.cookie_keys import CODE_BYTES, FINGERPRINT_BYTES, SessionKeys, key_of
 from node.version import PROTOCOL
+from records.compat import NamedTuple
 
 if TYPE_CHECKING:
     from node.tls.tls_session import TlsSession

@@ -1,16 +1,18 @@
-"""Names that `typing` gained in Python 3.8, usable on 3.7 as well.
+"""Names from `typing` in a form that works on Python 3.7, and costs little memory.
 
-The type checker sees the real ones. On 3.7 a Protocol is an ordinary base class and a
-TypedDict is a dict, which is all that they amount to at run time. Use `Literal` in
-annotations only, since those are never evaluated.
+The type checker sees the real ones. At run time a Protocol is an ordinary base class, a
+TypedDict is a dict, and a NamedTuple is a namedtuple with methods. The real ones would
+compile and keep every field's annotation, which costs a node half a MiB. Use `Literal`
+in annotations only, since those are never evaluated.
 """
 
-import sys
+from collections import namedtuple
+from typing import TYPE_CHECKING
 
-__all__ = ["Literal", "Protocol", "TypedDict"]
+__all__ = ["Literal", "NamedTuple", "Protocol", "TypedDict"]
 
-if sys.version_info >= (3, 8):
-    from typing import Literal, Protocol, TypedDict  # novm
+if TYPE_CHECKING:
+    from typing import Literal, NamedTuple, Protocol, TypedDict  # novm
 else:
     Literal = None
     Protocol = object
@@ -20,3 +22,17 @@ else:
 
         def __init_subclass__(cls, total=True):
             pass
+
+    class _TupleMaker(type):
+        def __new__(cls, name, bases, body):
+            if not bases:
+                return super().__new__(cls, name, bases, body)
+            fields = list(body.get("__annotations__", ()))
+            defaults = [body.pop(field) for field in fields if field in body]
+            made = namedtuple(name, fields, defaults=defaults)
+            for attribute, value in body.items():
+                setattr(made, attribute, value)
+            return made
+
+    class NamedTuple(metaclass=_TupleMaker):
+        """Its subclasses need `from __future__ import annotations`."""

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import NamedTuple, Sequence
+from typing import Sequence
 
+from records.compat import NamedTuple
 from records.needs import File
 from records.record import NO_CONTENT, Content, Run
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from functools import lru_cache
-from typing import Iterable, Mapping, NamedTuple
+from typing import Iterable, Mapping
 
 import conditions
 from conditions import Condition, ConditionKind
@@ -27,6 +27,7 @@ from records.checks import (
     string,
     text_to,
 )
+from records.compat import NamedTuple
 from records.keys import LABEL, split_key
 from records.submitter import (
     CATALOG_NAME,

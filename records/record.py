@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from enum import Enum, IntEnum
-from typing import NamedTuple, Sequence
+from typing import Sequence
 
-from records.compat import TypedDict
+from records.compat import NamedTuple, TypedDict
 from records.keys import NUMBER_MAX, run_order
 from records.needs import NO_NEEDS, File, Needs
 from records.submitter import Submitter

@@ -18,7 +18,8 @@ A *requirement* is something that a machine has or lacks, written as KIND SUBJEC
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import NamedTuple
+
+from records.compat import NamedTuple
 
 PROGRAM, ENVIRONMENT, PATH, LOCALE = "program", "environment", "path", "locale"
 ARCHITECTURE, LIBRARY = "architecture", "library"

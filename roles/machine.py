@@ -24,6 +24,7 @@ from commands.web.web import resume_metrics
 from node import wire
 from node.config import node_settings
 from node.futures import spawn
+from node.kept_sources import keep_sources
 from node.links import beacons
 from node.links.keyring import Keyring
 from node.links.services import Service
@@ -37,8 +38,8 @@ from node.terminal import say
 from node.transfer.fetching import Transfers
 from node.version import VERSION
 from records.ended import Ended
-from roles.deliveries import TaskFiles
 from roles.machine_sharing import Sharing
+from roles.node_files import TaskFiles
 from roles.node_requests import Requests
 from roles.output_readers import serve_pieces
 
@@ -132,6 +133,7 @@ class Machine(Generic[CoreT]):
 
     def begin(self) -> None:
         """Start accepting commands and signals."""
+        keep_sources(self.config.home)
         self.control.open(self.config.home)
         address = self.core.executor.offer["address"]
         self.loop.in_thread(resume_metrics, self.config, address)
@@ -193,7 +195,8 @@ class Machine(Generic[CoreT]):
         elif isinstance(effect, effects.Abandon):
             self.files.abandon(effect.digest)
         else:
-            spawn(self.task_files.bring(effect.record, effect.run, effect.node))
+            deliveries = self.task_files.deliveries()
+            spawn(deliveries.bring(effect.record, effect.run, effect.node))
 
     def _report_if_stuck(self) -> None:
         stuck = self.core.executor.offer["stuck"]

@@ -12,8 +12,9 @@ from __future__ import annotations
 
 from collections import Counter
 from fnmatch import fnmatchcase
-from typing import Iterable, Iterator, NamedTuple, Tuple
+from typing import Iterable, Iterator, Tuple
 
+from records.compat import NamedTuple
 from records.needs import File
 from records.record import SMALL_BYTES, UNFINISHED, Content, Record, State
 from taskqueue import Queue

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import json
 from itertools import islice
-from typing import Callable, Iterable, Mapping, NamedTuple
+from typing import Callable, Iterable, Mapping
 
 from cluster.effects import Rows
 from cluster.owner import NEVER, Owner
 from records.checks import canonical
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 from taskqueue import Queue
 
 BATCH_S = 0.05  # changes that nobody waits for collect this long

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Dict, NamedTuple
+from typing import Dict
 
 from cluster.frames import Facts
+from records.compat import NamedTuple
 from records.record import Record, Shape
 
 Runs = Dict[str, Record]  # the keys of live runs -> their tasks

@@ -18,12 +18,13 @@ where, and whether it can start now.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Callable, NamedTuple, Tuple
+from typing import Callable, Tuple
 
 from cluster.frames import Holding, Order, Presence
 from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.scheduler import Scheduler
+from records.compat import NamedTuple
 from records.needs import File
 
 # A link takes another transfer while it carries fewer transfers and bytes than these.

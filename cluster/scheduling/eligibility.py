@@ -23,14 +23,14 @@ of Needs, but not for a task's job, say. Only for what differs from task to task
 from __future__ import annotations
 
 from operator import attrgetter
-from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
+from typing import Callable, Iterable, Iterator, Sequence
 
 from cluster.contents.demand import InputDemand
 from cluster.contents.inventory import Inventory
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.speeds import Speeds
 from cluster.scheduling.verdicts import Verdicts
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 from records.ended import CauseKind, was_returned
 from records.needs import File, Needs
 from records.record import Checking, Record

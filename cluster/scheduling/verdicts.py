@@ -20,9 +20,10 @@ leader's word. All else is derived from the records, so a new leader simply cont
 from __future__ import annotations
 
 from collections import Counter
-from typing import Callable, Hashable, Iterator, NamedTuple
+from typing import Callable, Hashable, Iterator
 
 from cluster.frames import Offer
+from records.compat import NamedTuple
 from records.ended import Ended
 from records.record import (
     UNFINISHED,

@@ -11,12 +11,13 @@ requeued run is RETURNED, so it does not count as an attempt.
 
 from __future__ import annotations
 
-from typing import Iterable, NamedTuple
+from typing import Iterable
 
 from cluster.frames import Fields
 from cluster.owner import NEVER, Owner
 from cluster.working.worker import KILL_GRACE_S, RunKeeper
 from records.checks import sequence, string
+from records.compat import NamedTuple
 
 RELEASE_S = 600.0  # a task is kept frozen this long before it may move
 RECHECK_S = 5.0  # after that, the other nodes are considered this often

@@ -19,13 +19,14 @@ D13  RETURNED and ENDED are written when the run is gone, not when it is told to
 
 from __future__ import annotations
 
-from typing import Callable, Iterable, NamedTuple, Sequence
+from typing import Callable, Iterable, Sequence
 
 from cluster.effects import Check, Kill, Start, Want
 from cluster.frames import Offer, clipped
 from cluster.owner import Owner
 from cluster.scheduling.verdicts import verdict_on
 from conditions import Condition
+from records.compat import NamedTuple
 from records.ended import DELETED, HANDED_BACK, Ended
 from records.keys import run_order
 from records.needs import File

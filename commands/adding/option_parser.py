@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from functools import lru_cache, partial
 from getopt import GetoptError, getopt
-from typing import NamedTuple, Sequence, Tuple
+from typing import Sequence, Tuple
 
 from commands.port.errors import invalid_argument, parse_argument, parse_seconds
 from leoronic.task_options import (
@@ -19,6 +19,7 @@ from leoronic.task_options import (
 )
 from node import text
 from node.units import parse_size
+from records.compat import NamedTuple
 from records.needs import NO_NEEDS, Needs
 
 OPTION_WORDS_MAX = 4000  # getopt copies its words for each option that it finds

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import re
 from enum import Enum
-from typing import Iterator, Mapping, NamedTuple, Sequence
+from typing import Iterator, Mapping, Sequence
 
 from commands.bash import known_programs, syntax
 from commands.bash.placeholders import WORKSPACE
 from commands.bash.scanner import MARKER, UNKNOWN, escape
 from commands.bash.words import expand, glob_of, is_known, literal
+from records.compat import NamedTuple
 
 ALTERNATIVES_MAX = 1000  # of one word; with more, its variable part is a wildcard
 # Expansion can multiply a line's length. Once it has produced this much text, further

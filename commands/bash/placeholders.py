@@ -23,10 +23,11 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from typing import Callable, Mapping, NamedTuple, Sequence
+from typing import Callable, Mapping, Sequence
 
 from commands.bash import known_programs, syntax
 from commands.bash.scanner import FIRST_MARKER, MARKER, MARKERS_MAX, Quoting, Spot
+from records.compat import NamedTuple
 
 WORKSPACE = "LEORONIC_WORKSPACE"  # on the node, the absolute path of the workspace
 NUMBER, ROOT = "#", "root"  # the parts that are not taken from a value

@@ -20,7 +20,9 @@ from __future__ import annotations
 import re
 from contextlib import contextmanager
 from enum import Enum
-from typing import Iterator, Mapping, NamedTuple
+from typing import Iterator, Mapping
+
+from records.compat import NamedTuple
 
 UNKNOWN = "${}"
 FIRST_MARKER, MARKERS_MAX = 0xD800, 1024

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from typing import Mapping, NamedTuple
+from typing import Mapping
 
 from commands.bash.scanner import Place, Quoting, Scanner, Spot, TooDeep
 from commands.bash.words import literal, without_wildcards
+from records.compat import NamedTuple
 
 SHARED_CHARS_MAX = 1000  # of a line that is kept parsed; nobody modifies a Line
 _BLANKS = re.compile(r"(?:[ \t]|\\\n)+")

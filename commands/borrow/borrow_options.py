@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import getopt
 import re
-from typing import Callable, NamedTuple, Sequence, TypeVar
+from typing import Callable, Sequence, TypeVar
 
 from commands.port.errors import UsageError, invalid_argument, parse_argument
 from node.units import parse_duration, parse_size
+from records.compat import NamedTuple
 
 T = TypeVar("T")
 PILOTS_MAX = 500  # A cluster knows 1,000 nodes at most.

@@ -13,7 +13,7 @@ import socket
 import threading
 from contextlib import suppress
 from queue import SimpleQueue
-from typing import AbstractSet, NamedTuple
+from typing import AbstractSet
 
 import net
 from commands.borrow.guard import Guard, Verdict
@@ -23,6 +23,7 @@ from node.errors import Misuse
 from node.loop import Loop
 from node.terminal import say
 from node.tls.cookie_keys import key_of
+from records.compat import NamedTuple
 
 STRANGERS_MAX = 512  # connections that have not authenticated; the oldest is dropped
 DIALS_MAX = 32  # at a time; a comrade allows only 64 handshakes, and drops the oldest

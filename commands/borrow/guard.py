@@ -11,7 +11,7 @@ pilot.
 from __future__ import annotations
 
 import re
-from typing import Callable, NamedTuple, Pattern
+from typing import Callable, Pattern
 
 from cluster.frames import (
     Offer,
@@ -24,6 +24,7 @@ from conditions import Condition, ConditionKind, valid_among
 from net import Fields
 from node.contents.manifest import NOT_INLINE
 from node.links.services import PilotAccess, Service, with_access
+from records.compat import NamedTuple
 from records.encoding import decode, text_of
 from records.lease import BORROWED, JOB_TAG, session_of
 from records.submitter import VARIABLES_NAME

@@ -6,11 +6,12 @@ This module does no I/O. Every decision not to ask comes with a reason for the u
 from __future__ import annotations
 
 import math
-from typing import AbstractSet, Mapping, NamedTuple, Sequence
+from typing import AbstractSet, Mapping, Sequence
 
 from commands.borrow.borrow_options import BorrowOptions
 from commands.borrow.slurm import PENDING
 from commands.port.wording import counted
+from records.compat import NamedTuple
 
 FAILURES_MAX = 3  # pilots in a row that were of no use
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from itertools import groupby
-from typing import Iterator, NamedTuple, Sequence
+from typing import Iterator, Sequence
 
 from commands.following.lookup import title
 from commands.port.call import Call
 from commands.port.errors import Refused
 from commands.port.wording import counted
+from records.compat import NamedTuple
 from records.record import Record
 
 IDS_CHARS = 900  # in one message; call.py cuts one that is longer than 1000

@@ -7,11 +7,12 @@ name, each by its newest try. Each verb decides for itself what `all` means.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Iterable, NamedTuple
+from typing import TYPE_CHECKING, Iterable
 
 from commands.port.call import Call
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import listed, quoted
+from records.compat import NamedTuple
 from records.record import UNFINISHED, Record
 
 if TYPE_CHECKING:

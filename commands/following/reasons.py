@@ -9,7 +9,7 @@ retry unblocks everything behind it.
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, Iterator, NamedTuple
+from typing import TYPE_CHECKING, Iterator
 
 from cluster.scheduling.eligibility import (
     CONDITIONS,
@@ -31,6 +31,7 @@ from commands.port.call import Call
 from commands.port.wording import counted, listed
 from conditions import Condition, ConditionKind
 from node.units import format_size
+from records.compat import NamedTuple
 from records.ended import CauseKind, classify
 from records.keys import run_order
 from records.record import UNFINISHED, Detail, Label, Phase, Record, State

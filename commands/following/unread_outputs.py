@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import deque
 from contextlib import suppress
-from typing import Iterable, NamedTuple, Sequence
+from typing import Iterable, Sequence
 
 from cluster.awaited_outputs import OutputReader
 from commands.following.printing import Streams, newest
@@ -19,6 +19,7 @@ from node.contents.content_store import FREE_BYTES
 from node.disk import free_bytes
 from node.futures import spawn
 from node.links.services import Service
+from records.compat import NamedTuple
 from records.record import SMALL_BYTES, Content, Record
 
 DELAY_S = 0.05  # an output that is printed within this time needs no copy

@@ -13,7 +13,7 @@ import os
 import time
 from contextlib import suppress
 from itertools import chain, islice
-from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Iterable, Iterator, Mapping, Sequence
 
 from commands.bash import syntax
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
@@ -31,6 +31,7 @@ from node.contents.manifest import Reach
 from node.software.job_setting import OF_ONE_MACHINE
 from node.software.probing import ENVIRONMENT_MARKS
 from node.workspace.snapshot import Inputs, Snapshot
+from records.compat import NamedTuple
 from records.needs import File, Layer
 
 NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier results

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, Sequence
+from typing import Sequence
 
+from records.compat import NamedTuple
 from records.needs import Needs
 
 FILES_MAX = 100  # of the named files, how many a record lists

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Iterator, NamedTuple
+from typing import TYPE_CHECKING, Iterator
 
 from cluster.scheduling.eligibility import FIT, HISTORY, Pairing
 from commands.following import reasons
 from commands.machines.nodes import node_rows
 from commands.pool.pool_add import calls_of
 from commands.port.call import ANY_NUMBER, Call
+from records.compat import NamedTuple
 from records.record import LIVING, UNFINISHED, Phase, Record, State
 
 if TYPE_CHECKING:

@@ -11,7 +11,9 @@ from __future__ import annotations
 import json
 import zlib
 from binascii import a2b_base64, b2a_base64
-from typing import Callable, Mapping, NamedTuple, Sequence, Tuple
+from typing import Callable, Mapping, Sequence, Tuple
+
+from records.compat import NamedTuple
 
 VERB = "update_attach"
 RETURN_S = 60.0  # how long such a call waits for other nodes to return

@@ -38,8 +38,6 @@ _LINE = re.compile(rb"[\t -~]*\n")
 SHELLS_MAX = 100  # for which unwaited tasks are remembered
 UNWAITED_MAX = 100000  # tasks of one shell; beyond that, purged ones are dropped
 
-Verb = Callable[["Call"], Awaitable[Optional[int]]]
-
 
 class CallContext:
     """What all calls of a node share."""
@@ -247,3 +245,6 @@ def _is_short_line(data: bytes) -> bool:
 
 def _message(text: str) -> str:
     return "leoronic: " + cut(printable(text), MESSAGE_CHARS_MAX)
+
+
+Verb = Callable[[Call], Awaitable[Optional[int]]]

@@ -20,8 +20,6 @@ from node.futures import Activity, spawn
 REQUEST_BYTES_MAX = 256 << 20  # a million long values
 HEADER_FIELDS = 4  # argc, cwd, columns, caller
 
-Dispatch = Callable[["Connection", Call], Awaitable[Optional[int]]]
-
 
 class Connection:
     """Reads a request, runs its verb, and ends the answer whatever the verb does."""
@@ -120,3 +118,6 @@ class Connection:
         self.outbox.take()
         if self._activity is not None:
             self._activity.cancel()
+
+
+Dispatch = Callable[[Connection, Call], Awaitable[Optional[int]]]

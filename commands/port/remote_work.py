@@ -15,7 +15,7 @@ from __future__ import annotations
 import json
 from contextlib import closing
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, Callable, Iterable, Iterator, Mapping, NamedTuple
+from typing import TYPE_CHECKING, Any, Callable, Iterable, Iterator, Mapping
 
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import amount, quoted
@@ -25,6 +25,7 @@ from node.futures import NEVER, LoopFuture, spawn
 from node.links.services import Service
 from node.running.environment import task_environ
 from node.workspace.snapshot import InputError
+from records.compat import NamedTuple
 from records.needs import File
 
 if TYPE_CHECKING:

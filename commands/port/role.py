@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class FileErrands(Protocol):
-    """What verbs may ask of a node's files; see roles/deliveries.py."""
+    """What verbs may ask of a node's files; see roles/node_files.py."""
 
     folder: Folder
 

@@ -14,7 +14,8 @@ docs/commands.md use the parts that `parse` finds.
 from __future__ import annotations
 
 import re
-from typing import NamedTuple
+
+from records.compat import NamedTuple
 
 PREFIX = "leoronic_"
 END_OF_USAGE = re.compile(r"(?<!:):\s")  # not the ::: of leoronic_map

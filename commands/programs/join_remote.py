@@ -11,7 +11,7 @@ import os
 import shutil
 import subprocess
 import time
-from typing import Mapping, NamedTuple, Sequence
+from typing import Mapping, Sequence
 
 from commands.port.errors import CommandError, Refused
 from commands.programs import client
@@ -20,6 +20,7 @@ from node.config.cookie import COOKIE_NAME
 from node.disk import write_atomically
 from node.terminal import show
 from node.update.replacing import UpdateError, replace
+from records.compat import NamedTuple
 
 PLAN_NAME = "join.json"
 JOINED = "joined"  # the kind of that answer

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import tempfile
 import time
-from typing import Iterator, Mapping, NamedTuple
+from typing import Iterator, Mapping
 
 from commands.port.errors import CommandError
 from commands.programs import client
 from node.errors import words
 from node.update import UpdateError
+from records.compat import NamedTuple
 
 POLL_S = 0.5
 

@@ -19,7 +19,9 @@ import time
 from collections import deque
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from typing import IO, NamedTuple, Sequence
+from typing import IO, Sequence
+
+from records.compat import NamedTuple
 
 MARK = "leoronic-" + os.urandom(8).hex()
 BEGIN, END = "begin", "end"  # kinds of answer; the text of END is the exit code

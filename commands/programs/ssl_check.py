@@ -74,11 +74,8 @@ def _ask_by_tasks(nodes: list[NodeRow], script: str) -> dict[str, str]:
     try:
         for node in nodes:
             address = node["address"]
-            if (
-                node["state"] == "ready"
-                and node["cores_free"]
-                and sharing[address] == 1
-            ):
+            is_free = node["state"] == "ready" and node["cores_free"]
+            if is_free and sharing[address] == 1:
                 task = "ssl-check-" + os.urandom(4).hex()
                 names[task] = node["name"]
                 fields = "1", "1", "1", "true", f"worker:is {address}", "", command

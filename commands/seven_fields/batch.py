@@ -6,7 +6,7 @@ last line of a list costs no copying.
 
 from __future__ import annotations
 
-from typing import Iterable, Mapping, NamedTuple, Sequence
+from typing import Iterable, Mapping, Sequence
 
 from commands.adding import enqueue, fields
 from commands.following import reasons
@@ -14,6 +14,7 @@ from commands.inputs import seven_field_files
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import UsageError
+from records.compat import NamedTuple
 from records.needs import File, Needs
 from records.record import UNFINISHED, NewTask
 

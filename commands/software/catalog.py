@@ -10,11 +10,12 @@ from __future__ import annotations
 import os
 import re
 from functools import lru_cache
-from typing import Iterator, Mapping, NamedTuple
+from typing import Iterator, Mapping
 
 from leoronic.inputs.tree import Outside, Tree
 from node.software import probing, profile
 from node.software.job_setting import OF_LOCALE
+from records.compat import NamedTuple
 from records.submitter import ENVIRONMENT, LOCALE, PATH, requirement
 
 SYSTEM_FOLDER = "/usr/bin"  # an environment that comes after it is not an active one

@@ -9,10 +9,11 @@ from __future__ import annotations
 import os
 import re
 from collections import deque
-from typing import Iterable, Mapping, NamedTuple, Sequence
+from typing import Iterable, Mapping, Sequence
 
 from commands.bash import known_programs
 from leoronic.inputs.tree import Tree
+from records.compat import NamedTuple
 
 FILES_MAX, BYTES_MAX = 200, 2 << 20  # that are searched for one call
 NAMES_MAX = 1000

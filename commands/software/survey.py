@@ -10,7 +10,7 @@ import os
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
-from typing import Collection, Iterable, Mapping, NamedTuple, Sequence, Tuple
+from typing import Collection, Iterable, Mapping, Sequence, Tuple
 
 from commands.port.remote_work import Json, WorkSite
 from commands.software import catalog
@@ -22,6 +22,7 @@ from node.running.environment import is_executable
 from node.software import probing, profile
 from node.software.job_setting import OF_ONE_MACHINE
 from records.checks import canonical
+from records.compat import NamedTuple
 from records.needs import File
 from records.record import SMALL_BYTES
 from records.submitter import (

@@ -7,7 +7,7 @@ import re
 from collections import deque
 from functools import partial
 from hashlib import sha256
-from typing import NamedTuple, Sequence
+from typing import Sequence
 
 from commands.adding import fields
 from commands.adding.options import Options
@@ -25,6 +25,7 @@ from commands.software.survey import Shell, Survey
 from commands.submit import machine_check, stdin
 from commands.submit.values import Values, parse_aside
 from commands.submit.variables import describe_shell, warn_of_unsent
+from records.compat import NamedTuple
 from records.needs import PROFILE_NAMES, Needs, Workspace
 from records.record import NewTask
 from records.submitter import Submitter

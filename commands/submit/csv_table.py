@@ -12,7 +12,7 @@ import io
 import os
 import re
 from collections import Counter
-from typing import Collection, NamedTuple, Sequence
+from typing import Collection, Sequence
 
 from commands.adding.delimited import (
     ERROR_VALUE,
@@ -23,6 +23,7 @@ from commands.adding.delimited import (
 )
 from commands.port.wording import counted, listed, quoted
 from node.text import COLOUR_CODE, SAMPLE_BYTES, TextError, Warn, plain
+from records.compat import NamedTuple
 
 SAMPLE_ROWS = 200  # enough to recognize a separator, and to pass any title
 NO_SEPARATOR = "\ud800"  # No decoded text contains it.

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from collections import defaultdict, deque
 from contextlib import contextmanager
-from typing import Iterator, NamedTuple, Sequence
+from typing import Iterator, Sequence
 
 from commands.adding import enqueue
 from commands.following import lookup
@@ -21,6 +21,7 @@ from commands.port.call import Call
 from commands.submit.building import Built
 from commands.submit.values import Values
 from leoronic.task_options import OUTCOME, TASK_OPTIONS
+from records.compat import NamedTuple
 from records.needs import Needs, Workspace
 from records.record import UNFINISHED, Label, NewTask, Record, State
 from records.submitter import Submitter

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import NamedTuple, Sequence
+from typing import Sequence
 
 from commands.adding import enqueue
 from commands.following import lookup
@@ -18,6 +18,7 @@ from commands.port.wording import listed
 from commands.software.survey import Shell
 from commands.submit import building, machine_check, variables
 from node.software import profile
+from records.compat import NamedTuple
 from records.needs import File, Needs, Workspace
 from records.record import UNFINISHED, NewTask, Record, State
 from records.submitter import VARIABLES_NAME, Submitter

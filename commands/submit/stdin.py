@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from contextlib import ExitStack
-from typing import NamedTuple
 
 from commands.adding.options import Options
 from commands.port.call import Call
@@ -12,6 +11,7 @@ from commands.port.caller import Reply
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import amount
 from node.contents.content_store import ContentStore, PartialContent
+from records.compat import NamedTuple
 from records.needs import File
 
 NAME = "(standard input)"  # stands in `Needs.files` where a file's name would

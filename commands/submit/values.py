@@ -7,7 +7,7 @@ from functools import reduce
 from hashlib import sha256
 from itertools import product
 from operator import mul
-from typing import Callable, NamedTuple, Sequence, TypeVar
+from typing import Callable, Sequence, TypeVar
 
 from commands.adding.fields import check_command, check_count, check_line_count
 from commands.adding.options import Options
@@ -17,6 +17,7 @@ from commands.port.errors import UsageError, invalid_argument
 from commands.port.wording import quoted
 from commands.submit.braces import KEYED, check_keys, unusual_names
 from node import text
+from records.compat import NamedTuple
 
 VALUES_BYTES_MAX = 128 << 20
 QUICK_CHARS = 1000  # a command of this length is parsed within a turn of the loop

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import time
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Iterator, NamedTuple, cast
+from typing import TYPE_CHECKING, Iterator, cast
 
 from commands.following.lookup import title
 from commands.machines.nodes import WAIT_S, KnownNode, known_nodes
@@ -18,6 +18,7 @@ from commands.port.call import Call
 from commands.port.wording import counted
 from node.links.services import Service
 from node.units import format_duration
+from records.compat import NamedTuple
 
 if TYPE_CHECKING:
     from cluster.core import Core

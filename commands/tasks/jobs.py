@@ -10,7 +10,6 @@ from __future__ import annotations
 import json
 import time
 from collections import Counter
-from typing import NamedTuple
 
 from commands.following import lookup, reasons
 from commands.port.call import Call
@@ -18,6 +17,7 @@ from commands.port.columns import table_lines
 from commands.port.wording import counted
 from commands.tasks import get_queue
 from node.units import format_duration
+from records.compat import NamedTuple
 from records.record import UNFINISHED, Label, Record, State
 
 HEADINGS = ("NAME", "WAITING", "RUNNING", "DONE", "FAILED", "LEFT", "SAFE", "DELETED")

@@ -8,13 +8,14 @@ push another one off the screen.
 from __future__ import annotations
 
 from itertools import islice
-from typing import Mapping, NamedTuple
+from typing import Mapping
 
 from commands.machines import live, nodes
 from commands.port.call import Call
 from commands.port.columns import cut
 from commands.tasks import get_queue, jobs
 from node.units import format_size
+from records.compat import NamedTuple
 from records.record import State
 
 REFRESH_S = 1.0

@@ -22,10 +22,10 @@ import re
 import threading
 import time
 from email.message import Message
-from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from commands.web import socket_owner
+from records.compat import NamedTuple
 
 KEY_ROUTE = ["api", "key"]
 TICKET_S = 300.0  # A browser may take minutes to start on an old machine.

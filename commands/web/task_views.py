@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import codecs
-from typing import Iterator, NamedTuple
+from typing import Iterator
 
 from commands.following import lookup, reasons
 from commands.following.printing import read_piece
@@ -11,6 +11,7 @@ from commands.port.call import Call
 from commands.port.errors import parse_argument
 from commands.port.wording import counted
 from commands.tasks import get_queue
+from records.compat import NamedTuple
 from records.record import Record, State
 
 TASKS_MAX = 200  # in one answer

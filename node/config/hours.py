@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from typing import NamedTuple
+
+from records.compat import NamedTuple
 
 DAYS = "monday tuesday wednesday thursday friday saturday sunday".split()
 DAY_MINUTES = 24 * 60

@@ -14,13 +14,14 @@ import os
 import pwd
 import re
 import socket
-from typing import Callable, Mapping, NamedTuple, TypeVar
+from typing import Callable, Mapping, TypeVar
 
 from node.config import homes
 from node.config.cookie import cookie_places
 from node.config.hours import Hours, parse_hours
 from node.errors import Misuse
 from node.units import SIZE_BYTES_MAX, format_size, parse_size
+from records.compat import NamedTuple
 
 T = TypeVar("T")
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from typing import BinaryIO, Generator, NamedTuple
+from typing import BinaryIO, Generator
 
 from node.contents.content_store import PIECE_BYTES
+from records.compat import NamedTuple
 
 PART_PREFIX = ".leoronic_part_"  # of a file that is still being written
 CHANGED = "it changed while it was read"

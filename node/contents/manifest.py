@@ -18,9 +18,10 @@ import os
 import re
 from enum import Enum
 from hashlib import sha256
-from typing import BinaryIO, Callable, Iterable, Iterator, NamedTuple, Sequence, Union
+from typing import BinaryIO, Callable, Iterable, Iterator, Sequence, Union
 
 from node.contents.content_store import PIECE_BYTES
+from records.compat import NamedTuple
 
 MAGIC = b"leoronic manifest 1\n"
 TRAILER_BYTES = 13  # a newline and twelve digits

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import os
-from typing import NamedTuple, Sequence
+from typing import Sequence
 
 from node.contents.manifest import parents
 from node.program import SUBFOLDERS, TOP_FILES
+from records.compat import NamedTuple
 
 PROGRAM_NAMES = frozenset([*TOP_FILES, *SUBFOLDERS, "tests", "__pycache__"])
 OWN_PREFIXES = (".leoronic_", ".leoronic-")  # of the cookie, and of our bookkeeping

@@ -17,11 +17,12 @@ the line names it, and it stays if nothing suggests that the line follows the li
 from __future__ import annotations
 
 from enum import Enum
-from typing import NamedTuple, Sequence
+from typing import Sequence
 
 from node.contents.manifest import Entry, Kind, Reach
 from node.delivery.journal import Delivered, Provenance
 from node.workspace.layout import is_cache
+from records.compat import NamedTuple
 
 USUAL_UMASK = 0o002  # assumed for a caller whose own is unknown
 

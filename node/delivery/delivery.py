@@ -16,7 +16,7 @@ import time
 from contextlib import closing
 from enum import Enum
 from functools import partial
-from typing import Callable, Iterator, NamedTuple, Sequence
+from typing import Callable, Iterator, Sequence
 
 from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore, pieces_of
 from node.contents.delivery_notes import join_notes, make_report
@@ -34,6 +34,7 @@ from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
 from node.transfer.fetching import STALL_S, Transfers
+from records.compat import NamedTuple
 from records.ended import HOME_IS_GONE
 
 ATTEMPTS = 6  # then the result counts as lost; its worker may be restarting meanwhile
@@ -83,7 +84,6 @@ class Deliveries:
         self._node, self._loop, self._streams = node, loop, streams
         self._transfers, self._contents, self._home = transfers, contents, home
         self._lanes: dict[str, _Lane] = {}  # by directory
-        streams.handlers[Service.DELIVER] = self._serve
 
     async def deliver(self, node: str, request: DeliveryRequest) -> DeliveryOutcome:
         """Deliver a result on this machine or on a ghost's."""
@@ -118,7 +118,8 @@ class Deliveries:
                 return DeliveryOutcome(DeliveryStatus.UNREACHABLE)
         return DeliveryOutcome(DeliveryStatus(status), str(text))
 
-    async def _serve(self, stream: Stream) -> None:
+    async def serve(self, stream: Stream) -> None:
+        """Serve Service.DELIVER."""
         head, _, small = (await stream.read_all()).partition(b"\n")
         their_now_ns, (*fields, origin_fields) = json.loads(head)
         origin = Origin(*origin_fields)

@@ -15,7 +15,9 @@ import sqlite3
 import threading
 from contextlib import suppress
 from enum import Enum
-from typing import NamedTuple, Sequence, cast
+from typing import Sequence, cast
+
+from records.compat import NamedTuple
 
 ROWS_MAX = 200_000  # about 60 MB; the oldest are forgotten
 PRUNE_EVERY = 1000  # rows

@@ -19,7 +19,7 @@ import stat
 import time
 from contextlib import contextmanager, suppress
 from itertools import chain, takewhile
-from typing import Iterator, NamedTuple
+from typing import Iterator
 
 from node.contents import permissions, sqlite_files
 from node.contents.confinement import has_no_exit, stays_inside
@@ -49,6 +49,7 @@ from node.delivery.spelling import BACKUP, OTHER, numbered
 from node.delivery.staging import Staging
 from node.errors import words
 from node.legacy.format2 import matches_stat_version
+from records.compat import NamedTuple
 
 SKEW_NS = 3 * 10**9  # a greater difference is another clock, not a coarse one
 LOOKS_MAX = 3  # at a name whose file keeps changing while we look

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 from contextlib import closing
-from typing import NamedTuple
 
 from net import Fields
 from node.contents.filesystem import PART_PREFIX
@@ -16,6 +15,7 @@ from node.futures import NEVER
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
+from records.compat import NamedTuple
 
 SILENCE_S = 60.0  # a node, or its disk, that sends nothing for this long hangs
 

@@ -13,13 +13,13 @@ import contextlib
 import json
 import os
 from sqlite3 import Connection
-from typing import NamedTuple
 
 from node.contents.content_store import DIGEST, pieces_of
 from node.disk import discard, discard_folder, sync, write_atomically
 from node.legacy import format1
 from node.state import database, state_directory
 from records.checks import canonical
+from records.compat import NamedTuple
 from records.encoding import decode, text_of
 from records.merging import absorb
 from records.purged import Purged

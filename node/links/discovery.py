@@ -24,7 +24,6 @@ from __future__ import annotations
 
 import socket
 from contextlib import suppress
-from typing import NamedTuple
 
 import net
 from net import End, Why
@@ -41,7 +40,7 @@ from node.links.beacons import (
 from node.links.keyring import Keyring
 from node.links.peers import Peers
 from node.loop import Loop
-from records.compat import Protocol, TypedDict
+from records.compat import NamedTuple, Protocol, TypedDict
 
 STRANGERS_MAX = 64  # connections that have not authenticated yet
 BACKLOG = 512  # connections waiting to be accepted; beyond it a dial loses a second

@@ -29,7 +29,7 @@ from __future__ import annotations
 
 import os
 from functools import partial
-from typing import Awaitable, Callable, Iterator, Mapping, NamedTuple, Optional
+from typing import Awaitable, Callable, Iterator, Mapping, Optional
 
 import net
 from net import Fields
@@ -38,7 +38,7 @@ from node.errors import words
 from node.futures import NEVER, LoopFuture, from_callback, spawn
 from node.links.services import ServiceName
 from node.loop import Loop, clock
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 
 PIECE_BYTES = 16 << 10  # 2 s at 64 kbit/s: a silence that makes no node suspect
 PIECE_BYTES_MAX = 256 << 10  # on a link that has shown 20 Mbit/s

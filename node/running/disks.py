@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import re
-from typing import Callable, NamedTuple
+from typing import Callable
 
 from node.contents.content_store import FREE_BYTES
 from node.disk import free_bytes
@@ -17,7 +17,7 @@ from node.futures import NEVER, Event, spawn
 from node.loop import Loop, clock
 from node.running import resources
 from node.running.output_capture import FETCHED_S
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 
 ANSWER_S = 3.0  # a disk that takes longer is hanging
 FRESH_S = 1.0  # an inspection is trusted this long

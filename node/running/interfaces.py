@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-from typing import Mapping, NamedTuple, Sequence
+from typing import Mapping, Sequence
 
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 from records.needs import File
 from records.record import Record
 

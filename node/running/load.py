@@ -8,9 +8,9 @@ from two samples.
 from __future__ import annotations
 
 import os
-from typing import NamedTuple
 
 from node.loop import clock
+from records.compat import NamedTuple
 
 
 class LoadSample(NamedTuple):

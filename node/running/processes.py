@@ -18,9 +18,10 @@ import re
 import resource
 import signal
 from contextlib import contextmanager, suppress
-from typing import Iterator, Mapping, NamedTuple, Sequence
+from typing import Iterator, Mapping, Sequence
 
 from node.running.resources import read_kernel_file, read_numbers
+from records.compat import NamedTuple
 
 RLIMIT_LOCKS = 10  # on every architecture; Python has no name for it
 MARKS = 100000  # of one node: its pid, then five digits, which fits in 32 bits

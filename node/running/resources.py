@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import re
 from itertools import accumulate
-from typing import Iterator, NamedTuple
+from typing import Iterator
+
+from records.compat import NamedTuple
 
 CGROUPS = "/sys/fs/cgroup"
 VMSTAT = "/proc/vmstat"

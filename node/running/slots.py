@@ -7,12 +7,13 @@ import os
 import socket
 import struct
 import sys
-from typing import Callable, Mapping, NamedTuple, Sequence
+from typing import Callable, Mapping, Sequence
 
 from node.futures import LoopFuture
 from node.loop import Loop
 from node.running import processes
 from node.running.interfaces import Prepared
+from records.compat import NamedTuple
 
 LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
 MARSHAL_VERSION = 4  # every Python since 3.4 reads it

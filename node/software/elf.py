@@ -7,7 +7,9 @@ is that of elf(5) and of the LSB's chapter on symbol versioning.
 from __future__ import annotations
 
 import struct
-from typing import BinaryIO, Iterator, NamedTuple
+from typing import BinaryIO, Iterator
+
+from records.compat import NamedTuple
 
 MAGIC = b"\x7fELF"
 SECTION_BYTES_MAX = 16 << 20  # the largest libraries have a few MiB of names

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import os
 import re
-from typing import Mapping, NamedTuple
+from typing import Mapping
 
 from node.software import probing
 from node.software.profile import Catalog, Variables
+from records.compat import NamedTuple
 from records.submitter import Submitter, shown_requirement
 
 # These belong to the programs of one machine, or to an account on it.

@@ -10,11 +10,12 @@ import os
 import re
 import time
 from functools import lru_cache
-from typing import Iterator, Mapping, NamedTuple
+from typing import Iterator, Mapping
 
 from node.running.environment import is_executable, which
 from node.software import system
 from node.software.elf import read_binary
+from records.compat import NamedTuple
 from records.submitter import (
     ARCHITECTURE,
     ENVIRONMENT,

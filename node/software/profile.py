@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import json
 import zlib
-from typing import Mapping, NamedTuple, Sequence
+from typing import Mapping, Sequence
 
 from records.checks import canonical, mapping, sequence, string
+from records.compat import NamedTuple
 
 EXPANDED_BYTES_MAX = 16 << 20  # Linux allows a process far fewer variables
 WORKSPACE_MARK = "\0"  # stands for the workspace's path; no variable contains it

@@ -13,9 +13,10 @@ from __future__ import annotations
 import os
 import shlex
 from contextlib import suppress
-from typing import Iterator, NamedTuple, Sequence
+from typing import Iterator, Sequence
 
 from node.contents.filesystem import remove_tree
+from records.compat import NamedTuple
 
 PREFIX = "leoronic-stubs"  # of the top folder's name
 READ_BYTES = 1 << 16  # all that a pipe holds

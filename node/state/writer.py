@@ -19,14 +19,14 @@ import os
 from collections import deque
 from itertools import islice
 from sqlite3 import Connection, DatabaseError
-from typing import Callable, Iterable, Mapping, NamedTuple, Sequence
+from typing import Callable, Iterable, Mapping, Sequence
 
 from node.contents.content_store import DIGEST, digest_of
 from node.disk import discard, free_bytes, no_space
 from node.loop import Loop, clock
 from node.state import database
 from node.state.archive import Rows
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 
 BALLAST_BYTES = 4 << 20  # hundreds of changes, and room for SQLite's log
 OUTPUTS_BYTES = 8 << 20  # of the newest small outputs; output_store.py takes older ones

@@ -10,7 +10,8 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 from hashlib import blake2b, pbkdf2_hmac
-from typing import NamedTuple
+
+from records.compat import NamedTuple
 
 CODE_BYTES, FINGERPRINT_BYTES = 32, 16
 # As make_cookie writes it, or with the serial number that leoronic_new_cookie adds.

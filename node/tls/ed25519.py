@@ -8,7 +8,9 @@ never sign anything that another machine has chosen or can ask for again.
 from __future__ import annotations
 
 from hashlib import sha512
-from typing import NamedTuple, Tuple
+from typing import Tuple
+
+from records.compat import NamedTuple
 
 FIELD = (1 << 255) - 19  # coordinates are integers modulo this prime
 GROUP = (1 << 252) + 0x14DEF9DEA2F79CD65812631A5CF5D3ED  # the base point's order

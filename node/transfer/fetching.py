@@ -17,7 +17,7 @@ from collections import deque
 from contextlib import closing
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Awaitable, Iterable, NamedTuple, Sequence
+from typing import TYPE_CHECKING, Awaitable, Iterable, Sequence
 
 from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES, digest_of
@@ -29,7 +29,7 @@ from node.loop import Loop
 from node.store import Store
 from node.transfer.downloads import ABANDONED, Download, yielding
 from node.transfer.serving import MISSING, ContentServer, Found
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 
 if TYPE_CHECKING:
     from node.links.ghost_links import Detour

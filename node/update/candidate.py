@@ -65,9 +65,8 @@ def _check_sources() -> None:
 def _check_ssl(installer: int) -> None:
     """Ask the running cluster, which only the installer's own settings lead to."""
     entries = program.read(f"/proc/{installer}/environ").split(b"\0")
-    environment = dict(
-        entry.partition(b"=")[::2] for entry in entries if b"=" in entry[1:]
-    )
+    pairs = (entry.partition(b"=") for entry in entries)
+    environment = {name: value for name, _, value in pairs if name}
     check = command("commands.programs.ssl_check")
     done = subprocess.run(check, env=environment, input=b"", capture_output=True)
     if done.returncode:

@@ -19,14 +19,13 @@ from typing import Mapping, Sequence
 
 from node import program
 from node.errors import words
-from node.program import LAUNCHER
+from node.program import CODE_FOLDERS, LAUNCHER
 from node.update import UpdateError as UpdateError
 from node.update import switching
-from node.update.sources import CLIENT, Sources
+from node.update.sources import Sources
 
 MARKED_START = re.compile(rb"^(?:leoronic_)?when_up\(\) \{\r?\n", re.MULTILINE)
 MARKED_END = re.compile(rb"^\}", re.MULTILINE)
-CODE_FOLDERS = ("cluster/", "commands/", "node/", "records/", "roles/", CLIENT)
 FINISH_SOURCE = program.read(switching.__file__)  # before another node replaces it
 
 

@@ -19,8 +19,8 @@ from importlib.util import find_spec
 from typing import Iterable, Iterator
 
 from node import program
+from node.program import CLIENT
 
-CLIENT = "python/leoronic/"  # Only its relative imports mean files of ours.
 STARTED = ("comrade", "ghost", "leoronic.joblib")
 _POOL_TASK, _POOL_TASK_OF_1_2 = "leoronic.on_node.task", "leoronic.task"
 # The launcher of version 1.2 starts two programs without naming them in full.
@@ -154,7 +154,7 @@ def _from_top(module: str) -> str:
 def _is_ours(module: str, importer: str, is_guarded: bool) -> bool:
     """Return whether an absolute import can only mean a file of the program."""
     top = module.partition(".")[0]
-    if _is_client(importer):
+    if _is_client(importer):  # Only its relative imports mean files of ours.
         return False
     if top in (*program.SUBFOLDERS, "leoronic") or top + ".py" in program.TOP_FILES:
         return True

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import contextmanager, suppress
-from typing import Callable, Iterator, NamedTuple
+from typing import Callable, Iterator
 
 from node.contents import permissions, sqlite_files
 from node.contents.content_store import digest_of_all, pieces_of
@@ -28,6 +28,7 @@ from node.contents.filesystem import (
 from node.contents.manifest import UNKNOWN_MODE, Entry, Kind, check_path, parents
 from node.errors import words
 from node.workspace.stand_ins import StandIns
+from records.compat import NamedTuple
 
 KINDS = {stat.S_IFREG: Kind.FILE, stat.S_IFDIR: Kind.DIRECTORY, stat.S_IFLNK: Kind.LINK}
 

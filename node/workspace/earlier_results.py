@@ -6,7 +6,7 @@ A comrade finds them in its queue. A ghost has no queue, so it asks its clairvoy
 from __future__ import annotations
 
 import json
-from typing import Callable, NamedTuple, Sequence
+from typing import Callable, Sequence
 
 from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES
@@ -14,6 +14,7 @@ from node.contents.manifest import Source
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.transfer.fetching import Transfers
+from records.compat import NamedTuple
 from records.record import Record
 
 ANSWER_S = 20.0  # for the clairvoyant; then the run is handed back

@@ -7,11 +7,12 @@ that it runs after, oldest first. Nothing here touches a disk.
 from __future__ import annotations
 
 from fnmatch import fnmatchcase
-from typing import Iterable, NamedTuple, Sequence
+from typing import Iterable, Sequence
 
 from node.contents.confinement import resolves_inside
 from node.contents.delivery_notes import listed
 from node.contents.manifest import BadManifest, Entry, Kind, Manifest, Reach, parents
+from records.compat import NamedTuple
 
 GLOB_CHARS = frozenset("*?[")
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import errno
 import os
 from fnmatch import fnmatchcase
-from typing import Iterator, NamedTuple, Sequence
+from typing import Iterator, Sequence
 
 from node.contents.content_store import (
     SMALL_OUTPUT_BYTES,
@@ -33,6 +33,7 @@ from node.contents.manifest import (
 )
 from node.disk import discard
 from node.workspace.changes import Changes
+from records.compat import NamedTuple
 from records.needs import File
 
 EVERYTHING = ["*"]  # the patterns of a task that has no --results

@@ -13,9 +13,10 @@ import os
 import time
 from contextlib import suppress
 from itertools import count
-from typing import Callable, Iterable, NamedTuple
+from typing import Callable, Iterable
 
 from node.contents.filesystem import COARSE_NS, Signature, signature
+from records.compat import NamedTuple
 from records.needs import File
 
 WORTH_KEEPING_BYTES = 16 << 20

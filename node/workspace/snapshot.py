@@ -19,15 +19,7 @@ import errno
 import os
 import stat
 from hashlib import sha256
-from typing import (
-    Callable,
-    Container,
-    Iterable,
-    Iterator,
-    Mapping,
-    NamedTuple,
-    Sequence,
-)
+from typing import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
 from node.contents import sqlite_files
 from node.contents.content_store import ContentStore
@@ -46,6 +38,7 @@ from node.contents.manifest import (
 )
 from node.contents.permissions import with_audience
 from node.legacy.format2 import load_manifest
+from records.compat import NamedTuple
 from records.needs import File, Layer, Needs
 
 MANIFEST_NAME = "(inputs)"  # stands in `Needs.files` where a file's name would

@@ -256,7 +256,7 @@ def test_where_python_is_missing_the_package_manager_is_offered(
         (bin_ / name).symlink_to(shutil.which(name) or "/")
     line = b"apt-get update; apt-get install -y python3"
     code, out, err = launch(program, PATH=str(bin_))  # without a terminal
-    assert b"Python 3.7 or newer is needed, with sqlite3; found none\n" in err
+    assert b"Python 3.7 or newer is needed, with sqlite3 and ssl; found none\n" in err
     if user == "0":  # Root is not asked.
         assert (code, out.startswith(bytes(bin_ / "python3"))) == (0, True)
         return

@@ -20,6 +20,8 @@ from net import Link
 from node import wire
 from node.links.beacons import bound
 from node.links.discovery import STRANGERS_MAX
+from node.tls.cookie_keys import key_of
+from node.tls.tls_session import TlsSession
 from node.wire import KINDS, Closed, End, PeerHello
 from records.checks import canonical
 from records.keys import NUMBER_MAX
@@ -27,7 +29,18 @@ from records.needs import Needs, encode_needs
 from tests.support import figures
 from tests.support.figures import took
 from tests.support.helpers import PATIENCE_S, free_port, memory_of, until
-from tests.support.link_pairs import ALICE, BOB, SECRET, Loop, Pair, client, server
+from tests.support.link_pairs import (
+    ALICE,
+    BOB,
+    PASSPHRASE,
+    PROOF_MESSAGES,
+    SECRET,
+    Loop,
+    Pair,
+    client,
+    server,
+    weakened,
+)
 from tests.support.nodes import Member, await_component, await_equal
 from tests.support.offline_comrade import OfflineComrade
 from tests.support.sample_members import facts
@@ -73,13 +86,14 @@ def test_a_repeated_reordered_lost_or_altered_frame_ends_the_link(how):
     other = Pair(client(), server()).ends[0].seal("GOT", b'{"n":1}')
     sent = {"doubled": one + one, "swapped": two + one, "lost": two, "foreign": other}
     with pytest.raises(Closed):
-        bob.feed(sent.get(how, one[:9] + b"7" + one[10:]))
+        bob.feed(sent.get(how, one[:9] + bytes([one[9] ^ 1]) + one[10:]))
 
 
 def test_a_frame_that_is_too_long_or_not_an_object_is_refused():
     for length in (wire.FRAME_BYTES_MAX + 1, 0xFFFFFFFF):
+        alice, bob = Pair(client(), server()).ends
         with pytest.raises(Closed):
-            Pair(client(), server()).ends[1].feed(wire.HEAD.pack(length, 3))
+            bob.feed(alice.session.encrypt(wire.HEAD.pack(length, 3)))
     with pytest.raises(ValueError):
         wire.encode({"text": "x" * wire.FRAME_BYTES_MAX})
     junk = [b"", b"[]", b"{", b"\xff", b'"x"', b"[" * 100000, b'{"a":' * 100000, b"1 2"]
@@ -91,20 +105,20 @@ def test_a_frame_that_is_too_long_or_not_an_object_is_refused():
 
 def test_only_equal_cookies_authenticate_and_both_ends_learn_the_cause():
     flipped = bytes([SECRET[0] ^ 1]) + SECRET[1:]
-    for other in (b"x", SECRET[:-1], SECRET + b"0", flipped):
+    for other in (PASSPHRASE, b"1-" + SECRET, flipped):
         pair = Pair(client(other), server())
         assert pair.closed == {0: End.WRONG_COOKIE, 1: End.WRONG_COOKIE}
         assert not (pair.ends[0].peer or pair.ends[1].peer)
         assert SECRET not in b"".join(pair.messages)
-    impostor = client(b"another")  # It has read the fingerprint on the LAN.
-    impostor._cookies = {wire.fingerprint(SECRET): b"another"}
+    impostor = client(b"a" * 64)  # It has read the fingerprint on the LAN.
+    impostor._accepted = {key_of(SECRET).fingerprint: key_of(b"a" * 64)}
     pair = Pair(impostor, server())
     assert pair.closed[1] is End.WRONG_COOKIE and pair.messages[3] == b""
 
 
 def test_an_altered_or_replayed_handshake_opens_no_link():
     good = Pair(client(), server())
-    assert sum(map(len, good.messages)) == HANDSHAKE
+    assert sum(map(len, good.messages[:PROOF_MESSAGES])) == HANDSHAKE
     for at in range(HANDSHAKE):  # each byte
         left = [at]
 
@@ -115,7 +129,7 @@ def test_an_altered_or_replayed_handshake_opens_no_link():
             flipped = message[place] ^ 1 << at % 8  # noqa: B023
             return message[:place] + bytes([flipped]) + message[place + 1 :]
 
-        one, other = Pair(client(), server(), change).ends
+        one, other = Pair(client(), server(), change, PROOF_MESSAGES).ends
         # The server has accepted the client before it sends the last message.
         assert not one.peer and (at >= HANDSHAKE - wire.PROOF_BYTES or not other.peer)
     for end, messages in (
@@ -134,6 +148,9 @@ def test_other_versions_copies_ghosts_and_other_protocols_are_distinguished():
     later = server()
     later._hello = later._hello[:8] + b"\0\x63" + later._hello[10:]
     assert Pair(client(), later).closed[0] is End.WRONG_VERSION
+    later = server()
+    later._hello = later._hello[:8] + b"\0\x0a" + later._hello[10:]
+    assert Pair(client(), later).closed[0] is End.UNENCRYPTED
     copy = BOB._replace(node=ALICE.node)
     assert Pair(client(), server(me=copy)).closed == {1: End.COPY, 0: End.COPY}
     assert Pair(client(me=GHOST), server()).ends[1].peer == GHOST
@@ -188,7 +205,7 @@ def ends():
 
 
 def test_a_failed_dial_reports_its_cause(ends):
-    wrong, refused = ends.dial(client(b"another")), ends.dial(client(), "127.0.0.9")
+    wrong, refused = ends.dial(client(b"a" * 64)), ends.dial(client(), "127.0.0.9")
     gone = ends.dial(client(), own="192.0.2.1")
     ends.until(lambda: len(ends.ended) == 4)
     assert (wrong.ended, refused.ended) == (End.WRONG_COOKIE, End.REFUSED)
@@ -207,6 +224,18 @@ def test_a_failed_dial_reports_its_cause(ends):
         silent.accept()[0].close(), silent.accept()[0].close()
         ends.until(lambda: busy.ended)
     assert busy.ended is End.EOF
+
+
+@pytest.mark.parametrize("how", ["flipped", "doubled", "cut"])
+def test_damaged_bytes_end_a_link_that_has_frames_waiting_and_deliver_none(ends, how):
+    one, other = ends.joined()
+    other.send("GOT", {"n": 1})
+    good = one.codec.seal("GOT", b"{}")
+    flipped = good[:-1] + bytes([good[-1] ^ 1])
+    one._sock.send({"flipped": flipped, "doubled": good * 2, "cut": good[:-1]}[how])
+    one._sock.shutdown(socket.SHUT_WR)
+    ends.until(lambda: other.ended)
+    assert not [frame for frame in ends.received if frame[0] is other]
 
 
 def test_heartbeats_overtake_queued_frames_and_bulk_data_comes_last(ends):
@@ -282,8 +311,8 @@ def pair():
 class Peer:
     """One end of a link to a comrade, driven by `turn`, that can send any frame."""
 
-    def __init__(self, port, own=FAULTY):
-        self.me = PeerHello(os.urandom(8).hex(), os.urandom(8).hex())
+    def __init__(self, port, own=FAULTY, me=None):
+        self.me = me or PeerHello(os.urandom(8).hex(), os.urandom(8).hex())
         self.loop, self.began = Loop(time.monotonic), time.monotonic()
         self.on_peer = self.on_frame = self.on_ended = lambda *_: None
         self.dial = lambda: net.dial(
@@ -372,6 +401,25 @@ def test_strangers_learn_nothing_and_are_disconnected_after_a_timeout(pair):
     received = [len(read_until_closed(sock)) for sock in socks]
     assert received == [0, 0, 0, ANSWER, ANSWER]
     took("strangers are disconnected", time.monotonic() - began, net.HANDSHAKE_S)
+
+
+@pytest.mark.parametrize("is_ghost", [False, True])
+@pytest.mark.parametrize("how", ["TLS 1.2", "no certificate", "no TLS"])
+def test_a_peer_that_avoids_tls_1_3_changes_nothing(pair, monkeypatch, how, is_ghost):
+    def state():
+        return sorted(pair[0].members()), sorted(pair[0].states())
+
+    before, peer = state(), Peer(pair[0].port, me=GHOST if is_ghost else None)
+    payload = wire.encode({"n": 1, "r": [task(c="echo unprotected")]})
+    if how == "no TLS":
+        frame = wire.HEAD.pack(len(payload), KINDS.index("RECORDS")) + payload
+        monkeypatch.setattr(TlsSession, "take_flights", lambda session: frame)
+    else:
+        weakened(monkeypatch, how, is_client=True)
+    peer.on_peer = lambda link: link.send("RECORDS", wire.decode(payload))
+    peer.until(lambda: peer.link.ended)
+    assert peer.link.codec.peer and peer.link.ended is not End.SILENT
+    assert state() == before
 
 
 @pytest.fixture

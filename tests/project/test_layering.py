@@ -31,9 +31,9 @@ LAYERS = {
         working
         base attachment clairvoyance
         core ghostcore""",
-    "node": """__init__ disk errors futures log loop patterns program terminal text
-        units version tls wire
-        config
+    "node": """__init__ disk errors futures log loop patterns program terminal text tls
+        units version wire
+        config kept_sources
         links
         contents
         state
@@ -53,8 +53,8 @@ LAYERS = {
         verbs old_shells attaching completion control
         programs
         borrow""",
-    "roles": """deliveries output_readers machine_sharing shared_inputs starting
-        updating node_requests
+    "roles": """deliveries node_files output_readers machine_sharing shared_inputs
+        starting updating node_requests
         machine
         pilot""",
     "python": """leoronic snakemake_executor_plugin_leoronic""",

@@ -1,29 +1,30 @@
 """The codecs at both ends of a link, and an event loop that the test drives."""
 
+import ssl
+
 from node import loop
+from node.tls import tls_session
 from node.wire import Closed, Codec, PeerHello
 from tests.support.helpers import COOKIE
 
 SECRET = COOKIE.strip().encode("ascii")
+PASSPHRASE = b"correct horse battery staple"
+PROOF_MESSAGES = 4  # The three flights of TLS follow.
 ALICE = PeerHello("00000000000000aa", "aaaaaaaaaaaaaaaa")
 BOB = PeerHello("00000000000000bb", "bbbbbbbbbbbbbbbb")
 
 
 class Pair:
-    """Two codecs after a handshake, each message of which passed through `change`.
+    """Two codecs after a handshake, each message of which passed through `change`."""
 
-    The first four messages are the proof, and the other three the flights of TLS.
-    """
-
-    def __init__(self, client, server, change=bytes):
+    def __init__(self, client, server, change=bytes, count=PROOF_MESSAGES + 3):
         self.ends, self.messages, self.closed = (client, server), [], {}
-        for n in (0, 1, 0, 1, 0, 1, 0):
+        for n in (number % 2 for number in range(count)):
             one, other = self.ends[n], self.ends[1 - n]
             message, one.out = one.out, b""
             self.messages.append(message)
             try:
                 for byte in change(message) if 1 - n not in self.closed else b"":
-                    assert not other.is_up
                     other.feed(bytes([byte]))
             except Closed as closed:
                 (self.closed[1 - n],) = closed.args
@@ -35,6 +36,26 @@ def client(cookie=SECRET, me=ALICE):
 
 def server(cookie=SECRET, me=BOB):
     return Codec(cookie, me, False)
+
+
+def weakened(monkeypatch, how, is_client):
+    """Have the clients or the servers of this process try a TLS that is not ours."""
+    real = tls_session.context_of.__wrapped__
+
+    def context_of(private_key, for_client):
+        if for_client != is_client:
+            return real(private_key, for_client)
+        if how == "no certificate":
+            context = ssl.SSLContext(real(private_key, for_client).protocol)
+            context.check_hostname = False
+        else:
+            context = real(private_key if how == "TLS 1.2" else bytes(32), for_client)
+        context.verify_mode = ssl.CERT_NONE
+        if how == "TLS 1.2":
+            context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_2
+        return context
+
+    monkeypatch.setattr(tls_session, "context_of", context_of)
 
 
 class Loop(loop.Loop):

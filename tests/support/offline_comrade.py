@@ -18,7 +18,7 @@ from cluster.core import Core
 from cluster.effects import Acked, Check, Kill, LookUp, Persist, Start, Stopped
 from cluster.working.worker import Identity
 from commands.control import Control
-from commands.verbs import of_comrade
+from commands.verbs import VERBS
 from node.contents.content_store import ContentStore
 from node.futures import LoopFuture
 from records.ended import Ended
@@ -118,7 +118,7 @@ class OfflineComrade:
             program="/none", home="/none", cookie_file="/none"
         )
         self.health = lambda: {"strange": {}}
-        modules = of_comrade()
+        modules = {e.name: e.load() for e in VERBS.values() if not e.is_program}
         self.control, self._version = Control(self, verbs or modules), -1
 
     def clock(self):

@@ -14,6 +14,7 @@ import pytest
 from node import program
 from tests.support.helpers import copy_program, processes_of, until
 from tests.support.nodes import Member
+from tests.support.releases import LATEST, checkout
 
 # Appended to a module. The process kills itself before a chosen call that changes the
 # disk or starts a process; `kill point` beside the program's folder says which.
@@ -79,6 +80,12 @@ def newer_version(folder):
     for name in ("cluster/owner.py", "comrade.py", "ghost.py"):
         append(folder / name, "from node.version import IS_NEW\n")
     return folder
+
+
+def of_latest_release(node):
+    """Give a node its own copy of the latest release."""
+    node.program = node.top / "program"
+    shutil.copytree(str(checkout(LATEST.commit)), str(node.program))
 
 
 def files_of(folder):

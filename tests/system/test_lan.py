@@ -10,9 +10,11 @@ import pytest
 
 from tests.support import netlab
 from tests.support.figures import within
-from tests.support.helpers import PATIENCE_S
+from tests.support.helpers import COOKIE, PATIENCE_S
+from tests.support.link_pairs import PASSPHRASE
 from tests.support.netlab import lab
 from tests.support.nodes import await_component, until
+from tests.support.updates import of_latest_release
 
 __all__ = ["lab"]
 
@@ -146,3 +148,28 @@ def test_both_sides_of_a_partition_keep_working_and_agree_soon_after_it_heals(la
     with within(5, "a 2|1 partition heals: queues are equal"):
         assert len(lan.settle()) == 6
     lan.finish(tasks)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "cookie", [COOKIE, PASSPHRASE.decode()], ids=["made", "phrase"]
+)
+def test_a_node_of_1_2_and_this_version_explain_why_they_do_not_link(lab, cookie):
+    lan = lab(3, is_up=False)
+    old, *new = lan.nodes
+    of_latest_release(old)
+    for node in lan.nodes:
+        node.give_cookie(cookie)
+    old.start()
+    lan.start(new)
+    for node, other, text in ((old, new[0], "version 11"), (new[0], old, "1.2")):
+        expected = other.address + " is not a node of this cluster: it speaks"
+        for verb in ("nodes", "doctor"):
+
+            def said(node=node, verb=verb):
+                return b"".join(node.ask(verb)[1:]).decode()
+
+            until(verb + " explains it", lambda: expected in said())  # noqa: B023
+            assert text in said()
+        assert "another cookie" not in node.told()
+    assert "does not encrypt" in new[0].told()

@@ -1,7 +1,6 @@
 """`leoronic update` on real nodes, each with a folder of its own."""
 
 import os
-import shutil
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -15,7 +14,7 @@ from node.update.sources import Sources
 from node.version import VERSION
 from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.nodes import Cluster, Member
-from tests.support.releases import LATEST, checkout
+from tests.support.releases import LATEST
 from tests.support.updates import (
     Ghost,
     adding,
@@ -24,6 +23,7 @@ from tests.support.updates import (
     edit,
     files_of,
     newer_version,
+    of_latest_release,
     order_update,
 )
 
@@ -75,11 +75,6 @@ def with_own_folders(cluster):
 
 def is_new(comrade):
     return comrade.members()[comrade.address]["version"] == "9.9"
-
-
-def of_latest_release(node):
-    node.program = node.top / "program"
-    shutil.copytree(str(checkout(LATEST.commit)), str(node.program))
 
 
 @pytest.mark.slow

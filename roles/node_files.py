@@ -1,0 +1,111 @@
+"""Connects a node's core with its files: those of runs, of chains and of results."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from node.config.cookie import cookie_places
+from node.contents.protected import Protected
+from node.delivery.working_directory import Folder
+from node.links.services import Service
+from node.links.streams import Stream
+from node.workspace.earlier_results import ChainQueue, EarlierResults, ResultLocation
+from node.workspace.runs import RunFiles
+from records.record import Record, State
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+    from node.delivery.delivery import DeliveryOutcome
+    from roles.deliveries import FilesHost, ResultDeliveries
+
+
+class TaskFiles:
+    """One node's working directory, runs' files and deliveries."""
+
+    _core: Core  # only a comrade has one, and only a comrade starts deliveries
+
+    def __init__(self, owner: FilesHost, node_id: str) -> None:
+        config, loop, streams = owner.config, owner.loop, owner.streams
+        self._owner, self._node_id = owner, node_id
+        self._protected = Protected(config.program, config.home, cookie_places(config))
+        self.folder = Folder(loop, streams, config.directory, self._protected)
+        self._chains = EarlierResults(streams, owner.files)
+        self._last_question: object = None
+        self._last_links: list[ResultLocation] = []
+        notes, contents = os.path.join(config.home, "runs"), owner.store.contents
+        self.runs = RunFiles(loop, config.directory, notes, contents, self._chains)
+        self._deliveries: ResultDeliveries | None = None
+        streams.handlers[Service.DELIVER] = self._on_deliver
+
+    def attach(self, core: Core) -> None:
+        """On a comrade: supply the core, which has the queue."""
+        self._core = core
+        self._chains.serve(ChainQueue(self._links, core.on_result_lost))
+        self.runs.expects_more = lambda record: core.queue.counts[State.WAITING] > 0
+
+    # --- deliveries -------------------------------------------------------------------
+
+    def deliveries(self) -> ResultDeliveries:
+        """Return this node's deliveries."""
+        from roles.deliveries import ResultDeliveries
+
+        if self._deliveries is None:
+            self._deliveries = ResultDeliveries(
+                self._owner, self._node_id, self._protected, lambda: self._core
+            )
+        return self._deliveries
+
+    async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
+        """Put a task's result into a directory of a node, and overwrite nothing."""
+        return await self.deliveries().fetch(record, node, directory)
+
+    async def _on_deliver(self, stream: Stream) -> None:
+        await self.deliveries().serve(stream)
+
+    # --- chains -----------------------------------------------------------------------
+
+    def _links(self, key: str) -> list[ResultLocation]:
+        """Return the results that a task receives. Raises OSError if it is unknown."""
+        records = self._core.queue.records
+        if key not in records:
+            raise OSError("the task has been forgotten")
+        heir = records[key]
+        results = self._core.handed_on(heir)
+        question = results, heir.home, heir.added
+        if question != self._last_question:  # All tasks of a map ask the same.
+            self._last_links = [
+                ResultLocation(
+                    *(result.key, result.run_key, result.worker),
+                    *result.left,
+                    *_newer_span(records[result.key], result.run_key, heir),
+                    _subdirectory(records[result.key], heir),
+                    _subdirectory(heir, records[result.key]),
+                    records[result.key].runs[result.run_key].is_borrowed,
+                )
+                for result in results
+            ]
+            self._last_question = question
+        return self._last_links
+
+
+def _subdirectory(inner: Record, outer: Record) -> str:
+    """Return where one task was added within the directory of another, or ""."""
+    above = outer.home.rstrip("/") + "/"
+    return inner.home[len(above) :] if inner.home.startswith(above) else ""
+
+
+def _newer_span(earlier: Record, run_key: str, heir: Record) -> tuple[int, int]:
+    """Return between which times an input was modified if it is newer than a result.
+
+    The run's end is by another machine's clock, so it may only narrow that span.
+    """
+    is_nested = _subdirectory(earlier, heir) or _subdirectory(heir, earlier)
+    if earlier.home.directory != heir.home.directory and not is_nested:
+        return 0, 0
+    ended = earlier.runs[run_key].detail.get("end", heir.added)
+    return _nanoseconds(max(earlier.added, ended)), _nanoseconds(heir.added)
+
+
+def _nanoseconds(seconds: float) -> int:
+    return int(seconds * 1e9)
