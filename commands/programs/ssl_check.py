@@ -7,7 +7,9 @@ since they do not start without encryption.
 Version 1.2 has two ways to run code on a node, and the gentler one is tried first:
 1. A task. It needs a free core on a node that is neither paused nor draining.
 2. A version that only checks, and so fails its trial. Every node restarts for that and
-   stays on 1.2. Running tasks are requeued, as the update itself is about to do.
+   stays on 1.2. Running tasks are requeued, as the update itself is about to do. So
+   that none starts for nothing between the two restarts, placeholder tasks occupy the
+   nodes as they return, until they are drained. The update ends the draining.
 
 If the `update` command of 1.2 is in charge, node/update/candidate.py runs this module.
 """
@@ -17,14 +19,15 @@ from __future__ import annotations
 import os
 import shlex
 import tempfile
+import time
 from collections import Counter
-from contextlib import suppress
-from typing import Sequence, cast
+from contextlib import contextmanager, suppress
+from typing import Iterator, Sequence, cast
 
 from commands.machines.nodes import NodeRow
 from commands.port.errors import CommandError, Refused
 from commands.programs import client
-from commands.programs.rollout import roll_out
+from commands.programs.rollout import POLL_S, roll_out
 from node import program
 from node.tls import openssl
 from node.update import UpdateError
@@ -32,6 +35,7 @@ from records.lease import is_borrowed
 
 UNENCRYPTED_VERSION = "1.2"
 TASKS_S = 8.0  # for all tasks to end
+STOP_S = 5.0  # for those that are deleted
 RETURN_IN_TRIAL_S = 35.0  # for all nodes to restart; 1.2 gives a trial 60 s in all
 HIGHEST_PRIORITY = "1000000"
 
@@ -45,9 +49,10 @@ TASK = 'IFS= read -rd "" python </proc/$PPID/cmdline; "$python" -IS -c %s'
 
 def check(return_s: float) -> None:
     """Raise UpdateError unless every node of 1.2 can encrypt links."""
+    everyone = cast("list[NodeRow]", client.ask_rows("nodes", "--json"))
     nodes = [
         node
-        for node in cast("list[NodeRow]", client.ask_rows("nodes", "--json"))
+        for node in everyone
         if node["version"] == UNENCRYPTED_VERSION
         and node["state"] != "lost"
         and not is_borrowed(node["tags"])
@@ -56,8 +61,13 @@ def check(return_s: float) -> None:
     answers = _ask_by_tasks(nodes, script)
     _refuse_unusable(answers, "")
     if len(answers) < len(nodes):
-        answers = _ask_by_restart(script, return_s)
-        _refuse_unusable(answers, ". The nodes were restarted to find this out")
+        # Twice as many, since a ghost's may still count as running when it returns.
+        placeholder = "false", "", f"sleep {return_s:g}"
+        with _first_in_queue([placeholder] * 2 * len(everyone)):
+            answers = _ask_by_restart(script, return_s)
+            _refuse_unusable(answers, ". The nodes were restarted to find this out")
+            for name in answers:
+                _attempt("drain", name)
 
 
 def _refuse_unusable(answers: dict[str, str], remark: str) -> None:
@@ -67,36 +77,52 @@ def _refuse_unusable(answers: dict[str, str], remark: str) -> None:
         raise UpdateError(f"links cannot be encrypted: {reasons}{remark}")
 
 
+@contextmanager
+def _first_in_queue(tasks: list[tuple[str, str, str]]) -> Iterator[list[str]]:
+    """Add tasks, given as CONCURRENCY, CONDITIONS and COMMANDS; provide their ids."""
+    prefix = "ssl-check-" + os.urandom(4).hex()
+    ids = [f"{prefix}-{number}" for number in range(len(tasks))]
+    try:
+        for (concurrency, conditions, command), task in zip(tasks, ids):
+            fields = "1", "1", "1", concurrency, conditions, "", command, task
+            client.ask("add_task", "--priority", HIGHEST_PRIORITY, *fields)
+        yield ids
+    finally:
+        if ids:
+            _attempt("del_task", *ids)
+        deadline = time.monotonic() + STOP_S
+        for task in ids:  # A task can be removed only when its run has stopped.
+            while _attempt("clean", task) is None and time.monotonic() < deadline:
+                time.sleep(POLL_S)
+
+
 def _ask_by_tasks(nodes: list[NodeRow], script: str) -> dict[str, str]:
     """Return the answers of the nodes that can run a task now, by name."""
     sharing = Counter(node["address"] for node in nodes)  # A task names an address.
-    command, names, answers = TASK % shlex.quote(script), {}, {}
-    try:
-        for node in nodes:
-            address = node["address"]
-            is_free = node["state"] == "ready" and node["cores_free"]
-            if is_free and sharing[address] == 1:
-                task = "ssl-check-" + os.urandom(4).hex()
-                names[task] = node["name"]
-                fields = "1", "1", "1", "true", f"worker:is {address}", "", command
-                client.ask("add_task", "--priority", HIGHEST_PRIORITY, *fields, task)
-        if names:
-            _ask_or_nothing("wait", "--timeout", str(TASKS_S), *names)
-        for task, name in names.items():
-            answer = _ask_or_nothing("get_output", task).partition(MARK)[2].strip()
+    free = [
+        node
+        for node in nodes
+        if node["state"] == "ready"
+        and node["cores_free"]
+        and sharing[node["address"]] == 1
+    ]
+    command, answers = TASK % shlex.quote(script), {}
+    tasks = [("true", "worker:is " + node["address"], command) for node in free]
+    with _first_in_queue(tasks) as ids:
+        if ids:
+            _attempt("wait", "--timeout", str(TASKS_S), *ids)
+        for node, task in zip(free, ids):
+            answer = (_attempt("get_output", task) or "").partition(MARK)[2]
             if answer:
-                answers[name] = answer
-    finally:
-        for task in names:
-            _ask_or_nothing("del_task", task)
-            _ask_or_nothing("clean", task)
+                answers[node["name"]] = answer.strip()
     return answers
 
 
-def _ask_or_nothing(*words: str) -> str:
+def _attempt(*words: str) -> str | None:
+    """Return a verb's output, or None if it fails."""
     with suppress(CommandError):
         return client.ask(*words)
-    return ""
+    return None
 
 
 def _ask_by_restart(script: str, return_s: float) -> dict[str, str]:

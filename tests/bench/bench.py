@@ -29,9 +29,10 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from tests.bench import pools, work
 from tests.support import releases
-from tests.support.helpers import CHECKOUT, free_port, processes_of, stat_of
+from tests.support.helpers import CHECKOUT, cpu_of, free_port, processes_of, stat_of
 from tests.support.nodes import Member
 from tests.support.real_ghosts import GhostCluster
+from tests.support.updates import Ghost
 
 ADDRESSES = ["127.14.0.%d" % n for n in range(31, 39)]
 MANY = 100000
@@ -364,6 +365,12 @@ def pss(*pids):
     return sum(int(each.group(1)) for each in found if each) / 1024
 
 
+def anonymous(pid):
+    """Return the memory of a process that no file backs, and none shares, in MiB."""
+    text = Path("/proc", str(pid), "smaps_rollup").read_text()
+    return int(re.search(r"\nAnonymous:\s+(\d+)", text).group(1)) / 1024
+
+
 def pids_of(node):
     """Return the processes of a node, including its watcher and its relay."""
     parents = {int(p): stat_of(p)[1:2] for p in os.listdir("/proc") if p.isdigit()}
@@ -426,9 +433,61 @@ def idle():
     row("idle traffic for each peer, both ways, bytes/s", traffic)
 
 
+def encryption():
+    """Idle memory, receiving and real work beside the latest release, in turns."""
+    shared = "head -c 100M /dev/urandom >large"
+    receive = "leoronic_add_task 1K 1 1K true 'worker:is %s' large true; leoronic_wait"
+    inputs = "for n in {1..24}; do head -c 3M /dev/urandom >f$n; done; rm -f *.gz"
+
+    def one_round(program):
+        figures = []
+        with ExitStack() as stack:
+            (node,) = cluster(stack, 1, 1, program)
+            time.sleep(1)
+            figures.append(pss(*pids_of(node)))
+        with ExitStack() as stack:
+            first, second = cluster(stack, 2, 1, program)
+            ghost = Ghost(ADDRESSES[2], first.port, ADDRESSES[:1], program, PYTHON)
+            ghost.env["LEORONIC_CORES"] = "1"
+            stack.enter_context(ghost)
+            time.sleep(2)
+            figures += [pss(*pids_of(second)), pss(*pids_of(ghost))]
+            figures.append(pss(*pids_of(first)))
+            figures += [anonymous(second.pid), anonymous(ghost.pid)]
+            for receiver in (second, ghost):
+                run(first, shared)
+                before = cpu_of(receiver.pid)
+                run(first, receive % receiver.address)
+                figures.append(cpu_of(receiver.pid) - before)
+                run(first, "leoronic_clean")
+            run(first, inputs + "; leoronic_run -n true")
+            figures.append(timed(first, "leoronic_map 'gzip -k {}' -- f{1..24}"))
+            time.sleep(3)
+            figures += [pss(*pids_of(second)), pss(*pids_of(ghost))]
+            figures.append(pss(*pids_of(first)))
+        return figures
+
+    idle_nodes = "a comrade", "a ghost", "a comrade with its relay"
+    names = (
+        "idle: a comrade as the only node, MiB",
+        *(f"idle: {each} in a cluster of three, MiB" for each in idle_nodes),
+        *(f"idle: {each}, anonymous memory, MiB" for each in idle_nodes[:2]),
+        *(f"{each} receives 100 MiB, processor s" for each in idle_nodes[:2]),
+        "`gzip -k` of 24 files of 3 MiB on all three, s",
+        *(f"idle after that work: {each}, MiB" for each in idle_nodes),
+    )
+    commit = releases.LATEST.commit
+    old, new = (partial(one_round, x) for x in (releases.checkout(commit), CHECKOUT))
+    old(), new()  # The first start in a folder compiles, and uses more memory.
+    values, floors = beside(old, new)
+    for name, ours, theirs in zip(names, zip(*values), zip(*floors)):
+        row(name, ours, theirs, commit, is_cost=True)
+
+
 # first_task comes first: the first start in a folder compiles, and uses 2 MiB more.
 QUICK = (first_task, one_node, one_node_full, three_nodes, one_at_a_time, many, idle)
 QUICK += (large_file, beside_parallel, many_values, beside_release, short_tasks)
+QUICK += (encryption,)
 BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
 
 

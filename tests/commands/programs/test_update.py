@@ -104,6 +104,7 @@ def test_a_running_cluster_of_the_latest_release_is_updated_with_its_ghost():
         ready = [row for row in first.members().values() if row["state"] == "ready"]
         assert [row["version"] for row in ready] == [VERSION] * 3
         until("all tasks are known", lambda: first.states().keys() >= set(added))
+        assert not [task for task in first.states() if task.startswith("ssl-check")]
         # A ghost of that release may stop after its comrade, and so lose its run.
         attempts = {line.task: line.attempt for line in cluster.ledger.lines("end")}
         assert attempts.pop(on_ghost) <= 2 and set(attempts.values()) == {1}
