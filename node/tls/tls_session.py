@@ -59,7 +59,7 @@ def context_of(private_key: bytes, is_client: bool) -> ssl.SSLContext:
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= X509_V_FLAG_NO_CHECK_TIME
     if not is_client and hasattr(context, "num_tickets"):  # since Python 3.8
-        context.num_tickets = 0  # Sessions are never resumed.
+        context.num_tickets = 0  # novermin: sessions are never resumed
     certificate = certificate_pem(private_key)
     context.load_verify_locations(cadata=certificate.decode("ascii"))
     with ExitStack() as stack:  # Python takes a key only from a path.
