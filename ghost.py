@@ -53,6 +53,7 @@ from roles.machine import Machine
 from roles.starting import Startup
 
 LONELY_S = 5.0  # without a comrade after the start; then the user is told
+DIALS_SHOWN = 3  # of those that failed, while there is no comrade
 FORMER_MAX = 20  # earlier processes that it reports as dead, so nothing waits for them
 
 USAGE = """usage: python3 ghost.py [N | ADDRESS]
@@ -200,6 +201,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
         """Attach to a comrade that has proved that it has the cookie."""
         if not self.config.address:
             self.core.executor.offer["address"] = link.here
+        self._dial_errors.clear()
         self.core.on_link(link.name, link.writer)
         self.keyring.on_link(link.name)
 
@@ -223,9 +225,12 @@ class Ghost(Machine[ghostcore.GhostCore]):
             self.loop.timers[self._tell_lonely] = clock() + LONELY_S
         elif not self._announced:
             text = "no comrade answers yet. Start one with: bash leoronic"
-            failures = {**self._named.failures, **self._dial_errors}
-            tried = ["%s: %s" % one for one in failures.items()]
-            self.tell("\n  ".join([text, *tried[:3]]))
+            self.tell("\n  ".join([text, *self.failed_dials()]))
+
+    def failed_dials(self) -> list[str]:
+        """Return some addresses that were tried since the last link, each with why."""
+        failures = {**self._named.failures, **self._dial_errors}
+        return ["%s: %s" % one for one in failures.items()][:DIALS_SHOWN]
 
     # --- other nodes ------------------------------------------------------------------
 

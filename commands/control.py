@@ -38,7 +38,7 @@ from commands.port import bookmark, usage
 from commands.port.call import Call, CallContext, Verb
 from commands.port.channel import Channel, Detach, UnsentAnswer, WholeParts
 from commands.port.connection import Connection
-from commands.port.errors import NO_COMRADE, Unreachable, UsageError
+from commands.port.errors import NoComrade, Unreachable, UsageError
 from commands.port.role import Role
 from commands.port.wording import quoted
 from node.futures import NEVER, LoopFuture, spawn
@@ -326,7 +326,7 @@ async def _pass_on(connection: Connection, call: Call) -> None:
         finally:
             upload.cancel()
     if stream.error == UNREACHABLE:
-        raise Unreachable(NO_COMRADE)
+        raise NoComrade(call.role.failed_dials())
     if stream.error:
         raise Unreachable(
             "the link to the comrade broke, so the command may or may not have taken "

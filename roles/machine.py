@@ -121,6 +121,10 @@ class Machine(Generic[CoreT]):
         """Copy a content, as the leader has ordered."""
         self.files.fetch(effect.digest, effect.size, effect.source, effect.is_spare)
 
+    def failed_dials(self) -> list[str]:
+        """Return the addresses where a ghost has sought a comrade, each with why."""
+        return []
+
     def shown_name(self) -> str:
         """Return this node's name as users see it."""
         raise NotImplementedError

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Mapping, cast
 from cluster.replication.membership import GONE_SILENT_S, in_order
 from commands.port.call import Call
 from commands.port.columns import cut, table_lines
-from commands.port.errors import NO_COMRADE, Refused, Unreachable
+from commands.port.errors import NoComrade, Refused
 from commands.port.wording import quoted
 from node.links.services import Service
 from node.terminal import printable
@@ -176,7 +176,7 @@ async def known_nodes(call: Call) -> list[KnownNode]:
     """Return all nodes. This also works on a ghost, which asks its clairvoyant."""
     answer = await call.role.streams.ask("", Service.NODES, WAIT_S)
     if not answer:
-        raise Unreachable(NO_COMRADE)
+        raise NoComrade(call.role.failed_dials())
     return cast("list[KnownNode]", answer["nodes"])
 
 

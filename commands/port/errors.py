@@ -6,13 +6,12 @@ control port prints the message on the caller's stderr.
 
 from __future__ import annotations
 
-from typing import Callable, TypeVar
+from typing import Callable, Sequence, TypeVar
 
 from commands.port.wording import quoted
 from node.units import parse_duration
 
 TIMED_OUT = 124  # the exit code of timeout(1)
-NO_COMRADE = "no comrade is reachable from here. Start one with: bash leoronic"
 
 T = TypeVar("T")
 
@@ -58,6 +57,15 @@ class Unreachable(CommandError):
     """This node is a ghost, and it cannot reach a comrade."""
 
     code = 3
+
+
+class NoComrade(Unreachable):
+    """This ghost has no clairvoyant. The message lists the dials that failed."""
+
+    def __init__(self, failed_dials: Sequence[str]) -> None:
+        problem = "no comrade is reachable from here. Start one with: bash leoronic"
+        tried = "".join(f" (tried {dial})" for dial in failed_dials)
+        super().__init__(problem + tried)
 
 
 def invalid_argument(name: str, text: str, remedy: str) -> UsageError:

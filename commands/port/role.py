@@ -51,5 +51,8 @@ class Role(Protocol):
     def health(self) -> Mapping[str, object]:
         """Return this node's report for leoronic_doctor."""
 
+    def failed_dials(self) -> list[str]:
+        """Return the addresses where a ghost has sought a comrade, each with why."""
+
     def stop(self) -> None:
         """Begin to stop this node."""

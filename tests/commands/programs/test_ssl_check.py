@@ -57,3 +57,16 @@ def test_a_node_that_takes_no_task_is_checked_too(old):
     assert b"The nodes were restarted" in refusal(old, BY_OLD_COMMAND)
     old.ledger.open_gate()
     assert comrade.wait() == 0
+
+
+def test_a_new_ghost_among_comrades_of_1_2_explains_why_it_has_none():
+    cluster = Cluster(1)
+    (comrade,), ghost = cluster.nodes, cluster.node("127.0.0.31", kind=Ghost)
+    of_latest_release(comrade)
+    with cluster:
+        ghost.launch()
+        until("it reports its dial", lambda: "does not encrypt" in ghost.printed())
+        for verb in ("nodes", "doctor"):
+            code, _, err = ghost.ask(verb)
+            assert code == 3
+            assert f"(tried {comrade.address}: it speaks version 10" in err.decode()
