@@ -28,8 +28,9 @@ else:
             if not bases:
                 return super().__new__(cls, name, bases, body)
             fields = list(body.get("__annotations__", ()))
-            defaults = [body.pop(field) for field in fields if field in body]
-            made = namedtuple(name, fields, defaults=defaults)
+            defaults = {field: body.pop(field) for field in fields if field in body}
+            made = namedtuple(name, fields, defaults=defaults.values())
+            made._field_defaults = defaults  # Debian 10's Python 3.7.3 misspells it.
             for attribute, value in body.items():
                 setattr(made, attribute, value)
             return made
