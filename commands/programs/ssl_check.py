@@ -9,13 +9,15 @@ Version 1.2 has two ways to run code on a node, and the gentler one is tried fir
 2. A version that only checks, and so fails its trial. Every node restarts for that and
    stays on 1.2. Running tasks are requeued, as the update itself is about to do. So
    that none starts for nothing between the two restarts, placeholder tasks occupy the
-   nodes as they return, until they are drained. The update ends the draining.
+   nodes as they return, until they are drained. The update ends the draining. If it
+   does not take place, a process that outlives its command does so.
 
 If the `update` command of 1.2 is in charge, node/update/candidate.py runs this module.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import tempfile
@@ -25,9 +27,10 @@ from contextlib import contextmanager, suppress
 from typing import Iterator, Sequence, cast
 
 from commands.machines.nodes import NodeRow
-from commands.port.errors import CommandError, Refused
+from commands.port.errors import Refused
 from commands.programs import client
 from commands.programs.rollout import POLL_S, roll_out
+from leoronic import control
 from node import program
 from node.tls import openssl
 from node.update import UpdateError
@@ -47,8 +50,11 @@ QUESTION = f"\nprint({MARK!r} + (problem() or {USABLE!r}))\n"
 TASK = 'IFS= read -rd "" python </proc/$PPID/cmdline; "$python" -IS -c %s'
 
 
-def check(return_s: float) -> None:
-    """Raise UpdateError unless every node of 1.2 can encrypt links."""
+def check(return_s: float, command_pid: int) -> None:
+    """Raise UpdateError unless every node of 1.2 can encrypt links.
+
+    `command_pid` is the process of the `update` command.
+    """
     everyone = cast("list[NodeRow]", client.ask_rows("nodes", "--json"))
     nodes = [
         node
@@ -63,11 +69,32 @@ def check(return_s: float) -> None:
     if len(answers) < len(nodes):
         # Twice as many, since a ghost's may still count as running when it returns.
         placeholder = "false", "", f"sleep {return_s:g}"
-        with _first_in_queue([placeholder] * 2 * len(everyone)):
+        with _first_in_queue([placeholder] * 2 * len(everyone)) as ids:
+            names = [node["name"] for node in nodes]
+            _tidy_after([command_pid, os.getpid()], ids, names)
             answers = _ask_by_restart(script, return_s)
             _refuse_unusable(answers, ". The nodes were restarted to find this out")
             for name in answers:
                 _attempt("drain", name)
+
+
+def _tidy_after(pids: list[int], tasks: list[str], names: list[str]) -> None:
+    """However these processes end, remove the tasks and undrain the nodes of 1.2."""
+    if os.fork():
+        return
+    try:
+        os.setsid()  # Ctrl-C is one way for the command to end.
+        for fd in range(3):  # Whoever reads the command's output must not wait for it.
+            os.dup2(os.open(os.devnull, os.O_RDWR), fd)
+        while any(os.path.exists(f"/proc/{pid}/exe") for pid in pids):  # not a zombie
+            time.sleep(POLL_S)
+        if _attempt("why", tasks[0]) is not None:
+            _remove(tasks)
+        for node in json.loads(_attempt("nodes", "--json") or "[]"):
+            if node["name"] in names and node["version"] == UNENCRYPTED_VERSION:
+                _attempt("undrain", node["name"])
+    finally:
+        os._exit(0)
 
 
 def _refuse_unusable(answers: dict[str, str], remark: str) -> None:
@@ -89,11 +116,15 @@ def _first_in_queue(tasks: list[tuple[str, str, str]]) -> Iterator[list[str]]:
         yield ids
     finally:
         if ids:
-            _attempt("del_task", *ids)
-        deadline = time.monotonic() + STOP_S
-        for task in ids:  # A task can be removed only when its run has stopped.
-            while _attempt("clean", task) is None and time.monotonic() < deadline:
-                time.sleep(POLL_S)
+            _remove(ids)
+
+
+def _remove(tasks: list[str]) -> None:
+    _attempt("del_task", *tasks)
+    deadline = time.monotonic() + STOP_S
+    for task in tasks:  # A task can be removed only when its run has stopped.
+        while _attempt("clean", task) is None and time.monotonic() < deadline:
+            time.sleep(POLL_S)
 
 
 def _ask_by_tasks(nodes: list[NodeRow], script: str) -> dict[str, str]:
@@ -119,9 +150,12 @@ def _ask_by_tasks(nodes: list[NodeRow], script: str) -> dict[str, str]:
 
 
 def _attempt(*words: str) -> str | None:
-    """Return a verb's output, or None if it fails."""
-    with suppress(CommandError):
-        return client.ask(*words)
+    """Return a verb's output, or None if it fails.
+
+    This needs no file of the program, whose folder the command of 1.2 removes early.
+    """
+    with suppress(OSError, ValueError):
+        return control.ask(*words)
     return None
 
 
@@ -149,12 +183,12 @@ def _ask_by_restart(script: str, return_s: float) -> dict[str, str]:
 
 def _check_in_trial(arguments: Sequence[str]) -> int:
     try:
-        check(RETURN_IN_TRIAL_S)
+        check(RETURN_IN_TRIAL_S, int(arguments[0]))
     except UpdateError as error:
         raise Refused(str(error)) from None
     return 0
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Check, and return an exit code. The last line of stderr is the reason."""
+    """Check for the command with the given pid. Its reason ends standard error."""
     return client.run(_check_in_trial, arguments)

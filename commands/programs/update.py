@@ -47,7 +47,7 @@ def update(arguments: Sequence[str]) -> int:
     archive = _archive_of(folder)
     try:
         _try_here(archive)
-        ssl_check.check(RETURN_S)
+        ssl_check.check(RETURN_S, os.getpid())
         return int(any([_report(each) for each in rollout.roll_out(archive, RETURN_S)]))
     except UpdateError as error:
         raise Refused(f"nothing was changed, because {error}") from None

@@ -7,11 +7,22 @@ import pytest
 from tests.support.helpers import CHECKOUT, until
 from tests.support.interpreters import python_without_ssl
 from tests.support.nodes import Cluster
-from tests.support.updates import Ghost, files_of, of_latest_release
+from tests.support.updates import Ghost, append, files_of, of_latest_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 NEW = quote(str(CHECKOUT))
 BY_OLD_COMMAND, BY_NEW_COMMAND = f"leoronic_update {NEW}", f"bash {NEW}/leoronic update"
+
+# For a node of 1.2: once it is drained, it kills this test's update command.
+KILL_AT_DRAIN = """
+import functools, os, pathlib
+@functools.wraps(drain)
+async def drain(call, drain=drain):
+    code = await drain(call)
+    pathlib.Path.home().joinpath("drained").touch()
+    os.kill(int(pathlib.Path.home().joinpath("command").read_text()), 9)
+    return code
+"""
 
 
 @pytest.fixture(scope="module")
@@ -57,6 +68,25 @@ def test_a_node_that_takes_no_task_is_checked_too(old):
     assert b"The nodes were restarted" in refusal(old, BY_OLD_COMMAND)
     old.ledger.open_gate()
     assert comrade.wait() == 0
+
+
+@pytest.mark.parametrize("folder", ["~/program", NEW], ids=["old", "new"])
+def test_an_update_that_is_killed_after_the_check_leaves_the_nodes_working(folder):
+    cluster = Cluster(1, env={"LEORONIC_CORES": "1"})
+    (comrade,) = cluster.nodes
+    of_latest_release(comrade)
+    append(comrade.program / "commands/nodes.py", KILL_AT_DRAIN)
+    with cluster:
+        comrade.add(cluster.ledger.task("t", gated=True))
+        until("it runs", cluster.ledger.running)
+        update = f"TMPDIR=$PWD bash {folder}/leoronic update {NEW}"
+        comrade.sh(update + " & echo $! >~/command; wait", timeout=200)
+        assert (comrade.top / "drained").exists()
+        cluster.ledger.open_gate()
+        until("only the task is left", lambda: len(comrade.rows()) == 1)
+        assert comrade.wait() == 0
+        (row,) = comrade.members().values()
+        assert (row["version"], row["state"]) == ("1.2", "ready")
 
 
 def test_a_new_ghost_among_comrades_of_1_2_explains_why_it_has_none():
