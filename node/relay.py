@@ -6,7 +6,7 @@ the relay, so a hundred ghosts cost the comrade almost nothing.
     ghosts --- TCP --- Ghosts ===== a manager ===== Relay --- comrade.py
                   the relay's process             the comrade's
 
-The relay knows frames, but not what they mean. It has no queue and no cookie. A ghost
+The relay knows frames, but not what they mean. It has no queue and no keyring. A ghost
 is handed over after it has proved the cookie (D14), with the keys that TLS needs, and
 the comrade's core learns of it once the relay has encrypted the link.
 
