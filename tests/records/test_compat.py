@@ -9,7 +9,8 @@ def test_a_named_tuple_has_the_fields_defaults_and_methods_of_the_real_one(monke
     def misspelt(*args, make=compat.namedtuple, **more):
         """As in Python 3.7.3."""
         made = make(*args, **more)
-        del made._field_defaults
+        if hasattr(made, "_field_defaults"):
+            del made._field_defaults
         return made
 
     def point(base):
