@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+# What decoding damaged JSON and using its values may raise.
+MALFORMED = ValueError, LookupError, TypeError, OverflowError, RecursionError
+
 
 class Quit(Exception):
     """The program cannot continue. The text tells the user why."""

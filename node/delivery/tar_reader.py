@@ -41,7 +41,7 @@ from node.delivery.spelling import BACKUP, free_names
 from node.delivery.staging import create_temporary
 from node.delivery.tar_writer import BLOCK_BYTES
 from node.disk import discard
-from node.errors import words
+from node.errors import MALFORMED, words
 
 if TYPE_CHECKING:
     from tarfile import TarFile, TarInfo
@@ -71,7 +71,7 @@ class Unpacker:
             file.seek(0)
             for line in file:
                 # A power cut can leave half a line.
-                with suppress(ValueError, TypeError):
+                with suppress(*MALFORMED):
                     path, size, time_ns = json.loads(line)
                     self._placed[str(path)] = int(size), int(time_ns)
 
@@ -90,7 +90,7 @@ class Unpacker:
                 self._take_members(archive)
             if source.read(PIECE_BYTES).strip(b"\0"):
                 raise tarfile.TarError("a header is wrong")
-        except (tarfile.TarError, ValueError, LookupError, TypeError) as error:
+        except (tarfile.TarError, *MALFORMED) as error:
             raise OSError(f"the files are damaged: {error}") from None
         finally:
             discard(self._part)

@@ -29,6 +29,7 @@ from node.contents.manifest import (
     open_source,
     read_manifest,
 )
+from node.errors import MALFORMED
 
 if TYPE_CHECKING:
     from tarfile import TarInfo
@@ -69,13 +70,7 @@ def _read_archive(source: Source) -> Manifest:
             else:
                 entries[path] = _file(archive, member, comment["time"], comment["was"])
         return Manifest(source, index_by_path([*entries.values()]), notes, problems)
-    except (
-        tarfile.TarError,
-        ValueError,
-        LookupError,
-        TypeError,
-        RuntimeError,
-    ) as error:
+    except (tarfile.TarError, *MALFORMED) as error:
         raise BadManifest(f"an archive of files is damaged: {error!s:.200}") from None
 
 

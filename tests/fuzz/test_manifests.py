@@ -89,4 +89,5 @@ def test_no_manifest_crashes_the_reader_or_writes_outside(seeds, tmp_path, monke
         with suppress(ContentUnavailable):
             machine.deliver(Ended(manifest, task.origin._replace(run=str(seed)), ""))
         assert sorted(os.listdir(str(tmp_path))) == around, seed
-    assert len(seeds) // 20 < len(accepted) < len(seeds) // 2
+    # In a long run, more and more of the accepted ones are repeats.
+    assert min(len(seeds), 1000) // 20 < len(accepted) < len(seeds) // 2

@@ -118,6 +118,7 @@ class OfflineComrade:
             program="/none", home="/none", cookie_file="/none"
         )
         self.health = lambda: {"strange": {}}
+        self.failed_dials = list
         modules = {e.name: e.load() for e in VERBS.values() if not e.is_program}
         self.control, self._version = Control(self, verbs or modules), -1
 
