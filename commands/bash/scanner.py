@@ -36,6 +36,7 @@ _SPECIAL = re.compile(r"[\\*?\[\]{},$~]")
 _ENDS_PLAIN = r"""'"\\$`(){}/\ud800-\udbff"""
 _PLAIN = re.compile(rf"(?:(?![?*+@!]\()[^{_ENDS_PLAIN} \t\n;&|<>])*")
 _PLAIN_QUOTED = re.compile(rf"[^{_ENDS_PLAIN}\[\]]*")
+_PLAIN_SINGLE = re.compile(r"[^'`{/\ud800-\udbff]*")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _OPERAND = re.compile(
     r"(?<![\w#])([A-Za-z_][A-Za-z0-9_]*)( ?(?:[-+*/]?=(?!=)|\+\+|--))?"
@@ -245,7 +246,8 @@ class Scanner:
         return self._read_expansion() or self._read_character()
 
     def _read_quoted_piece(self, quoting: Quoting) -> str:
-        text = self._read_placeholder(quoting) or escape(self.match(_PLAIN_QUOTED))
+        plain = _PLAIN_SINGLE if quoting is Quoting.SINGLE else _PLAIN_QUOTED
+        text = self._read_placeholder(quoting) or escape(self.match(plain))
         if text:
             return text
         if quoting is Quoting.ANSI and self.take("\\"):

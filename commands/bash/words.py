@@ -25,7 +25,7 @@ _LETTERS = re.compile(r"([A-Za-z])\.\.([A-Za-z])")
 
 def literal(word: str) -> str:
     """Return a word's text without the escapes."""
-    return _ESCAPED.sub(r"\1", word) if "\\" in word else word
+    return "".join(_ESCAPED.split(word)) if "\\" in word else word
 
 
 def without_wildcards(word: str) -> str:

@@ -115,6 +115,8 @@ def read_header(line: str) -> Header | None:
 
     A header may abbreviate its names freely, if it keeps the order of the fields.
     """
+    if "mem" not in _key(line[:HEADER_CHARS_MAX]):  # Each comment may come here.
+        return None
     for separator in [*delimited.SEPARATORS, ""]:
         header = Header(line[:HEADER_CHARS_MAX], separator)
         if not header.is_complete:

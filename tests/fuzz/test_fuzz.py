@@ -99,3 +99,18 @@ def test_no_input_crashes_a_reader_or_exceeds_its_limits(reader, numbers, capsys
         with capsys.disabled():
             print("\n%-16s %8d inputs, %6.1f ms, %5.1f MiB, %d failures" % row)
     assert not failures, "\n".join(failures)
+
+
+# Inputs that a long run has found. They change when their reader does.
+FOUND = {
+    "packed files": [591, 2616],
+    "list of tasks": [4184, 7580],
+    "utilities": [1692, 2714],
+}
+
+
+@pytest.mark.parametrize("name", FOUND)
+def test_inputs_that_once_failed_pass(name):
+    (reader,) = (each for each in READERS if each.name == name)
+    read_one(reader, 0)
+    assert fuzz(reader, FOUND[name])[0] == []
