@@ -138,7 +138,7 @@ def _ask_by_tasks(nodes: list[NodeRow], script: str) -> dict[str, str]:
         and sharing[node["address"]] == 1
     ]
     command, answers = TASK % shlex.quote(script), {}
-    tasks = [("true", "worker:is " + node["address"], command) for node in free]
+    tasks = [("true", f"worker:is {node['address']}", command) for node in free]
     with _first_in_queue(tasks) as ids:
         if ids:
             _attempt("wait", "--timeout", str(TASKS_S), *ids)
