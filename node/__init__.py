@@ -29,6 +29,14 @@ OPTIONS = ("-ES", "-W", "ignore", "-X", "utf8")
 
 # The programs that have links, and so need OpenSSL with our settings.
 _LINKED = ("comrade", "ghost", "node.relay", "roles.pilot", "commands.borrow.borrow")
+# For those programs. By default, glibc gives each thread a heap of its own, and keeps
+# the buffers of past transfers in all of them. Blocks up to a piece of a file stay on
+# the one heap, since fetching them from the kernel each time would slow a transfer.
+_HEAP = {
+    "MALLOC_ARENA_MAX": "1",
+    "MALLOC_MMAP_THRESHOLD_": "1100000",
+    "MALLOC_TRIM_THRESHOLD_": "1200000",
+}
 
 _PROGRAM = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 _successor: "list[str]" = []
@@ -71,6 +79,21 @@ def run_after_exit(successor: "list[str]") -> None:
     The module's name and its arguments are appended to the command.
     """
     _successor[:] = successor
+
+
+def _limit_heap(module: str) -> None:
+    """Start afresh with _HEAP, unless the user has such settings. Tasks get none of it.
+
+    Setting the same through ctypes would cost every idle node 0.3 MiB.
+    """
+    if _HEAP.items() <= os.environ.items():
+        for name in _HEAP:
+            del os.environ[name]
+    elif _HEAP.keys().isdisjoint(os.environ):
+        with open("/proc/self/environ", "rb") as file:  # Python may add LC_CTYPE.
+            pairs = [os.fsdecode(x).partition("=") for x in file.read().split(b"\0")]
+        environ = {name: value for name, _, value in pairs if name}
+        os.execve(sys.executable, command(module) + sys.argv[2:], {**environ, **_HEAP})
 
 
 def _cache_only_whole_bytecode() -> None:
@@ -127,6 +150,8 @@ def _is_on_trial() -> bool:
 
 
 def _start(module: str, arguments: "list[str]") -> int:
+    if module in _LINKED:
+        _limit_heap(module)
     # The standard library comes first: a task may write `re.py` into our folder.
     sys.path[:] = [*sys.path[1:], _PROGRAM]  # the first entry was this file's folder
     import signal
