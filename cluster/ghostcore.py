@@ -39,6 +39,9 @@ __all__ = ["Attachment", "GhostCore"]
 
 SILENT_S = 4.0  # shorter than the link's own timeout, so that the ghost can say BYE
 AGAIN_S = 2.0  # until an end that could not be stored is reported again
+# For the clairvoyant to confirm an end. No user waits for that, and asking again adds
+# to the load that has delayed the answer: hundreds of ghosts would keep it overloaded.
+CONFIRM_S = 20.0
 RECORDS_MAX = 2000  # of tasks that ran here, in case an older copy of one arrives
 
 
@@ -171,7 +174,7 @@ class GhostCore(Node):
 
         if keys:
             self.untold.update(dict.fromkeys(keys, NEVER))
-            self.replicas.keep(keys, on_kept)
+            self.replicas.keep(keys, on_kept, patience_s=CONFIRM_S)
 
     def _forget(self) -> None:
         """Drop the oldest records if there are too many."""

@@ -53,9 +53,10 @@ OnKept = Callable[[str, bool], None]
 class Keeping:
     """Tasks that are acknowledged once they are stored as D10 requires."""
 
-    def __init__(self, keys: list[str], mark: Mark, then: OnKept, now: float) -> None:
-        self.keys, self.mark, self.then = keys, mark, then
-        self.deadline = now + PATIENCE_S
+    def __init__(
+        self, keys: list[str], mark: Mark, then: OnKept, deadline: float
+    ) -> None:
+        self.keys, self.mark, self.then, self.deadline = keys, mark, then, deadline
         self.error: str | None = None  # this disk's answer; None: not yet
         self.answers: dict[str, bool] = {}  # peer -> whether it has them on disk
 
@@ -348,6 +349,7 @@ class Replication:
         then: OnKept,
         files: Iterable[str] = (),
         is_saved: bool = False,
+        patience_s: float = PATIENCE_S,
     ) -> None:
         """Call `then` once tasks, and the files with these digests, are stored safely.
 
@@ -355,7 +357,7 @@ class Replication:
         """
         self._marks += 1
         mark = Mark(self._marks, tuple(sorted(files)))
-        keeping = Keeping(list(tasks), mark, then, self._owner.now)
+        keeping = Keeping(list(tasks), mark, then, self._owner.now + patience_s)
         self.keeping.append(keeping)
         for box in self.comrades:
             # New tasks are queued or sent already, unless a comparison must find them.

@@ -114,6 +114,20 @@ def test_a_ghost_gets_tasks_whatever_is_wrong_with_the_disk_of_the_comrade(troub
     assert trouble == "eio" or begun(world)[6:] == ["x"] * 6
 
 
+def test_a_ghost_waits_for_a_late_confirmation_instead_of_asking_again():
+    world = cluster(1, ghosts="x")
+    added(world, "a", 1, "2 0", **ON_X)
+    world.run(1)
+    world.disk("a", "hung")
+    replicas = world.node("x").replicas
+    assert world.until(lambda: bool(replicas.keeping), 5)
+    asked = list(replicas.keeping)
+    world.run(10)
+    assert replicas.keeping == asked
+    world.disk("a")
+    assert world.until(lambda: not unreported(world), 2)
+
+
 def test_a_run_is_not_declared_lost_early_when_two_clairvoyants_die():
     world = healthy(3, 3, ghosts="x", at="c")
     added(world, "c", 1, "60 0", **ON_X)
