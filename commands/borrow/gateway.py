@@ -87,7 +87,8 @@ class Gateway:
 
     def sightings(self) -> Sightings:
         """Return the jobs whose pilots have arrived, and those that were given work."""
-        guards = list(self._guards.values())
+        # A pilot that is just connecting has not named its job yet.
+        guards = [guard for guard in list(self._guards.values()) if guard.job]
         worked = {guard.job for guard in guards if guard.has_worked}
         return Sightings({guard.job for guard in guards}, worked)
 
