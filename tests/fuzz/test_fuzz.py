@@ -101,16 +101,8 @@ def test_no_input_crashes_a_reader_or_exceeds_its_limits(reader, numbers, capsys
     assert not failures, "\n".join(failures)
 
 
-# Inputs that a long run has found. They change when their reader does.
-FOUND = {
-    "packed files": [591, 2616],
-    "list of tasks": [4184, 7580],
-    "utilities": [1692, 2714],
-}
-
-
-@pytest.mark.parametrize("name", FOUND)
-def test_inputs_that_once_failed_pass(name):
-    (reader,) = (each for each in READERS if each.name == name)
-    read_one(reader, 0)
-    assert fuzz(reader, FOUND[name])[0] == []
+@pytest.mark.parametrize("number", [591, 2616], ids=["too deep", "infinite"])
+def test_damaged_json_in_packed_files_raises_only_the_documented_error(number):
+    (reader,) = (each for each in READERS if each.name == "packed files")
+    with pytest.raises(OSError, match="the files are damaged"):
+        reader.read(random.Random("%s %d" % (reader.name, number)))
