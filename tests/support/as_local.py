@@ -1,0 +1,180 @@
+"""Command lines that must give the same result through Leoronic as in a local bash.
+
+The lines are in system/as_local.txt and system/own_files.txt. Each runs twice at the
+same path, in a fresh copy of FILES: first locally, and then through a node. The exit
+code, stdout and the resulting tree, from the directory's parent down, must agree.
+"""
+
+import os
+import random
+import re
+import shutil
+import stat
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.support import requires
+
+SYSTEM = Path(__file__).parents[1] / "system"
+# Every seventh line is typed on a ghost's machine. The number shares no factor with the
+# steps by which the tiers choose lines, so each tier has both kinds.
+GHOST_EVERY = 7
+NEEDED = {"cc", "make", "patch", "git"}
+# These are too large to demand, so their lines are skipped in CI too.
+OPTIONAL = set(
+    "cmake gcov gnuplot pandoc pdflatex pytest-3 Rscript sqlite3 unzip zip".split()
+)
+
+
+def _lines(text):
+    return [line for line in text.splitlines() if line and not line.startswith("#")]
+
+
+AS_LOCAL = _lines((SYSTEM / "as_local.txt").read_text("utf-8"))
+IN_DIRECTORY, NEED_A_VIEW = map(
+    _lines,
+    (SYSTEM / "own_files.txt").read_text("utf-8").split("\n# --- needs a view\n"),
+)
+OWN_FILES = IN_DIRECTORY + NEED_A_VIEW
+ALL_LINES = AS_LOCAL + OWN_FILES
+
+# What CI has time for. The laboratory runs the other lines.
+CI_WITHOUT_VIEWS = AS_LOCAL + IN_DIRECTORY[::4]
+CI_WITH_VIEWS = ALL_LINES[::5]
+
+# For the lines of own_files.txt; the top of that file describes the functions.
+PREPARE = r"""
+export SOURCE_DATE_EPOCH=1600000000 GIT_{AUTHOR,COMMITTER}_DATE='1600000000 +0000'
+put() { mkdir -p "$(dirname "$1")" && printf '%s\n' "${@:2}" >"$1"; }
+repository() {
+	git init -q --template= && git symbolic-ref HEAD refs/heads/main &&
+		git config user.name Ann && git config user.email ann@example.invalid &&
+		git add -A && git commit -qm first && git tag -am one v1 &&
+		echo k4,4 >>data/a.csv && touch -d @1600000001 data/a.csv &&
+		git commit -qam second
+}
+"""
+REMOTE = "shopt -s expand_aliases; alias R=leoronic_run M=leoronic_map\n"
+LOCAL = r"""
+R() {
+	case $1 in --mirror) shift ;; --env) shift 2 ;; esac
+	if (($# == 1)); then bash -c "$1"; else "$@"; fi
+}
+M() {
+	local line=${1//'"{}"'/'{}'} value name
+	line=${line//'{}'/'"$1"'} line=${line//'{/}'/'"$2"'}
+	line=${line//'{/.}'/'"$3"'} line=${line//'{//}'/'"$4"'}
+	for value in "${@:3}"; do
+		name=${value##*/}
+		bash -c "$line" - "$value" "$name" "${name%.*}" "${value%/*}" || return
+	done
+}
+"""
+FILES = {
+    "words.txt": "pear\napple\nplum\napple\n",
+    "nums.txt": "10\n2\n33\n4\n",
+    "my notes.txt": "a note\n",
+    "x (2).txt": "second\n",
+    "it's.txt": "quoted\n",
+    "\u00e9t\u00e9.txt": "summer\n",
+    "-dash.log": "dash\n",
+    ".hidden": "hidden\n",
+    "patterns": "^p\n",
+    "list": "words.txt\ndata/a.csv\nnums.txt\n",
+    "sum.awk": "{ sum += $1 } END { print sum }\n",
+    "data/a.csv": "k1,1\nk2,2\n",
+    "data/b.csv": "k1,x\nk2,y\n",
+    "data/.rc": "1\n",
+    "data/deep/c.csv": "k3,3\n",
+    "data/Makefile": "joined: a.csv b.csv\n\tcat $^ >$@\n",
+    **{f"data/part{n}.dat": f"part {n}\n" for n in (1, 2, 3)},
+    "run.sh": "#!/bin/bash\n. lib/helper.sh\ngreet $(head -1 words.txt) | tee out/hi\n",
+    "lib/helper.sh": 'greet() { echo "hello $1"; }\n',
+    "main.py": "import util\nn = int(open('config.ini').read())\n"
+    "print(util.double(n))\nopen('r.csv', 'w').write(str(n))\n",
+    "util.py": "def double(n):\n    return 2 * n\n",
+    "config.ini": "3\n",
+    "pkg/__init__.py": "",
+    "pkg/tool.py": "import util\nprint(util.double(21))\n",
+    "Makefile": "prog: src/hello.o src/twice.o\n\tcc -o $@ $^\n"
+    "CFLAGS = -Isrc/include\n",
+    "src/hello.c": '#include "twice.h"\nint main() { printf("%d\\n", twice(4)); }\n',
+    "src/twice.c": '#include "twice.h"\nint twice(int n) { return 2 * n; }\n',
+    "src/include/twice.h": "#include <stdio.h>\nint twice(int n);\n",
+}
+
+
+def create_files(top):
+    """Create the directory in which a line starts."""
+    for name, text in FILES.items():
+        (top / name).parent.mkdir(parents=True, exist_ok=True)
+        (top / name).write_text(text, "utf-8")
+    size = 1_200_000
+    (top / "big.bin").write_bytes(
+        random.Random(1).getrandbits(8 * size).to_bytes(size, "big")
+    )
+    (top / "run.sh").chmod(0o755)
+    (top / "out").mkdir()
+    (top / "empty").mkdir()
+    (top / "link.txt").symlink_to("words.txt")
+    (top / "linked").symlink_to("data")
+    for path in top.rglob("*"):
+        os.utime(str(path), (1_600_000_000, 1_600_000_000))
+
+
+def tree(top):
+    """Describe every entry. Python's caches contain paths, so they are left out."""
+    entries = {}
+    for directory, directories, files in os.walk(str(top)):
+        directories[:] = [name for name in directories if name != "__pycache__"]
+        for path in (Path(directory, name) for name in directories + files):
+            mode = path.lstat().st_mode
+            content = path.read_bytes() if stat.S_ISREG(mode) else None
+            target = os.readlink(str(path)) if stat.S_ISLNK(mode) else None
+            entries[str(path.relative_to(top))] = stat.filemode(mode), content, target
+    return entries
+
+
+def require_programs(line):
+    """Skip the current test if the line names a program that is not installed."""
+    words = set(re.findall(r"[\w-]+", line.replace("repository", "git")))
+    missing = sorted(name for name in words & OPTIONAL if not shutil.which(name))
+    if missing:
+        pytest.skip("needs " + " and ".join(missing))
+    requires.programs(*sorted(words & NEEDED), *["cc"] * ("make" in words))
+
+
+def is_typed_at_a_ghost(line):
+    return ALL_LINES.index(line) % GHOST_EVERY == 0
+
+
+def check_line(line, machine, folder, env=None, owner=None):
+    """Run a line locally and through Leoronic, on `machine` and below `folder`."""
+    require_programs(line)
+    top = Path(tempfile.mkdtemp(prefix="line ", dir=str(folder)))
+    prepare = PREPARE if line in OWN_FILES else ""
+
+    def outcome(definitions):
+        shutil.rmtree(str(top))
+        create_files(top / "work")
+        for path in [top, *top.rglob("*")] if owner is not None else ():
+            os.lchown(str(path), owner, owner)
+        script = prepare + definitions + line
+        code, out, err = machine.sh(script, 120, cwd=top / "work", env=env)
+        return code, out, err.decode(errors="replace"), tree(top)
+
+    local_code, local_out, local_err, local_tree = outcome(LOCAL)
+    assert "not found" not in local_err, "the line needs a missing program"
+    if line in OWN_FILES:
+        assert (local_code, local_err) == (0, ""), "the line fails locally"
+    code, out, err, remote_tree = outcome(REMOTE)
+    assert (code, out) == (local_code, local_out), err
+    assert remote_tree == local_tree, err
+
+
+def check_distant_line(line, cluster):
+    """Check a line on a cluster of distant_worker.py."""
+    env = cluster.at_ghost if is_typed_at_a_ghost(line) else None
+    check_line(line, cluster.home, cluster.top, env)
