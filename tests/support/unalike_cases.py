@@ -252,8 +252,11 @@ for value in "$@"; do bash -c "$line" - "$value" "${value%.*}" || exit; done
 """
 
 
-def check_case(case, first, top, owner=None):
-    """Run a case as a local loop and as a map, and compare. Return the job's rows."""
+def check_case(case, first, top, owner=None, in_views=False):
+    """Run a case as a local loop and as a map, and compare. Return the job's rows.
+
+    With `in_views`, every machine can run the job, so no message may say otherwise.
+    """
     outcomes = []
     for side, script in ("local", LOCAL_LOOP), ("map", 'leoronic_map "$line" -- "$@"'):
         directory = top / side / "work"
@@ -278,8 +281,11 @@ def check_case(case, first, top, owner=None):
     about_machines = [
         line for line in err.decode().splitlines() if " sends " not in line
     ]
-    assert len(about_machines) == bool(case.message), err.decode()
-    assert case.message in "".join(about_machines)
+    if in_views:  # New files outside the directory, such as bytecode, are listed.
+        about_machines = [line for line in about_machines if "__pycache__" not in line]
+    message = "" if in_views else case.message
+    assert len(about_machines) == bool(message), err.decode()
+    assert message in "".join(about_machines)
     rows = first.rows()
     assert {row["attempt"] for row in rows} == {1}
     return rows
