@@ -1,0 +1,123 @@
+"""What a view costs, on a Debian 11 that has only Python, over 100 Mbit/s (needs root).
+
+    bash tests/run --bench views
+
+*Cold* is the first task on a new worker, as the caller waits for it. The *warm* times
+run from a task's start to its end, as the queue has them, so they include entering the
+view. They and the local time are the best of several rounds, taken side by side.
+"""
+
+import shlex
+import time
+
+from tests.support import netlab
+from tests.support.bare_lan import Setup, bare_lan
+
+MB = 1_000_000
+SHORT_TASKS = 200
+SOURCES = r"""
+for n in $(seq 20); do
+    printf '#include <stdio.h>\nint f%d(void) { return puts("f"); }\n' $n >f$n.c
+done
+echo 'int main(void) { return 0; }' >main.c
+printf 'main: $(patsubst %%.c,%%.o,$(wildcard *.c))\n' >Makefile
+"""
+# name -> a script that prepares the directory, and the line that is measured
+WORKS = {
+    "true": (":", "/bin/true"),
+    "convert": (
+        "convert -size 400x300 -seed 1 plasma: -resize 4000x3000 photo.jpg",
+        "convert photo.jpg -resize 25% small.jpg",
+    ),
+    "ffmpeg": (
+        ":",
+        "ffmpeg -nostdin -v error -y -f lavfi -i testsrc=d=2:s=1280x720 clip.mp4",
+    ),
+    "make": (SOURCES, "make -sB"),
+    "import numpy": (":", "python3 -c 'import numpy'"),
+}
+
+
+def called_s(caller, folder, command):
+    """Return how long a command takes, without the start of its shell."""
+    script = f"TIMEFORMAT=%3R; {{ time {command} 2>&3; }} 3>&2 2>&1"
+    return float(caller.check(script, folder))
+
+
+def last_task_s(caller):
+    row = max(caller.rows(), key=lambda row: row["started"])
+    return row["finished"] - row["started"]
+
+
+def measure_work(name, rounds, worker):
+    """Print the row of one work, on a worker with an empty cache."""
+    prepare, line = WORKS[name]
+    with bare_lan(worker) as lan:
+        caller, folder = lan.first, lan.first.folder("work")
+        # Local runs have a copy, so that their results are not sent along.
+        local_folder = caller.folder("local")
+        caller.check(prepare + "\ncp -a . ../local", folder)
+        code, _, err = caller.sh(line, cwd=local_folder)
+        if code:
+            print(f"| {name} | cannot run here: {err.decode().strip()!r} |", flush=True)
+            return
+        options = "--alone --no-results"
+        run = f"leoronic_run -n {options} {shlex.quote(line)}"
+        map_ = f"leoronic_map {options} {shlex.quote(line + '; : {}')} --"
+
+        before = caller.sent_bytes()
+        cold = called_s(caller, folder, run)
+        sent = caller.sent_bytes() - before
+        times = []
+        for number in range(rounds):
+            here = called_s(caller, local_folder, "bash -c " + shlex.quote(line))
+            caller.check(f"{map_} first{number} second{number}", folder)
+            in_map = last_task_s(caller)
+            caller.check(run, folder)
+            times.append((here, in_map, last_task_s(caller)))
+    local, *warm = map(min, zip(*times))
+    cells = [name, f"{local:.3f}", f"{cold:.2f}", f"{sent / MB:.1f}"]
+    cells += [f"{seconds:.3f} ({seconds / local:.2f})" for seconds in warm]
+    print("| %s |" % " | ".join(cells), flush=True)
+
+
+def short_task_ms(rounds):
+    """Return the time per task of a map of `true`, with a view and without one."""
+    with bare_lan(Setup(), Setup(has_views=False)) as lan:
+        caller, folder = lan.first, lan.first.folder("work")
+        job = f"leoronic_map --alone 'true {{}}' -- $(seq {SHORT_TASKS})"
+
+        def on_all_but(idle):
+            caller.call("leoronic_drain", idle.name)
+            time.sleep(0.5)  # until the leader knows
+            seconds = called_s(caller, folder, job)
+            caller.call("leoronic_undrain", idle.name)
+            caller.call("leoronic_clean")
+            return 1000 * seconds / SHORT_TASKS
+
+        with_view, plain = lan.workers
+        times = [(on_all_but(plain), on_all_but(with_view)) for _ in range(rounds)]
+    return map(min, zip(*times))
+
+
+def measure(rounds=5):
+    """Print the table."""
+    if netlab.missing():
+        print("views: " + netlab.missing())
+        return
+    print(
+        "| work | local, s | cold, s | cold, MB "
+        "| later task of a map, s (x local) | repeated run, s (x local) |"
+    )
+    print("|" + "---|" * 6)
+    for name in WORKS:
+        measure_work(name, rounds, Setup())
+    with_view, plain = short_task_ms(rounds)
+    print(
+        f"\nA map of {SHORT_TASKS} `true`, one at a time: {with_view:.1f} ms for each "
+        f"task with a view, and {plain:.1f} ms without."
+    )
+
+
+if __name__ == "__main__":
+    measure()
