@@ -31,6 +31,9 @@ def stage(root: Path) -> None:
     for name, path in layout.clients().items():
         layout.write(usr / "lib/python3/dist-packages" / name, path.read_bytes())
     layout.write(usr / "lib/systemd/user/leoronic.service", fill("leoronic.service"))
+    # postinst links it into /etc/apparmor.d, if the system's parser can read it.
+    profile = (DEBIAN / "apparmor-profile").read_bytes()
+    layout.write(usr / "share/leoronic-apparmor/leoronic", profile)
     layout.write(usr / "share/doc/leoronic/copyright", fill("copyright"))
     layout.write(usr / "share/doc/leoronic/changelog.gz", compress(fill("changelog")))
     man_page = usr / "share/man/man1/leoronic.1"
