@@ -31,7 +31,7 @@ from node.loop import Loop, clock
 from node.running.disks import ANSWER_S, FRESH_S, NO_SPACE, DiskWatch, Evictor, describe
 from node.running.environment import task_environ, which
 from node.running.execution import GRACE_S, LINGER_S, Execution
-from node.running.interfaces import Prepared, RunWorkspace, Workspaces
+from node.running.interfaces import UNMOUNTED, Prepared, Workspaces
 from node.running.output_capture import PIPE_BYTES, OutputCapture, OutputStore
 from node.running.resources import read_kernel_file
 from node.running.slots import Inherited, Slot
@@ -39,8 +39,8 @@ from node.running.supervisor import Supervisor
 from node.software.sentry import Sentry, Watch
 from node.units import format_size
 from records.compat import Protocol
-from records.ended import CROWDED, DELETED, CauseKind, Ended, was_returned
-from records.record import Content, Record
+from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, was_returned
+from records.record import NO_CONTENT, Content, Record
 
 # `wait` knows only bash's own children. Descriptor 9 reaches all that they start too.
 LEFT_RUNNING = (
@@ -94,17 +94,18 @@ class LocalRun:
         self,
         key: str,
         record: Record,
-        workspace: RunWorkspace,
+        workspaces: Workspaces,
         capture: OutputCapture,
         loop: Loop,
     ) -> None:
         self.key, self.record = key, record
-        self.workspace, self.capture = workspace, capture
+        self.capture = capture
         self.changed = Event(loop.timers)  # it has printed, or is gone
         self.activity: Activity | None = None
         self.execution: Execution | None = None  # once it has been launched
         self.started_at = 0.0  # by the wall clock
         self.watch = Watch(self._on_lack)
+        self.workspace = workspaces.open(key, record, self.watch)
 
     def _on_lack(self) -> None:
         if self.execution is not None and not self.execution.is_gone:
@@ -216,9 +217,9 @@ class Sandbox:
         capture = OutputCapture(
             self._folder, run_key, self._store, self._writer, on_write
         )
-        workspace = self._workspaces.open(run_key, record)
+        capture.is_merged = record.needs.merges_output
         run = self._runs[run_key] = LocalRun(
-            run_key, record, workspace, capture, self._loop
+            run_key, record, self._workspaces, capture, self._loop
         )
         run.activity = spawn(self._carry_out(run, attempt))
 
@@ -251,6 +252,8 @@ class Sandbox:
         run = self._runs[run_key]
         run.changed.set()  # Something may be waiting in its pipes.
         self.sentry.drain(run.watch)
+        if run.execution is not None:
+            run.workspace.drain()
         if run.watch.lack:  # What it prints from now on is wrong.
             raise KeyError(run_key)
         output = run.capture.err if which == "err" else run.capture.out
@@ -325,7 +328,7 @@ class Sandbox:
             "LEORONIC_STORAGE": str(needs.storage),
         }
         if run.watch.lack:  # It is void already, so only the formalities are needed.
-            task = task._replace(command="false")
+            task = Prepared("/", "false")
         run.started_at = time.time()
         run.capture.connect(partial(slot.launch, task._replace(variables=variables)))
         run.execution = self.supervisor.execute(slot, run.changed.set)
@@ -367,14 +370,14 @@ class Sandbox:
         if run.capture.error is not None:
             code, cause = code or 1, _lost_output(run.capture.error)
         elif code and not cause:
-            cause = run.capture.err.last_line()
+            cause = run.capture.errors.last_line()
         took_s = round(execution.running_s, 4)
         ended = Ended(run.key, code, cause, run.started_at, time.time(), took_s)
         if execution.peak_bytes:  # Otherwise it killed the parent that measures it.
             cpu_s = round(execution.cpu_s, 3)
             ended = ended._replace(cpu=cpu_s, peak=execution.peak_bytes)
-        if run.watch.setting.catalog:
-            ended = await self._judge_software(run, ended)
+        if run.record.needs.submitter is not None:
+            ended = await self._judge(run, execution, ended)
         is_out_of_space = code and _has_run_out_of_space(run, execution)
         if is_out_of_space and await self._was_crowded_out(run.record):
             self._executor.killed.setdefault(run.key, CROWDED)
@@ -395,13 +398,20 @@ class Sandbox:
                 self._executor.killed.setdefault(run.key, self.disks.trouble)
         self._owner.on_run_ended(ended, small)
 
-    async def _judge_software(self, run: LocalRun, ended: Ended) -> Ended:
+    async def _judge(self, run: LocalRun, execution: Execution, ended: Ended) -> Ended:
         """Add what a run lacked, or how this machine differs. A lack is a failure."""
-        errors = run.capture.err.excerpt()
-        difference = await self.sentry.read_errors(run.watch, errors)
-        if run.watch.lack:
-            return ended._replace(exit=ended.exit or 1, lack=run.watch.lack)
-        return ended._replace(difference=difference)
+        watch, errors, difference = run.watch, run.capture.errors.excerpt(), ""
+        if execution.mount_error:
+            run.workspace.drain()
+            watch.note(f"{UNMOUNTED}: {execution.mount_error}", Lack.NO_VIEW)
+        await run.workspace.settle(not ended.exit, errors)
+        if watch.setting.catalog:
+            difference = await self.sentry.read_errors(watch, errors)
+        if watch.lack:
+            lack, kind = watch.lack, watch.lack_kind
+            return ended._replace(exit=1, lack=lack, lack_kind=kind)
+        difference = run.workspace.difference or difference
+        return ended._replace(difference=difference, traced=run.workspace.trace)
 
     async def _was_crowded_out(self, record: Record) -> bool:
         """Return whether a task deserves one more run because the store took its room.
@@ -437,6 +447,8 @@ class Sandbox:
             ended = ended._replace(exit=ended.exit or 1, cause=failure)
         large = list(results.large) or None
         left = None if results.left is None else Content(*results.left)
+        if ended.lack_kind is Lack.FILE:  # It may have printed a placeholder's zeros.
+            out = NO_CONTENT
         ended = ended._replace(out=Content(*out), err=Content(*err))
         return ended._replace(left=left, large=large)
 
@@ -445,7 +457,7 @@ def _has_run_out_of_space(run: LocalRun, execution: Execution) -> bool:
     """Return whether a run failed on a full disk, by our error or by its command's."""
     if run.capture.error is not None:
         return run.capture.error.errno == errno.ENOSPC
-    return not execution.cause and NO_SPACE in run.capture.err.last_line()
+    return not execution.cause and NO_SPACE in run.capture.errors.last_line()
 
 
 def _has_cut_work(run: LocalRun, ended: Ended) -> bool:

@@ -33,7 +33,8 @@ from cluster.clairvoyance import Clairvoyance
 from cluster.contents.demand import is_large
 from cluster.contents.due_results import Delivery, DueResults
 from cluster.contents.inheritance import InheritedResult, parents_of
-from cluster.effects import Acked, OnAcked, Want
+from cluster.contents.traces import Trace
+from cluster.effects import Abandon, Acked, OnAcked, Want
 from cluster.frames import Fields, Order, first_facts, parse_order
 from cluster.replication.acknowledging import Adding, Safety
 from cluster.replication.adding import Adder, IdConflict
@@ -67,6 +68,7 @@ class Core(Node):
         self.scheduler = Scheduler(queue, search, inventory)
         self.chains, self.inputs = self.scheduler.chains, self.scheduler.inputs
         self.inputs.unneeded_listeners.append(self._on_unneeded)
+        self.scheduler.traces.on_demand = self._on_trace_demand
         self.safety = Safety(
             queue, self.replicas, self.members, self.inputs, inventory, self
         )
@@ -235,6 +237,13 @@ class Core(Node):
                 if file.digest not in self.stock.files and not is_large(file):
                     self.emit(Want(file.digest, file.size, source, True))
 
+    def _on_trace_demand(self, trace: Trace, is_needed: bool) -> None:
+        size, digest = trace.content
+        is_caller = trace.caller == self.executor.offer["lasting_id"]
+        if not is_caller and digest not in self.stock.files:
+            want = Want(digest, size, trace.worker, True)
+            self.emit(want if is_needed else Abandon(digest))
+
     def _on_unneeded(self, digest: str) -> None:
         self.executor.stop_awaiting(digest)
 
@@ -308,11 +317,15 @@ class Core(Node):
 
     def is_safe(self, record: Record) -> bool:
         """Return whether a task would survive the loss of this machine."""
+        trace = self.scheduler.traces.of(record) if record.state in UNFINISHED else None
+        if trace is not None and trace.size > SMALL_BYTES:
+            if not self.safety.has_other_copy(trace.digest):
+                return False
         return self.safety.is_safe(record)
 
     def safe_count(self, records: Iterable[Record]) -> int:
         """Return how many of these tasks would survive the loss of this machine."""
-        return sum(map(self.safety.is_safe, records))
+        return sum(map(self.is_safe, records))
 
     # --- inputs and results -----------------------------------------------------------
 
@@ -337,7 +350,7 @@ class Core(Node):
         They are the inputs of unfinished tasks, the results that are undelivered or
         that an unfinished task receives, and the inputs that could remake them.
         """
-        needed = set(self.inputs.users)
+        needed = {*self.inputs.users, *self.scheduler.traces.needed()}
         inherited = [
             result.key for result in self.chains.ancestors().values() if result
         ]

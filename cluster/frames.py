@@ -120,6 +120,8 @@ class Offer(TypedDict):
     lasting_id: str  # outlasts a ghost's processes; the pilots of one borrow share one
     architecture: str
     system: str  # its operating system, release and architecture
+    viewless: str  # why it cannot mount views, or ''
+    site: str  # equal for nodes of one user that see the same files
 
 
 def parse_offer(value: object) -> Offer:
@@ -145,6 +147,8 @@ def parse_offer(value: object) -> Offer:
         lasting_id=field(fields, "lasting_id", _word),
         architecture=field(fields, "architecture", _word),
         system=field(fields, "system", _word),
+        viewless=field(fields, "viewless", _word),
+        site=field(fields, "site", _word),
     )
 
 

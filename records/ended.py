@@ -62,6 +62,18 @@ def was_returned(run: Run, kind: CauseKind) -> bool:
     return "why" in run.detail and classify(run.detail["why"]) is kind
 
 
+class Lack(Enum):
+    """What a run has lacked that a local bash would have had."""
+
+    PROGRAM = auto()
+    FILE = auto()  # one that was not sent, such as a placeholder
+    CALLER = auto()  # an answer from the caller's machine
+    HOME = auto()  # something that only a run on the caller's machine can have
+    NO_VIEW = auto()  # something that cannot be done in a view
+    SERVER = auto()  # the view's server, which has ended
+    VERSION = auto()  # a file as it was at the add; no further run could have it
+
+
 class Ended(NamedTuple):
     """The end of a run. Most fields become the run's Detail, unless None."""
 
@@ -77,6 +89,8 @@ class Ended(NamedTuple):
     large: Sequence[File] | None = None  # the contents that this manifest refers to
     cpu: float | None = None  # seconds of processor time
     peak: int | None = None  # bytes of memory
+    traced: Content | None = None
     # For verdicts.py, which decides what they mean.
-    lack: str = ""  # what the submitter has, the run called for, and this machine lacks
+    lack: str = ""  # a program or a file; for the other kinds, a whole clause
+    lack_kind: Lack = Lack.PROGRAM
     difference: str = ""  # of this machine's software, which may explain a failure

@@ -31,6 +31,7 @@ from records.compat import NamedTuple
 from records.keys import LABEL, split_key
 from records.submitter import (
     CATALOG_NAME,
+    DIRECTORY_NAME,
     MINE,
     NODE,
     REQUIREMENTS_MAX,
@@ -38,7 +39,8 @@ from records.submitter import (
     Submitter,
 )
 
-PROFILE_NAMES = (CATALOG_NAME, VARIABLES_NAME)  # inputs that are not put in place
+# Inputs that are not put in place.
+PROFILE_NAMES = (CATALOG_NAME, VARIABLES_NAME, DIRECTORY_NAME)
 
 
 class File(NamedTuple):
@@ -101,6 +103,9 @@ class Needs(NamedTuple):
     own_failure: int = 0
     # None: the task has its node's programs and variables, whatever they are.
     submitter: Submitter | None = None
+    # The command for a view, if paths were redirected to the workspace in the other.
+    typed: str = ""
+    merges_output: bool = False  # The caller has one file for stdout and stderr.
 
     @property
     def has_workspace(self) -> bool:
@@ -287,6 +292,8 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "workspace": ("ws", _workspace),
     "own_failure": ("own", number_to(255)),
     "submitter": ("by", lambda value: _decode_submitter(canonical(value))),
+    "typed": ("typed", text_to(COMMAND_BYTES_MAX)),
+    "merges_output": ("merge", flag),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
 SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter
@@ -301,4 +308,7 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "ln": many(_link, REQUIREMENTS_MAX),
     "var": text_to(64),
     "rep": flag,
+    "view": flag,
+    "site": text_to(64),
+    "at": NUMBER,
 }

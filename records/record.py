@@ -108,10 +108,18 @@ class Detail(TypedDict, total=False):
     borrowed: bool  # its worker is a pilot; the gateway sets this, not the pilot
     cpu: float  # seconds of processor time
     peak: int  # bytes of memory
+    # From the grant; see ways.py.
+    way: str
+    caller: str  # the node id of the submitter, if it was connected
+    trace: Content  # the job's
+    traced: Content  # the trace that this run made
     # The evidence of void runs and suspect failures; see verdicts.py.
-    lack: str  # what it lacked
+    lack: str  # the program that it lacked
+    void: str  # any other reason why it does not count
+    missed: str  # the path that it needed, and had not been sent
+    beyond: bool  # it needed more than the trace, while the submitter was away
     sign: str  # what its machine has that may have made it fail
-    blame: str  # what the job is to avoid: a node's lasting id, or a system
+    blame: str  # what the job is to avoid: a node's lasting id, a system, or a way
 
 
 class Run(NamedTuple):
@@ -167,6 +175,9 @@ class Standing(NamedTuple):
     avoided: frozenset[str] = frozenset()  # blames
     doubted: frozenset[str] = frozenset()  # blames that wait for a check
     check: Checking = Checking.NONE
+    # These two follow from the task's own runs.
+    has_missed: bool = False
+    is_beyond_trace: bool = False
 
 
 UNRESTRICTED = Standing()

@@ -28,6 +28,7 @@ REQUIREMENTS_MAX = 100  # of one task
 MINE, NODE = "mine", "node"  # the values of --programs
 # These stand in `Needs.files` where a file's name would. No path has two slashes.
 CATALOG_NAME, VARIABLES_NAME = "//programs", "//variables"
+DIRECTORY_NAME = "//files"  # see node/view/directory_index.py
 
 
 class Submitter(NamedTuple):
@@ -44,6 +45,9 @@ class Submitter(NamedTuple):
     links: tuple[tuple[str, str], ...] = ()  # environments: in the workspace, at home
     variables_read: str = ""  # a hash of the caller's variables that it refers to
     may_repeat: bool = True  # False after an explicit --retries 0
+    serves_views: bool = False  # to this task
+    site: str = ""  # equal for nodes that see the same files; see Offer
+    listed_us: int = 0  # when it listed its directory, by its own wall clock
 
     @property
     def requirements(self) -> tuple[str, ...]:
@@ -60,6 +64,7 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         links=(),
         variables_read=submitter.variables_read and "some",
         may_repeat=True,
+        listed_us=0,
     )
 
 

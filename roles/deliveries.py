@@ -26,9 +26,11 @@ from node.links.streams import Streams
 from node.loop import Loop
 from node.store import Store
 from node.transfer.fetching import Transfers
+from node.view.kept_versions import KeptVersions
 from records.compat import Protocol
 from records.ended import CauseKind, classify
 from records.record import Record
+from records.ways import way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -66,10 +68,16 @@ class ResultDeliveries:
         core: Callable[[], Core],
     ) -> None:
         self._owner, self._node_id, self._core = owner, node_id, core
-        journal = Journal(os.path.join(owner.config.home, JOURNAL_NAME))
+        self._journal = journal = Journal(os.path.join(owner.config.home, JOURNAL_NAME))
         parts = owner.loop, owner.streams, owner.files, owner.store.contents
-        self._deliveries = Deliveries(node_id, *parts, DeliverySite(journal, protected))
+        site = DeliverySite(journal, protected, KeptVersions(owner.config.home))
+        self._deliveries = Deliveries(node_id, *parts, site)
         self.serve = self._deliveries.serve
+
+    def delivered_at(self, path: str) -> int:
+        """In a thread: return when a result was last placed at a path, or 0."""
+        row = self._journal.at(path)
+        return 0 if row is None else row.time_ns
 
     async def bring(self, record: Record, run_key: str, node: str) -> None:
         """Deliver a run's result to its home on a node, and tell the core."""
@@ -113,6 +121,8 @@ class ResultDeliveries:
         self, record: Record, run_key: str, directory: str, overwrite: bool
     ) -> DeliveryRequest:
         run, workspace = record.runs[run_key], record.needs.workspace
+        submitter, traces = record.needs.submitter, self._core().scheduler.traces
+        is_in_view = way_of(run.detail).has_callers_programs
         origin = Origin(
             run=run_key,
             task=record.root,
@@ -121,9 +131,12 @@ class ResultDeliveries:
             after=[result.root for result in self._core().handed_on(record)],
             added_ns=int(record.added * 1e9),
             succeeded=run.is_good,
-            had_everything=workspace is None or not workspace.withheld,
+            had_everything=is_in_view or workspace is None or not workspace.withheld,
             mirror=workspace is not None and workspace.mirror,
             is_borrowed=run.is_borrowed,
+            has_others=traces.has_unfinished(
+                submitter.node if submitter else record.home.node
+            ),
         )
         if workspace is not None and workspace.umask is not None:
             origin = origin._replace(umask=workspace.umask)

@@ -37,6 +37,7 @@ from node.store import Store
 from node.terminal import say
 from node.transfer.fetching import Transfers
 from node.version import VERSION
+from node.view import abilities
 from records.ended import Ended
 from roles.machine_sharing import Sharing
 from roles.node_files import TaskFiles
@@ -87,6 +88,8 @@ class Machine(Generic[CoreT]):
             version=VERSION,
             architecture=system.architecture(),
             system=system.system_name(),
+            viewless=abilities.first_obstacle(config.view),
+            site=abilities.site(),
         )
 
     def equip(self, links: dict[str, net.Link]) -> None:
@@ -96,7 +99,7 @@ class Machine(Generic[CoreT]):
         loop.on_wake = lambda: core.wake(clock())
         self.streams = Streams(core.me.node_id, loop, links, self)
         self.files = Transfers(loop, self.streams, self.store, self, core)
-        self.task_files = TaskFiles(self, core.me.node_id)
+        self.task_files = TaskFiles(self, core.me.node_id, core.executor.offer)
         self.sandbox = sandbox.Sandbox(
             loop, config, core.executor, self.store.contents, self.task_files.runs, self
         )
@@ -138,6 +141,7 @@ class Machine(Generic[CoreT]):
     def begin(self) -> None:
         """Start accepting commands and signals."""
         keep_sources(self.config.home)
+        self.task_files.try_views()
         self.control.open(self.config.home)
         address = self.core.executor.offer["address"]
         self.loop.in_thread(resume_metrics, self.config, address)
@@ -284,6 +288,7 @@ class Machine(Generic[CoreT]):
         """End all tasks and finish writing, without waiting long for a hanging disk."""
         self.control.close()
         self.sandbox.close()
+        self.task_files.close_views()
         self.store.close(CLOSE_S)
         self.log.write("stopped")
         self.log.close(CLOSE_S)

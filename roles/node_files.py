@@ -8,15 +8,19 @@ from typing import TYPE_CHECKING
 from node.config.cookie import cookie_places
 from node.contents.protected import Protected
 from node.delivery.working_directory import Folder
+from node.futures import spawn
 from node.links.services import Service
 from node.links.streams import Stream
+from node.view.mount_trial import MountTrial
 from node.workspace.earlier_results import ChainQueue, EarlierResults, ResultLocation
 from node.workspace.runs import RunFiles
 from records.record import Record, State
 
 if TYPE_CHECKING:
     from cluster.core import Core
+    from cluster.frames import Offer
     from node.delivery.delivery import DeliveryOutcome
+    from node.view.view_keeper import ViewKeeper
     from roles.deliveries import FilesHost, ResultDeliveries
 
 
@@ -24,8 +28,9 @@ class TaskFiles:
     """One node's working directory, runs' files and deliveries."""
 
     _core: Core  # only a comrade has one, and only a comrade starts deliveries
+    _views: ViewKeeper | None
 
-    def __init__(self, owner: FilesHost, node_id: str) -> None:
+    def __init__(self, owner: FilesHost, node_id: str, offer: Offer) -> None:
         config, loop, streams = owner.config, owner.loop, owner.streams
         self._owner, self._node_id = owner, node_id
         self._protected = Protected(config.program, config.home, cookie_places(config))
@@ -37,12 +42,69 @@ class TaskFiles:
         self.runs = RunFiles(loop, config.directory, notes, contents, self._chains)
         self._deliveries: ResultDeliveries | None = None
         streams.handlers[Service.DELIVER] = self._on_deliver
+        self._offer, self._views = offer, None
+        self._trial = MountTrial(loop, config, self._on_viewless)
+        self.runs.open_guarded = lambda *run: self.views().open(*run)
+        streams.handlers[Service.VIEW] = lambda stream: self.views().service.serve(
+            stream
+        )
+        streams.handlers[Service.CHUNKS] = self._on_chunks
+        contents.shed_cache = self._shed_cache
 
     def attach(self, core: Core) -> None:
         """On a comrade: supply the core, which has the queue."""
         self._core = core
         self._chains.serve(ChainQueue(self._links, core.on_result_lost))
         self.runs.expects_more = lambda record: core.queue.counts[State.WAITING] > 0
+
+    # --- views ------------------------------------------------------------------------
+
+    def try_views(self) -> None:
+        """Find out whether this node can mount views. Until then, it offers them."""
+        if self._offer["viewless"]:
+            self._trial.outcome.resolve(self._offer["viewless"])
+        else:
+            spawn(self._trial.run())
+
+    def _on_viewless(self, why: str) -> None:
+        self._offer["viewless"] = why
+        self._owner.loop.log(f"tasks run in plain workspaces: {why}")
+
+    def views(self) -> ViewKeeper:
+        """Return this node's views."""
+        from node.view.file_source import SourceSite
+        from node.view.kept_versions import FetchNotes, KeptVersions
+        from node.view.view_keeper import ViewKeeper, ViewParts
+
+        if self._views is None:
+            owner, config = self._owner, self._owner.config
+            site = SourceSite(
+                owner.store.contents,
+                [config.home, *cookie_places(config)],
+                KeptVersions(config.home),
+                FetchNotes(config.home),
+                lambda path: (
+                    self._deliveries.delivered_at(path) if self._deliveries else 0
+                ),
+            )
+            parts = config, owner.loop, owner.streams, owner.files, self.runs, site
+            self._views = ViewKeeper(
+                ViewParts(*parts, self._offer["lasting_id"], self._trial)
+            )
+        return self._views
+
+    async def _on_chunks(self, stream: Stream, names: list[str]) -> None:
+        await self.views().service.serve_chunks(stream, names)
+
+    def _shed_cache(self, free_bytes: int) -> None:
+        from node.view.chunk_cache import ChunkCache
+
+        ChunkCache(self._owner.config.home).trim(free_bytes)
+
+    def close_views(self) -> None:
+        """End this node's views."""
+        if self._views is not None:
+            self._views.close()
 
     # --- deliveries -------------------------------------------------------------------
 

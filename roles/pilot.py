@@ -244,6 +244,7 @@ def _settings(directory: str, top: str, job: str) -> node_settings.Settings:
         "LEORONIC_HOME": os.path.join(top, "state"),
         "LEORONIC_COOKIE_FILE": os.path.join(directory, "credential"),
         "LEORONIC_DISCOVERY": "off",
+        "LEORONIC_VIEW": "off",
         "LEORONIC_CORES": str(cores),
         "LEORONIC_MEMORY": f"{memory_mib}M" if memory_mib else "",
         "LEORONIC_TAGS": f"{BORROWED} {JOB_TAG}{job}",

@@ -134,7 +134,7 @@ class Safety:
         adding.remaining = {
             digest: size
             for digest, size in sizes.items()
-            if digest in self._inputs.users and not self._has_other_copy(digest)
+            if digest in self._inputs.users and not self.has_other_copy(digest)
         }
         if adding.remaining:
             adding.total_bytes = sum(adding.remaining.values())
@@ -152,7 +152,7 @@ class Safety:
     def _on_holding(self, writer: str, digest: str, holding: Holding) -> None:
         for adding in self._waiting:
             if digest in adding.remaining and holding.presence is Presence.HERE:
-                if self._has_other_copy(digest):
+                if self.has_other_copy(digest):
                     adding.finish(digest, self._owner.now)
                 else:  # A ghost has it now, and a comrade is next.
                     adding.advance(digest, 0, self._owner.now)
@@ -197,7 +197,8 @@ class Safety:
 
     # --- what would survive -----------------------------------------------------------
 
-    def _has_other_copy(self, digest: str) -> bool:
+    def has_other_copy(self, digest: str) -> bool:
+        """Return whether another comrade has a large content."""
         members = self._members
         return any(
             writer != members.writer
@@ -216,4 +217,4 @@ class Safety:
         if any(file.digest in self._unconfirmed for file in record.needs.files):
             return False
         large = self._inputs.bulky.get(record.key, ())
-        return all(self._has_other_copy(file.digest) for file in large)
+        return all(self.has_other_copy(file.digest) for file in large)

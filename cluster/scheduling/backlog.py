@@ -24,6 +24,7 @@ import conditions
 from cluster.contents.demand import InputDemand
 from cluster.contents.inheritance import Chains, parents_of
 from cluster.contents.inventory import Inventory
+from cluster.contents.traces import Traces
 from cluster.frames import Holding, Presence
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import asks_of
@@ -74,6 +75,7 @@ class Backlog:
         self.queue, self.search, self.inventory = queue, search, inventory
         self.chains = Chains(queue)
         self.inputs = InputDemand(self.chains)
+        self.traces = Traces()
         self.verdicts = Verdicts(self._on_verdict)
         self.requirements: Counter[str] = Counter()  # of the unfinished tasks
         self.workers: dict[str, Worker] = {}  # those that are present, by writer
@@ -103,6 +105,7 @@ class Backlog:
         """Update the lines after one change of the queue."""
         self.chains.on_change(record, old, new)
         self.inputs.on_change(record, old, new)
+        self.traces.on_change(record, old, new)
         self.verdicts.on_change(record, is_gone=new is None)
         if old is not new:
             for condition in record.needs.conditions:

@@ -53,6 +53,8 @@ class Worker:
         self.stuck, self.is_stopping = facts["stuck"], facts["stopping"]
         self.lease, self.meets = facts["lease"], facts["meets"]
         self.lasting_id, self.system = facts["lasting_id"], facts["system"]
+        self.viewless, self.site = facts["viewless"], facts["site"]
+        self.architecture = facts["architecture"]
         # The rules in OPEN, which are asked too often to be looked up each time.
         self.is_open = not (self.draining or self.paused or self.stuck)
         self.fresh.clear()

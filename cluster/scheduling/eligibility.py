@@ -29,12 +29,14 @@ from cluster.contents.demand import InputDemand
 from cluster.contents.inventory import Inventory
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.speeds import Speeds
-from cluster.scheduling.verdicts import Verdicts
+from cluster.scheduling.verdicts import ELSEWHERE, Verdicts, full_view_on
+from cluster.scheduling.way_choice import NO_VIEWS, choose_way
 from records.compat import NamedTuple, Protocol
 from records.ended import CauseKind, was_returned
 from records.needs import File, Needs
-from records.record import Checking, Record
+from records.record import Checking, Content, Record
 from records.submitter import MINE, shown_requirement
+from records.ways import Way
 
 LEASES_MAX = 2  # borrowed nodes that left during a task, before it avoids them
 LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
@@ -42,7 +44,7 @@ LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
 
 # The fields of Needs that no rule reads as they are, or that differ within a job.
 _NOT_ASKED = (
-    "conditions files keep_names retries results workspace own_failure submitter"
+    "conditions files keep_names retries results workspace own_failure submitter typed"
 )
 _asked = attrgetter(
     *(field for field in Needs._fields if field not in _NOT_ASKED.split()),
@@ -67,6 +69,12 @@ class Board(Protocol):
     speeds: Speeds
     verdicts: Verdicts
 
+    def caller_of(self, record: Record) -> Worker | None:
+        """Return a task's submitter, if it is connected."""
+
+    def trace_of(self, record: Record) -> Content | None:
+        """Return the trace of a task's job, if a connected node has it."""
+
     def is_failing(self, worker: Worker) -> bool:
         """Return whether a worker's last runs all failed while another's succeed."""
 
@@ -80,13 +88,24 @@ class Board(Protocol):
 class Pairing:
     """A task and a worker, at some moment."""
 
-    __slots__ = ("board", "worker", "record", "now", "needs", "standing", "guest")
+    __slots__ = "board worker record now needs standing guest choice".split()
 
     def __init__(self, board: Board, worker: Worker, record: Record, now: float):
         self.board, self.worker, self.record, self.now = board, worker, record, now
         self.needs, self.standing = record.needs, board.verdicts.standing(record)
         # The task's submitter, unless this worker is the submitter's own node.
         self.guest = None if self.is_at_home else record.needs.submitter
+        self.choice = NO_VIEWS
+        if self.needs.submitter is not None and self.needs.submitter.serves_views:
+            is_served = board.caller_of(record) is not None or (
+                not self.standing.is_beyond_trace and board.trace_of(record) is not None
+            )
+            self.choice = choose_way(worker, self.needs, self.standing, is_served)
+
+    @property
+    def uses_other_programs(self) -> bool:
+        """Whether the task would have other programs than its submitter's."""
+        return self.guest is not None and not self.choice.way.has_callers_programs
 
     @property
     def is_at_home(self) -> bool:
@@ -158,7 +177,19 @@ def _requirements_for(pairing: Pairing) -> Sequence[str]:
     submitter = pairing.needs.submitter
     if submitter is None:
         return ()
-    return submitter.requirements if pairing.guest else submitter.foreign
+    return submitter.requirements if pairing.uses_other_programs else submitter.foreign
+
+
+def _is_way_settled(pairing: Pairing) -> bool:
+    """While the caller is away, the way depends on the trace of each task's job."""
+    if pairing.choice is NO_VIEWS:
+        return True
+    return pairing.board.caller_of(pairing.record) is not None
+
+
+def _waits_for_caller(pairing: Pairing) -> bool:
+    is_plain = pairing.standing.has_missed and pairing.choice.way is Way.PLAIN
+    return is_plain and pairing.board.caller_of(pairing.record) is None
 
 
 def _unmet(pairing: Pairing) -> list[str]:
@@ -173,7 +204,12 @@ def _is_looking_up(pairing: Pairing) -> bool:
 def _blamed(pairing: Pairing, blames: frozenset[str]) -> str:
     """Return which of some blames applies to a worker, or ''."""
     if blames and pairing.guest:
-        for blame in (pairing.worker.lasting_id, pairing.worker.system):
+        applicable = [ELSEWHERE]
+        if pairing.uses_other_programs:
+            applicable += pairing.worker.lasting_id, pairing.worker.system
+        elif pairing.choice.way is Way.FULL:
+            applicable.append(full_view_on(pairing.worker.lasting_id))
+        for blame in applicable:
             if blame in blames:
                 return blame
     return ""
@@ -185,6 +221,8 @@ def _finding(pairing: Pairing) -> str:
     finding = findings.avoided[_blamed(pairing, pairing.standing.avoided)]
     if finding.lack:
         return f"it lacks {finding.lack}"
+    if finding.void:
+        return f"{finding.void}, so only {pairing.record.adder} can run it"
     return f"the job fails with {finding.sign}, but not on {pairing.record.adder}"
 
 
@@ -284,8 +322,9 @@ HARDWARE = (
 )
 SOFTWARE = (
     Rule(
-        lambda p: p.guest and p.guest.programs == MINE,
+        lambda p: p.guest and p.guest.programs == MINE and p.uses_other_programs,
         lambda p: f"--programs mine keeps it on {p.record.adder}",
+        covers_line=_is_way_settled,
         for_borrow="with --programs mine",
     ),
     Rule(
@@ -293,8 +332,22 @@ SOFTWARE = (
         "a borrowed node gets only the variables of --env",
         for_borrow="needing variables that --env does not name",
     ),
-    Rule(_unmet, lambda p: "it lacks " + ", ".join(map(shown_requirement, _unmet(p)))),
-    Rule(lambda p: _blamed(p, p.standing.avoided), _finding),
+    Rule(
+        lambda p: p.worker.lease and p.standing.has_missed,
+        "a borrowed node gets only the files that were sent",
+        for_borrow="needing files that were not sent",
+    ),
+    Rule(
+        _unmet,
+        lambda p: "it lacks " + ", ".join(map(shown_requirement, _unmet(p))),
+        covers_line=_is_way_settled,
+    ),
+    Rule(
+        lambda p: _blamed(p, p.standing.avoided), _finding, covers_line=_is_way_settled
+    ),
+    Rule(
+        _waits_for_caller, lambda p: f"it needs a file that only {p.record.adder} has"
+    ),
     Rule(
         lambda p: p.guest and p.standing.check is Checking.DUE,
         lambda p: f"{p.record.adder} is to check its failure",

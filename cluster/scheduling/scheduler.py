@@ -41,7 +41,19 @@ from cluster.scheduling.eligibility import (
 )
 from cluster.scheduling.speeds import Speeds, job_of
 from records.ended import CauseKind, was_returned
-from records.record import LIVING, UNFINISHED, Phase, Record, Run, Shape, State
+from records.record import (
+    LIVING,
+    SMALL_BYTES,
+    UNFINISHED,
+    Content,
+    Phase,
+    Record,
+    Run,
+    Shape,
+    State,
+)
+from records.submitter import DIRECTORY_NAME
+from records.ways import Way
 from taskqueue import Queue
 
 PATIENCE_S = 60.0  # a big task may be overtaken, or a retry wait for another node
@@ -67,6 +79,7 @@ class Scheduler(Backlog):
         self.speeds = Speeds()
         self.passed: dict[str, float] = {}  # task -> since when others pass it
         self.last_pilot: Worker | None = None  # the next one will have its software
+        self._by_lasting_id: dict[str, Worker] = {}
         self._granted_at: dict[str, float] = {}  # live run -> when it was first seen
         self._grants = 0  # counts run keys (D8)
 
@@ -98,7 +111,7 @@ class Scheduler(Backlog):
     def _on_run_over(
         self, worker: Worker, record: Record, run: Run, now: float
     ) -> None:
-        if "blame" in run.detail:
+        if "blame" in run.detail or "missed" in run.detail:
             return
         if run.phase is Phase.RETURNED:
             # With many workers, refusals would otherwise use up RUNS_MOST in minutes.
@@ -148,6 +161,7 @@ class Scheduler(Backlog):
             machine = facts["address"] if facts["whole"] else writer
             worker.machine = machines.setdefault(machine, [])
             worker.machine.append(worker)
+        self._by_lasting_id = {w.lasting_id: w for w in self.workers.values()}
         self._on_workers(has_newcomer)
 
     # --- picking ----------------------------------------------------------------------
@@ -155,6 +169,18 @@ class Scheduler(Backlog):
     def fits(self, worker: Worker, record: Record) -> bool:
         """Return whether a worker could run a task if it were idle."""
         return Pairing(self, worker, record, 0.0).passes(FIT)  # None reads the time.
+
+    def caller_of(self, record: Record) -> Worker | None:
+        """Return a task's submitter, if it is connected."""
+        submitter = record.needs.submitter
+        return None if submitter is None else self._by_lasting_id.get(submitter.node)
+
+    def trace_of(self, record: Record) -> Content | None:
+        """Return the trace of a task's job, if a connected node has it."""
+        trace = self.traces.of(record)
+        if trace is None or trace.size <= SMALL_BYTES:
+            return trace
+        return trace if self.is_available(trace.digest) else None
 
     def pick(self, worker: Worker, now: float) -> Record | None:
         """Return the task that a worker should get now, if any."""
@@ -347,7 +373,19 @@ class Scheduler(Backlog):
         else:
             self._grants += 1
             parts = record.next_attempt(), ballot.term, ballot.writer, self._grants
-            self.queue.grant(
-                record.key, "%d.%d.%s.%d" % parts, worker.writer, worker.name
-            )
+            run_key, terms = "%d.%d.%s.%d" % parts, self._terms(worker, record, now)
+            self.queue.grant(record.key, run_key, worker.writer, worker.name, **terms)
         return True
+
+    def _terms(self, worker: Worker, record: Record, now: float) -> dict[str, object]:
+        """Return what a grant says about the way to run; a ghost could not know it."""
+        if worker.lease or record.needs.file(DIRECTORY_NAME) is None:
+            return {}
+        way = Pairing(self, worker, record, now).choice.way
+        caller, trace = self.caller_of(record), self.trace_of(record)
+        terms: dict[str, object] = {} if caller is None else {"caller": caller.node_id}
+        if way is not Way.PLAIN:
+            terms["way"] = way.value
+            if trace is not None:
+                terms["trace"] = trace
+        return terms

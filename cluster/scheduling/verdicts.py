@@ -1,7 +1,13 @@
 """Void and checked runs: what a job has shown about its machines (D20). Pure (D6).
 
-A run is *void* if it lacked a program that the submitter has. It is handed back, and
-the job avoids that machine from then on.
+A run is *void* if it lacked something that a local bash would have had. It is handed
+back, and runs again in a way that cannot fail for the same reason:
+
+    a program             the job avoids that machine's programs
+    a file                the task gets it, from the caller's machine
+    the caller's machine  the task does without a view, or waits for that machine
+    a withheld file, or a change outside the directory    the job runs only there
+    what no view can do   the job runs in plain workspaces
 
 A failure is *suspect* if there is a sign that its machine caused it. It does not count
 until the submitter's machine, the *last resort*, has *checked* it by running the task:
@@ -10,8 +16,8 @@ until the submitter's machine, the *last resort*, has *checked* it by running th
     the check fails       the failure is the task's own, and all suspects are *upheld*
     it cannot be checked  the suspect is upheld
 
-A job checks one task at a time. Nothing loops: each void run and each successful check
-removes a machine from the job, and the last resort is never void, suspect or avoided.
+A job checks one task at a time. Nothing loops: each blame removes a machine or a way
+from the job, and a void run without one counts as a refusal (scheduler.py).
 
 Workers write the evidence into their runs (`verdict_on`), and only `upheld` is the
 leader's word. All else is derived from the records, so a new leader simply continues.
@@ -24,7 +30,7 @@ from typing import Callable, Hashable, Iterator
 
 from cluster.frames import Offer
 from records.compat import NamedTuple
-from records.ended import Ended
+from records.ended import Ended, Lack
 from records.record import (
     UNFINISHED,
     UNRESTRICTED,
@@ -36,7 +42,8 @@ from records.record import (
     Standing,
     State,
 )
-from records.submitter import Submitter
+from records.submitter import Submitter, demands_of
+from records.ways import Way, way_of
 
 QUICK_S = 10.0  # a program that does not suit a machine fails sooner than this
 ILLEGAL_INSTRUCTION = 128 + 4  # a shell's exit code after SIGILL
@@ -44,24 +51,34 @@ NOT_FOUND = 127  # a shell's exit code for a missing program
 DOUBTS_MAX = 3  # unchecked failures, after which a job waits before it uses their cause
 
 
+# Blames, besides a node's lasting id and a system.
+ELSEWHERE = "any machine but the caller's"
+ANY_VIEW = "any view"
+
+
+def full_view_on(machine: str) -> str:
+    """Return the blame for the caller's programs on the machine with a lasting id."""
+    return "a full view on " + machine
+
+
 def verdict_on(
-    end: Ended, submitter: Submitter | None, offer: Offer
+    end: Ended, submitter: Submitter | None, offer: Offer, grant: Detail
 ) -> tuple[Phase, Detail]:
     """Return the phase for a run that has ended here, and the evidence to record."""
     if submitter is None:
         return Phase.ENDED, {}
-    machine = offer["lasting_id"]
-    if end.lack and submitter.may_repeat:
-        return Phase.RETURNED, {"lack": end.lack, "blame": machine}
+    machine, way = offer["lasting_id"], way_of(grant)
     if end.lack:
-        cause = f"the machine lacks {end.lack}"
-        evidence = Detail(lack=end.lack, blame=machine, exit=NOT_FOUND, cause=cause)
-        return Phase.ENDED, evidence
+        return _verdict_on_void(end, submitter, machine, grant)
     is_exempt = submitter.is_for_one_machine or machine == submitter.node
-    if not end.exit or is_exempt or not submitter.may_repeat:
+    if not end.exit or is_exempt or not submitter.may_repeat or way is Way.LOCAL:
         return Phase.ENDED, {}
     if end.exit == ILLEGAL_INSTRUCTION:
-        return Phase.ENDED, {"sign": "an older processor", "blame": machine}
+        blame = full_view_on(machine) if way is Way.FULL else machine
+        return Phase.ENDED, {"sign": "an older processor", "blame": blame}
+    if way is Way.FULL:
+        suspicion = Detail(sign=end.difference, blame=ELSEWHERE)
+        return Phase.ENDED, suspicion if end.difference else {}
     if end.took <= QUICK_S and offer["system"] != submitter.system:
         return Phase.ENDED, {"sign": offer["system"], "blame": offer["system"]}
     if end.took <= QUICK_S and end.difference:
@@ -69,11 +86,38 @@ def verdict_on(
     return Phase.ENDED, {}
 
 
+def _verdict_on_void(
+    end: Ended, submitter: Submitter, machine: str, grant: Detail
+) -> tuple[Phase, Detail]:
+    kind, why = end.lack_kind, end.lack
+    if kind is Lack.VERSION:
+        return Phase.ENDED, {"cause": why}
+    if kind is Lack.PROGRAM:
+        evidence = Detail(lack=end.lack, blame=machine)
+        if submitter.may_repeat:
+            evidence["why"] = f"it lacks {end.lack}"
+            return Phase.RETURNED, evidence
+        evidence.update({"exit": NOT_FOUND, "cause": f"the machine lacks {end.lack}"})
+        return Phase.ENDED, evidence
+    evidence = Detail()
+    if kind is Lack.FILE:
+        why, evidence["missed"] = f"it needs {end.lack}, which was not sent", end.lack
+    elif kind is Lack.CALLER and "trace" in grant:
+        evidence["beyond"] = True
+    elif kind in (Lack.HOME, Lack.NO_VIEW):
+        evidence["blame"] = ELSEWHERE if kind is Lack.HOME else ANY_VIEW
+    if not submitter.may_repeat:
+        return Phase.ENDED, {"void": why, "cause": why}
+    evidence.update({"void": why, "why": why})
+    return Phase.RETURNED, evidence
+
+
 class Finding(NamedTuple):
-    """Why a job avoids a machine or a system. Either `lack` or `sign` is set."""
+    """Why a job avoids something. One of `lack`, `void` and `sign` is set."""
 
     node: str  # the name of the worker that showed it
     lack: str
+    void: str
     sign: str
     cause: str  # of the failure that was checked
 
@@ -97,7 +141,8 @@ class Findings:
         self.has_own_failure |= has_failed and bool(suspects)
         is_cleared = record.state is State.DONE and not (has_failed or record.upheld)
         for run in record.runs.values():
-            if "lack" in run.detail or (is_cleared and run.is_suspect):
+            is_void = "blame" in run.detail and "sign" not in run.detail
+            if is_void or (is_cleared and run.is_suspect):
                 self.avoided.setdefault(run.detail.get("blame", ""), _finding(run))
         self.witnesses.add(record.key)
         self.unchecked[record.key] = record
@@ -161,14 +206,25 @@ class Verdicts:
         return self._jobs.get(_job_of(record))
 
     def standing(self, record: Record) -> Standing:
-        """Return what the findings of its job mean for a waiting task."""
+        """Return what its runs and the findings of its job mean for a waiting task."""
+        standing = self._standing_in_job(record)
+        for run in record.runs.values():
+            if "missed" in run.detail:
+                standing = standing._replace(has_missed=True)
+            if "beyond" in run.detail:
+                standing = standing._replace(is_beyond_trace=True)
+        return standing
+
+    def _standing_in_job(self, record: Record) -> Standing:
         findings = self.findings(record)
         if findings is None:
             return UNRESTRICTED
         if record.key not in findings.unchecked:
             return findings.standing
-        is_its_turn = record.key == findings.checked
-        return Standing(check=Checking.DUE if is_its_turn else Checking.AWAITED)
+        blames = frozenset(run.detail.get("blame", "") for run in _suspects(record))
+        check = Checking.DUE if record.key == findings.checked else Checking.AWAITED
+        views = findings.standing.avoided & {ANY_VIEW}
+        return Standing(views, blames & {ELSEWHERE}, check)
 
     def checking(self) -> Iterator[Findings]:
         """Yield the findings of the jobs that have unchecked failures."""
@@ -178,7 +234,7 @@ class Verdicts:
 def _job_of(record: Record) -> Hashable:
     """A retry starts afresh, because the user may have installed what was missing."""
     retried_at = record.added if record.origin else 0.0
-    return record.label or record.key, record.needs.submitter, retried_at
+    return record.label or record.key, demands_of(record.needs.submitter), retried_at
 
 
 def _suspects(record: Record) -> list[Run]:
@@ -193,4 +249,4 @@ def _finding(run: Run) -> Finding:
     detail = run.detail
     cause = detail.get("cause") or f"exit {detail.get('exit')}"
     lack, sign = detail.get("lack", ""), detail.get("sign", "")
-    return Finding(detail.get("node", ""), lack, sign, cause)
+    return Finding(detail.get("node", ""), lack, detail.get("void", ""), sign, cause)

@@ -30,7 +30,7 @@ from records.compat import NamedTuple
 from records.ended import DELETED, HANDED_BACK, Ended
 from records.keys import run_order
 from records.needs import File
-from records.record import Phase, Record, State
+from records.record import Detail, Phase, Record, State
 from records.submitter import VARIABLES_NAME
 from taskqueue import Queue
 
@@ -51,9 +51,9 @@ STALE = "granted by a leader of an older term"
 ELSEWHERE = "granted by a leader that did not know of another run"
 NO_ROOM = "granted by a leader that did not know what runs there"
 NO_FILE = "an input file has not arrived yet"
-VOID = "it lacks "  # and what
 
-UNRECORDED = ("run", "lack", "difference")  # the fields of Ended that Detail omits
+# The fields of Ended that Detail omits.
+UNRECORDED = ("run", "lack", "lack_kind", "difference")
 
 
 class Identity(NamedTuple):
@@ -72,6 +72,8 @@ class Identity(NamedTuple):
     lasting_id: str = ""  # by default its node id; a ghost's outlasts its processes
     architecture: str = ""
     system: str = ""
+    viewless: str = "it has no views"
+    site: str = ""
 
 
 class RunKeeper:
@@ -112,6 +114,8 @@ class RunKeeper:
             lasting_id=me.lasting_id or me.node_id,
             architecture=me.architecture,
             system=me.system,
+            viewless=me.viewless,
+            site=me.site,
         )
         self.mine: dict[str, str] = {}  # what runs here: run key -> task key
         self.killed: dict[str, str] = {}  # runs that are being stopped -> why
@@ -276,10 +280,12 @@ class RunKeeper:
             self.check_at = 0.0  # It may have made a condition true, or freed memory.
         why = self.killed.pop(end.run, "")
         submitter = record.needs.submitter if record and why != DELETED else None
-        phase, evidence = verdict_on(end, submitter, self.offer)
+        run = record.runs.get(end.run) if record else None
+        grant = run.detail if run else Detail()
+        phase, evidence = verdict_on(end, submitter, self.offer, grant)
         has_succeeded = end.exit == 0 and not end.cause  # before TERM reached it
         if phase is Phase.RETURNED:
-            self._advance(key, end.run, phase, why=VOID + end.lack, **evidence)
+            self._advance(key, end.run, phase, **evidence)
         elif why and why != DELETED and not (has_succeeded or end.lack):
             self._advance(key, end.run, Phase.RETURNED, why=why)
         else:

@@ -21,6 +21,7 @@ class Options:
     """The options of a call, and the words that follow them."""
 
     def __init__(self, call: Call, verb: str) -> None:
+        self.verb = verb
         try:
             self._given, self.words = option_parser.split(verb, call.args)
         except GetoptError as error:

@@ -193,6 +193,11 @@ class Template:
         )
         kept = {marker for c in commands for marker in _markers_that_keep_paths(c)}
         contexts = _contexts(self.lines)
+        polls = (MARKER.findall("".join(c.words)) for c in commands if _is_polling(c))
+        # Whether it may wait for somebody else to change the caller's directory.
+        self.polls_directory = any(
+            by_marker[m][0][0] != "{" for each in polls for m in each
+        )
         self.slots: dict[str, ValueSlot] = {}  # by marker
         self._holes: list[_Hole] = []
         start = 0
@@ -272,15 +277,19 @@ def _root_pattern(root: str) -> str:
     return start + "/" + name + r"(?![^/\s'\"`;&|()<>,:])"
 
 
+def _is_polling(command: syntax.Command) -> bool:
+    """Such a loop waits for somebody else, who cannot reach the workspace."""
+    program = known_programs.program_of(command.words[0]) if command.words else ""
+    return command.is_loop_condition and program in ("test", "[")
+
+
 def _markers_that_keep_paths(command: syntax.Command) -> list[str]:
     """Return the markers in a command for which a path is not a file of the task."""
     words = command.all_words
     kept = [marker for word in words for marker in _WITHIN_A_PATH.findall(word)]
     program = known_programs.program_of(command.words[0]) if command.words else ""
     is_printed = program in known_programs.PRINTERS and not command.is_output_used
-    # Such a loop waits for somebody else, who cannot reach the workspace.
-    is_polling = command.is_loop_condition and program in ("test", "[")
-    if is_printed or is_polling or program in known_programs.REMOTE_TOOLS:
+    if is_printed or _is_polling(command) or program in known_programs.REMOTE_TOOLS:
         kept += MARKER.findall("".join(command.words))
     elif program and "/bin/" in words[0]:  # installed, as in a virtual environment
         kept += MARKER.findall(words[0])

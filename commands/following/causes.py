@@ -6,6 +6,7 @@ import os
 import re
 from typing import TYPE_CHECKING, Iterator, Sequence
 
+from cluster.scheduling.verdicts import ELSEWHERE
 from commands.following import reasons
 from commands.following.lookup import title
 from commands.port.call import Call
@@ -83,6 +84,8 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
         return (
             "Install it there, or drop --retries 0 so that another machine takes over"
         )
+    if "void" in detail:
+        return "Drop --retries 0, so that it can run again with what it lacked"
     if classify(record.given_up) is CauseKind.NO_MACHINE:
         return "Install what is missing, or allow more machines"
     if classify(reasons.cause(record)) is CauseKind.TIMED_OUT:
@@ -95,6 +98,18 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
             "that. To use only its programs: --programs mine"
         )
     return ""
+
+
+def _moved(blame: str, finding: Finding, home: str) -> str:
+    if blame != ELSEWHERE:
+        return f"the job ran in plain workspaces: {finding.void}"
+    remedy = (
+        "name the file with --send, or add: " if "private" in finding.void else "add: "
+    )
+    return (
+        f"the job was moved to {home}: {finding.void}. "
+        f"To use other machines, {remedy}--programs node"
+    )
 
 
 class Avoidances:
@@ -120,6 +135,8 @@ class Avoidances:
                 if finding.lack:
                     known = lacks.get(finding.lack, [])
                     lacks[finding.lack] = sorted({*known, *names})
+                elif finding.void:
+                    checked[_moved(blame, finding, home)] = None
                 else:
                     where = f"{listed(names, MACHINES_SHOWN)} ({finding.sign})"
                     text = f"the job works on {home} but fails on {where}"

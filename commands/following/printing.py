@@ -37,6 +37,7 @@ from records.record import (
     Run,
     State,
 )
+from records.ways import way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -187,7 +188,8 @@ class OutputPrinter:
         if submitter is None or worker is None or not self.may_hold_back:
             return False
         may_be_checked = submitter.may_repeat and not submitter.is_for_one_machine
-        return may_be_checked and worker.system != submitter.system
+        has_own_programs = not way_of(run.detail).has_callers_programs
+        return may_be_checked and has_own_programs and worker.system != submitter.system
 
     def skip_errors(self) -> None:
         """Print nothing on stderr, unless that has begun."""
@@ -237,7 +239,9 @@ class OutputPrinter:
         self._progress[which] = _Progress()
         if kind == "O":
             self._call.err(f"{title(record)} runs again; its new output follows")
-            self.is_spoiled = not self._call.caller.is_terminal(1)
+            # After 2>&1, as on a terminal, that message separates the two outputs.
+            caller = self._call.caller
+            self.is_spoiled = not (caller.is_terminal(1) or record.needs.merges_output)
 
     def _switch_to(self, record: Record, run_key: str) -> None:
         former = record.runs.get(self._run_key)

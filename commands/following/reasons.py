@@ -35,6 +35,7 @@ from records.compat import NamedTuple
 from records.ended import CauseKind, classify
 from records.keys import run_order
 from records.record import UNFINISHED, Detail, Label, Phase, Record, State
+from records.ways import way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -108,6 +109,8 @@ def _repeats(record: Record) -> Iterator[str]:
         node = run.detail.get("node", "")
         if run.phase is Phase.RETURNED and "lack" in run.detail:
             yield f"a run on {node} was void: that machine lacks {run.detail['lack']}"
+        elif run.phase is Phase.RETURNED and "void" in run.detail:
+            yield f"a run on {node} was void: {run.detail['void']}"
         elif run.is_suspect:
             outcome = "does not count" if record.is_excused(run) else "counts"
             if record.is_excused(run) and record.state in UNFINISHED:
@@ -116,6 +119,8 @@ def _repeats(record: Record) -> Iterator[str]:
                 outcome = f"was checked on {record.adder}, where it failed too"
             what = run.detail.get("cause") or f"exit {run.detail.get('exit')}"
             yield f"a failure on {node} ({run.detail['sign']}) {outcome}: {what}"
+    if "way" in detail(record):
+        yield "in " + way_of(detail(record)).shown
 
 
 def detail(record: Record) -> Detail:
@@ -349,7 +354,9 @@ def _node_checks(core: Core, record: Record) -> list[Requirement]:
     checks, unfit = [], set()
     for worker in core.scheduler.workers.values():
         text = "; ".join(_obstacles(core, worker, record))
-        checks.append(Requirement(worker.name, not text, text or "fits"))
+        way, why = _pairing(core, worker, record).choice
+        remedy = f"in {way.shown}, because {why}" if why else ""
+        checks.append(Requirement(worker.name, not text, text or "fits", remedy))
         if not _pairing(core, worker, record).passes((CONDITIONS, *SOFTWARE)):
             unfit.add(worker.name)
     # A node that is merely busy says more than one that could never run the task.

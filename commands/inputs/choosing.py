@@ -19,22 +19,25 @@ from commands.bash import syntax
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
 from commands.bash.placeholders import Fields, Template
 from commands.bash.scanner import MARKER
+from commands.inputs.directory_listing import with_index
 from commands.inputs.selection import Selector
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.remote_work import Json, SiteUnreachable, WorkSite
 from commands.port.wording import quoted
 from commands.software import code_variables
-from commands.software.survey import Shell, Surveyor
+from commands.software.survey import Shell, Survey, Surveyor
 from leoronic.inputs.file_choice import FileChoice, Omission, Reason
 from leoronic.inputs.tree import Outside, Tree
 from node.contents.manifest import Reach
 from node.software.job_setting import OF_ONE_MACHINE
 from node.software.probing import ENVIRONMENT_MARKS
+from node.view.indexing import Claims
 from node.workspace.snapshot import Inputs, Snapshot
 from records.compat import NamedTuple
 from records.needs import File, Layer
 
 NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier results
+UNLISTED = "leoronic_unlisted"  # a variable of --env, which the Snakemake plugin sets
 INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row
 
 
@@ -106,14 +109,15 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     except OSError as error:
         message = f"cannot read {quoted(request.directory)}: {error.strerror}"
         raise SiteUnreachable(message) from None
-    plan = _Plan(request, tree)
+    plan = _Plan(request, tree, site.serves_views)
     shared, parts = plan.shared_part(), list(plan.parts)
     code = plan.code()
     surveys = []
     if request.shell is not None:
-        given, whole = request.variables, _whole_paths([shared, *parts[:1]])
-        surveyor = Surveyor(site, tree, Shell(*request.shell), given, whole)
-        surveys.append(surveyor.survey(request.commands, code, not request.is_dry_run))
+        surveys.append(_survey(site, tree, request, plan, code))
+        # Nothing in a listed directory is left out for good.
+        if surveys[0].is_listed and not request.is_dry_run:
+            shared, *parts = map(_without_sendable, (shared, *parts))
         if surveys[0].absent:  # The call may end here. Otherwise one wake-up is enough.
             yield surveys.pop()
     batches: Iterator[list[Inputs]] = iter(())
@@ -148,6 +152,31 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         plan.outside,
     )
     yield from batches
+
+
+def _survey(
+    site: WorkSite,
+    tree: Tree,
+    request: InputRequest,
+    plan: _Plan,
+    code: code_variables.Code,
+) -> Survey:
+    parts, shell = [plan.shared_part(), *plan.parts], Shell(*request.shell or ())
+    given, stores = request.variables, not request.is_dry_run
+    surveyor = Surveyor(site, tree, shell, given, _whole_paths(parts[:2]))
+    survey = surveyor.survey(request.commands, code, stores)
+    if request.no_send:
+        return survey._replace(submitter=survey.submitter._replace(serves_views=False))
+    omitted = (omission for part in parts for omission in part.omitted)
+    large = {each.path for each in omitted if each.reason is Reason.LARGE_DIRECTORY}
+    sent = {path for part in parts for path in part.paths}
+    claims = Claims(plan.beyond, sent, large, given.get(UNLISTED, ""))
+    environ = {**site.environ, **shell.variables, **given}
+    return with_index(survey, site, tree, claims, environ, stores)
+
+
+def _without_sendable(part: InputPart) -> InputPart:
+    return part._replace(omitted=[o for o in part.omitted if not o.reason.can_be_sent])
 
 
 def _whole_paths(parts: Sequence[InputPart]) -> set[str]:
@@ -205,8 +234,10 @@ def existing_paths(site: WorkSite, request: Json) -> Json:
 class _Plan:
     """The choice of files for all rows of a request."""
 
-    def __init__(self, request: InputRequest, tree: Tree) -> None:
-        self._request, self._tree = request, tree
+    def __init__(
+        self, request: InputRequest, tree: Tree, has_views: bool = False
+    ) -> None:
+        self._request, self._tree, self._has_views = request, tree, has_views
         self._selector = Selector(tree, request.commands)
         self._shared = FileChoice()
         self._shared_wanted: list[str] | None = []
@@ -235,6 +266,11 @@ class _Plan:
         """The directories outside the tree that the command may write to."""
         return list(self._selector.outside)
 
+    @property
+    def beyond(self) -> set[str]:
+        """The paths and patterns outside the tree that the call names."""
+        return self._selector.beyond
+
     def reach(self, path: str) -> Reach:
         """Return whether the command would follow the links that lead to a path."""
         return self._selector.reach(path, self._shared.runs_code)
@@ -255,6 +291,9 @@ class _Plan:
                     f"cannot --send {quoted(path)}: No such file or directory"
                 )
         except Outside:
+            full = os.path.join(self._tree.top, os.path.expanduser(path))
+            if self._has_views and (os.path.exists(full) or glob.glob(full)):
+                return self._selector.beyond.add(path)
             remedy = "Name something in this directory, or link to it from here"
             raise invalid_argument("--send", path, remedy) from None
         for omission in self._shared.omitted:

@@ -10,18 +10,19 @@ from typing import Sequence
 
 from commands.bash.mentions import fragments
 from commands.inputs.choosing import ChosenInputs, existing_paths
+from commands.inputs.directory_listing import project_above
 from commands.inputs.report import NAMES_SHOWN, omissions
 from commands.machines import live
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import CommandError
-from commands.port.wording import listed
+from commands.port.wording import listed, quoted
 from commands.software.survey import Shell, installed_programs
 from leoronic.inputs.file_choice import Reason
 from node.links.services import Service
 from node.running.environment import not_found_in
 from records.record import Record
-from records.submitter import PROGRAM, requirement
+from records.submitter import DIRECTORY_NAME, PROGRAM, requirement
 
 COMPLAINTS_MAX, COMPLAINT_BYTES_MAX = 20, 5000
 _MISSING = re.compile(
@@ -29,6 +30,7 @@ _MISSING = re.compile(
 )
 _NO_COMMAND = re.compile(r"(?<!\S)([\w.:-]{1,100}): command not found")
 _DESCRIPTOR = re.compile(r"/dev/fd/[1-9][0-9]\b")
+MAY_BE_WRONG = "the result may be wrong: "
 WORDS_TRIED_MAX = 200  # of the last error messages of failed tasks
 
 
@@ -52,7 +54,7 @@ async def success_hint(call: Call, reply: ChosenInputs, complaints: Complaints) 
     """
     since = reply.chosen_at  # A newer file may be a result.
     hint = await _unsent_hint(call, call.cwd, reply, complaints.lines, since)
-    return hint and "the result may be wrong: " + hint
+    return hint and MAY_BE_WRONG + hint
 
 
 async def program_hint(
@@ -113,6 +115,21 @@ async def failure_hint(
     return ""
 
 
+async def parent_hint(call: Call, record: Record) -> str:
+    """Explain a failure without a full view in a subdirectory of a project."""
+    submitter, run = record.needs.submitter, record.runs.get(record.telling_run() or "")
+    if submitter is None or run is None or not record.needs.file(DIRECTORY_NAME):
+        return ""
+    try:
+        top = await remote_work.run_on(call, call.ghost, project_above, call.cwd)
+    except CommandError:
+        return ""  # The hint is optional; the error itself has been shown.
+    return top and (
+        f"on {run.detail.get('node')}, the task saw only this directory. If it needs "
+        f"more of the project, run it from {quoted(top)}"
+    )
+
+
 async def _unsent_hint(
     call: Call,
     directory: str,
@@ -124,7 +141,7 @@ async def _unsent_hint(
     words = [w.rstrip(".") for error in errors for w in fragments(_plain_quotes(error))]
     if not words:
         return ""
-    hint = await _shell_hint(call, "\n".join(errors))
+    hint = await shell_hint(call, "\n".join(errors))
     if hint:
         return hint
     request = [directory, list(dict.fromkeys(words))[:WORDS_TRIED_MAX], since]
@@ -140,7 +157,7 @@ async def _unsent_hint(
     return f"{listed(unsent, NAMES_SHOWN)} {verb} not sent. Add: {_options(unsent)}"
 
 
-async def _shell_hint(call: Call, errors: str) -> str:
+async def shell_hint(call: Call, errors: str) -> str:
     """Explain a missing function or <(...), which exist only in the caller's shell."""
     if _DESCRIPTOR.search(errors):
         return (

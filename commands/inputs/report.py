@@ -9,8 +9,10 @@ from commands.inputs.choosing import ChosenInputs, InputPart
 from commands.port.wording import amount, counted, listed
 from leoronic.inputs.file_choice import Omission, Reason
 from node.terminal import printable
+from node.view.places import NODES_FOLDERS, is_within_any
 
 NAMES_SHOWN = 3
+_NEVER_SENT = (Reason.UNREADABLE, Reason.UNEXAMINED, Reason.SPECIAL)
 
 
 def _parts(reply: ChosenInputs) -> list[InputPart]:
@@ -23,6 +25,19 @@ def omissions(reply: ChosenInputs) -> list[Omission]:
     distinct = dict.fromkeys(o for part in _parts(reply) for o in part.omitted)
     missing = [omission for omission in distinct if omission.path not in sent]
     return sorted(missing, key=lambda omission: not omission.is_named)
+
+
+def as_in_a_view(reply: ChosenInputs) -> ChosenInputs:
+    """Return a reply without the omissions that a view of the machine makes up for."""
+
+    def reduced(part: InputPart) -> InputPart:
+        return part._replace(
+            omitted=[o for o in part.omitted if o.reason in _NEVER_SENT]
+        )
+
+    outside = [path for path in reply.outside if is_within_any(path, NODES_FOLDERS)]
+    shared, parts = reduced(reply.shared), list(map(reduced, reply.parts))
+    return reply._replace(shared=shared, parts=parts, outside=outside)
 
 
 def summary(reply: ChosenInputs, stdin_bytes: int = 0, verb: str = "sends") -> str:
@@ -52,6 +67,15 @@ def outside_warning(reply: ChosenInputs, here: str) -> str:
     return (
         f"anything written to {directories} stays on the machine that runs the task, "
         f"and will not come back. Write into this directory, or add: --on {here}"
+    )
+
+
+def unguarded_warning(machines: Sequence[str]) -> str:
+    """Return a line about the workspaces that have no placeholders."""
+    return (
+        f"on {listed(machines, NAMES_SHOWN)}, a file that is not sent is missing "
+        "without notice: ~, /tmp and directories of over 5,000 entries get no "
+        "placeholders"
     )
 
 

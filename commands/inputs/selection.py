@@ -58,6 +58,7 @@ class Selector:
         self._shell_options = [option for option in SHELL_OPTIONS if option in lines]
         self._tests_for_links = bool(_LINK_TEST.search(lines))
         self.outside: dict[str, None] = {}  # directories that the command may write to
+        self.beyond: set[str] = set()  # all paths and patterns outside that it names
         self._forced: list[str] = []  # the directories of --send
         self._walked: dict[str, FileChoice] = {}  # by directory
         self._named: set[str] = set()  # by the line, which is sure to go there
@@ -105,6 +106,9 @@ class Selector:
             else:
                 self._add_location(choice, self.tree.locate(mention.path), mention)
         except Outside:
+            full = os.path.join(self.tree.top, os.path.expanduser(mention.path))
+            if mention.extent is Extent.WHOLE or not os.path.isdir(full):
+                self.beyond.add(mention.path)
             if self._is_missed(mention):
                 reason = Reason.WRITTEN_OUTSIDE if mention.is_output else Reason.OUTSIDE
                 choice.omit(mention.path, reason)

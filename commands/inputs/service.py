@@ -19,7 +19,7 @@ def install(role: Role) -> None:
     """Let other nodes run remote functions here. On the wire, `job` is their name."""
 
     async def serve(stream: Stream, job: str) -> None:
-        from commands.inputs import choosing, seven_field_files
+        from commands.inputs import choosing, directory_listing, seven_field_files
         from commands.port import remote_work
         from commands.software import survey
 
@@ -27,6 +27,8 @@ def install(role: Role) -> None:
             seven_field_files.store_files,
             seven_field_files.existing_files,
             choosing.existing_paths,
+            directory_listing.changed_since_fetched,
+            directory_listing.project_above,
             survey.installed_programs,
         ]
         function = {each.__name__: each for each in functions}[job]

@@ -52,6 +52,8 @@ class NodeRow(TypedDict):
     version: str
     paused: str | None  # why
     architecture: str
+    view: bool
+    no_view: str | None  # why
 
 
 class KnownNode(NodeRow):
@@ -76,7 +78,7 @@ async def nodes(call: Call) -> None:
         rows = list(node_rows(call.core).values())
         await call.print_all([json.dumps(rows) + "\n"])
         return
-    heading, entries = table(call.core, call.width)
+    heading, entries = table(call.core, call.width, has_ways=True)
     for line in chain([heading], *entries):
         call.line(line)
     if not call.width:
@@ -88,10 +90,12 @@ async def nodes(call: Call) -> None:
         call.err(f"{address} is not a node of this cluster: {why}")
 
 
-def table(core: Core, width: int) -> tuple[str, list[list[str]]]:
+def table(
+    core: Core, width: int, has_ways: bool = False
+) -> tuple[str, list[list[str]]]:
     """Format the nodes. Return the headings, and the lines of each node.
 
-    On a terminal, a paused node gets a second line with the reason.
+    On a terminal, a node that is paused or has no views gets a line with the reason.
     """
     rows = list(node_rows(core).values())
     cells = [_cells(row, is_brief=bool(width)) for row in rows]
@@ -100,6 +104,8 @@ def table(core: Core, width: int) -> tuple[str, list[list[str]]]:
     for row, entry in zip(rows, entries):
         if width and row["state"] == "paused":
             entry.append(cut(printable(f"  paused: {row['paused']}"), width))
+        if width and has_ways and row["no_view"]:
+            entry.append(cut(printable(f"  no views: {row['no_view']}"), width))
     return heading, entries
 
 
@@ -151,6 +157,8 @@ def _node_row(core: Core, node_id: str, names: Mapping[str, str]) -> NodeRow:
         "version": facts["version"],
         "paused": facts["paused"] or None,
         "architecture": facts["architecture"],
+        "view": not facts["viewless"],
+        "no_view": facts["viewless"] or None,
     }
 
 

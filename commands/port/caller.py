@@ -39,6 +39,7 @@ COMPLETE_BY_ENV = b"3"  # `env -0` has sent the status, and a NUL follows
 VARIABLES_BYTES_MAX = 8 << 20  # Linux passes a program at most 6 MiB
 TYPED_BYTES_MAX = 4096  # a terminal's own limit for a line
 DEFAULT_COLUMNS, DEFAULT_LINES = 80, 24
+MERGED = "m"  # among the terminals: stdout and stderr are one pipe or file
 _OCTAL = re.compile("[0-7]{1,4}")
 
 
@@ -70,6 +71,7 @@ class Caller:
     ) -> None:
         words = description.split(" ")
         self._terminals, shell, lines, level, stdin_kind = (words + [""] * 4)[:5]
+        self.has_one_output = MERGED in self._terminals  # as after 2>&1
         self.shell = shell  # tells one shell from another; "" if unknown
         self.columns = _screen_size(columns, DEFAULT_COLUMNS)
         self.lines = _screen_size(lines, DEFAULT_LINES)

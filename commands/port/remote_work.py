@@ -45,6 +45,9 @@ class WorkSite(NamedTuple):
     environ: Mapping[str, str]  # the variables that its tasks start with
     lasting_id: str
     system: str
+    site: str = ""  # see Offer
+    state: str = ""  # its state directory
+    serves_views: bool = False
 
 
 RemoteFunction = Callable[[WorkSite, Json], Json]
@@ -62,7 +65,7 @@ def _site_of(role: Role) -> WorkSite:
         _task_environ(config.home, config.program),
         role.core.executor.offer,
     )
-    who = offer["lasting_id"], offer["system"]
+    who = offer["lasting_id"], offer["system"], offer["site"], config.home, config.view
     return WorkSite(role.store.contents, protected.covers, environ, *who)
 
 

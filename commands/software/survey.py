@@ -60,6 +60,7 @@ class Survey(NamedTuple):
     files: Sequence[File]  # the catalog and the variables
     absent: Mapping[str, bool]  # requirements that it does not meet -> whether certain
     too_large: Sequence[str]  # variables that were left out
+    is_listed: bool = False  # whether the index has the whole directory
 
 
 def parse_survey(fields: Json) -> Survey:
@@ -98,6 +99,7 @@ class Surveyor:
         self._builds: dict[str, int] = {}
         self._links: dict[str, str] = {}
         self._runs_files = False
+        self._calls_set_id = False  # which would not work in a view
 
     def survey(self, commands: Sequence[str], code: Code, stores: bool) -> Survey:
         """Look up what some lines and their code call. A dry run `stores` nothing."""
@@ -114,11 +116,16 @@ class Surveyor:
             runs_files=self._runs_files or code.is_run,
             links=tuple(self._links.items())[:REQUIREMENTS_MAX],
             variables_read=_hash_of(referred) if referred else "",
+            serves_views=not self._calls_set_id,
         )
         data, too_large = self._variables_data(referred)
         contents = {CATALOG_NAME: self._listed.data, VARIABLES_NAME: data}
         store = self._site.contents
-        files = [_keep(store, *each) for each in contents.items() if stores and each[1]]
+        files = [
+            keep_profile(store, *each)
+            for each in contents.items()
+            if stores and each[1]
+        ]
         return Survey(submitter, files, self._absent, too_large)
 
     # --- programs ---------------------------------------------------------------------
@@ -172,7 +179,9 @@ class Surveyor:
         if path:
             self._required[text] = None
             with suppress(OSError):
-                self._builds[name] = os.path.getsize(path)
+                status = os.stat(path)
+                self._builds[name] = status.st_size
+                self._calls_set_id |= bool(status.st_mode & 0o6000 and os.geteuid())
         elif certainty is not None:
             self._absent[text] = certainty or self._absent.get(text, False)
 
@@ -267,7 +276,8 @@ def _hash_of(variables: Mapping[str, str]) -> str:
     return sha256(canonical(variables).encode("ascii")).hexdigest()[:HASH_CHARS]
 
 
-def _keep(store: ContentStore, name: str, data: bytes) -> File:
+def keep_profile(store: ContentStore, name: str, data: bytes) -> File:
+    """Store one of the contents that describe the caller, unless it is there."""
     digest = digest_of(data)
     store.mark_used(digest, is_fresh=True)
     if digest not in store.held or not os.path.exists(store.path(digest)):

@@ -42,6 +42,7 @@ class Built(NamedTuple):
     summary: str  # for the user
     shell: Shell | None
     rest: Builder | None = None  # makes the remaining tasks, and must be closed
+    is_listed: bool = False  # whether the tasks know the whole directory
 
 
 def home_of(call: Call, options: Options) -> str:
@@ -101,26 +102,47 @@ class Builder:
         self._model, self._recipe = model, recipe
         self._commands: deque[str] = deque()  # of the rows that have no task yet
         self._needs: list[Needs] = []  # by part
+        self._typed: dict[
+            int, str
+        ] = {}  # by row: commands in which paths were redirected
+        self.is_listed = False  # whether the tasks know the whole directory
 
     @property
     def remaining(self) -> int:
         """How many tasks have not been made yet."""
         return len(self._commands)
 
-    async def survey(self, wishes: Submitter) -> Sequence[str]:
-        """Give the tasks their submitter; return the variables that are too large."""
+    async def survey(self, wishes: Submitter) -> None:
+        """Give the tasks their submitter, and name the variables that are too large."""
         survey, needs = await self._reading.survey(), self._model.needs
+        self.is_listed = survey.is_listed
         submitter = await machine_check.settle(self._call, needs, wishes, survey)
         self._model = self._model._replace(needs=with_profile(needs, submitter, survey))
-        return survey.too_large
+        for name in survey.too_large:
+            advice = f"Add: --env {name}"
+            self._call.err(f"${name} is too large to be sent by itself. {advice}")
 
     async def first_tasks(self) -> list[NewTask]:
         """Check the commands of all rows, and return the tasks of the first batch."""
         await self._reading.begin()
         roots = () if self._recipe.no_send else self._reading.reply.roots
         template = await _template(self._call, self._values, roots)
+        needs, as_typed = self._model.needs, None
+        if needs.submitter is not None and template.polls_directory:
+            submitter = needs.submitter._replace(
+                serves_views=False
+            )  # It would hide that.
+            self._model = self._model._replace(
+                needs=needs._replace(submitter=submitter)
+            )
+        elif needs.submitter is not None and needs.submitter.serves_views:
+            as_typed = await _template(self._call, self._values, ())
         for number, row in enumerate(self._values.rows, 1):
             self._commands.append(_fill(template, number, row))
+            if as_typed and any(
+                root in text for root in roots for text in (self._values.command, *row)
+            ):
+                self._typed[number - 1] = _fill(as_typed, number, row)
             await self._call.checkpoint()
         if roots and not self._model.needs.results:
             await self._warn_if_redirected()
@@ -152,6 +174,8 @@ class Builder:
             if reply.indexes[row] >= len(self._needs):
                 break
             command, needs = self._commands.popleft(), self._needs[reply.indexes[row]]
+            if self._typed.get(row, command) != command:
+                needs = needs._replace(typed=self._typed.pop(row))
             value = " ".join(rows[row])[:VALUE_CHARS_MAX]
             tasks.append(NewTask(command, needs, home=model.home, value=value))
             await self._call.checkpoint()
@@ -195,7 +219,9 @@ async def build(
     )
     workspace = workspace._replace(stdin=given.file.digest if given.file else "")
     needs = needs._replace(
-        files=(given.file,) if given.file else (), workspace=workspace
+        files=(given.file,) if given.file else (),
+        workspace=workspace,
+        merges_output=_merges_output(call, options),
     )
     reading = InputReading(call, call.ghost, request)
     recipe = Recipe(request.no_send, request.sends, ())
@@ -203,22 +229,27 @@ async def build(
     try:
         sent = set(variables)
         if shell is not None:
-            too_large = await builder.survey(_wishes(call, options, needs))
+            await builder.survey(_wishes(call, options, needs))
             sent.update(shell.variables if shell.sends_variables else ())
-            for name in too_large:
-                call.err(
-                    f"${name} is too large to be sent by itself. Add: --env {name}"
-                )
         tasks = await builder.first_tasks()
         await warn_of_unsent(call, values.command, sent, reading.reply.variables_read)
     except BaseException:
         builder.close()
         raise
-    stdin_bytes = given.file.size if given.file else 0
+    reply = reading.reply
+    is_real = tasks and not request.is_dry_run  # which lists all that is not sent ahead
+    if is_real and machine_check.all_see_callers_paths(call.core, tasks[0].needs):
+        reply = report.as_in_a_view(reply)
     verb = "would send" if request.is_dry_run else "sends"
-    summary = report.summary(reading.reply, stdin_bytes, verb)
+    summary = report.summary(reply, given.file.size if given.file else 0, verb)
     rest = builder if builder.remaining else None
-    return Built(tasks, reading.reply, summary, shell, rest)
+    return Built(tasks, reply, summary, shell, rest, builder.is_listed)
+
+
+def _merges_output(call: Call, options: Options) -> bool:
+    """Return whether the call prints the tasks' stdout and stderr into one file."""
+    waits = options.verb in ("run", "map") and "--no-wait" not in options
+    return waits and call.caller.has_one_output and "--everywhere" not in options
 
 
 def _request(

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Mapping, Sequence
 
 import conditions
+from cluster.scheduling.way_choice import choose_way
 from commands.inputs import hints
 from commands.machines import live
 from commands.port.call import Call
@@ -21,6 +22,7 @@ from node.links.services import Service
 from records.lease import BORROWED, JOB_TAG
 from records.needs import Needs
 from records.submitter import MINE, Submitter, shown_requirement
+from records.ways import Way
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -62,6 +64,28 @@ def home_unless_alone(core: Core, needs: Needs) -> str:
     return next((w.name for w in workers if w.lasting_id == submitter.node), "")
 
 
+def ways_of(core: Core, needs: Needs) -> dict[str, Way]:
+    """Return the way in which each machine that takes tasks would run one, by name."""
+    if needs.submitter is None:
+        return {}
+    workers = _permitted(core, needs, needs.submitter)
+    return {w.name: choose_way(w, needs).way for w in workers if not w.draining}
+
+
+def all_see_callers_paths(core: Core, needs: Needs) -> bool:
+    """Return whether a task finds the caller's files wherever it runs."""
+    ways = ways_of(core, needs).values()
+    return bool(ways) and all(way.has_callers_programs for way in ways)
+
+
+def _has_callers_programs(worker: Worker, needs: Needs, submitter: Submitter) -> bool:
+    if worker.lasting_id == submitter.node:
+        return True
+    return choose_way(
+        worker, needs._replace(submitter=submitter)
+    ).way.has_callers_programs
+
+
 async def settle(
     call: Call, needs: Needs, wishes: Submitter, survey: Survey
 ) -> Submitter:
@@ -80,13 +104,19 @@ async def settle(
     asked = [
         worker
         for worker in workers
-        if survey.absent or not _is_known_to_fit(worker, submitter)
+        if survey.absent or not _is_known_to_fit(worker, needs, submitter)
     ]
     answers = await _ask(call, asked, [*submitter.required, *survey.absent])
     if survey.absent:
-        foreign = await _foreign(call, needs, survey.absent, workers, answers)
+        sources = workers
+        if submitter.programs == MINE:  # What another machine has is of no use.
+            sources = [each for each in workers if each.lasting_id == submitter.node]
+        theirs = {
+            w.node_id: answers[w.node_id] for w in sources if w.node_id in answers
+        }
+        foreign = await _foreign(call, needs, survey.absent, sources, theirs)
         submitter = submitter._replace(foreign=foreign)
-    _report(call, submitter, workers, answers)
+    _report(call, needs, submitter, workers, answers)
     return submitter
 
 
@@ -94,7 +124,9 @@ def _permitted(core: Core, needs: Needs, submitter: Submitter) -> list[Worker]:
     """Return the workers that the user has not ruled out by name or by tag."""
 
     def is_permitted(worker: Worker) -> bool:
-        if submitter.programs == MINE and worker.lasting_id != submitter.node:
+        if submitter.programs == MINE and not _has_callers_programs(
+            worker, needs, submitter
+        ):
             return False
         facts = core.members.facts_of(worker.node_id)
         return all(conditions.may_hold(each, facts) for each in needs.conditions)
@@ -102,9 +134,9 @@ def _permitted(core: Core, needs: Needs, submitter: Submitter) -> list[Worker]:
     return list(filter(is_permitted, core.scheduler.workers.values()))
 
 
-def _is_known_to_fit(worker: Worker, submitter: Submitter) -> bool:
-    is_home = worker.lasting_id == submitter.node
-    return is_home or all(map(worker.meets.get, submitter.required))
+def _is_known_to_fit(worker: Worker, needs: Needs, submitter: Submitter) -> bool:
+    has_all = _has_callers_programs(worker, needs, submitter)
+    return has_all or all(map(worker.meets.get, submitter.required))
 
 
 async def _ask(call: Call, workers: list[Worker], requirements: list[str]) -> Answers:
@@ -162,13 +194,17 @@ async def _refuse(call: Call, names: list[str], workers: Sequence[Worker]) -> No
 
 
 def _report(
-    call: Call, submitter: Submitter, workers: list[Worker], answers: Answers
+    call: Call,
+    needs: Needs,
+    submitter: Submitter,
+    workers: list[Worker],
+    answers: Answers,
 ) -> None:
     lacks: dict[str, list[str]] = {}
     able = []
     for worker in sorted(workers, key=lambda worker: worker.name):
-        is_home = worker.lasting_id == submitter.node
-        wanted = submitter.foreign if is_home else submitter.requirements
+        has_all = _has_callers_programs(worker, needs, submitter)
+        wanted = submitter.foreign if has_all else submitter.requirements
         answer = answers.get(worker.node_id, {})
         unmet = [shown_requirement(t) for t in wanted if answer.get(t) is False]
         if unmet:

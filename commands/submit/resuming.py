@@ -15,6 +15,7 @@ from typing import Iterator, Sequence
 from commands.adding import enqueue
 from commands.following import lookup
 from commands.inputs.choosing import existing_paths
+from commands.inputs.directory_listing import changed_since_fetched
 from commands.inputs.history import ABSENT, History
 from commands.port import remote_work
 from commands.port.call import Call
@@ -96,6 +97,7 @@ async def continue_from(
         by_line[record.command, record.value].append(record)
     comparison = _Comparison(call, built, values)
     await comparison.note_results(earlier)
+    await comparison.note_fetched(earlier)
     reused, replaced, outdated = {}, {}, []
     for row, task in enumerate(built.tasks):
         candidates = by_line.get((task.command, task.value))
@@ -137,11 +139,21 @@ class _Comparison:
         self._sources = set(values.sources)
         self._values = {os.path.normpath(v) for row in values.rows for v in row}
         self._produced: set[tuple[str, str]] = set()  # paths and versions
+        self._outdated_jobs: set[str] = set()  # a file that they fetched has changed
+        self._roots = built.reply.roots
 
     async def note_results(self, records: list[Record]) -> None:
         for record in records:
             self._produced.update((await self._history.results(record) or {}).items())
             await self._call.checkpoint()
+
+    async def note_fetched(self, records: list[Record]) -> None:
+        call, jobs = self._call, sorted({record.label for record in records})
+        changed = await remote_work.run_on(
+            call, call.ghost, changed_since_fetched, jobs
+        )
+        own = {f"{root}/{path}" for path, _ in self._produced for root in self._roots}
+        self._outdated_jobs = {job for job in jobs if not own.issuperset(changed[job])}
 
     async def is_same(self, record: Record, task: NewTask, index: int) -> bool:
         if record.state is State.DONE:
@@ -149,6 +161,8 @@ class _Comparison:
         else:
             is_equal = _without_inputs(record.needs) == _without_inputs(task.needs)
         if record.state in (State.FAILED, State.DELETED) or not is_equal:
+            return False
+        if record.label in self._outdated_jobs:
             return False
         if record.needs.files == task.needs.files:
             return True
@@ -184,6 +198,7 @@ class _Comparison:
 def _without_inputs(needs: Needs) -> Needs:
     workspace = needs.workspace or Workspace()
     kept = Workspace(stdin=workspace.stdin, env=workspace.env, mirror=workspace.mirror)
+    needs = needs._replace(typed="", merges_output=False)
     return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))
 
 

@@ -148,7 +148,10 @@ async def _renew(
     if submitter is not None and survey is not None:
         # Programs may have been installed.
         now = await machine_check.settle(call, records[0].needs, submitter, survey)
-        submitter = now._replace(variables_read=submitter.variables_read)
+        submitter = now._replace(
+            variables_read=submitter.variables_read,
+            serves_views=now.serves_views and submitter.serves_views,
+        )
     history, recipe = History(call, reply), Recipe(group.no_send, group.sends, ())
     changed: list[str] = []
     for record, index in zip(records, reply.indexes):

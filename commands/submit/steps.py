@@ -7,10 +7,12 @@ from typing import Iterable
 from commands.adding.options import Options
 from commands.following import reasons
 from commands.inputs import hints, report
+from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
 from commands.submit import building, machine_check, values
 from commands.submit.building import Built
 from records.record import NewTask, Record, State
+from records.ways import Way, way_of
 
 CAUSES_MAX = 20  # failed tasks whose last error message is searched for file names
 
@@ -43,6 +45,12 @@ async def make_tasks(call: Call) -> list[NewTask]:
 def announce(call: Call, built: Built) -> None:
     """Say what is sent, and what would not come back from another machine."""
     _say(call, built.summary)
+    if built.shell is not None and built.tasks and not built.is_listed:
+        recipe = recipe_of(built.tasks[0].needs)
+        ways = machine_check.ways_of(call.core, built.tasks[0].needs)
+        plain = sorted(name for name in ways if ways[name] is Way.PLAIN)
+        if plain and recipe is not None and not recipe.no_send:
+            call.err(report.unguarded_warning(plain))
     if built.reply.outside and built.shell is not None and built.tasks:
         home = machine_check.home_unless_alone(call.core, built.tasks[0].needs)
         _say(call, home and report.outside_warning(built.reply, home))
@@ -69,9 +77,17 @@ async def give_hint(
     record = call.core.queue.records.get(key) if complaints.lines else None
     hint = record and await hints.program_hint(call, built.shell, record, complaints)
     failed = [record for record in problems if record.state is State.FAILED]
-    if not hint and failed:
+    ways = {way_of(reasons.detail(each)) for each in failed or filter(None, [record])}
+    is_guarded = built.is_listed or Way.PLAIN not in ways
+    if not hint and failed and not all(way.has_callers_programs for way in ways):
         errors = [reasons.detail(each).get("cause", "") for each in failed[:CAUSES_MAX]]
-        hint = await hints.failure_hint(call, call.cwd, built.reply, errors)
+        unsent = () if is_guarded else errors
+        hint = await hints.failure_hint(call, call.cwd, built.reply, unsent)
+        hint = hint or await hints.shell_hint(call, "\n".join(errors))
+        hint = hint or await hints.parent_hint(call, failed[0])
+    elif not hint and (failed or not problems) and is_guarded:
+        hint = await hints.shell_hint(call, "\n".join(complaints.lines))
+        hint = hint and ("" if failed else hints.MAY_BE_WRONG) + hint
     elif not hint and not problems:
         hint = await hints.success_hint(call, built.reply, complaints)
     _say(call, hint or "")

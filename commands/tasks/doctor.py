@@ -18,7 +18,9 @@ from commands.port.call import Call
 from commands.port.wording import counted
 from node.links.services import Service
 from node.units import format_duration
+from node.view import abilities
 from records.compat import NamedTuple
+from records.lease import is_borrowed
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -91,6 +93,14 @@ async def doctor(call: Call) -> int:
             call.line(f"{report['name']}: {finding.problem}")
             if finding.remedy:
                 call.line(f"    {finding.remedy}")
+    for report in reports:  # This is no problem: such a node only does less.
+        why = report.get("no_view")
+        if why and why != abilities.IS_OFF and not is_borrowed(report["tags"]):
+            call.line(f"{report['name']}: it uses only its own programs: {why}")
+            if why in abilities.REMEDIES:
+                call.line(
+                    f"    for views, on {report['name']}: {abilities.REMEDIES[why]}"
+                )
     verdict = counted(count, "problem") if count else "all is well"
     call.line(f"{counted(len(reports), 'node')}, {verdict}")
     if len(reports) == 1 and "port" in reports[0]:

@@ -14,7 +14,7 @@ from commands.port.bookmark import WaitPosition
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import TIMED_OUT, Refused, WrongOutput, parse_seconds
 from commands.port.wording import counted
-from node.contents.delivery_notes import split_report
+from node.contents.delivery_notes import LISTED_MAX, split_outside, split_report
 from node.futures import NEVER
 from records.record import HOME, NO_CONTENT, Record, State
 
@@ -249,6 +249,8 @@ class Notes:
         self._avoidances = causes.Avoidances(call)
         self._errors: set[str] = set()  # digests of failed tasks' stderr
         self._spoiled: Record | None = None
+        self._outside: list[str] = []  # the first new files outside the directory
+        self._outside_count = 0
 
     def has_same_errors(self, record: Record) -> bool:
         """Return whether a task has failed with the very stderr of an earlier one."""
@@ -268,6 +270,10 @@ class Notes:
     def conclude(self, has_failures: bool) -> None:
         """Print what concerns all tasks. A wrong output must not pass for success."""
         self._avoidances.report()
+        if self._outside:
+            more = self._outside_count - len(self._outside)
+            paths = ", ".join(self._outside) + (f" and {more} more" if more else "")
+            self._call.err(f"new outside this directory: {paths}")
         call, problems = self._call, self.flaws()
         last = problems.pop() if problems and not has_failures else ""
         for problem in problems:
@@ -289,6 +295,9 @@ class Notes:
         if _errors_of(record):
             self._errors.add(_errors_of(record))
         notes, removal = split_report(record.brought)
+        notes, paths, more = split_outside(notes)
+        self._outside = [*self._outside, *paths][:LISTED_MAX]
+        self._outside_count += len(paths) + more
         if notes:
             self._call.err(f"{title(record)}: {notes}")
         if removal and not self._has_reported_removal:

@@ -52,6 +52,7 @@ SETTINGS = {
     "YIELD": Definition("off", "on to pause while other programs are busy, or off"),
     "BATTERY": Definition("on", "on, or off to pause while running on battery"),
     "MAX_TEMP": Definition("", "30 to 120: pause above this many degrees Celsius"),
+    "VIEW": Definition("on", "on, or off to neither mount nor serve views"),
 }
 
 
@@ -73,6 +74,7 @@ class Settings(NamedTuple):
     yields: bool
     battery: bool
     max_temp: int | None
+    view: bool
 
     program: str  # the folder of the scripts
     directory: str  # the working directory
@@ -123,6 +125,7 @@ def read_settings(
         yields=read("YIELD", _switch("on")),
         battery=read("BATTERY", _switch("on")),
         max_temp=read("MAX_TEMP", _number(30, 120)) if texts["MAX_TEMP"] else None,
+        view=read("VIEW", _switch("on")),
         program=os.path.abspath(program),
         directory=directory,
         hostname=hostname,

@@ -20,7 +20,7 @@ NAMES = (*SETTINGS, "PYTHON")  # the launcher reads the last one
 # What Leoronic itself sets, in the user's shell and for the commands that it runs.
 NOT_SETTINGS = (
     *("ID", "TASK_ID", "RUN", "ATTEMPT", "NODE", "STORAGE", "WORKSPACE", "BORROWED"),
-    *("POOL_CALL", "POOL_ENVIRONMENT", "JOB", "DONE", "FAILED"),
+    *("POOL_CALL", "POOL_ENVIRONMENT", "JOB", "DONE", "FAILED", "VIEW_ROOT"),
 )
 # Words that mean a setting without looking like it.
 SYNONYMS = {

@@ -119,6 +119,7 @@ class ContentStore:
         self.needed: Callable[[], set[str]] = lambda: set(self.held)
         self.unread: Callable[[], set[str]] = set  # outputs that a command waits for
         self.make_more_room: Callable[[int, float], None] = lambda size, age_s: None
+        self.shed_cache: Callable[[int], None] = lambda size: None  # that of views
         self.archived_bytes: Callable[[], int] = int  # what that could free
         self.is_frozen: Callable[[], bool] = lambda: False
         self.on_stored: Callable[[str, int], object] = lambda digest, size: None
@@ -333,7 +334,10 @@ class ContentStore:
 
         An output younger than `age_s` stays.
         """
-        if self._available() >= size or not self.stored_bytes() or self.is_frozen():
+        if self._available() >= size:
+            return
+        self.shed_cache(size)
+        if not self.stored_bytes() or self.is_frozen():
             return
         began = clock()
         self.evict(self.unneeded(), size, age_s, began)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from typing import Sequence
 
 DELIVERED = "home"  # the results are where they belong, and there is nothing to report
 REMOVAL = "the task removed "  # begins the last note, which a call prints only once
+WROTE_OUTSIDE = "outside the directory, it wrote "  # begins the first note
 SEPARATOR = "; "
 LISTED_MAX = 3  # names in one note
 PATH_CHARS = 120
@@ -53,3 +55,13 @@ def split_report(brought: str) -> tuple[str, str]:
         return "", ""
     notes, found, removal = (SEPARATOR + brought).partition(SEPARATOR + REMOVAL)
     return notes[len(SEPARATOR) :], REMOVAL + removal if found else ""
+
+
+def split_outside(notes: str) -> tuple[str, list[str], int]:
+    """Return the other notes, the paths outside that are listed, and how many more."""
+    if not notes.startswith(WROTE_OUTSIDE):
+        return notes, [], 0
+    first, _, others = notes[len(WROTE_OUTSIDE) :].partition(SEPARATOR)
+    more = re.search(" and ([0-9]+) more$", first)
+    paths = first[: more.start() if more else None].split(", ")
+    return others, paths, int(more[1]) if more else 0

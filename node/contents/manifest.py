@@ -32,6 +32,8 @@ LARGE_BYTES = 256 << 10  # from this size on, a file is worth a transfer of its 
 LARGE_FILES_MAX = 200  # for each task or result: its record lists every one of them
 NOT_INLINE = -1
 UNKNOWN_MODE = -1
+# In a result, this directory has the new files outside the task's, by absolute path.
+OUTSIDE = ".leoronic_outside"
 DIGEST = re.compile("[0-9a-f]{64}")
 
 Source = Union[bytes, str]  # a content's bytes, or the path of the file that has them
@@ -101,6 +103,11 @@ OPTIONAL = Entry._fields[FIXED_FIELDS:]
 def link_version(target: str) -> str:
     """Return the version of a link with this target."""
     return "link " + sha256(os.fsencode(target)).hexdigest()
+
+
+def stat_version(size: int, time_ns: int) -> str:
+    """Return the version of a file whose bytes the task never had."""
+    return f"stat {size} {time_ns}"
 
 
 def is_link_version(version: str) -> bool:

@@ -63,6 +63,11 @@ class Arrival:
         is_open = self.overwrite and not self.home.protected.covers(full)
         return is_plain and is_open and self.may_touch(full)
 
+    def keep_version(self, full: str, status: os.stat_result, is_leaving: bool) -> None:
+        """Keep a file for unfinished tasks, before it loses its name or changes."""
+        if self.origin.has_others and self.home.kept is not None:
+            self.home.kept.keep(full, status, is_leaving)
+
     def free_name(self, entry: Entry, full: str, ending: str) -> str:
         """Return the first numbered name that neither the disk nor the result has."""
         return next(

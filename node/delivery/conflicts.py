@@ -41,6 +41,7 @@ class Origin(NamedTuple):
     mirror: bool
     umask: int = USUAL_UMASK  # the caller's
     is_borrowed: bool = False  # the worker is not one of the user's machines
+    has_others: bool = False  # unfinished tasks that may need a replaced version
 
 
 class Occupant(NamedTuple):

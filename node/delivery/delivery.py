@@ -18,12 +18,14 @@ from enum import Enum
 from functools import partial
 from typing import Callable, Iterator, Sequence
 
+from leoronic.inputs.tree import real_path
 from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore, pieces_of
 from node.contents.delivery_notes import join_notes, make_report
 from node.contents.filesystem import make_directories
-from node.contents.manifest import BadManifest, Source
+from node.contents.manifest import BadManifest, Manifest, Source
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
+from node.delivery.outside import outside_note, split_off_outside
 from node.delivery.placing import ResultPlacement
 from node.delivery.staging import ContentUnavailable, Pieces, Staging
 from node.disk import free_bytes
@@ -173,10 +175,17 @@ class Deliveries:
                 manifest = load_manifest(
                     source or self._manifest(request, staging, top)
                 )
+                outside = None
+                if request.overwrite and not request.origin.is_borrowed:
+                    manifest, outside = split_off_outside(manifest)
                 placement = ResultPlacement(
                     self._home, top, manifest, request.origin, request.overwrite
                 )
                 placement.run(staging)
+                if outside is not None:
+                    self._place_outside(request, outside, placement)
+            if self._home.kept and request.overwrite and not request.origin.has_others:
+                self._home.kept.clear()
         except ContentUnavailable:
             return DeliveryOutcome(DeliveryStatus.LOST)
         except (OSError, BadManifest) as error:
@@ -191,6 +200,17 @@ class Deliveries:
             DeliveryStatus.DELIVERED,
             make_report(placement.notes, placement.not_removed),
         )
+
+    def _place_outside(
+        self, request: DeliveryRequest, manifest: Manifest, inside: ResultPlacement
+    ) -> None:
+        """Place the new files outside the directory, and add them to the report."""
+        origin = request.origin._replace(run=request.origin.run + " outside")
+        with Staging(origin.run, partial(self._copies, request.holders)) as staging:
+            placement = ResultPlacement(self._home, "/", manifest, origin, True)
+            placement.run(staging)
+        inside.notes[:0] = [outside_note(manifest), *placement.notes]
+        inside.problems += placement.problems
 
     def _manifest(self, request: DeliveryRequest, staging: Staging, top: str) -> str:
         """Return the path of a large manifest: in the store, or else staged."""
@@ -232,7 +252,7 @@ def _destination(request: DeliveryRequest) -> str:
         os.stat(request.directory + "/.")
     except (FileNotFoundError, NotADirectoryError):
         raise OSError(HOME_IS_GONE) from None
-    return os.path.realpath(request.directory)
+    return real_path(request.directory)
 
 
 class _Lane:

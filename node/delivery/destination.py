@@ -8,6 +8,7 @@ import threading
 from contextlib import contextmanager, suppress
 from typing import Iterator
 
+from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import PART_PREFIX, status_of
@@ -17,16 +18,20 @@ from node.contents.manifest import (
     Kind,
     is_link_version,
     link_version,
+    stat_version,
 )
 from node.contents.protected import Protected
 from node.delivery.journal import Journal
+from node.view.kept_versions import KeptVersions
 
 
 class DeliverySite:
     """What all deliveries on one machine share."""
 
-    def __init__(self, journal: Journal, protected: Protected) -> None:
-        self.journal, self.protected = journal, protected
+    def __init__(
+        self, journal: Journal, protected: Protected, kept: KeptVersions | None = None
+    ) -> None:
+        self.journal, self.protected, self.kept = journal, protected, kept
         self._busy: set[str] = set()
         self._released = threading.Condition()
 
@@ -64,8 +69,14 @@ def version_as_sent(path: str, status: os.stat_result, base: str) -> str:
     """Return the version to compare with a `base`, which may be a link's target's."""
     if stat.S_ISLNK(status.st_mode) and base and not is_link_version(base):
         with suppress(OSError):
-            return version_at(os.path.realpath(path), os.stat(path))
+            return version_at(real_path(path), os.stat(path))
     return version_at(path, status)
+
+
+def matches_stat_version(base: str, path: str, status: os.stat_result) -> bool:
+    """Return whether a file is the one that a result knows only by size and time."""
+    is_equal = base == stat_version(status.st_size, status.st_mtime_ns)
+    return is_equal and not sqlite_files.has_log(path)
 
 
 def has_entry(path: str, entry: Entry) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import stat
 
+from leoronic.inputs.tree import real_path
 from node.contents.filesystem import set_time, status_of
 from node.contents.manifest import (
     DIRECTORY_VERSION,
@@ -61,7 +62,7 @@ class Directories:
         if not self._is_usable(entry, full):
             with arrival.home.locked(full):
                 full = self._make(entry, full)
-        real = os.path.realpath(full)
+        real = real_path(full)
         if real != full or parent in self._linked:
             self._linked.add(path)
         if path in self._created:
@@ -78,7 +79,7 @@ class Directories:
         if not os.path.isdir(full) or (replaces_link and os.path.islink(full)):
             return False
         may_touch = self._arrival.may_touch
-        return may_touch(full) and may_touch(os.path.realpath(full))
+        return may_touch(full) and may_touch(real_path(full))
 
     def _make(self, entry: Entry, full: str) -> str:
         """Create a directory, under another name if need be; return that name."""
@@ -95,7 +96,7 @@ class Directories:
             self._report(Action.BACK_UP, entry, full, backup)
             os.rename(full, backup)
         elif status is not None or not arrival.may_touch(full):
-            is_barred = not arrival.may_touch(os.path.realpath(full))
+            is_barred = not arrival.may_touch(real_path(full))
             full = self._other_name(entry, full)
             self._report(Action.CONFINE if is_barred else Action.YIELD, entry, full)
             if _is_directory(full):

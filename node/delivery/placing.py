@@ -21,6 +21,7 @@ from contextlib import contextmanager, suppress
 from itertools import chain, takewhile
 from typing import Iterator
 
+from leoronic.inputs.tree import real_path
 from node.contents import permissions, sqlite_files
 from node.contents.confinement import has_no_exit, stays_inside
 from node.contents.delivery_notes import abridged, listed
@@ -38,6 +39,7 @@ from node.delivery.conflicts import Action, Occupant, Origin, decide
 from node.delivery.destination import (
     DeliverySite,
     has_entry,
+    matches_stat_version,
     rename_to_free_name,
     version_as_sent,
     version_at,
@@ -48,7 +50,6 @@ from node.delivery.removals import Removals
 from node.delivery.spelling import BACKUP, OTHER, numbered
 from node.delivery.staging import Staging
 from node.errors import words
-from node.legacy.format2 import matches_stat_version
 from records.compat import NamedTuple
 
 SKEW_NS = 3 * 10**9  # a greater difference is another clock, not a coarse one
@@ -150,7 +151,7 @@ class ResultPlacement:
             return []
         is_behind_link = self._directories.is_behind_link(parent)
         if self._writes_through(entry, destination):
-            is_behind_link, real = True, os.path.realpath(destination)
+            is_behind_link, real = True, real_path(destination)
             if entry.reach is not Reach.UNLIKELY and arrival.may_touch(real):
                 destination = real
         temporary = staging.path(os.path.dirname(destination), number)
@@ -172,7 +173,7 @@ class ResultPlacement:
         arrival = self._arrival
         if not arrival.origin.is_borrowed:
             return True
-        real = os.path.realpath(os.path.join(os.path.dirname(full), target))
+        real = real_path(os.path.join(os.path.dirname(full), target))
         is_plain = stays_inside(os.path.relpath(full, arrival.top), target)
         if not (is_plain and arrival.may_touch(real)):
             return False
@@ -219,12 +220,12 @@ class ResultPlacement:
         if not arrival.is_replaceable(full, status) or arrival.placed.find(full):
             return Action.SKIP if has_entry(full, entry) else Action.YIELD
         if self._writes_through(entry, full):  # `_stage` has declined to follow it.
-            is_barred = not arrival.may_touch(os.path.realpath(full))
+            is_barred = not arrival.may_touch(real_path(full))
             return Action.CONFINE if is_barred else Action.YIELD_AT_LINK
         if entry.version == entry.base and _has_log(full, status):
             return Action.REFRESH  # The task has only read it, whatever came since.
         occupant = self._occupant(staged, status)
-        if matches_stat_version(entry.base, status):
+        if matches_stat_version(entry.base, full, status):
             entry = entry._replace(base=occupant.version)
         action = decide(entry, occupant, arrival.origin, arrival.is_trusted)
         replaces_link = stat.S_ISLNK(status.st_mode) and entry.kind is Kind.FILE
@@ -248,6 +249,11 @@ class ResultPlacement:
 
     def _commit(self, staged: Staged, staging: Staging) -> None:
         action, status = self._choose(staged)
+        if status and action in (Action.REPLACE, Action.BACK_UP, Action.REFRESH):
+            is_leaving = action is Action.REPLACE and not _has_log(
+                staged.destination, status
+            )
+            self._arrival.keep_version(staged.destination, status, is_leaving)
         if action is Action.SKIP:
             self._arrival.placed.add(staged.destination)
         elif action is Action.REFRESH:

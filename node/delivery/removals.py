@@ -16,12 +16,13 @@ from __future__ import annotations
 import os
 import stat
 
+from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
 from node.contents.delivery_notes import abridged
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry, Kind, Reach, parents
 from node.delivery.arrival import Arrival
-from node.delivery.destination import version_as_sent
+from node.delivery.destination import matches_stat_version, version_as_sent
 from node.delivery.spelling import respell
 
 
@@ -44,7 +45,7 @@ class Removals:
             return
         named = os.path.join(arrival.top, entry.path)
         parent, name = os.path.split(named)
-        full = os.path.join(os.path.realpath(parent), name)
+        full = os.path.join(real_path(parent), name)
         with arrival.home.locked(full):
             status = status_of(full)
             if status is None or sqlite_files.is_database(
@@ -86,12 +87,19 @@ class Removals:
             return "the result is there now"
         if result:  # The task changed only the spelling.
             respell(result)
-        elif version_as_sent(full, status, entry.base) != entry.base:
+        elif not _is_as_given(entry, full, status):
             return "it has changed"
         elif not stat.S_ISDIR(status.st_mode):
+            self._arrival.keep_version(full, status, is_leaving=True)
             os.unlink(full)
         elif os.listdir(full):
             return "it is not empty"
         else:
             os.rmdir(full)
         return ""
+
+
+def _is_as_given(entry: Entry, full: str, status: os.stat_result) -> bool:
+    if matches_stat_version(entry.base, full, status):
+        return True
+    return version_as_sent(full, status, entry.base) == entry.base

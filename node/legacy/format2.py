@@ -28,6 +28,7 @@ from node.contents.manifest import (
     is_manifest,
     open_source,
     read_manifest,
+    stat_version,
 )
 from node.errors import MALFORMED
 
@@ -38,15 +39,6 @@ if TYPE_CHECKING:
 def load_manifest(source: Source) -> Manifest:
     """Read stored inputs or results of any format. Raises BadManifest or OSError."""
     return read_manifest(source) if is_manifest(source) else _read_archive(source)
-
-
-def matches_stat_version(base: str, status: os.stat_result) -> bool:
-    """Return whether a file is the input that an old result knows by size and time."""
-    return base == _stat_version(status.st_size, status.st_mtime_ns)
-
-
-def _stat_version(size: int, time_ns: int) -> str:
-    return f"stat {size} {time_ns}"
 
 
 def _read_archive(source: Source) -> Manifest:
@@ -105,6 +97,6 @@ def _file(archive: Manifest, member: TarInfo, time_ns: object, was: object) -> E
         time_ns=time_ns,
         size=member.size,
         offset=member.offset_data,
-        base=_stat_version(*was) if isinstance(was, list) else "",
+        base=stat_version(*was) if isinstance(was, list) else "",
     )
     return entry._replace(digest=digest_of_all(archive.inline_pieces(entry)))

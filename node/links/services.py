@@ -63,6 +63,10 @@ class Service(str, Enum):
     CHAIN = "chain", PilotAccess.OPENS
     # On a comrade: note that one of those results is lost.
     CHAIN_LOST = "chain_lost"
+    # Answer a worker's request for the files of a job that was added here.
+    VIEW = "view"
+    # Send chunks of a caller's files that this node has fetched.
+    CHUNKS = "chunks"
     # Place a task's results in a user's directory.
     DELIVER = "deliver"
     # Send a running task's directory as a tar stream.

@@ -42,6 +42,7 @@ class Execution:
         self.slot = slot
         self.oom_kills = 0  # the kernel's count before this run
         self.refusal = ""  # why bash could not be started
+        self.mount_error = ""  # why its view could not be entered
         self.exit: int | None = None  # set when bash has ended
         self.cause = ""  # why it failed, if not by its own exit code
         self.is_gone = False
@@ -86,6 +87,8 @@ class Execution:
         if kind == "refused":
             self.refusal = rest
             self._finish()
+        elif kind == "unmounted":
+            self.mount_error = rest
         elif kind == "signal":
             self.on_parent_signalled(int(rest))
         else:

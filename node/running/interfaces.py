@@ -6,8 +6,32 @@ import os
 from typing import Mapping, Sequence
 
 from records.compat import NamedTuple, Protocol
+from records.ended import Lack
 from records.needs import File
-from records.record import Record
+from records.record import Content, Record
+from records.ways import Way
+
+UNMOUNTED = "its view could not be mounted"
+
+
+class ViewEntry(NamedTuple):
+    """How a task's bash gets into its view; see node/view/entering.py."""
+
+    source: str  # of that module
+    server: int  # its pid
+    scratch: str  # the directory in which the steps begin
+    steps: list[list[str]]
+    way: Way
+
+
+class Witness(Protocol):
+    """Learns what a run has lacked, and stops it."""
+
+    lack: str
+    parent_pid: int  # of the process that starts its bash
+
+    def note(self, lack: str, kind: Lack = Lack.PROGRAM) -> None:
+        """Record a lack, unless there is none or this is not the first."""
 
 
 class Prepared(NamedTuple):
@@ -21,6 +45,8 @@ class Prepared(NamedTuple):
     executables: Mapping[
         str, str
     ] = {}  # files that it may run or load -> their digests
+    view: ViewEntry | None = None
+    workspace: str = ""  # in a view: where the node sees the files of `directory`
 
 
 class Collected(NamedTuple):
@@ -35,11 +61,21 @@ class Collected(NamedTuple):
 class RunWorkspace(Protocol):
     """The files of one run. Either `collect` or `discard` is called, once."""
 
+    # These two are known after `settle`.
+    difference: str  # a sign that its view made it fail
+    trace: Content | None  # of its job, if it has made one
+
     async def prepare(self) -> Prepared:
         """Put the inputs in place. OSError and ValueError refuse the run.
 
         It may be interrupted with a ValueError where it waits.
         """
+
+    def drain(self) -> None:
+        """Tell its witness about all files that the run has lacked so far."""
+
+    async def settle(self, has_succeeded: bool, errors: str) -> None:
+        """Finish that, once its processes are gone. `errors` is its stderr."""
 
     async def collect(self, wanted: bool, notes: Sequence[str]) -> Collected:
         """Keep wanted results, with notes for the user; then remove what was placed.
@@ -54,7 +90,7 @@ class RunWorkspace(Protocol):
 class Workspaces(Protocol):
     """The files of all runs of a node."""
 
-    def open(self, run_key: str, record: Record) -> RunWorkspace:
+    def open(self, run_key: str, record: Record, witness: Witness) -> RunWorkspace:
         """Return the workspace of a new run, without touching a disk."""
 
     def has_file(self, name: str) -> bool:

@@ -118,7 +118,13 @@ class OutputCapture:
         self.err = Output(f"{folder}/err-{name}", store)
         self.pipes: dict[int, Output] = {}  # those that are open, by our descriptor
         self.error: OSError | None = None  # why the output is incomplete
+        self.is_merged = False  # stderr goes into stdout, which keeps their order
         self._writer, self._on_write = writer, on_write
+
+    @property
+    def errors(self) -> Output:
+        """The stream that has its error messages."""
+        return self.out if self.is_merged else self.err
 
     @property
     def is_on_disk(self) -> bool:
@@ -129,12 +135,12 @@ class OutputCapture:
         """Create the pipes, and lend their writing ends to `launch`."""
         writing_ends = []
         try:
-            for output in (self.out, self.err):
+            for output in dict.fromkeys([self.out, self.errors]):
                 ours, theirs = os.pipe()
                 os.set_blocking(ours, False)
                 self.pipes[ours] = output
                 writing_ends.append(theirs)
-            launch(writing_ends)
+            launch([writing_ends[0], writing_ends[-1]])
         finally:
             for fd in writing_ends:
                 os.close(fd)

@@ -12,6 +12,7 @@ with the descriptors for the task's stdout and stderr. Replies are lines:
 
     ready IS_REAPER         once, at the start
     refused REASON          bash could not be started
+    unmounted REASON        the task's view could not be entered; `exited` follows
     signal NUMBER           this process received a signal while the task ran
     exited STATUS CPU PEAK  bash has ended; STATUS is its wait status
     gone CPU PEAK           so has everything that it started (only from a reaper)
@@ -32,6 +33,10 @@ import struct
 import sys
 import time
 
+TYPE_CHECKING = False  # typing would slow the start
+if TYPE_CHECKING:
+    from typing import Callable
+
 LENGTH = struct.Struct("I")
 DESCRIPTORS = struct.Struct("2i")  # stdout and stderr
 
@@ -48,6 +53,8 @@ KILL_PAUSE_S, KILL_ATTEMPTS = 0.005, 200  # a process stuck in a disk cannot be 
 HARMLESS = {signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH}
 FAULTS = {signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGILL}
 UNCATCHABLE = {signal.SIGKILL, signal.SIGSTOP}
+SIGNALS = [*range(1, 32), *range(signal.SIGRTMIN, signal.SIGRTMAX + 1)]
+CAUGHT = set(SIGNALS) - UNCATCHABLE - FAULTS
 
 
 def become_reaper() -> bool:
@@ -101,7 +108,7 @@ def catch_signals() -> int:
     """
     reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
-    for number in [*range(1, 32), *range(signal.SIGRTMIN, signal.SIGRTMAX + 1)]:
+    for number in SIGNALS:
         if number in FAULTS:
             signal.signal(number, signal.SIG_DFL)
         elif number not in UNCATCHABLE:
@@ -142,6 +149,44 @@ def spawn(
         return process.pid
 
 
+def spawn_in_view(
+    path: str,
+    argv: list[bytes],
+    environ: dict[bytes, bytes],
+    fds: list[int],
+    enter: Callable[[], None],
+) -> tuple[int, int]:
+    """Like `spawn`, after `enter`. Also return a pipe that says why that has failed."""
+    errors, report = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, CAUGHT)
+    try:
+        pid = os.fork()
+        if not pid:
+            try:
+                os.setpgrp()
+                for number in CAUGHT:
+                    signal.signal(number, signal.SIG_DFL)
+                signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+                for target, fd in enumerate(fds):
+                    os.dup2(fd, target)
+                environ[b"LEORONIC_VIEW_ROOT"] = b"/proc/%d/root" % os.getpid()
+                enter()
+                os.execve(path if os.path.exists(path) else "/bin/bash", argv, environ)
+            except Exception as error:
+                os.write(
+                    report, " ".join(str(error).split()).encode("utf-8", "replace")
+                )
+            finally:
+                os._exit(126)
+    except OSError:
+        os.close(errors)
+        raise
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        os.close(report)
+    return pid, errors
+
+
 def _arguments(command: bytes) -> list[bytes]:
     """Return bash's arguments. Unique names of FILES may make a command very long."""
     if len(command) <= ARGUMENT_BYTES_MAX:
@@ -175,6 +220,8 @@ class Parent:
         self._is_reaper = become_reaper()
         self._signals = catch_signals()
         self._shell = 0  # the pid of the task's bash, until that has ended
+        self._mount_errors = -1  # the pipe of a task in a view
+        self._entering: dict[str, Callable[..., None]] = {}  # node/view/entering.py
         self._cpu_s, self._peak_bytes = 0.0, 0
 
     def serve(self) -> None:
@@ -212,20 +259,25 @@ class Parent:
     def _start(self) -> bool:
         """Wait for a request and start its bash; return whether that worked."""
         request, fds = self._receive()
-        command, directory, stdin, variables, umask = marshal.loads(request)
+        command, directory, stdin, variables, umask, view = marshal.loads(request)
         os.umask(self._umask if umask is None else umask)
         self._cpu_s, self._peak_bytes = 0.0, 0
         self._received_signals()  # Earlier ones are not this task's doing.
         soft, hard = resource.getrlimit(RLIMIT_LOCKS)
         try:
-            os.chdir(directory)
+            os.chdir(view[2] if view else directory)
             fds.insert(0, os.open(stdin, os.O_RDONLY))
             if hard == resource.RLIM_INFINITY or self._mark <= hard:
                 resource.setrlimit(RLIMIT_LOCKS, (self._mark, hard))
             environ = {**self._environ, **variables}
             for name in [name for name in variables if variables[name] is None]:
                 del environ[name]
-            self._shell = spawn(self._bash, _arguments(command), environ, fds)
+            what = self._bash, _arguments(command), environ, fds
+            if view:
+                enter = self._entry_to(directory, *view)
+                self._shell, self._mount_errors = spawn_in_view(*what, enter)
+            else:
+                self._shell = spawn(*what)
         except (OSError, ValueError) as error:
             self._reply(["refused " + " ".join(str(error).splitlines())])
         finally:
@@ -234,6 +286,21 @@ class Parent:
             for fd in fds:
                 os.close(fd)
         return self._shell != 0
+
+    def _entry_to(
+        self, directory: str, source: str, server: int, scratch: str, steps: object
+    ) -> Callable[[], None]:
+        if not self._entering:
+            exec(source, self._entering)
+        return lambda: self._entering["enter"](server, scratch, steps, directory)
+
+    def _mount_error(self) -> list[str]:
+        fd, self._mount_errors = self._mount_errors, -1
+        if fd < 0:
+            return []
+        with open(fd, "rb", 0) as pipe:
+            said = pipe.read(1000)
+        return ["unmounted " + said.decode("utf-8", "replace")] if said else []
 
     def _supervise(self) -> None:
         """Report on the task until this process has no child left."""
@@ -251,7 +318,7 @@ class Parent:
             lines = ["signal %d" % n for n in signals if n not in HARMLESS][:1]
             usage = "%.3f %d" % (self._cpu_s, self._peak_bytes)
             if status is not None:
-                lines.append("exited %d %s" % (status, usage))
+                lines += [*self._mount_error(), "exited %d %s" % (status, usage)]
             if self._is_reaper and not has_children:
                 lines.append("gone " + usage)
             self._reply(lines)

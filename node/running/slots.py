@@ -72,7 +72,8 @@ class Slot:
             for name, text in task.variables.items()
         }
         fields = os.fsencode(task.command), task.directory, task.stdin, variables
-        request = marshal.dumps((*fields, task.umask), MARSHAL_VERSION)
+        view = None if task.view is None else task.view[:4]
+        request = marshal.dumps((*fields, task.umask, view), MARSHAL_VERSION)
         request = LENGTH.pack(len(request)) + request
         rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, DESCRIPTORS.pack(*outputs)
         self._unsent = request[self._socket.sendmsg([request], [rights]) :]
@@ -108,7 +109,7 @@ class Slot:
         if kind == "ready":
             self.is_reaper = rest == "1"
             self.ready.resolve(None)
-        elif kind not in ("refused", "signal", "exited", "gone"):
+        elif kind not in ("refused", "unmounted", "signal", "exited", "gone"):
             self._loop.log("the parent process of tasks said: " + line)
         elif self.on_reply is not None:
             self.on_reply(kind, rest)

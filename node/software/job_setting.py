@@ -55,6 +55,20 @@ def setting_at_home(own: Mapping[str, str], caller: Variables) -> JobSetting:
     return JobSetting(variables)
 
 
+def setting_with_callers_programs(
+    own: Mapping[str, str], caller: Variables
+) -> JobSetting:
+    """Return the setting in another node's view. Leoronic comes last on the PATH."""
+    variables: dict[str, str | None] = {"LEORONIC_PYTHON": None}
+    if "PATH" in caller.values:
+        mine = filter(OF_ONE_MACHINE.fullmatch, own)
+        variables.update((name, None) for name in mine if name not in caller.values)
+        variables.update(_over(own, caller.values))
+        program = own["PATH"].rpartition(os.pathsep)[2]
+        variables["PATH"] = caller.values["PATH"] + os.pathsep + program
+    return JobSetting(variables)
+
+
 def setting_elsewhere(
     own: Mapping[str, str],
     submitter: Submitter,

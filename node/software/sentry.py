@@ -21,9 +21,15 @@ from node.loop import Loop, clock
 from node.running.environment import not_found_in
 from node.running.interfaces import Prepared
 from node.software import probing, profile
-from node.software.job_setting import JobSetting, setting_at_home, setting_elsewhere
+from node.software.job_setting import (
+    JobSetting,
+    setting_at_home,
+    setting_elsewhere,
+    setting_with_callers_programs,
+)
 from node.software.stubs import Stubs
 from node.software.tripwire import Tripwire
+from records.ended import Lack
 from records.needs import Needs
 from records.submitter import (
     CATALOG_NAME,
@@ -33,6 +39,7 @@ from records.submitter import (
     shown_requirement,
     split_requirement,
 )
+from records.ways import Way
 
 T = TypeVar("T")
 
@@ -53,17 +60,17 @@ class Watch:
     """What one run has lacked. `on_lack` is called as soon as there is something."""
 
     def __init__(self, on_lack: Callable[[], None]) -> None:
-        self.lack = ""
+        self.lack, self.lack_kind = "", Lack.PROGRAM
         self.parent_pid = 0  # of the process that starts its bash
         self.setting = JobSetting({})
         self.environ: Mapping[str, str] = {}  # for lookups: the run's, without stubs
         self.tripwire: Tripwire | None = None
         self._on_lack = on_lack
 
-    def note(self, lack: str) -> None:
+    def note(self, lack: str, kind: Lack = Lack.PROGRAM) -> None:
         """Record a lack, unless there is none or this is not the first."""
         if lack and not self.lack:
-            self.lack = lack
+            self.lack, self.lack_kind = lack, kind
             self._on_lack()
 
 
@@ -124,7 +131,9 @@ class Sentry:
             return task
         self._watches.add(watch)
         self._loop.timers.pop(self._forget, None)
-        job = await self._job(needs, submitter)
+        job = await self._job(
+            needs, submitter, task.view.way if task.view else Way.PLAIN
+        )
         watch.setting = setting = job.setting
         if setting.unmet:
             raise ValueError(f"it no longer has {setting.unmet}")
@@ -142,15 +151,17 @@ class Sentry:
                 await self._watch_executables(watch, job, task)
         return task._replace(variables=variables)
 
-    async def _job(self, needs: Needs, submitter: Submitter) -> _Job:
+    async def _job(self, needs: Needs, submitter: Submitter, way: Way) -> _Job:
         files = needs.file(CATALOG_NAME), needs.file(VARIABLES_NAME)
         given = needs.workspace.env if needs.workspace else ()
-        key = submitter, files, given
+        key = submitter._replace(listed_us=0), files, given, way
         job = self._jobs.get(key)
         if job is None or job.until < clock():
             catalog, variables = (f and self._path_of(f.digest) for f in files)
             variables = None if self._offer["lease"] else variables
-            job = await self._ask(self._prepare, submitter, catalog, variables, given)
+            job = await self._ask(
+                self._prepare, submitter, catalog, variables, given, way
+            )
             if len(self._jobs) >= SETTINGS_MAX:
                 self._jobs.clear()
             self._jobs[key] = job
@@ -177,14 +188,16 @@ class Sentry:
         catalog_path: str | None,
         variables_path: str | None,
         given: Sequence[str],
+        way: Way,
     ) -> _Job:
         """In the thread: make a job's setting and its stubs."""
         caller, catalog = profile.Variables(), profile.Catalog()
         if variables_path:
             caller = profile.read_variables(variables_path)
-        if submitter.node == self._offer["lasting_id"]:
-            setting = setting_at_home(self._environ, caller)
-            return _Job(setting, "", "", float("inf"))
+        is_at_home = submitter.node == self._offer["lasting_id"]
+        if is_at_home or way.has_callers_programs:
+            make = setting_at_home if is_at_home else setting_with_callers_programs
+            return _Job(make(self._environ, caller), "", "", float("inf"))
         if catalog_path:
             catalog = profile.read_catalog(catalog_path)
         env = dict(text.partition("=")[::2] for text in given)
@@ -205,6 +218,8 @@ class Sentry:
         }
         if not lacks:
             return
+        if task.view is not None:  # Older kernels report no opens through an overlay.
+            return watch.note("it has programs that cannot run there", Lack.NO_VIEW)
         try:
             watch.tripwire = await self._ask(Tripwire, lacks)
         except OSError:  # A run that cannot be watched cannot count.
@@ -265,12 +280,13 @@ class Sentry:
 
 def _examine(unfit: dict[str, str], task: Prepared, environ: Mapping[str, str]) -> None:
     """In the thread: find out what this machine lacks for each executable of a run."""
+    top = task.workspace or task.directory
     sent = {os.path.basename(path) for path in task.executables}
     for path, digest in task.executables.items():
         if digest not in unfit:
             unmet = (
                 text
-                for text in probing.requirements_of_file(f"{task.directory}/{path}")
+                for text in probing.requirements_of_file(f"{top}/{path}")
                 if not (_is_sent_library(text, sent) or probing.meets(text, environ))
             )
             unfit[digest] = shown_requirement(next(unmet, ""))

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import contextmanager, suppress
-from typing import Callable, Iterator
+from typing import Callable, Container, Iterator
 
 from node.contents import permissions, sqlite_files
 from node.contents.content_store import digest_of_all, pieces_of
@@ -58,6 +58,7 @@ class Baseline(NamedTuple):
     time_ns: int  # by the file system's clock
     has_modes: bool  # FAT and some file servers do not store them
     stand_ins: StandIns
+    placeholders: Container[str] = ()  # unused, or the run would be void
 
 
 class Comparison:
@@ -66,7 +67,8 @@ class Comparison:
     def __init__(self, top: str, start: Baseline, now_ns: Callable[[], int]) -> None:
         self._top, self._now_ns = top, now_ns
         self._group = -1  # of the workspace, and so of new files in it
-        self._placed, self._started_ns, self._has_modes, self._stand_ins = start
+        self._placed, self._started_ns, self._has_modes, self._stand_ins = start[:4]
+        self._placeholders = start.placeholders
 
     def changes(self) -> Changes:
         """Return the differences. The task must be gone."""
@@ -152,6 +154,8 @@ class Comparison:
             with _noting(problems, prefix):
                 names = os.listdir(directory)
             for name in names:
+                if prefix + name in self._placeholders:
+                    continue
                 with _noting(problems, prefix + name):
                     status = os.lstat(directory + name)
                     yield check_path(prefix + name), status

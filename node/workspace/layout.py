@@ -7,11 +7,19 @@ that it runs after, oldest first. Nothing here touches a disk.
 from __future__ import annotations
 
 from fnmatch import fnmatchcase
-from typing import Iterable, Sequence
+from typing import Iterable, Mapping, Sequence
 
 from node.contents.confinement import resolves_inside
 from node.contents.delivery_notes import listed
-from node.contents.manifest import BadManifest, Entry, Kind, Manifest, Reach, parents
+from node.contents.manifest import (
+    OUTSIDE,
+    BadManifest,
+    Entry,
+    Kind,
+    Manifest,
+    Reach,
+    parents,
+)
 from records.compat import NamedTuple
 
 GLOB_CHARS = frozenset("*?[")
@@ -47,6 +55,44 @@ class Layout:
         self.items: dict[str, Item] = {}
         self.notes: list[str] = []  # for the user
         self.is_confined = False  # it has links that a borrowed node made
+        self.earlier: dict[str, Entry] = {}  # all results of earlier tasks, by path
+        self.placeholders: dict[str, Entry] = {}  # files that are not in `items`
+        self.spare_links: list[str] = []  # a disk without links can do without these
+
+    @property
+    def unsent(self) -> dict[str, Entry]:
+        """The earlier results that the task does not receive."""
+        present = (e for e in self.earlier.values() if e.kind is not Kind.REMOVED)
+        return {entry.path: entry for entry in present if entry.path not in self.items}
+
+    def drop(self, path: str) -> None:
+        """Take out whatever is at or below a path."""
+        if path in self.items:
+            self._put(Entry(path, Kind.REMOVED), NO_MANIFEST)
+
+    def add_beneath(self, manifest: Manifest) -> None:
+        """Add what a manifest has at the paths that are still free."""
+        for path, entry in sorted(manifest.entries.items()):
+            if path not in self.earlier and self._is_free(path):
+                self._put(entry, manifest)
+
+    def add_placeholders(self, entries: Mapping[str, Entry]) -> None:
+        """Fill the free paths with directories, links and placeholders."""
+        if self.earlier:
+            entries = dict(sorted({**entries, **self.earlier}.items()))
+        for path, entry in entries.items():
+            if entry.kind is Kind.REMOVED or not self._is_free(path):
+                continue
+            if entry.kind is Kind.FILE:
+                self.placeholders[path] = entry
+            else:
+                self.items[path] = Item(entry, NO_MANIFEST)
+                self.spare_links += [path] if entry.kind is Kind.LINK else []
+
+    def _is_free(self, path: str) -> bool:
+        parent = self.items.get(path.rpartition("/")[0])
+        has_parent = "/" not in path or (parent and parent.entry.kind is Kind.DIRECTORY)
+        return bool(has_parent) and path not in self.items
 
     def add_inputs(self, manifest: Manifest, only: Sequence[str] = ()) -> None:
         """Lay a manifest over what is there: all of it, or some paths."""
@@ -80,6 +126,10 @@ class Layout:
         for manifest in (result.manifest for result in results):
             for path, entry in manifest.entries.items():
                 is_wanted = takes_all or path in self.items or names.match(path)
+                if path.partition("/")[0] == OUTSIDE:
+                    is_wanted = True
+                elif path not in kept:
+                    self.earlier[path] = entry
                 if entry.kind is Kind.DIRECTORY:
                     is_wanted = is_wanted or names.lead_into(path)
                 if not is_wanted or path in kept:
@@ -110,6 +160,8 @@ class Layout:
         def target_of(path: str) -> str:
             return self.items[path].entry.target if path in self.items else ""
 
+        for path in (p for m in manifests for p, e in m.entries.items() if e.target):
+            self.earlier.pop(path, None)  # Only those that are checked here may appear.
         links = {
             path
             for manifest in manifests

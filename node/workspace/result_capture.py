@@ -33,6 +33,7 @@ from node.contents.manifest import (
 )
 from node.disk import discard
 from node.workspace.changes import Changes
+from node.workspace.layout import is_cache
 from records.compat import NamedTuple
 from records.needs import File
 
@@ -56,6 +57,8 @@ class ResultCapture:
 
     def __init__(self, contents: ContentStore, top: str, scratch: str) -> None:
         self._contents, self._top, self._scratch = contents, top, scratch
+        self.seeks_own_path = False  # in small results, which would be wrong at home
+        self._with_own_path: dict[str, None] = {}
 
     def store(
         self,
@@ -86,7 +89,7 @@ class ResultCapture:
                     yield from writer.inline(entry, self._read(entry))
                 else:
                     writer.add(entry._replace(digest=large.get(entry.path, "")))
-            yield writer.end(notes, changes.problems)
+            yield writer.end([*notes, *self._path_notes()], changes.problems)
 
         inline = sum(size for path, size in sizes.items() if path not in large)
         if inline <= SMALL_OUTPUT_BYTES:
@@ -104,7 +107,16 @@ class ResultCapture:
         )
 
     def _read(self, entry: Entry) -> Iterator[bytes]:
-        return pieces_of(f"{self._top}/{entry.path}") if entry.size else iter(())
+        for piece in pieces_of(f"{self._top}/{entry.path}") if entry.size else ():
+            if self.seeks_own_path and not is_cache(entry.path):
+                if os.fsencode(os.path.basename(self._top)) in piece:
+                    self._with_own_path[entry.path] = None
+            yield piece
+
+    def _path_notes(self) -> list[str]:
+        paths = listed(list(self._with_own_path))
+        note = f"the path of a temporary workspace is in {paths}, since it had no view"
+        return [note] if paths else []
 
     def _store_large(self, path: str) -> str:
         full = f"{self._top}/{path}"

@@ -14,12 +14,13 @@ from typing import Callable, Sequence
 
 import conditions
 from node.contents.content_store import ContentStore
-from node.contents.manifest import BadManifest, Manifest, Source
+from node.contents.manifest import OUTSIDE, BadManifest, Manifest, Source
 from node.errors import words
 from node.futures import LoopFuture
 from node.legacy.format2 import load_manifest
 from node.loop import Loop
-from node.running.interfaces import Collected, Prepared
+from node.running.interfaces import Collected, Prepared, Witness
+from node.workspace.changes import Changes
 from node.workspace.copies import Copies, run_name
 from node.workspace.copy_names import renames, unique_name
 from node.workspace.earlier_results import EarlierResults, ResultLocation
@@ -28,7 +29,8 @@ from node.workspace.result_capture import OVERFLOW_PREFIX, CapturedResult, Resul
 from node.workspace.reuse import is_worth_keeping
 from node.workspace.snapshot import layers_of
 from node.workspace.workspace import WorkspaceDirectory
-from records.record import Record
+from records.record import Content, Record
+from records.submitter import DIRECTORY_NAME
 
 LINGER_S = 0.3  # an idle workspace waits this long for the job's next task ...
 LINGER_LARGE_S = 2.0  # ... or this long, if it holds large files
@@ -45,12 +47,14 @@ class WorkspaceSlot:
         )
         self.thread = files.loop.thread()
         self.is_noted = False  # so that it is removed after a crash
+        self.has_scratch = False  # for a view, beside it
         self._files = files
 
     def retire(self) -> None:
         """Remove it, once its thread has finished what it is doing."""
         self._files.forget(self)
         self.thread.do(self.workspace.release)
+        self.thread.do(self.workspace.placeholders.close)
         self.thread.do(partial(self._files.copies.remove, self.name))
         self.thread.close(0)
 
@@ -74,17 +78,23 @@ class RunFiles:
         self.is_borrowed = False  # A pilot need not guard itself against its like.
         # Whether another task may follow this one. The role knows better than this.
         self.expects_more: Callable[[Record], bool] = lambda record: bool(record.label)
+        # Opens the runs of tasks that have an index of their directory; see node/view/.
+        self.open_guarded: Callable[[str, Record, Witness], PrivateRun] | None = None
         self._slots: set[WorkspaceSlot] = set()
         self._idle: list[WorkspaceSlot] = []
         self._manifests: dict[str, Manifest] = {}  # by digest; threads share it
         os.makedirs(notes, 0o700, exist_ok=True)
         self.copier.do(partial(self._clear, os.listdir(notes)))
 
-    def open(self, run_key: str, record: Record) -> SharedRun | PrivateRun:
+    def open(
+        self, run_key: str, record: Record, witness: Witness | None = None
+    ) -> SharedRun | PrivateRun:
         """Return the files of a new run, without touching a disk."""
         if not record.needs.has_workspace:
             return SharedRun(self, run_name(run_key), record)
-        return PrivateRun(self, run_name(run_key), record)
+        if self.open_guarded and witness and record.needs.file(DIRECTORY_NAME):
+            return self.open_guarded(run_key, record, witness)
+        return PrivateRun(self, run_key, record)
 
     def has_file(self, name: str) -> bool:
         """In a thread: decide the condition worker:has_file."""
@@ -168,7 +178,20 @@ class RunFiles:
         return manifest
 
 
-class SharedRun:
+class UnguardedRun:
+    """A run that cannot tell whether it lacks a file."""
+
+    difference = ""
+    trace: Content | None = None
+
+    def drain(self) -> None:
+        """Do nothing."""
+
+    async def settle(self, has_succeeded: bool, errors: str) -> None:
+        """Do nothing."""
+
+
+class SharedRun(UnguardedRun):
     """A seven-field task's run in the working directory."""
 
     def __init__(self, files: RunFiles, name: str, record: Record) -> None:
@@ -212,11 +235,15 @@ class SharedRun:
         return self._is_discarded or self._files.is_closed
 
 
-class PrivateRun:
+class PrivateRun(UnguardedRun):
     """A run in a workspace."""
 
-    def __init__(self, files: RunFiles, name: str, record: Record) -> None:
-        self._files, self._name, self._record = files, name, record
+    _is_path_unreal = False  # whether the user expects the caller's path in results
+
+    def __init__(self, files: RunFiles, run_key: str, record: Record) -> None:
+        self._files, self._name, self._record = files, run_name(run_key), record
+        self._kind = ""  # Only runs of one kind share a workspace.
+        self._takes_all_results = False  # of earlier tasks, whatever it names
         self._slot: WorkspaceSlot | None = None
         self._notes: Sequence[str] = ()
         self._is_confined = False
@@ -226,7 +253,7 @@ class PrivateRun:
     async def prepare(self) -> Prepared:
         """Build the workspace from the inputs and the results of earlier tasks."""
         record, files = self._record, self._files
-        slot = self._slot = files.take_slot(self._name, record.label)
+        slot = self._slot = files.take_slot(self._name, record.label + self._kind)
         links = await files.chains.links(record) if _follows_others(record) else ()
         try:
             if links:
@@ -253,7 +280,7 @@ class PrivateRun:
 
     async def collect(self, wanted: bool, notes: Sequence[str]) -> Collected:
         """Capture the result if it is wanted, then clear or remove the workspace."""
-        slot, job = self._slot, self._record.label
+        slot, job = self._slot, self._record.label + self._kind
         assert slot is not None
         self._notes = [*self._notes, *notes]
         keep, is_reusable = self._files.expects_more(self._record), False
@@ -325,9 +352,18 @@ class PrivateRun:
             for path, target in needs.submitter.links:
                 layout.add_link(path, target)
         if results and needs.workspace is not None:
-            layout.add_results(results, needs.workspace.named)
+            named = () if self._takes_all_results else needs.workspace.named
+            layout.add_results(results, named)
+        self._complete(layout)
         self._notes, self._is_confined = layout.notes, layout.is_confined
         return layout
+
+    def _complete(self, layout: Layout) -> None:
+        """Make the last changes to the layout."""
+        layout.drop(OUTSIDE)
+
+    def _changes(self, slot: WorkspaceSlot) -> Changes:
+        return slot.workspace.changes()
 
     def _build(self, slot: WorkspaceSlot, make_layout: Callable[[], Layout]) -> None:
         if not slot.is_noted:
@@ -344,9 +380,10 @@ class PrivateRun:
         try:
             patterns = conditions.split_list(self._record.needs.results or "")
             if wanted and (patterns or keep):
-                changes = workspace.changes()
+                changes = self._changes(slot)
                 if patterns:
                     capture = ResultCapture(files.contents, workspace.path, files.notes)
+                    capture.seeks_own_path = self._is_path_unreal
                     notes, is_confined = self._notes, self._is_confined
                     result = capture.store(changes, patterns, notes, is_confined)
                 is_reusable = keep and workspace.tidy(changes)
@@ -363,7 +400,8 @@ class PrivateRun:
 
 def _has_inputs(record: Record) -> bool:
     submitter = record.needs.submitter
-    return bool(layers_of(record.needs) or (submitter and submitter.links))
+    has_index = record.needs.file(DIRECTORY_NAME)
+    return bool(layers_of(record.needs) or has_index or (submitter and submitter.links))
 
 
 def _follows_others(record: Record) -> bool:

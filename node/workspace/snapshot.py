@@ -21,6 +21,7 @@ import stat
 from hashlib import sha256
 from typing import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
+from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
 from node.contents.content_store import ContentStore
 from node.contents.filesystem import PART_PREFIX, unchanging_pieces
@@ -144,6 +145,7 @@ class Snapshot:
         self.versions: dict[str, str] = {}  # of every file and link that was read
         self.skipped: dict[str, str] = {}  # path -> why
         self.stored: list[str] = []  # digests, to be released if the add fails
+        self.sources: Mapping[str, str] = {}  # where some paths are to be read instead
         self._contents, self._top = contents, top
         self._follow, self._optional, self._reach = follow, optional, reach
         self._entries: dict[str, Entry] = {}
@@ -243,13 +245,16 @@ class Snapshot:
                 self._skip(path, error)
         return tuple(usable)
 
+    def _full(self, path: str) -> str:
+        return self.sources.get(path) or os.path.join(self._top, path)
+
     def _describe(self, path: str) -> Entry:
-        full = os.path.join(self._top, check_path(path))
+        full = self._full(check_path(path))
         status = os.lstat(full)
         is_followed = path in self._parents or path in self._follow
         stands_in = is_followed and stat.S_ISLNK(status.st_mode)
         if stands_in:
-            full = os.path.realpath(full)
+            full = real_path(full)
             status = os.stat(full)
         entry = Entry(path, Kind.FILE, status.st_mode & 0o777, status.st_mtime_ns)
         entry = entry._replace(stands_in=stands_in, reach=self._reach(path))
@@ -336,7 +341,7 @@ class Snapshot:
 
     def _store_large(self, path: str) -> None:
         try:
-            file = store_file(self._contents, os.path.join(self._top, path), path)
+            file = store_file(self._contents, self._full(path), path)
         except InputError as error:
             self._skip(path, error)
         else:
@@ -360,7 +365,7 @@ class Snapshot:
         yield writer.end()
 
     def _inline(self, writer: ManifestWriter, entry: Entry) -> Iterator[bytes]:
-        full = os.path.join(self._top, entry.path)
+        full = self._full(entry.path)
         if entry.size >= LARGE_BYTES:
             return writer.inline(entry, _read(self._contents, full, entry.path))
         try:
@@ -379,7 +384,7 @@ def _combine(common: Inputs, own: Inputs) -> Inputs:
 def _read(contents: ContentStore, path: str, name: str) -> Iterator[bytes]:
     """Yield a user's file. Its errors must not be taken for the store's."""
     try:
-        real = os.path.realpath(path) if os.path.islink(path) else path
+        real = real_path(path) if os.path.islink(path) else path
         if sqlite_files.has_log(real):
             with sqlite_files.whole_copy(real, contents.scratch_path()) as copy:
                 yield from unchanging_pieces(copy)

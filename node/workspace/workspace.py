@@ -16,7 +16,7 @@ import os
 import time
 from contextlib import suppress
 from functools import partial
-from typing import Callable, Iterable
+from typing import Callable, Iterable, Mapping
 
 from node.contents import permissions
 from node.contents.content_store import ContentStore
@@ -33,6 +33,7 @@ from node.contents.filesystem import (
 from node.contents.manifest import Entry, Kind, local_times
 from node.workspace.changes import Baseline, Changes, Comparison, Placed
 from node.workspace.layout import Item, Layout
+from node.workspace.placeholder_files import PlaceholderFiles
 from node.workspace.stand_ins import StandIns
 from records.needs import File
 
@@ -50,6 +51,8 @@ class WorkspaceDirectory:
 
     def __init__(self, path: str, contents: ContentStore) -> None:
         self.path = path
+        self.placeholders = PlaceholderFiles(path)
+        self.beneath: dict[str, Placed] = {}  # what else a run in a view has changed
         self._contents = contents
         self._placed: dict[str, Placed] = {}
         self._started_ns = 0  # by the file system's clock; 0: not created yet
@@ -59,9 +62,16 @@ class WorkspaceDirectory:
         self._paths_found = 0  # after the last run
 
     @property
+    def placed(self) -> Mapping[str, Placed]:
+        """What was built, by path."""
+        return self._placed
+
+    @property
     def is_empty(self) -> bool:
         """Whether it exists and holds nothing, so that it needs no `build`."""
-        return self._started_ns != 0 and not self._placed
+        return self._started_ns != 0 and not (
+            self._placed or self.placeholders.signatures
+        )
 
     @property
     def has_large_files(self) -> bool:
@@ -86,7 +96,9 @@ class WorkspaceDirectory:
 
     def build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:
         """Make the directory equal to a layout. Raises OSError or ValueError."""
+        self.beneath = {}
         try:
+            self.placeholders.remove_others(layout.placeholders)
             self._remove_unwanted(layout)
         except OSError:  # Someone has meddled with it since the last run.
             self.remove()
@@ -94,20 +106,30 @@ class WorkspaceDirectory:
             os.mkdir(self.path, 0o700)
             self._has_modes = permissions.make_private(self.path)
             self._mode = os.stat(self.path).st_mode
+        if not self._has_modes:
+            for path in layout.spare_links:
+                layout.drop(path)
         new = [item for path, item in layout.items.items() if path not in self._placed]
         # Links come last, so that nothing can be written through one.
         new.sort(key=lambda item: (item.entry.kind is Kind.LINK, item.entry.path))
         for item in new:
             self._create(item, is_cancelled)
+        self.placeholders.create(layout.placeholders, is_sparse=self._has_modes)
         entries = [item.entry for item in layout.items.values()]
         directories = [entry for entry in entries if entry.kind is Kind.DIRECTORY]
         others = [item.entry for item in new if item.entry.kind is not Kind.DIRECTORY]
         self._set_attributes([*others, *sorted(directories, reverse=True)])
         self._stand_ins.hold(entries)
         self._start_clock(sum(entry.size for entry in others))
+        self.placeholders.watch()
 
     def _remove_unwanted(self, layout: Layout) -> None:
         """Remove what the last run left that this one is not to see."""
+        folders = (
+            p.entry for p in self._placed.values() if p.entry.kind is Kind.DIRECTORY
+        )
+        if any(not folder.mode & 0o200 for folder in folders):
+            raise PermissionError  # Nothing could be added to it.
         for path in sorted(self._placed, reverse=True):
             old, new = self._placed[path], layout.items.get(path)
             full = self._full(path)
@@ -169,9 +191,9 @@ class WorkspaceDirectory:
     def changes(self) -> Changes:
         """Compare the directory with what was built. The task must be gone."""
         self.release()
-        start = Baseline(
-            self._placed, self._started_ns, self._has_modes, self._stand_ins
-        )
+        placed = {**self.beneath, **self._placed} if self.beneath else self._placed
+        disk = self._started_ns, self._has_modes
+        start = Baseline(placed, *disk, self._stand_ins, self.placeholders.signatures)
         changes = Comparison(self.path, start, self._now_ns).changes()
         self._paths_found = len(changes.present)
         return changes
@@ -210,6 +232,7 @@ class WorkspaceDirectory:
     def remove(self) -> None:
         """Remove the directory, with all that is in it."""
         self.release()
+        self.placeholders.close()
         self._placed, self._started_ns = {}, 0
         with suppress(FileNotFoundError):
             remove_tree(self.path)

@@ -56,6 +56,7 @@ def connect(*words: str, shell: str = "python", cwd: str = "/") -> socket.socket
         except (OSError, ValueError):
             continue
         node.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        cwd = os.environ.get("LEORONIC_VIEW_ROOT", "") + cwd  # inside a task
         fields = [token, str(len(words)), cwd, "80", f" {shell} 24", *words]
         node.sendall(os.fsencode("".join(field + "\0" for field in fields)))
         return node

@@ -58,6 +58,7 @@ class Client:
         self._starts_left -= 1
         task = self._task
         variables = {**task.variables, SETUP: "\n".join(task.setup)}
+        variables["leoronic_unlisted"] = ".snakemake"  # Each job has one of its own.
         paths = dict.fromkeys([*task.inputs, *filter(os.path.exists, task.extras)])
         words = ["bash", self._leoronic, "run", "-n", *task.options]
         words += [f"--env={name}" for name in variables]

@@ -14,8 +14,10 @@ import resource
 import shutil
 import tarfile
 import tempfile
+import zlib
+from collections import OrderedDict
 from contextlib import closing
-from functools import wraps
+from functools import lru_cache, wraps
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Callable, NamedTuple, Tuple
@@ -37,6 +39,7 @@ from commands.port.errors import CommandError
 from commands.seven_fields import task_files
 from commands.submit.csv_table import TableSpec, read_table
 from leoronic.inputs import ignore
+from leoronic.inputs.tree import Tree
 from node import wire
 from node.config import node_settings
 from node.contents.filesystem import PART_PREFIX, remove_tree
@@ -48,7 +51,11 @@ from node.links import beacons
 from node.software import probing
 from node.text import TextError
 from node.tls.cookie_keys import CookieKey
-from records.checks import canonical
+from node.view import file_service, fuse, indexing
+from node.view.file_source import FileSource, SourceSite
+from node.view.kept_versions import FetchNotes, KeptVersions
+from node.view.view_frames import split_message
+from records.checks import canonical, mapping
 from tests.fuzz.mutations import changed, mangled, words
 from tests.support.core_network import SOUND, Lan, M
 from tests.support.offline_comrade import OfflineComrade, request
@@ -486,7 +493,58 @@ def executable(dice):
     probing.requirements_of_file(str(path))
 
 
+def kernel_request(dice):
+    """A request of the kernel's to a view's server."""
+    opcode, body = dice.choice(list(fuse.Opcode)), b"name" * dice.randint(0, 10) + b"\0"
+    data = fuse.HEADER.pack(fuse.HEADER.size + len(body), opcode, 7, 1, 0, 0, 1) + body
+    request = fuse.parse_request(mangled(data, dice))
+    assert "/" not in request.name and request.name not in (".", "..")
+    fuse.reply(
+        request.unique, fuse.greeting(request._replace(first=request.first % 99))
+    )
+
+
+@lru_cache(maxsize=None)
+def _file_source():
+    home = Path(TOP.name, "home")
+    for name in ("work/open", ".ssh/key", "state/db"):
+        (home / name).parent.mkdir(parents=True)
+        (home / name).write_text("open" if "open" in name else "withheld")
+    state, tree = str(home / "state"), Tree(str(home / "work"), lambda path: False)
+    index = indexing.make_index(
+        tree, indexing.Claims((), (), ()), {"HOME": str(home)}, state
+    )
+    site = SourceSite(
+        None, [state], KeptVersions(state), FetchNotes(state), lambda path: 0
+    )
+    return home, FileSource(index, site)
+
+
+def file_request(dice):
+    """A worker's request for a caller's files."""
+    home, source = _file_source()
+    path = str(
+        home / dice.choice(["work", "work/open", ".ssh", ".ssh/key", "state/db"])
+    )
+    row = list(indexing.row_at(path))
+    request = dict(
+        job="", since=0, path=path, row=row, chunks=[[0, ""]], may_refer=True
+    )
+    request.update(looked_up=[path], listed=[path], read={path: row})
+    request["ask"] = dice.choice(["list", "read", "check"])
+    request = json.loads(json.dumps(changed(request, dice)))
+    head, body = split_message(
+        file_service.answer(source, mapping(request), "w", OrderedDict())
+    )
+    if head.get("sizes") and body:
+        assert zlib.decompressobj().decompress(body) == b"open"
+
+
 READERS = [
+    Reader("FUSE", kernel_request, (ValueError,)),
+    Reader(
+        "requests for files", file_request, (KeyError, OSError, ValueError), limit_s=2.0
+    ),
     Reader("frames", decoder, (wire.Closed,), limit_s=0.1, limit_mb=32.0),
     Reader("handshake", handshake, (wire.Closed,)),
     Reader("TLS handshake", flights, (wire.Closed,), share=0.5),

@@ -41,6 +41,7 @@ LAYERS = {
         store running
         software transfer update
         workspace
+        view
         delivery
         relay""",
     "commands": """port

@@ -15,10 +15,10 @@ from tests.support.updates import Ghost, edit
 PROTOCOL_AND_FORMAT = 11, 4
 FIELDS = {
     "Record": "k o by at id label re home c n del gu up got fail val runs",
-    "Needs": "mem cores sto con if files keep time try pri res ws own by",
-    "Submitter": "id os use one req far size exe ln var rep",
+    "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge",
+    "Submitter": "id os use one req far size exe ln var rep view site at",
     "Detail": "node at why exit cause end took out err left large borrowed cpu "
-    "peak lack sign blame",
+    "peak way caller trace traced lack void missed beyond sign blame",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "Layer": "manifest only",

@@ -41,8 +41,8 @@ OWN_FILES = IN_DIRECTORY + NEED_A_VIEW
 ALL_LINES = AS_LOCAL + OWN_FILES
 
 # What CI has time for. The laboratory runs the other lines.
-CI_WITHOUT_VIEWS = AS_LOCAL + IN_DIRECTORY[::4]
-CI_WITH_VIEWS = ALL_LINES[::5]
+CI_WITHOUT_VIEWS = AS_LOCAL + IN_DIRECTORY[::8]
+CI_WITH_VIEWS = ALL_LINES[::10]
 
 # For the lines of own_files.txt; the top of that file describes the functions.
 PREPARE = r"""

@@ -5,9 +5,13 @@ namespace in which an empty file system covers those directories. The user's she
 on a second comrade or on a ghost of the worker; both are drained.
 """
 
+import os
 import shlex
+import shutil
 import subprocess
+import tempfile
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -18,9 +22,11 @@ from tests.support.real_ghosts import GhostCluster
 class DistantCluster(GhostCluster):
     """The worker, the user's comrade and a ghost. `top` has the user's directories."""
 
-    def __init__(self, top, first):
+    def __init__(self, top, first, views=False):
         super().__init__(2, 1, first)
         self.top = top
+        for node in (*self.nodes, *self.ghosts):
+            node.env["LEORONIC_VIEW"] = "on" if views else "off"
         self.worker, self.home = self.nodes
         cover = f'mount -t tmpfs none {shlex.quote(str(top))} && exec "$@"'
         self.worker.prefix = [*unshare_command(), "sh", "-c", cover, "sh"]
@@ -52,6 +58,17 @@ def unshare_command():
 
 
 @contextmanager
-def distant_cluster(tmp_path_factory, first):
-    with DistantCluster(tmp_path_factory.mktemp("user"), first) as cluster:
-        yield cluster
+def distant_cluster(tmp_path_factory, first, views=False):
+    """With `views`, the directories are in /home, since /tmp is each node's own."""
+    if views and not (os.geteuid() == 0 and os.access("/dev/fuse", os.W_OK)):
+        pytest.skip("needs root and FUSE")
+    top = tmp_path_factory.mktemp("user")
+    if views:
+        top = Path(tempfile.mkdtemp(prefix="leoronic test ", dir="/home"))
+        top.chmod(0o755)
+    try:
+        with DistantCluster(top, first, views) as cluster:
+            yield cluster
+    finally:
+        if views:
+            shutil.rmtree(str(top))

@@ -115,7 +115,7 @@ class OfflineComrade:
         contents = ContentStore(self._state.name)
         self.store = SimpleNamespace(disk=self, contents=contents, release=bool)
         self.config = SimpleNamespace(
-            program="/none", home="/none", cookie_file="/none"
+            view=False, program="/none", home=self._state.name, cookie_file="/none"
         )
         self.health = lambda: {"strange": {}}
         self.failed_dials = list

@@ -103,10 +103,10 @@ def test_an_output_that_lost_its_middle_is_never_a_success(tmp_path, home, small
 def test_a_large_workspace_is_removed_too(cluster, home):
     node = cluster.nodes[0]
     (home / "big").write_bytes(bytes(40 << 20))
-    code, out, err = shell_of(node, home)("leoronic_run 'wc -c <big; pwd'")
-    size, workspace = out.splitlines()
-    assert (code, int(size)) == (0, 40 << 20), err
-    until("it is removed", lambda: not os.path.exists(workspace))
+    code, out, err = shell_of(node, home)("leoronic_run 'wc -c <big'")
+    assert (code, int(out)) == (0, 40 << 20), err
+    places = [each.directory for each in (*cluster.nodes, *cluster.ghosts)]
+    until("it is removed", lambda: not any(list(p.glob("leoronic-*")) for p in places))
 
 
 def test_a_moved_home_is_reported_and_the_results_can_be_fetched(user, home):

@@ -2,7 +2,7 @@
 
 The old machines, a comrade and a ghost, see neither the user's directories nor the
 folder with the program `figures`. They claim another release, and the ghost another
-architecture too. The user's shell is on `laptop`.
+architecture too. The user's shell is on `laptop`. There are no views.
 """
 
 import json
@@ -45,7 +45,8 @@ class Ghost(Member):
 class Unalike(Cluster):
     def __init__(self, top):
         requires.programs("setarch", "rev", "awk")
-        super().__init__(2, 141, env={"LEORONIC_CORES": "2", "PATH": PATH})
+        env = {"LEORONIC_CORES": "2", "LEORONIC_VIEW": "off", "PATH": PATH}
+        super().__init__(2, 141, env=env)
         self.env["LEORONIC_RELAY_CORE"] = "off"
         self.top, self._numbers = top, count()
         (top / "bin").mkdir()

@@ -35,7 +35,7 @@ def add_small_files(
     if tree.is_home:
         choice.omit("", Reason.HOME, is_named=False)
         return
-    rules = _ignore_rules(tree)
+    rules = ignore_rules(tree)
     budget = _Budget()
     directories = deque([""])
     while directories:
@@ -92,7 +92,8 @@ def _is_cache(tree: Tree, directory: str) -> bool:
     return os.path.basename(directory) in CACHES or any(map(os.path.exists, marks))
 
 
-def _ignore_rules(tree: Tree) -> IgnoreRules:
+def ignore_rules(tree: Tree) -> IgnoreRules:
+    """Return the rules of a tree's .leoronicignore. Raises OSError."""
     path = tree.full(FILE_NAME)
     if not os.path.isfile(path):
         return IgnoreRules()

@@ -26,8 +26,9 @@ from typing import Callable, Container, Iterator, NamedTuple
 LINK_HOPS_MAX = 40  # as in Linux
 ABSENT = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG, errno.ELOOP, errno.EINVAL)
 # Workspaces and unfinished transfers, where a node works in the caller's directory.
-_TRANSIENT = re.compile(r"leoronic-[0-9a-f]{12}|\.leoronic[-_]")
+TRANSIENT = re.compile(r"leoronic-[0-9a-f]{12}|\.leoronic[-_]")
 SHELL_OPTIONS = ("dotglob", "globstar", "nocaseglob")  # that widen a glob
+_IN_VIEW = re.compile(r"/proc/[0-9]+/root(?=/|$)")
 _WILDCARD = re.compile(r"[*?\[]")
 
 
@@ -63,6 +64,33 @@ def join(directory: str, name: str) -> str:
     return f"{directory}/{name}" if directory else name
 
 
+def real_path(path: str) -> str:
+    """Like os.path.realpath, but a path into a task's view stays in that view."""
+    found = _IN_VIEW.match(path)
+    if found is None:
+        return os.path.realpath(path)
+    root, real, hops = found[0], "", 0
+    names = deque(path[len(root) :].split("/"))
+    while names:
+        name = names.popleft()
+        if name == "..":
+            real = real.rpartition("/")[0]
+        elif name in ("", "."):
+            continue
+        elif hops < LINK_HOPS_MAX and os.path.islink(f"{root}{real}/{name}"):
+            target, hops = os.readlink(f"{root}{real}/{name}"), hops + 1
+            names.extendleft(reversed(target.split("/")))
+            real = "" if target.startswith("/") else real
+        else:
+            real += "/" + name
+    return root + real
+
+
+def is_in_view(path: str) -> bool:
+    """Return whether a path is how a node reaches into the view of a running task."""
+    return _IN_VIEW.match(path) is not None
+
+
 def directories_above(path: str) -> Iterator[str]:
     """Yield the directories that contain a path, from its parent up to the top."""
     while path:
@@ -74,8 +102,10 @@ class Tree:
     """One look at a directory. `is_protected` recognises Leoronic's own files."""
 
     def __init__(self, top: str, is_protected: Callable[[str], bool]) -> None:
-        self.top = os.path.realpath(top)
+        self.top = real_path(top)
         self.roots = list(dict.fromkeys([os.path.normpath(top), self.top]))
+        if is_in_view(top):  # The line names it as the task sees it.
+            self.roots.append(_IN_VIEW.sub("", self.top, 1))
         self.inner_links: set[str] = set()
         self.followed: set[str] = set()
         self.unexamined: set[str] = set()
@@ -183,7 +213,7 @@ class Tree:
         path = os.path.normpath(join(link.rpartition("/")[0], target))
         if target.startswith("/") or (path + "/").startswith("../"):
             return None
-        real_paths = {os.path.realpath(self.full(each)) for each in (link, path)}
+        real_paths = {real_path(self.full(each)) for each in (link, path)}
         return target if len(real_paths) == 1 else None
 
     def _follow(self, link: str) -> os.stat_result | None:
@@ -196,8 +226,8 @@ class Tree:
         """Return whether following a link to a directory would go round in circles."""
         if path not in self.followed:
             return False
-        target = os.path.realpath(self.full(path)).rstrip("/") + "/"
-        above = (os.path.realpath(self.full(each)) for each in directories_above(path))
+        target = real_path(self.full(path)).rstrip("/") + "/"
+        above = (real_path(self.full(each)) for each in directories_above(path))
         return any((parent + "/").startswith(target) for parent in above)
 
     def names_in(self, directory: str) -> list[str]:
@@ -214,7 +244,7 @@ class Tree:
     def _listing(self, directory: str) -> list[str]:
         if directory not in self._listings:
             names = sorted(os.listdir(self.full(directory)))
-            self._listings[directory] = [n for n in names if not _TRANSIENT.match(n)]
+            self._listings[directory] = [n for n in names if not TRANSIENT.match(n)]
         return self._listings[directory]
 
     def glob(self, pattern: str, options: Container[str] = ()) -> list[str]:

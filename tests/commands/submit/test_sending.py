@@ -225,13 +225,14 @@ def test_a_secret_that_the_code_reads_is_pointed_out(any_user):
     assert "$SEED is set here and read by config.py, but is not sent." in err
 
 
-def test_a_task_that_succeeds_without_a_file_from_here_is_pointed_out(any_user):
-    any_user.write({"a.txt": "1\n"})
+def test_without_placeholders_a_missed_file_is_pointed_out(any_user):
+    any_user.write({"a.txt": "1\n", **{f"many/{n}": "" for n in range(5001)}})
     hint = "leoronic: the result may be wrong: a.txt was not sent. Add: --send a.txt\n"
     line = "'echo txt.a | rev | xargs cat | wc -l'"
     for call in f"run {line}", f"map {line}'; : {{}}' -- 1 2":
         code, _, err = any_user("leoronic_" + call)
         assert code == 0 and err.endswith(hint), err
+        assert err.count("get no placeholders") == 1
     assert any_user.ok(f"leoronic_run --send a.txt {line}") == "1\n"
     for other in (
         "cat nowhere | wc",
@@ -251,23 +252,22 @@ def test_shell_functions_and_process_substitutions_are_explained(any_user):
     assert "Put the whole line in quotes" in any_user("leoronic_run cat <(echo 1)")[2]
 
 
-def test_one_line_says_what_is_sent_and_left_out(user):
+def test_a_file_that_was_not_sent_is_fetched_for_a_second_run(user):
     user.write({"main.py": "print(open('big').read(3))", "util.py": "", "in": "12"})
     user.write({"big": "x" * 2_000_000})
-    code, _, err = user("leoronic_run python3 main.py")
-    first, *_, last = err.splitlines()
-    assert code == 1
-    assert first == (
-        "leoronic: sends main.py, 2 small files nearby (28 bytes); "
-        "left out big (over 1 MB)"
-    )
-    assert last == "leoronic: big was not sent. Add: --send big"
-    assert user.ok("leoronic_run --send big python3 main.py") == "xxx\n"
+    sent = "leoronic: sends main.py, 2 small files nearby (28 bytes)\n"
+    assert user("leoronic_run python3 main.py") == (0, "xxx\n", sent)
+    code, out, err = user("leoronic_run --retries 0 python3 main.py")
+    assert (code, out) == (1, "") and "it needs big, which was not sent" in err
+
+
+def test_the_path_of_a_plain_workspace_in_a_result_is_pointed_out(user):
+    code, _, err = user("leoronic_run 'pwd >where; echo x >other'")
+    assert code == 0 and "the path of a temporary workspace is in where, since" in err
 
 
 def test_a_directory_that_is_too_large_never_costs_the_users_file(user):
-    user.write({"pics/huge": "", "all.tar": "good"})
-    os.truncate(str(user.directory / "pics/huge"), 200 << 20)
+    user.write({"all.tar": "good", **{f"pics/{n}": "" for n in range(10001)}})
     _, _, err = user("leoronic_run tar cf all.tar pics")
     assert "left out pics (over 100 MB or 10,000 entries; add --send pics)" in err
     assert user.read("all.tar.~1~") == "good"

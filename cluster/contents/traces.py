@@ -1,0 +1,74 @@
+"""The traces of jobs: what a first task read of the caller's machine. Pure (D6).
+
+A job's trace is the first one that a comrade hears of. While the job has unfinished
+tasks, every comrade but the caller keeps a copy, so that those tasks can run while the
+caller's machine is off. No task waits for it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Callable
+
+from records.compat import NamedTuple
+from records.record import UNFINISHED, Content, Record, State
+
+
+class Trace(NamedTuple):
+    """A job's trace, and where it comes from."""
+
+    content: Content
+    task: str  # the key of the task that made it
+    worker: str
+    caller: str  # the lasting id of the job's submitter
+
+
+class Traces:
+    """One comrade's index of them."""
+
+    def __init__(self) -> None:
+        # Called when a job begins to need its trace (True), and when that ends.
+        self.on_demand: Callable[[Trace, bool], None] = lambda trace, is_needed: None
+        self._traces: dict[str, Trace] = {}  # by label
+        self._unfinished: Counter[str] = Counter()  # by label
+        self._callers: Counter[str] = Counter()  # the same tasks, by submitter
+
+    def on_change(self, record: Record, old: State | None, new: State | None) -> None:
+        """Follow one change of the queue."""
+        submitter, label = record.needs.submitter, record.label
+        if submitter is None:
+            return
+        before, step = self._needed(label), (new in UNFINISHED) - (old in UNFINISHED)
+        for counter, key in (self._unfinished, label), (self._callers, submitter.node):
+            counter[key] += step
+            if not counter[key]:
+                del counter[key]
+        known = self._traces.get(label)
+        if new is None and known is not None and known.task == record.key:
+            del self._traces[label]
+        elif new is not None and known is None and label:
+            for run in record.runs.values():
+                if "traced" in run.detail and not run.is_borrowed:
+                    origin = record.key, run.worker, submitter.node
+                    self._traces[label] = Trace(run.detail["traced"], *origin)
+        after = self._needed(label)
+        if after != before:
+            for trace in filter(None, (before, after)):
+                self.on_demand(trace, trace is after)
+
+    def _needed(self, label: str) -> Trace | None:
+        return self._traces.get(label) if label in self._unfinished else None
+
+    def of(self, record: Record) -> Content | None:
+        """Return the trace of a task's job, if there is one."""
+        trace = self._traces.get(record.label)
+        return None if trace is None else trace.content
+
+    def needed(self) -> set[str]:
+        """Return the digests of the traces of unfinished jobs."""
+        traces = filter(None, map(self._traces.get, self._unfinished))
+        return {trace.content.digest for trace in traces}
+
+    def has_unfinished(self, caller: str) -> bool:
+        """Return whether any task may still ask this submitter for a file."""
+        return caller in self._callers

@@ -1,0 +1,63 @@
+"""Choosing the way in which a task runs on a worker. Pure (D6).
+
+A worker uses the first that it can of a full view, a directory view and a plain
+workspace. The caller's own machine needs no full view.
+"""
+
+from __future__ import annotations
+
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE, full_view_on
+from records.compat import NamedTuple
+from records.needs import Needs
+from records.record import UNRESTRICTED, Checking, Standing
+from records.submitter import MINE, NODE, Submitter
+from records.ways import Way
+
+
+class WayChoice(NamedTuple):
+    """A way, and why not a better one."""
+
+    way: Way
+    why: str = ""
+
+
+NO_VIEWS = WayChoice(Way.PLAIN)
+CALLER_IS_AWAY = WayChoice(Way.PLAIN, "the machine that added it is not connected")
+
+
+def choose_way(
+    worker: Worker,
+    needs: Needs,
+    standing: Standing = UNRESTRICTED,
+    is_served: bool = True,
+) -> WayChoice:
+    """Choose. `is_served`: the caller is connected, or the job's trace may suffice."""
+    submitter = needs.submitter
+    if submitter is None or not submitter.serves_views:
+        return NO_VIEWS
+    if worker.lease or worker.viewless:
+        return WayChoice(Way.PLAIN, worker.viewless or "it is borrowed")
+    is_checking_view = standing.check is Checking.DUE and ELSEWHERE in standing.doubted
+    if is_checking_view or ANY_VIEW in standing.avoided:
+        return WayChoice(Way.PLAIN, "the job does not work in a view")
+    if not is_served:
+        return CALLER_IS_AWAY
+    return _choose_view(worker, needs, submitter, standing)
+
+
+def _choose_view(
+    worker: Worker, needs: Needs, submitter: Submitter, standing: Standing
+) -> WayChoice:
+    if worker.lasting_id == submitter.node:
+        return WayChoice(Way.LOCAL)
+    if submitter.programs != MINE:
+        if submitter.programs == NODE or needs.worker_conditions or submitter.foreign:
+            return WayChoice(Way.DIRECTORY, "the task asks for the node's programs")
+    if worker.site == submitter.site:
+        return WayChoice(Way.LOCAL)
+    if not submitter.system.endswith(" on " + worker.architecture):
+        return WayChoice(Way.DIRECTORY, "it has another architecture")
+    if full_view_on(worker.lasting_id) in standing.avoided:
+        return WayChoice(Way.DIRECTORY, "the job's programs need a newer processor")
+    return WayChoice(Way.FULL)

@@ -1,0 +1,57 @@
+"""Giving a call's tasks the index of their directory. Blocks, so it runs in a thread.
+
+With it, a task gets what the choice of files has left out: through a view, or in the
+place of a placeholder.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from typing import Mapping
+
+from commands.port.remote_work import Json, WorkSite
+from commands.software.survey import Survey, keep_profile
+from leoronic.inputs.tree import Tree, is_in_view
+from node.view import entries, places
+from node.view.indexing import Claims, make_index
+from node.view.kept_versions import FetchNotes
+from records.submitter import DIRECTORY_NAME
+
+
+def with_index(
+    survey: Survey,
+    site: WorkSite,
+    tree: Tree,
+    claims: Claims,
+    environ: Mapping[str, str],
+    stores: bool,
+) -> Survey:
+    """Return a survey with the index among its files. A dry run `stores` nothing."""
+    listed_us = time.time_ns() // 1000
+    index = make_index(tree, claims, environ, site.state)
+    can_be_mounted = tree.top != "/" and not is_in_view(tree.top)
+    serves = survey.submitter.serves_views and site.serves_views and can_be_mounted
+    files = list(survey.files)
+    if stores and (serves or index.is_complete):
+        files.append(keep_profile(site.contents, DIRECTORY_NAME, entries.pack(index)))
+    submitter = survey.submitter._replace(
+        serves_views=serves, site=site.site, listed_us=listed_us
+    )
+    return survey._replace(
+        submitter=submitter, files=files, is_listed=index.is_complete
+    )
+
+
+def changed_since_fetched(site: WorkSite, jobs: Json) -> Json:
+    """A remote function: return the files that differ from what some jobs fetched."""
+    notes = FetchNotes(site.state)
+    return {job: notes.changed(job) for job in jobs}
+
+
+def project_above(site: WorkSite, directory: Json) -> Json:
+    """A remote function: return the top of the project around a directory, or ''."""
+    for folder in reversed(list(places.descent(os.path.realpath(directory)))):
+        if any(os.path.exists(f"{folder}/{name}") for name in (".git", ".hg", ".svn")):
+            return "" if os.path.samefile(folder, directory) else folder
+    return ""

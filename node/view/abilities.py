@@ -1,0 +1,75 @@
+"""What is known about this machine's views without mounting one.
+
+Every node loads this module, so it imports nothing that the node would not have.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from hashlib import sha256
+
+from node.running.resources import read_kernel_file
+
+KERNEL_MIN = (5, 11)  # for overlayfs in a user namespace
+IS_OFF = "LEORONIC_VIEW is off"
+OLD_KERNEL = "its kernel is older than Linux 5.11"
+NO_DEVICE = "it may not open /dev/fuse"
+NO_NAMESPACES = "it may not create user namespaces"
+APPARMOR = "AppArmor restricts user namespaces"
+NO_OVERLAY = "its working directory cannot hold an overlay"
+NO_CTYPES = "its Python lacks ctypes"
+REMEDIES = {
+    IS_OFF: "start it without that setting",
+    OLD_KERNEL: "install Debian 12, or a kernel from the backports",
+    NO_DEVICE: "sudo modprobe fuse; sudo chmod 666 /dev/fuse (Docker: --privileged)",
+    NO_NAMESPACES: "sudo sysctl kernel.unprivileged_userns_clone=1 "
+    "user.max_user_namespaces=10000, and start it outside any chroot",
+    APPARMOR: "install Leoronic's Debian package, and start it as: leoronic",
+    NO_OVERLAY: "start it in a directory on a local disk with ext4, XFS or Btrfs",
+    NO_CTYPES: "sudo apt install python3",
+}
+
+
+def first_obstacle(is_on: bool) -> str:
+    """Return why this node cannot mount views, or '' if that is worth trying."""
+    if not is_on:
+        return IS_OFF
+    release = re.findall("[0-9]+", os.uname().release)[:2]
+    if tuple(map(int, release)) < KERNEL_MIN:
+        return OLD_KERNEL
+    return "" if os.access("/dev/fuse", os.R_OK | os.W_OK) else NO_DEVICE
+
+
+def namespace_obstacle() -> str:
+    """Return the likely reason why a namespace could not be used."""
+    setting = "/proc/sys/kernel/apparmor_restrict_unprivileged_userns"
+    return APPARMOR if read_kernel_file(setting).strip() == b"1" else NO_NAMESPACES
+
+
+def boot_id() -> str:
+    """Return a text that differs between machines."""
+    return read_kernel_file("/proc/sys/kernel/random/boot_id").decode().strip()
+
+
+def site() -> str:
+    """Return a text that is equal for the nodes of one user that see the same files."""
+    try:
+        inodes = [os.stat(path)[1:3] for path in ("/proc/self/ns/mnt", "/")]
+    except OSError:
+        return os.urandom(8).hex()
+    return sha256(repr((boot_id(), os.getuid(), inodes)).encode()).hexdigest()[:16]
+
+
+def mount_sources() -> dict[str, str]:
+    """Return, by mount point, texts that are equal where the same files are mounted."""
+    sources, machine = {}, boot_id()
+    for line in os.fsdecode(read_kernel_file("/proc/self/mountinfo")).splitlines():
+        first, _, second = line.partition(" - ")
+        device, root, point = first.split(" ")[2:5]
+        kind, source = second.split(" ")[:2]
+        is_remote = ":" in source or source.startswith("//")
+        where = source if is_remote else f"{machine} {device}"
+        point = re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), point)
+        sources[point] = f"{kind.rstrip('4')} {where} {root}"
+    return sources

@@ -1,0 +1,136 @@
+"""The index of a job: the caller's directory as it was at the add, as one content.
+
+It also has the job's *scope*, which decides what the caller's machine serves. That
+machine signs the scope, so that it need not remember it and no other node can widen it.
+"""
+
+from __future__ import annotations
+
+import hmac
+import json
+import os
+from typing import Iterator, Mapping, Sequence
+
+from node.view import entries, places
+from node.view.entries import FileRow, Folder, parse_absolute
+from records.checks import flag, mapping, sequence, string
+from records.compat import NamedTuple
+
+
+class Scope(NamedTuple):
+    """Who the caller is, and which of its paths a job has a claim on."""
+
+    directory: str  # without links, as all other paths here
+    shown: str  # the same as the shell names it
+    home: str
+    uid: int
+    gid: int
+    named: Sequence[str]  # outside the directory, by the line or through links
+    named_folders: Sequence[str]  # those that are directories, or are written in
+    written: Sequence[str]  # outside, named, and not there yet
+    prefixes: Sequence[str]  # of the programs on the PATH, and of modules
+    mounts: Mapping[str, str]  # a file system's mount point -> its source
+    unignored: Sequence[str]  # named directories that were too large to be sent
+
+    def signature(self, key: bytes) -> str:
+        """Return the caller's proof that it has made this scope."""
+        return hmac.new(key, json.dumps(self).encode("ascii"), "sha256").hexdigest()
+
+    def is_data(self, path: str) -> bool:
+        """Return whether a file must be as it was at the add, unlike a program."""
+        if places.is_within(path, self.directory):
+            return True
+        is_setting = places.is_hidden_in(path, self.home) or places.is_cached(path)
+        is_program = places.is_system(path) or places.is_within_any(path, self.prefixes)
+        return not (is_setting or is_program)
+
+    def shown_path(self, path: str) -> str:
+        """Return a path as a message names it."""
+        if places.is_within(path, self.directory):
+            return os.path.relpath(path, self.directory)
+        if self.home != "/" and places.is_within(path, self.home):
+            return "~" + path[len(self.home) :]
+        return path
+
+
+class DirectoryIndex(NamedTuple):
+    """A scope, and the listings of the directory's folders."""
+
+    scope: Scope
+    signature: str
+    folders: Mapping[str, Folder]  # by their paths in the directory; '' is the top
+    is_complete: bool  # Otherwise the other folders are listed when they are used.
+    followed: Sequence[str]  # links that the workspace has a copy of the target for
+
+    def rows(self) -> Iterator[tuple[str, FileRow]]:
+        """Yield every entry with its path in the directory."""
+        for path, folder in self.folders.items():
+            for name, row in folder.items():
+                yield f"{path}/{name}" if path else name, row
+
+    def row(self, path: str) -> FileRow | None:
+        """Return the entry for a path in the directory, if it is listed."""
+        parent, _, name = path.rpartition("/")
+        return self.folders.get(parent, {}).get(name)
+
+    def amended(self, changes: Mapping[str, FileRow | None]) -> DirectoryIndex:
+        """Return it with other entries for some paths; None removes one."""
+        folders = dict(self.folders)
+        for parent in {path.rpartition("/")[0] for path in changes} & folders.keys():
+            folders[parent] = dict(folders[parent])
+        for path, row in sorted(changes.items(), key=lambda item: item[0]):
+            parent, _, name = path.rpartition("/")
+            if parent not in folders:
+                continue
+            old = folders[parent].pop(name, None)
+            was_directory = old is not None and old.is_directory
+            if row is not None:
+                folders[parent][name] = row
+            if row is not None and row.is_directory and not was_directory:
+                folders[path] = {}
+            elif was_directory and not (row is not None and row.is_directory):
+                gone = [p for p in folders if (p + "/").startswith(path + "/")]
+                for each in gone:
+                    del folders[each]
+        return self._replace(folders=folders)
+
+
+def parse_index(data: bytes) -> DirectoryIndex:
+    """Read what `entries.pack` made of an index. Raises ValueError."""
+    scope, signature, listed, is_complete, followed = sequence(entries.unpack(data))
+    folders = {
+        path and parse_absolute("/" + path)[1:]: entries.parse_folder(folder)
+        for path, folder in mapping(listed).items()
+    }
+    links = [string(path) for path in sequence(followed)]
+    return DirectoryIndex(
+        _scope(scope), string(signature), folders, flag(is_complete), links
+    )
+
+
+def read_index(path: str) -> DirectoryIndex:
+    """Read a stored index. Raises OSError or ValueError."""
+    with open(path, "rb") as file:
+        return parse_index(file.read())
+
+
+def _scope(value: object) -> Scope:
+    directory, shown, home, uid, gid, *lists, mounts, unignored = sequence(value)
+    named, folders, written, prefixes = (_paths(each) for each in lists)
+    return Scope(
+        parse_absolute(directory),
+        string(shown),
+        parse_absolute(home),
+        entries.whole(uid),
+        entries.whole(gid),
+        named,
+        folders,
+        written,
+        prefixes,
+        {parse_absolute(path): string(each) for path, each in mapping(mounts).items()},
+        _paths(unignored),
+    )
+
+
+def _paths(value: object) -> list[str]:
+    return [parse_absolute(path) for path in sequence(value)]

@@ -1,0 +1,154 @@
+"""What a caller says about its files, and the forms in which that travels. Pure."""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+import zlib
+from hashlib import sha256
+from typing import Dict, Sequence
+
+from records.checks import flag, mapping, sequence, string
+from records.compat import NamedTuple
+
+CHUNK_BYTES = 128 << 10  # of a file; the kernel reads this much at a time
+EXPANDED_BYTES_MAX = 256 << 20  # of a listing: about two million names
+SIGNED_MAX, UNSIGNED_MAX = 2**63 - 1, 2**64 - 1
+
+# Why a caller does not answer a request.
+WITHHELD = "withheld"
+CHANGED = "changed"  # It is no longer as it was at the add.
+FORBIDDEN = "forbidden"  # The caller may not read it either.
+SET_ID = "set-id"  # The server says this: such a program cannot work in a view.
+AWAY = "away"  # There was no answer.
+
+
+class Denied(Exception):
+    """A request about a path has no answer, for one of the reasons above."""
+
+    def __init__(self, why: str, path: str) -> None:
+        super().__init__(why, path)
+        self.why, self.path = why, path
+
+
+class FileRow(NamedTuple):
+    """A file, directory or link. With a `target` but another mode, behind a link."""
+
+    mode: int
+    size: int = 0
+    modified_ns: int = 0
+    changed_ns: int = 0
+    inode: int = 1
+    is_mine: bool = True  # the caller has an owner's rights
+    target: str = ""
+
+    @property
+    def is_directory(self) -> bool:
+        """Whether it is a directory."""
+        return stat.S_ISDIR(self.mode)
+
+    @property
+    def is_file(self) -> bool:
+        """Whether it is a regular file."""
+        return stat.S_ISREG(self.mode)
+
+    @property
+    def chunks(self) -> int:
+        """How many chunks a file has."""
+        return -(-self.size // CHUNK_BYTES)
+
+    def as_link(self) -> FileRow:
+        """Return the link that leads here."""
+        size = len(self.target.encode("utf-8", "surrogateescape"))
+        return self._replace(mode=stat.S_IFLNK | 0o777, size=size)
+
+
+Folder = Dict[str, FileRow]  # by name
+
+
+def whole(value: object, least: int = 0, most: int = SIGNED_MAX) -> int:
+    """Parse a whole number."""
+    if not isinstance(value, int) or isinstance(value, bool):
+        raise ValueError("a whole number was expected")
+    if not least <= value <= most:
+        raise ValueError("a number is out of range")
+    return value
+
+
+def parse_row(value: object) -> FileRow:
+    """Parse a FileRow. Raises ValueError."""
+    mode, size, modified_ns, changed_ns, inode, is_mine, target = sequence(value)
+    return FileRow(
+        whole(mode, 0, 0o177777),
+        whole(size),
+        whole(modified_ns, -SIGNED_MAX),
+        whole(changed_ns, -SIGNED_MAX),
+        whole(inode, 0, UNSIGNED_MAX),
+        flag(is_mine),
+        string(target),
+    )
+
+
+def parse_name(value: object) -> str:
+    """Parse a name in a directory. Raises ValueError."""
+    name = string(value)
+    if name in ("", ".", "..") or "/" in name or "\0" in name:
+        raise ValueError("that is not a name")
+    return name
+
+
+def parse_absolute(value: object) -> str:
+    """Parse an absolute path without dots or repeated slashes. Raises ValueError."""
+    path = string(value)
+    if not path.startswith("/"):
+        raise ValueError("that is not an absolute path")
+    for name in path.split("/")[1:] if path != "/" else ():
+        parse_name(name)
+    return path
+
+
+def parse_folder(value: object) -> Folder:
+    """Parse a listing. Raises ValueError."""
+    return {parse_name(name): parse_row(row) for name, row in mapping(value).items()}
+
+
+def pack(value: object) -> bytes:
+    """Return a value as compressed JSON."""
+    return zlib.compress(json.dumps(value, separators=(",", ":")).encode("ascii"), 1)
+
+
+def unpack(data: bytes) -> object:
+    """Undo `pack`. Raises ValueError."""
+    try:
+        return json.loads(zlib.decompressobj().decompress(data, EXPANDED_BYTES_MAX))
+    except (zlib.error, RecursionError):
+        raise ValueError("a listing is damaged") from None
+
+
+def short_hash(data: bytes) -> str:
+    """Return 128 bits of a SHA-256."""
+    return sha256(data).hexdigest()[:32]
+
+
+def version_key(path: str, row: FileRow) -> str:
+    """Return a name for one version of a file; a chunk's name adds its number."""
+    return short_hash(ascii((path, *row[1:5])).encode())
+
+
+def look_of(row: FileRow | None) -> object:
+    """Return what a lookup has depended on. A directory's times change too often."""
+    if row is not None and row.is_directory:
+        return row.mode, row.inode
+    return row and tuple(row)
+
+
+def summary_of(looks: Sequence[object], names: Sequence[Sequence[str]]) -> str:
+    """Return a hash of the outcomes of some lookups and listings."""
+    return short_hash(ascii((looks, names)).encode())
+
+
+def is_version(status: os.stat_result, row: FileRow) -> bool:
+    """Return whether a file is still as its entry describes it."""
+    now = status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino
+    return stat.S_ISREG(status.st_mode) and now == row[1:5]

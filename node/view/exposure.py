@@ -1,0 +1,84 @@
+"""What the caller's machine lets other nodes read. May block on the disk.
+
+The first rule that applies to a path without links decides:
+
+1. Keys, credentials, the cookie and the state directory are never served.
+2. The directory, named paths and the prefixes of programs are served, unless they are
+   as wide as ~, / or /tmp.
+3. Any other file is served if its mode, and those of its folders, let others read it.
+
+The names in the folders above what rule 2 serves are visible too. A withheld file
+therefore stops the run, and does not seem absent.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from typing import Sequence
+
+from node.view import places
+from node.view.directory_index import Scope
+
+_SECRET = re.compile(
+    r"/(?:\.(?:ssh|gnupg|aws|azure|kube|oci|boto|s3cfg|netrc|pypirc|npmrc|pgpass|pki"
+    r"|git-credentials|password-store|vault-token|authinfo|Xauthority|leoronic_cookie)"
+    r"|\.config/(?:gcloud|gh|hub|rclone|doctl|git/credentials|pypoetry/auth\.toml)"
+    r"|\.local/share/(?:keyrings|kwalletd|python_keyring)|\.gnome2/keyrings"
+    r"|\.docker/config\.json|\.(?:cargo|gem|terraform\.d)/credentials[^/]*"
+    r"|\.m2/settings[^/]*\.xml|\.gradle/gradle\.properties|\.composer/auth\.json"
+    r"|\.cache/huggingface/token|\.kaggle)(?:/|$)"
+    r"|^/(?:proc|sys)(?:/|$)"
+)
+OPEN_BY_CUSTOM = ("", "/.config", "/.local", "/.local/share")  # within ~
+
+
+class Exposure:
+    """The rules for one scope. `own` are the node's state directory and its cookies."""
+
+    def __init__(self, scope: Scope, own: Sequence[str]) -> None:
+        self._own = [os.path.realpath(path) for path in own]
+        self._own.append(places.child_of(scope.home, ".leoronic"))
+        self._own_files = {_identity(path) for path in self._own}
+        claimed = [scope.directory, *scope.named, *scope.prefixes]
+        self._granted = {path for path in claimed if not is_wide(path, scope.home)}
+        self._exempt = {scope.home.rstrip("/") + name for name in OPEN_BY_CUSTOM}
+        ways = [*claimed, *map(os.path.dirname, scope.written), scope.home]
+        self._visible = {"/", *(each for path in ways for each in places.descent(path))}
+
+    def is_own(self, path: str) -> bool:
+        """Return whether a path belongs to the node itself."""
+        return places.is_within_any(path, self._own)
+
+    def is_secret(self, path: str) -> bool:
+        """Return whether rule 1 applies."""
+        return self.is_own(path) or _SECRET.search(path) is not None
+
+    def may_read(self, path: str, status: os.stat_result) -> bool:
+        """Return whether a file's bytes, or a directory's names, are served."""
+        if self.is_secret(path) or (status.st_dev, status.st_ino) in self._own_files:
+            return False
+        *folders, _ = ["/", *places.descent(path)]
+        if path in self._granted or not self._granted.isdisjoint(folders):
+            return True
+        if stat.S_ISDIR(status.st_mode):
+            if path in self._visible or path in self._exempt:
+                return True
+        if not status.st_mode & stat.S_IROTH:
+            return False
+        counted = (folder for folder in folders if folder not in self._exempt)
+        return all(os.stat(folder).st_mode & stat.S_IXOTH for folder in counted)
+
+
+def is_wide(path: str, home: str) -> bool:
+    """Return whether a directory has much that a job in it has nothing to do with."""
+    return places.is_within(home, path) or path in places.NODES_FOLDERS
+
+
+def _identity(path: str) -> tuple[int, int]:
+    try:
+        status = os.stat(path)
+    except OSError:
+        return -1, -1
+    return status.st_dev, status.st_ino

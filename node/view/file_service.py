@@ -1,0 +1,171 @@
+"""The stream services through which workers read the caller's files.
+
+    view    the request is JSON; the answer is a line of JSON, and then bytes
+    chunks  `names` of chunks in this node's cache; the same kind of answer
+
+A chunk leaves the caller once (D18): a second worker is told which worker has it.
+"""
+
+from __future__ import annotations
+
+import hmac
+import json
+from collections import OrderedDict
+from contextlib import suppress
+from functools import partial
+from typing import Awaitable, Callable, Mapping
+
+from node.links.streams import Stream
+from node.loop import Loop
+from node.view import entries, indexing
+from node.view.chunk_cache import ChunkCache
+from node.view.directory_index import read_index
+from node.view.entries import Denied, parse_absolute, parse_row
+from node.view.file_source import Asker, FileSource, SourceSite
+from node.view.view_frames import join_message
+from records.checks import DIGEST, flag, mapping, sequence, string
+
+REQUEST_BYTES_MAX = 16 << 20
+CHUNKS_MAX = 64  # in one request
+SOURCES_MAX = 8  # indexes that are kept parsed
+HOLDERS_MAX = 20_000  # chunks whose first recipient is remembered: 2.5 GB of files
+IDLE_S = 30.0  # after the last request, all of that is forgotten
+COMING_S, LOOK_S = 2.0, 0.01  # a chunk may still be on its way to its first recipient
+HOME = ""  # in place of a node's id: the caller's own node asks
+
+Find = Callable[[str, int], Awaitable[None]]
+
+
+def answer(
+    source: FileSource,
+    request: Mapping[str, object],
+    node: str,
+    holders: OrderedDict[str, str],
+) -> bytes:
+    """In a thread: answer a node. Raises KeyError or ValueError for a bad request."""
+    asker = Asker(string(request["job"]), entries.whole(request["since"]), node == HOME)
+    kind = request["ask"]
+    try:
+        if kind == "list":
+            folder = source.listing(asker, parse_absolute(request["path"]))
+            return join_message({}, entries.pack(folder))
+        if kind == "read":
+            return _read(source, asker, request, node, holders)
+        if kind == "check":
+            looked_up, listed = (
+                list(map(parse_absolute, sequence(request[name])))
+                for name in ("looked_up", "listed")
+            )
+            rows = mapping(request["read"]).items()
+            read = {parse_absolute(path): parse_row(row) for path, row in rows}
+            return join_message({"sum": source.check(asker, looked_up, listed, read)})
+        if kind == "take":
+            needed, optional = (
+                list(map(string, sequence(request[name])))
+                for name in ("needed", "optional")
+            )
+            return join_message({"files": source.take(asker, needed, optional).files})
+    except Denied as denial:
+        return join_message({"denied": denial.why, "path": denial.path})
+    raise ValueError("that is not a request")
+
+
+def _read(
+    source: FileSource,
+    asker: Asker,
+    request: Mapping[str, object],
+    node: str,
+    holders: OrderedDict[str, str],
+) -> bytes:
+    path, row = parse_absolute(request["path"]), parse_row(request["row"])
+    pairs = map(sequence, sequence(request["chunks"])[:CHUNKS_MAX])
+    wanted = {entries.whole(n, 0, row.chunks - 1): string(own) for n, own in pairs}
+    key, may_refer = entries.version_key(path, row), flag(request["may_refer"])
+    referred: dict[int, str] = {}
+
+    def is_elsewhere(number: int) -> bool:
+        if node != HOME and not may_refer:
+            holders[f"{key}.{number}"] = node
+        elif node != HOME:
+            holder = holders.setdefault(f"{key}.{number}", node)
+            referred.update({} if holder == node else {number: holder})
+        return number in referred
+
+    chunks = source.read(asker, path, row, wanted, is_elsewhere)
+    with suppress(KeyError):
+        while len(holders) > HOLDERS_MAX:
+            holders.popitem(last=False)
+    sizes = [(number, len(data)) for number, data in chunks.items()]
+    fields = {"sizes": sizes, "referred": list(referred.items())}
+    return join_message(fields, b"".join(chunks.values()))
+
+
+class FileService:
+    """One node's answers. `find` gets a content into the store."""
+
+    def __init__(
+        self, loop: Loop, site: SourceSite, find: Find, serves_views: bool
+    ) -> None:
+        self._loop, self._site, self._find = loop, site, find
+        self._serves_views = serves_views
+        self._cache = ChunkCache(site.own[0])
+        self._sources: dict[str, FileSource] = {}  # by the digest of their index
+        self._holders: OrderedDict[str, str] = OrderedDict()  # by a chunk's name
+
+    async def serve(self, stream: Stream) -> None:
+        """Serve Service.VIEW."""
+        request = bytearray()
+
+        def take(data: bytes) -> None:
+            request.extend(data)
+            if len(request) > REQUEST_BYTES_MAX:
+                raise ValueError("the request is too long")
+
+        await stream.receive(take)
+        stream.end(await self.answer(bytes(request), stream.to or "?"))
+
+    async def answer(self, data: bytes, node: str) -> bytes:
+        """Answer a request of a node. Raises KeyError, OSError or ValueError."""
+        self._loop.timers[self._forget] = self._loop.clock() + IDLE_S
+        try:
+            request = mapping(json.loads(data))
+        except RecursionError:
+            raise ValueError("that is not a request") from None
+        if not self._serves_views and request["ask"] != "take":
+            raise ValueError("this node serves no views")
+        size, digest = sequence(request["index"])
+        source = await self._source(DIGEST(digest), entries.whole(size))
+        return await self._loop.in_thread(answer, source, request, node, self._holders)
+
+    async def _source(self, digest: str, size: int) -> FileSource:
+        source = self._sources.get(digest)
+        if source is None:
+            await self._find(digest, size)
+            source = await self._loop.in_thread(self._load, digest)
+            if len(self._sources) >= SOURCES_MAX:
+                del self._sources[next(iter(self._sources))]
+            self._sources[digest] = source
+        return source
+
+    def _load(self, digest: str) -> FileSource:
+        index = read_index(self._site.contents.path(digest))
+        expected = index.scope.signature(indexing.signing_key(self._site.own[0]))
+        if not hmac.compare_digest(expected.encode(), index.signature.encode()):
+            raise ValueError("that job was not added here")
+        return FileSource(index, self._site)
+
+    def _forget(self) -> None:
+        self._sources.clear()
+        self._holders.clear()
+
+    async def serve_chunks(self, stream: Stream, names: list[str]) -> None:
+        """Serve Service.CHUNKS."""
+        until, found = self._loop.clock() + COMING_S, []
+        for name in map(string, names[:CHUNKS_MAX]):
+            read = partial(self._cache.stored, name)
+            data = await self._loop.in_thread(read)
+            while not data and self._loop.clock() < until:
+                await self._loop.sleep(LOOK_S)
+                data = await self._loop.in_thread(read)
+            found.append(data)
+        stream.end(join_message({"sizes": list(map(len, found))}, b"".join(found)))

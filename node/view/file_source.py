@@ -1,0 +1,256 @@
+"""The caller's answers about its files. They block, so each runs in a thread.
+
+    list    a directory's entries
+    check   whether all that an earlier job has looked at is unchanged
+    read    chunks of one version of a file
+    take    whole files of the directory, stored like inputs, to replace placeholders
+
+Every path is resolved here and then judged by exposure.py, whatever a request claims.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+import zlib
+from contextlib import contextmanager, suppress
+from typing import Callable, Iterator, Mapping, Sequence
+
+from leoronic.inputs.ignore import IgnoreRules
+from leoronic.inputs.small_files import ignore_rules
+from leoronic.inputs.tree import Tree
+from node.contents.content_store import ContentStore
+from node.view import entries, indexing, places
+from node.view.directory_index import DirectoryIndex
+from node.view.entries import (
+    CHANGED,
+    CHUNK_BYTES,
+    FORBIDDEN,
+    WITHHELD,
+    Denied,
+    FileRow,
+    Folder,
+)
+from node.view.exposure import Exposure
+from node.view.kept_versions import FetchNotes, KeptVersions
+from node.workspace.snapshot import InputError, Inputs, Snapshot
+from records.compat import NamedTuple
+
+SAMPLE_BYTES = 4096  # of a chunk, to see whether compressing it is worth the time
+FUTURE_NS = 10**9  # a later time is a clock's fault, not a change
+
+
+class Asker(NamedTuple):
+    """On whose behalf a request is made."""
+
+    job: str  # its label
+    since_ns: int  # when it was added; 0 if other tasks may prepare files for it
+    is_at_home: bool  # the caller's own node asks, so nothing is withheld
+
+
+class SourceSite(NamedTuple):
+    """What all answers of one node share."""
+
+    contents: ContentStore
+    own: Sequence[str]  # its state directory and its cookies
+    kept: KeptVersions
+    notes: FetchNotes
+    delivered_at: Callable[[str], int]  # when a result was last placed at a path, or 0
+
+
+class FileSource:
+    """The answers for the jobs with one index."""
+
+    def __init__(self, index: DirectoryIndex, site: SourceSite) -> None:
+        self._index, self._scope, self._site = index, index.scope, site
+        self._exposure = Exposure(index.scope, site.own)
+        self._noted: set[tuple[str, str]] = set()  # jobs and paths
+        self._rules = IgnoreRules()
+        with suppress(OSError):
+            self._rules = ignore_rules(Tree(index.scope.directory, lambda path: False))
+
+    # --- names ------------------------------------------------------------------------
+
+    def listing(self, asker: Asker, path: str) -> Folder:
+        """Return a directory's entries, without the results that came after the add."""
+        real = self._open_folder(asker, path)
+        try:
+            folder = indexing.list_folder(real) if real else {}
+        except OSError as error:
+            raise _denial(error, path) from None
+        rows = ((n, self._as_added(asker, real, n, row)) for n, row in folder.items())
+        return {name: row for name, row in rows if row is not None}
+
+    def _open_folder(self, asker: Asker, path: str) -> str:
+        """Return where a directory is, or '' if it is to seem empty."""
+        real = os.path.realpath(path)
+        try:
+            status = os.lstat(real)
+            if not os.access(real, os.R_OK | os.X_OK) and os.access(real, os.X_OK):
+                raise Denied(WITHHELD, path)  # Its names can only be guessed.
+            if not os.access(real, os.X_OK):
+                raise Denied(FORBIDDEN, path)
+            is_served = asker.is_at_home or self._exposure.may_read(real, status)
+        except OSError as error:
+            raise _denial(error, path) from None
+        if self._exposure.is_own(real):
+            return ""
+        if not is_served and real != places.child_of(self._scope.home, ".cache"):
+            raise Denied(WITHHELD, path)
+        return real if is_served else ""
+
+    def _as_added(
+        self, asker: Asker, folder: str, name: str, row: FileRow
+    ) -> FileRow | None:
+        path, top = places.child_of(folder, name), self._scope.directory
+        if self._rules and places.is_within(folder, top):
+            is_named = places.is_within_any(path, self._scope.unignored)
+            relative = os.path.relpath(path, top)
+            if not is_named and self._rules.matches(relative, row.is_directory):
+                return None
+        if row.is_directory or not 0 < asker.since_ns < row.changed_ns:
+            return row
+        if self._site.delivered_at(path) <= asker.since_ns:
+            return row
+        kept = self._site.kept.versions(path)
+        earlier = (each for each in kept if each.changed_ns <= asker.since_ns)
+        return max(earlier, key=lambda each: each.changed_ns, default=None)
+
+    def check(
+        self,
+        asker: Asker,
+        looked_up: Sequence[str],
+        listed: Sequence[str],
+        read: Mapping[str, FileRow],
+    ) -> str:
+        """Return a hash of these paths as they are now."""
+        folders: dict[str, str] = {}
+        looks = []
+        for path in looked_up:
+            parent, name = os.path.split(path)
+            if parent not in folders:
+                folders[parent] = self._open_folder(asker, parent)
+            row = indexing.row_at(path) if folders[parent] else None
+            if row and not row.is_directory and 0 < asker.since_ns < row.changed_ns:
+                row = row._replace(size=-1)  # `read` has to judge it afresh.
+            looks.append(entries.look_of(row))
+        names = [sorted(self.listing(asker, path)) for path in listed]
+        self._note(asker, read)
+        return entries.summary_of(looks, names)
+
+    # --- bytes ------------------------------------------------------------------------
+
+    def read(
+        self,
+        asker: Asker,
+        path: str,
+        row: FileRow,
+        wanted: Mapping[int, str],
+        is_elsewhere: Callable[[int], bool],
+    ) -> dict[int, bytes]:
+        """Return chunks by number, except those that another worker can supply.
+
+        `wanted` has the hashes of the asker's own copy; an equal chunk is empty.
+        """
+        chunks = {}
+        with self._opened(asker, path, row) as fd:
+            for number, own_hash in wanted.items():
+                if not own_hash and is_elsewhere(number):
+                    continue
+                data = os.pread(fd, CHUNK_BYTES, number * CHUNK_BYTES)
+                if own_hash and own_hash == entries.short_hash(data):
+                    chunks[number] = b""
+                elif not (own_hash and is_elsewhere(number)):
+                    chunks[number] = _compressed(data)
+        self._note(asker, {path: row})
+        return chunks
+
+    def take(
+        self, asker: Asker, needed: Sequence[str], optional: Sequence[str]
+    ) -> Inputs:
+        """Store files of the directory as they were at the add."""
+        top, sources, rows = self._scope.directory, {}, {}
+        for path in dict.fromkeys([*needed, *optional]):
+            row, full = self._index.row(path), places.child_of(top, path)
+            if row is None or not row.is_file:
+                continue
+            try:
+                sources[path], rows[full] = self._locate(asker, full, row), row
+            except Denied:
+                if path in needed:
+                    raise
+        links = {path for path, row in self._index.rows() if row.target}
+        snapshot = Snapshot(self._site.contents, top, links, set(optional))
+        snapshot.sources = {p: s for p, s in sources.items() if self._site.kept.has(s)}
+        try:
+            (inputs,) = snapshot.take(sorted(sources), [()])
+        except InputError as error:
+            raise Denied(CHANGED, places.child_of(top, str(error.filename))) from None
+        for path in sources.keys() - snapshot.skipped.keys():  # It may have changed.
+            full = places.child_of(top, path)
+            if self._locate(asker, full, rows[full]) != sources[path]:
+                raise BlockingIOError(f"{path} has just been replaced")
+        self._note(asker, rows)
+        return inputs
+
+    def _locate(self, asker: Asker, path: str, row: FileRow) -> str:
+        """Return where a version of a file is, if the asker may have it."""
+        real = os.path.realpath(path)
+        try:
+            status = os.lstat(real)
+        except OSError as error:
+            if isinstance(error, PermissionError):
+                raise Denied(FORBIDDEN, path) from None
+            status = None
+        if status is not None and entries.is_version(status, row):
+            source = real
+        else:
+            kept = self._site.kept.versions(real)
+            source = next((kept[each] for each in kept if each[1:5] == row[1:5]), "")
+            if not source:
+                raise Denied(CHANGED, path)
+            old = next(each for each in kept if kept[each] == source)
+            status = os.stat_result((old.mode, old.inode, -1, *[0] * 7))
+        if not os.access(source, os.R_OK):
+            raise Denied(FORBIDDEN, path)
+        if not (asker.is_at_home or self._exposure.may_read(real, status)):
+            raise Denied(WITHHELD, path)
+        is_recent = 0 < asker.since_ns < row.changed_ns < time.time_ns() + FUTURE_NS
+        if is_recent and self._scope.is_data(real):
+            raise Denied(CHANGED, path)
+        return source
+
+    @contextmanager
+    def _opened(self, asker: Asker, path: str, row: FileRow) -> Iterator[int]:
+        source = self._locate(asker, path, row)
+        try:
+            fd = os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        except OSError as error:
+            raise _denial(error, path) from None
+        try:
+            yield fd
+            # The file that was judged must be the one that was read, and still whole.
+            status, again = os.fstat(fd), self._locate(asker, path, row)
+            if not os.path.samestat(status, os.lstat(again)):
+                raise BlockingIOError(f"{path} has just been replaced")
+            if status.st_size != row.size:
+                raise Denied(CHANGED, path)
+        finally:
+            os.close(fd)
+
+    def _note(self, asker: Asker, files: Mapping[str, FileRow]) -> None:
+        new = [path for path in files if (asker.job, path) not in self._noted]
+        self._noted.update((asker.job, path) for path in new)
+        own = (p for p in new if not (places.is_system(p) or places.is_cached(p)))
+        with suppress(OSError):  # The disk is full.
+            self._site.notes.note(asker.job, ((path, files[path]) for path in own))
+
+
+def _denial(error: OSError, path: str) -> Denied:
+    return Denied(FORBIDDEN if isinstance(error, PermissionError) else CHANGED, path)
+
+
+def _compressed(data: bytes) -> bytes:
+    sample = data[len(data) // 2 :][:SAMPLE_BYTES]
+    is_dense = len(zlib.compress(sample, 1)) > 0.9 * len(sample)
+    return zlib.compress(data, 0 if is_dense else 1)

@@ -1,0 +1,250 @@
+"""Runs that know the whole of the caller's directory, not only what they were sent.
+
+A GuardedRun is the common part. Here is also the run in a plain workspace, which has
+placeholders; view_run.py has the run in a view.
+"""
+
+from __future__ import annotations
+
+import stat
+from typing import Sequence
+
+from node.contents.manifest import OUTSIDE, Entry, Kind
+from node.running.interfaces import Prepared, Witness
+from node.view.caller_link import CallerLink
+from node.view.directory_index import DirectoryIndex
+from node.view.entries import AWAY, CHANGED, FORBIDDEN, SET_ID, FileRow
+from node.view.places import is_within
+from node.workspace.layout import Layout
+from node.workspace.placeholder_files import EVERYTHING
+from node.workspace.runs import PrivateRun, RunFiles
+from node.workspace.snapshot import MANIFEST_NAME
+from records.checks import sequence, string
+from records.compat import Protocol
+from records.ended import Lack
+from records.needs import File, parse_file
+from records.record import Record
+
+SMALL_FILE_BYTES, SMALL_BYTES_MAX = 1 << 20, 32 << 20  # fetched after a first miss
+MISSES_MAX = 4  # of one task, which then gets the whole directory
+EARLIER_RESULTS = "the results of earlier tasks"  # a miss that is not a path
+MODE_BITS = {
+    Kind.FILE: stat.S_IFREG,
+    Kind.DIRECTORY: stat.S_IFDIR,
+    Kind.LINK: stat.S_IFLNK,
+}
+
+
+class KnownJob:
+    """What this node remembers about a job while it runs its tasks."""
+
+    def __init__(self, key: str, index: DirectoryIndex, caller: CallerLink) -> None:
+        self.key, self.index, self.caller = key, index, caller
+        self.missed_once: set[str] = set()  # by its tasks here
+        self.missed_often: set[str] = set()
+        self.small_files: Sequence[File] | None = None  # once they have been fetched
+        self.is_traced = False
+        self.entries: dict[str, Entry] = {}  # for placeholders, made once
+
+
+class RunHost(Protocol):
+    """What guarded runs need from their node; see view_keeper.py."""
+
+    async def job_of(self, record: Record, run_key: str) -> KnownJob:
+        """Return a task's job. Raises OSError or ValueError."""
+
+    async def find(self, file: File, node: str) -> bool:
+        """Get a content into the store, as fresh; return whether that worked."""
+
+
+def misses_of(record: Record) -> list[str]:
+    """Return what the earlier runs of a task needed, and had not been sent."""
+    return [
+        run.detail["missed"] for run in record.runs.values() if "missed" in run.detail
+    ]
+
+
+def row_of(entry: Entry) -> FileRow | None:
+    """Describe an earlier task's result as the caller would."""
+    if entry.kind is Kind.REMOVED:
+        return None
+    mode = MODE_BITS[entry.kind] | entry.mode
+    return FileRow(mode, entry.size, entry.time_ns, target=entry.target)
+
+
+class GuardedRun(PrivateRun):
+    """A run that is void if it lacks a file."""
+
+    def __init__(
+        self,
+        files: RunFiles,
+        host: RunHost,
+        run_key: str,
+        record: Record,
+        witness: Witness,
+    ) -> None:
+        super().__init__(files, run_key, record)
+        self.caller = record.needs.submitter and record.needs.submitter.node
+        self._host, self._key, self._witness = host, run_key, witness
+        self._unsent: dict[str, Entry] = {}  # earlier results that it does not get
+        self._takes_all_results = EARLIER_RESULTS in misses_of(record)
+
+    async def _open_job(self) -> KnownJob:
+        self._job = await self._host.job_of(self._record, self._key)
+        return self._job
+
+    def _is_unsent_result(self, path: str) -> bool:
+        return path in self._unsent
+
+    def on_denied(self, why: str, path: str) -> None:
+        """Void the run, because the caller has not supplied a path."""
+        scope, caller = self._job.index.scope, self._record.adder
+        shown = scope.shown_path(path) if path else "a file"
+        if self._is_unsent_result(shown):
+            self._witness.note(EARLIER_RESULTS, Lack.FILE)
+        elif why == AWAY:
+            self._witness.note(
+                f"it needs {shown}, and {caller} does not answer", Lack.CALLER
+            )
+        elif why == CHANGED:
+            self._on_changed(path, shown)
+        elif why == SET_ID:
+            self._witness.note(f"it runs the set-id program {shown}", Lack.HOME)
+        elif why == FORBIDDEN:
+            self._witness.note(f"it opens {shown}, which cannot be read", Lack.VERSION)
+        else:
+            self._witness.note(f"it reads {shown}, which is private", Lack.HOME)
+
+    def _on_changed(self, path: str, shown: str) -> None:
+        """A new look finds a program that was upgraded, but only once.
+
+        Outside the directory, the task may be about to append to the file, which it
+        can do on the caller's machine.
+        """
+        text = f"{shown} has changed since the task was added"
+        scope, runs = self._job.index.scope, self._record.runs.values()
+        if is_within(path, scope.directory):
+            self._witness.note(text, Lack.VERSION)
+        elif scope.is_data(path) or any(run.detail.get("void") == text for run in runs):
+            self._witness.note(text, Lack.HOME)
+        else:
+            self._witness.note(text, Lack.SERVER)
+
+
+class PlaceholderRun(GuardedRun):
+    """A run in a plain workspace."""
+
+    _is_path_unreal = True
+    _watched = -1  # the descriptor of its placeholders' events
+    _supplied: Sequence[File] = ()  # what the caller has stored in their place
+
+    async def prepare(self) -> Prepared:
+        """Fetch what earlier runs have missed, then build the workspace."""
+        job = await self._open_job()
+        if job.index.is_complete and not self._files.is_borrowed:
+            await self._fetch_missed(job)
+        task = await super().prepare()
+        assert self._slot is not None
+        self._watched = self._slot.workspace.placeholders.fd
+        if self._watched >= 0:
+            self._files.loop.watch(self._watched, self.drain)
+        self.drain()
+        return task
+
+    async def _fetch_missed(self, job: KnownJob) -> None:
+        own = [path for path in misses_of(self._record) if path != EARLIER_RESULTS]
+        if not (own or job.missed_once):
+            return
+        rows = {path: row for path, row in job.index.rows() if row.is_file}
+        if job.small_files is None and "caller" in self._record.runs[self._key].detail:
+            job.small_files = await self._take(job, (), _small_ones(rows))
+        others = sorted(job.missed_often)
+        if EVERYTHING in own or len(own) >= MISSES_MAX:
+            others = list(rows)
+        more = await self._take(job, own, others) if own or others else ()
+        for file in (*(job.small_files or ()), *(more or ())):
+            self._fetched.append(file.digest)
+            if not await self._host.find(file, job.caller.node):
+                job.small_files, self._supplied = None, ()
+                if own:
+                    self.on_denied(AWAY, "")
+                return
+            self._supplied = (*self._supplied, file)
+
+    async def _take(
+        self, job: KnownJob, needed: Sequence[str], optional: Sequence[str]
+    ) -> Sequence[File] | None:
+        head, _ = await job.caller.ask(
+            {"ask": "take", "needed": needed, "optional": optional}
+        )
+        if "denied" not in head:
+            return list(map(parse_file, sequence(head["files"])))
+        if needed:
+            self.on_denied(string(head["denied"]), string(head["path"]))
+        return None
+
+    def _complete(self, layout: Layout) -> None:
+        """In the thread: add what was fetched, and placeholders for all the rest."""
+        files, job = self._files, self._job
+        layout.drop(OUTSIDE)
+        self._unsent = layout.unsent
+        if not job.index.is_complete:
+            return
+        for file in self._supplied:
+            if file.name == MANIFEST_NAME:
+                path = files.contents.path(file.digest)
+                layout.add_beneath(files.read_manifest(file.digest, path))
+        if not job.entries:
+            job.entries = {path: _entry_of(path, row) for path, row in job.index.rows()}
+        layout.add_placeholders(job.entries)
+
+    def drain(self) -> None:
+        """Take note of the placeholders that have been used."""
+        assert self._slot is not None
+        self._on_used(self._slot.workspace.placeholders.tripped())
+
+    def _on_used(self, path: str) -> None:
+        job = self._job
+        if path and not self._witness.lack:
+            (job.missed_often if path in job.missed_once else job.missed_once).add(path)
+            is_result = self._is_unsent_result(path)
+            self._witness.note(EARLIER_RESULTS if is_result else path, Lack.FILE)
+
+    async def settle(self, has_succeeded: bool, errors: str) -> None:
+        """Look at the placeholders once more."""
+        assert self._slot is not None
+        self._unwatch()
+        placeholders = self._slot.workspace.placeholders
+        if placeholders.signatures:
+            self._on_used(await self._slot.thread.submit(placeholders.used))
+
+    def discard(self) -> None:
+        """Stop building, and remove the workspace."""
+        self._unwatch()
+        super().discard()
+
+    def _unwatch(self) -> None:
+        if self._watched >= 0:
+            self._files.loop.unwatch(self._watched)
+        self._watched = -1
+
+
+def _small_ones(rows: dict[str, FileRow]) -> list[str]:
+    chosen, size = [], 0
+    for path in sorted(rows, key=lambda path: rows[path].size):
+        size += rows[path].size
+        if rows[path].size > SMALL_FILE_BYTES or size > SMALL_BYTES_MAX:
+            break
+        chosen.append(path)
+    return chosen
+
+
+def _entry_of(path: str, row: FileRow) -> Entry:
+    entry = Entry(path, Kind.FILE, row.mode & 0o777, row.modified_ns, row.size)
+    if row.is_directory:
+        return entry._replace(kind=Kind.DIRECTORY, size=0, stands_in=bool(row.target))
+    return (
+        entry
+        if row.is_file
+        else entry._replace(kind=Kind.LINK, size=0, target=row.target)
+    )

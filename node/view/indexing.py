@@ -1,0 +1,215 @@
+"""Listing the caller's directory for a job. Blocks on the disk, so it runs in a thread.
+
+A link that leads out of the directory is listed together with what lies behind it,
+because only a view of the whole machine could follow it.
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+import stat
+from collections import deque
+from contextlib import suppress
+from functools import lru_cache
+from typing import Collection, Iterable, Iterator, Mapping
+
+from leoronic.inputs.small_files import ignore_rules
+from leoronic.inputs.tree import TRANSIENT, Tree, join
+from node.contents import sqlite_files
+from node.contents.filesystem import create_private
+from node.view import abilities, places
+from node.view.directory_index import DirectoryIndex, Scope
+from node.view.entries import SIGNED_MAX, FileRow, Folder
+from node.view.exposure import is_wide
+from records.compat import NamedTuple
+
+ENTRIES_MAX = 5000  # beyond these, folders are listed when a view uses them
+NAMED_MAX = 20_000  # paths outside the directory; further ones must be public
+KEY_BYTES = 32
+MODULE_VARIABLES = (
+    "PYTHONPATH PERL5LIB R_LIBS R_LIBS_USER RUBYLIB NODE_PATH LD_LIBRARY_PATH "
+    "VIRTUAL_ENV CONDA_PREFIX".split()
+)
+
+
+class Claims(NamedTuple):
+    """What the choice of a call's files has found."""
+
+    outside: Collection[str]  # paths and patterns outside the directory, as named
+    sent: Collection[str]  # all paths of the prefetch
+    unignored: Collection[str]  # named directories that are not in it
+    unlisted: str = ""  # a path that the tasks are not to see
+
+
+@lru_cache(maxsize=1)
+def signing_key(state: str) -> bytes:
+    """Return the secret with which the node of a state directory signs scopes."""
+    path = f"{state}/view.key"
+    with suppress(FileNotFoundError), open(path, "rb") as file:
+        key = file.read()
+        if len(key) == KEY_BYTES:
+            return key
+        os.unlink(path)
+    key = os.urandom(KEY_BYTES)
+    with create_private(path) as new:
+        new.write(key)
+        os.fsync(new.fileno())
+    return key
+
+
+def describe(path: str, status: os.stat_result) -> FileRow | None:
+    """Return the entry for a path; None for sockets, FIFOs and devices."""
+    mode, target = status.st_mode, ""
+    if stat.S_ISLNK(mode):
+        target = os.readlink(path)
+    elif not (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
+        return None
+    is_mine = os.geteuid() in (status.st_uid, 0)
+    if (
+        not is_mine and mode >> 3 & ~mode & 0o7
+    ):  # Its group has more rights than others.
+        is_mine = status.st_gid in (os.getegid(), *os.getgroups())
+    times = status.st_mtime_ns, status.st_ctime_ns
+    modified_ns, changed_ns = (max(min(t, SIGNED_MAX), -SIGNED_MAX) for t in times)
+    size, inode = status.st_size, status.st_ino
+    return FileRow(mode, size, modified_ns, changed_ns, inode, is_mine, target)
+
+
+def row_at(path: str) -> FileRow | None:
+    """Return the entry for a path, or None if there is none."""
+    try:
+        return describe(path, os.lstat(path))
+    except (OSError, ValueError):
+        return None
+
+
+def list_folder(path: str) -> Folder:
+    """Return a directory's entries, without workspaces. Raises OSError."""
+    names = (name for name in sorted(os.listdir(path)) if not TRANSIENT.match(name))
+    rows = ((name, row_at(places.child_of(path, name))) for name in names)
+    return {name: row for name, row in rows if row is not None}
+
+
+def make_index(
+    tree: Tree, claims: Claims, environ: Mapping[str, str], state: str
+) -> DirectoryIndex:
+    """List a directory, and sign the scope of a job that is added in it."""
+    home = os.path.realpath(environ.get("HOME") or os.path.expanduser("~"))
+    walk = _Walk(tree, claims, os.path.realpath(state))
+    is_complete = walk.run(only_top=is_wide(tree.top, home))
+    named = {*walk.targets, *_expanded(claims.outside, tree.top, home)}
+    present = sorted(filter(os.path.exists, named))[:NAMED_MAX]
+    written = sorted(named.difference(present))[:NAMED_MAX]
+    folders = {*present, *map(os.path.dirname, written)}
+    mounts = {
+        point: source
+        for point, source in abilities.mount_sources().items()
+        if point != "/" and not places.is_system(point)
+        if not places.is_within_any(point, places.NODES_FOLDERS)
+    }
+    scope = Scope(
+        directory=tree.top,
+        shown=tree.roots[0],
+        home=home,
+        uid=os.geteuid(),
+        gid=os.getegid(),
+        named=present,
+        named_folders=sorted(filter(os.path.isdir, folders)),
+        written=written,
+        prefixes=sorted(set(_prefixes(environ, home))),
+        mounts=mounts,
+        unignored=sorted(os.path.normpath(tree.full(p)) for p in claims.unignored),
+    )
+    signature = scope.signature(signing_key(state))
+    followed = sorted(tree.followed.intersection(claims.sent))
+    return DirectoryIndex(scope, signature, walk.folders, is_complete, followed)
+
+
+def _expanded(names: Iterable[str], top: str, home: str) -> Iterator[str]:
+    for name in names:
+        is_in_home = (name + "/").startswith("~/")
+        path = home + name[1:] if is_in_home else os.path.join(top, name)
+        if "\0" not in path and not places.is_within_any(path, ("/dev/fd", "/proc")):
+            matches = [] if os.path.lexists(path) else glob.glob(path)
+            yield from (_real(each) for each in matches or [path])
+
+
+def _real(path: str) -> str:
+    return "/" + os.path.realpath(path).lstrip("/")
+
+
+def _prefixes(environ: Mapping[str, str], home: str) -> Iterator[str]:
+    for name in ("PATH", *MODULE_VARIABLES):
+        for given in environ.get(name, "").split(os.pathsep):
+            if not (given.startswith("/") and os.path.isdir(given)):
+                continue
+            folder = _real(given)
+            parent, last = os.path.split(folder)
+            if name != "PATH" or last not in ("bin", "sbin", "shims"):
+                yield folder
+            elif (
+                parent == f"{home}/.local"
+            ):  # Its `share` has the data of all programs.
+                yield from (folder, f"{parent}/lib", f"{parent}/pipx")
+            else:
+                yield folder if is_wide(parent, home) else parent
+
+
+class _Walk:
+    """Lists folders, nearest the top first."""
+
+    def __init__(self, tree: Tree, claims: Claims, state: str) -> None:
+        self.folders: dict[str, Folder] = {}
+        self.targets: set[str] = set()  # of the links that lead out
+        self._tree, self._claims, self._state = tree, claims, state
+        self._rules = ignore_rules(tree)
+
+    def run(self, only_top: bool) -> bool:
+        """Return whether all folders were listed."""
+        pending, room = deque([""]), ENTRIES_MAX
+        while pending:
+            path = pending.popleft()
+            try:
+                if len(os.listdir(self._tree.full(path))) > room:
+                    return False
+                folder = dict(self._entries(path))
+            except OSError:  # A task cannot read it either.
+                folder = {}
+            self.folders[path], room = folder, room - len(folder)
+            if only_top:
+                return False
+            pending += (join(path, n) for n, row in folder.items() if row.is_directory)
+        return True
+
+    def _entries(self, directory: str) -> Iterator[tuple[str, FileRow]]:
+        full, sent = self._tree.full(directory).rstrip("/"), self._claims.sent
+        if full == self._state:
+            return
+        is_named = places.is_within_any(directory, self._claims.unignored)
+        is_named = is_named or "." in self._claims.unignored
+        for name, row in list_folder(full or "/").items():
+            path = join(directory, name)
+            is_ignored = not is_named and self._rules.matches(path, row.is_directory)
+            is_ignored |= path == self._claims.unlisted
+            database = sqlite_files.database_of(path)
+            is_folded = database in sent and sqlite_files.is_database(
+                self._tree.full(database)
+            )
+            if path in sent or not (is_ignored or is_folded):
+                yield name, self._behind(path, row) if row.target else row
+
+    def _behind(self, path: str, link: FileRow) -> FileRow:
+        """Return what a link leads to, if that is the user's and lies outside."""
+        tree, real = self._tree, _real(self._tree.full(path))
+        is_plain = not link.target.startswith("/") and places.is_within(real, tree.top)
+        is_copied = path in tree.followed and path in self._claims.sent
+        is_general = places.is_system(real) or places.is_within_any(real, ("/dev",))
+        if not is_copied and (is_plain or is_general):
+            return link
+        above = _real(os.path.dirname(tree.full(path)))
+        row = row_at(real)
+        if row is None or row.target or places.is_within(above, real):
+            return link
+        self.targets.add(real)
+        return row._replace(target=link.target)

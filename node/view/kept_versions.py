@@ -1,0 +1,119 @@
+"""What the caller's machine remembers for unfinished jobs. All of it may block.
+
+A delivery that replaces a file first keeps the old version here, since a task that has
+not run yet must see the directory as it was at the add. The files that each job has
+fetched are noted too, for --resume.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+import time
+from contextlib import suppress
+from typing import Iterable
+
+from node.contents.filesystem import create_private, remove_tree, unchanging_pieces
+from node.disk import discard, free_bytes
+from node.view.entries import FileRow, parse_row, short_hash
+
+FREE_BYTES_MIN = 512 << 20  # With less, a task that needs the version fails instead.
+NOTES_S = 90 * 86400.0  # how long a job can be resumed with these notes
+
+
+def _name_of(text: object) -> str:
+    return short_hash(ascii(text).encode())
+
+
+class KeptVersions:
+    """The earlier versions in one state directory."""
+
+    def __init__(self, state: str) -> None:
+        self._folder = f"{state}/views/kept"
+
+    def keep(self, path: str, status: os.stat_result, is_leaving: bool) -> None:
+        """Keep a file that is about to lose its name (`is_leaving`), or to change."""
+        if not stat.S_ISREG(status.st_mode):
+            return
+        row = FileRow(status.st_mode, status.st_size, status.st_mtime_ns)
+        row = row._replace(changed_ns=status.st_ctime_ns, inode=status.st_ino)
+        folder = f"{self._folder}/{_name_of(path)}"
+        kept = f"{folder}/{'_'.join(map(str, row[:5]))}"
+        with suppress(OSError):
+            os.makedirs(folder, 0o700, exist_ok=True)
+            if free_bytes(folder) < status.st_size + FREE_BYTES_MIN:
+                return
+            with suppress(OSError):
+                if is_leaving and status.st_nlink == 1:
+                    return os.link(path, kept)
+            try:
+                with create_private(kept + ".part") as file:
+                    file.writelines(unchanging_pieces(path))
+                if os.path.getsize(kept + ".part") == status.st_size:
+                    os.chmod(kept + ".part", status.st_mode & 0o777)
+                    os.utime(kept + ".part", ns=(row.modified_ns, row.modified_ns))
+                    os.rename(kept + ".part", kept)
+            finally:
+                discard(kept + ".part")
+
+    def versions(self, path: str) -> dict[FileRow, str]:
+        """Return the kept versions of a file, each with where it is."""
+        folder, found = f"{self._folder}/{_name_of(path)}", {}
+        with suppress(OSError):
+            for name in os.listdir(folder):
+                with suppress(ValueError):
+                    row = parse_row([*map(int, name.split("_")), True, ""])
+                    found[row] = f"{folder}/{name}"
+        return found
+
+    def has(self, path: str) -> bool:
+        """Return whether a path is one that `versions` has returned."""
+        return path.startswith(self._folder + "/")
+
+    def clear(self) -> None:
+        """Remove all of them, because no task is unfinished."""
+        with suppress(OSError):
+            remove_tree(self._folder)
+
+
+class FetchNotes:
+    """The data files that jobs have fetched, by their labels."""
+
+    def __init__(self, state: str) -> None:
+        self._folder = f"{state}/views/fetched"
+
+    def note(self, job: str, files: Iterable[tuple[str, FileRow]]) -> None:
+        """Note that a job has been given these versions."""
+        lines = "".join(json.dumps([p, r.size, r.modified_ns]) + "\n" for p, r in files)
+        path = f"{self._folder}/{_name_of(job)}"
+        if job and lines:
+            if not os.path.exists(path):
+                os.makedirs(self._folder, 0o700, exist_ok=True)
+                self._prune()
+            with open(path, "a") as file:
+                file.write(lines)
+
+    def changed(self, job: str) -> list[str]:
+        """Return the files that are no longer as a job has fetched them."""
+        fetched = {}
+        with suppress(OSError), open(f"{self._folder}/{_name_of(job)}") as file:
+            for line in file:
+                with suppress(ValueError):  # A crash may have cut it short.
+                    path, size, modified_ns = json.loads(line)
+                    fetched[path] = size, modified_ns
+        return [path for path in fetched if _size_and_time(path) != fetched[path]]
+
+    def _prune(self) -> None:
+        with suppress(OSError), os.scandir(self._folder) as notes:
+            for each in notes:
+                if each.stat().st_mtime < time.time() - NOTES_S:
+                    os.unlink(each.path)
+
+
+def _size_and_time(path: str) -> tuple[int, int] | None:
+    try:
+        status = os.stat(path)
+    except OSError:
+        return None
+    return status.st_size, status.st_mtime_ns

@@ -1,0 +1,272 @@
+"""A tree of the caller's machine, as far as it is known here.
+
+Nothing in a mirror waits. What it does not know, it asks for and raises Unanswered, and
+the server tries again after the next answer. Whatever the kernel has been told stays
+true for as long as the mirror exists.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections import OrderedDict
+from functools import partial
+from typing import Callable, Collection, Iterable, Mapping, Sequence
+
+from node.view import chunk_cache, entries, places
+from node.view.chunk_cache import OWN_COPY, ChunkCache
+from node.view.entries import AWAY, CHUNK_BYTES, Denied, FileRow, Folder
+from node.view.trace_file import TraceFile
+from node.view.view_frames import Head
+from records.checks import sequence, string
+
+BATCH_CHUNKS = 8  # in one request
+AHEAD_CHUNKS_MAX = 24  # of a file that is read from start to end
+HELD_CHUNKS = 64  # the latest stay in memory, in case the cache has no room
+FOLDER = FileRow(stat.S_IFDIR | 0o755, 4096)
+
+OnAnswer = Callable[[Head, bytes], None]
+
+
+class Unanswered(Exception):
+    """The caller has been asked."""
+
+
+class Supply:
+    """Where the mirrors of one job get what they lack."""
+
+    def __init__(self, ask: Callable[[Head, OnAnswer], None], is_local: bool) -> None:
+        self.ask = ask
+        self.is_local = is_local  # The caller's files can be read directly.
+        self.trace: TraceFile | None = None
+
+
+class Mirror:
+    """A tree. `points` are directories that must exist, because they are mounted on."""
+
+    def __init__(
+        self,
+        supply: Supply,
+        cache: ChunkCache,
+        points: Collection[str],
+        folders: Mapping[str, Folder],
+    ) -> None:
+        self.supply, self.folders = supply, dict(folders)
+        self.seen: dict[str, FileRow | None] = {}  # what the kernel has looked up
+        self.listed: dict[str, list[tuple[str, FileRow]]] = {}  # ... and listed
+        self.read_files: dict[str, FileRow] = {}
+        self.own_files: dict[str, bytes] = {}  # the node's, in place of the caller's
+        self._cache, self._points = cache, points
+        self._invented: set[str] = set()  # the points that the caller does not show
+        self._asked: set[str] = set()  # paths of directories, and names of chunks
+        self._denied: dict[str, Denied] = {}  # ... until `forget_denials`
+        self._held: OrderedDict[str, bytes] = OrderedDict()  # stored forms, by name
+        self._runs: dict[
+            str, tuple[int, int]
+        ] = {}  # a file -> its last chunks in a row
+
+    def forget_denials(self) -> None:
+        """Ask again next time: all that waited for the latest answer has seen it."""
+        self._denied.clear()
+
+    # --- names ------------------------------------------------------------------------
+
+    def row(self, path: str) -> FileRow | None:
+        """Return what is at a path."""
+        if path in self.own_files:
+            return FileRow(
+                stat.S_IFREG | 0o644, len(self.own_files[path]), is_mine=False
+            )
+        if path in self._invented:
+            return FOLDER
+        if path in self.seen:
+            return self.seen[path]
+        try:
+            row = self._look_up(path)
+        except Denied:
+            if path not in self._points:
+                raise
+            row = None
+        if row is None and path in self._points:
+            self._invented.add(path)
+            return FOLDER
+        if os.path.dirname(path) not in self._invented:
+            self.seen[path] = row
+        return row
+
+    def _look_up(self, path: str) -> FileRow | None:
+        parent, name = os.path.split(path)
+        try:
+            return self._folder(parent).get(name)
+        except Denied as denial:
+            trace = self.supply.trace
+            if denial.why != AWAY or trace is None or not trace.knows(path):
+                raise Denied(denial.why, path) from None
+            return trace.row(path)
+
+    def names(self, path: str) -> Sequence[tuple[str, FileRow]]:
+        """Return a directory's entries, with those for itself and its parent."""
+        if path not in self.listed:
+            self.listed[path] = [
+                (".", FOLDER),
+                ("..", FOLDER),
+                *self._folder(path).items(),
+            ]
+        return self.listed[path]
+
+    def _folder(self, path: str) -> Folder:
+        if path in self.folders or path in self._invented:
+            return self.folders.get(path, {})
+        if path in self._denied:
+            denial, trace = self._denied[path], self.supply.trace
+            folder = trace.listing(path) if trace and denial.why == AWAY else None
+            if folder is None:
+                raise denial
+            return self.folders.setdefault(path, folder)
+        if path not in self._asked:
+            self._asked.add(path)
+            self.supply.ask({"ask": "list", "path": path}, partial(self._on_list, path))
+        raise Unanswered
+
+    def _on_list(self, path: str, head: Head, body: bytes) -> None:
+        self._asked.discard(path)
+        if "denied" in head:
+            self._denied[path] = Denied(string(head["denied"]), path)
+        else:
+            self.folders[path] = entries.parse_folder(entries.unpack(body))
+
+    def check_request(self) -> tuple[Head, str]:
+        """Return the request that tests it for another job, and the right answer."""
+        listed = [path for path in self.listed if path not in self._invented]
+        looks = [entries.look_of(row) for row in self.seen.values()]
+        names = [sorted(name for name, _ in self.listed[path][2:]) for path in listed]
+        read = {p: row for p, row in self.read_files.items() if not places.is_system(p)}
+        request = {"looked_up": list(self.seen), "listed": listed, "read": read}
+        return {"ask": "check", **request}, entries.summary_of(looks, names)
+
+    # --- bytes ------------------------------------------------------------------------
+
+    def read(self, path: str, row: FileRow, offset: int, size: int) -> bytes:
+        """Return bytes of a file."""
+        end = min(offset + size, row.size)
+        if path in self.own_files or offset >= end:
+            return self.own_files.get(path, b"")[offset:end]
+        data = (
+            self._read_directly(path, row, offset, end) if self.supply.is_local else b""
+        )
+        if not data:
+            first, last = offset // CHUNK_BYTES, (end - 1) // CHUNK_BYTES
+            chunks = [self._chunk(path, row, n) for n in range(first, last + 1)]
+            data = b"".join(chunks)[offset - first * CHUNK_BYTES :][: end - offset]
+        self.read_files[path] = row
+        return data
+
+    def _read_directly(self, path: str, row: FileRow, offset: int, end: int) -> bytes:
+        if path not in self.read_files:  # The caller decides, and takes a note.
+            name = entries.version_key(path, row)
+            if name in self._denied:
+                raise self._denied[name]
+            if name not in self._held:
+                if name not in self._asked:
+                    self._ask_for(path, row, [])
+                raise Unanswered
+        try:
+            with open(path, "rb", 0) as file:
+                data = os.pread(file.fileno(), end - offset, offset)
+                status = os.fstat(file.fileno())
+        except OSError:
+            return b""
+        return data if entries.is_version(status, row) else b""
+
+    def _chunk(self, path: str, row: FileRow, number: int) -> bytes:
+        name = f"{entries.version_key(path, row)}.{number}"
+        size = min(CHUNK_BYTES, row.size - number * CHUNK_BYTES)
+        start, last = self._runs.get(path, (number, number))
+        start = start if last <= number <= last + 1 else number
+        self._runs[path] = start, number
+        ahead = range(number + 1, number + 1 + min(number - start, AHEAD_CHUNKS_MAX))
+        for stored in self._copies(name):
+            data = chunk_cache.expand(stored, path, number)
+            if len(data) == size:
+                if not self._denied and (len(ahead) < BATCH_CHUNKS or not number % 4):
+                    self.fetch(path, row, ahead)
+                return data
+        if name in self._denied:
+            raise self._denied[name]
+        if name not in self._asked:
+            self._ask_for(path, row, [number])
+            self.fetch(path, row, ahead)
+        raise Unanswered
+
+    def _copies(self, name: str) -> Iterable[bytes]:
+        yield self._held.get(name, b"")
+        yield self._cache.stored(name)
+        if self.supply.trace is not None:
+            yield self.supply.trace.stored(name)
+
+    def stored(self, name: str) -> bytes:
+        """Return a chunk in its stored form, or b''."""
+        return next(filter(None, self._copies(name)), b"")
+
+    @property
+    def is_fetching(self) -> bool:
+        """Whether any request has not been answered."""
+        return bool(self._asked)
+
+    def lacking(self, path: str, row: FileRow, numbers: Iterable[int]) -> list[int]:
+        """Return those of a file's chunks that are neither here nor on their way."""
+        key, trace = entries.version_key(path, row), self.supply.trace
+        names = ((n, f"{key}.{n}") for n in numbers if n < row.chunks)
+        return [
+            number
+            for number, name in names
+            if not (name in self._asked or name in self._held or self._cache.has(name))
+            if trace is None or not trace.has(name)
+        ]
+
+    def fetch(self, path: str, row: FileRow, numbers: Iterable[int]) -> None:
+        """Ask for those of a file's chunks that are lacking."""
+        lacking = self.lacking(path, row, numbers)
+        for start in range(0, len(lacking), BATCH_CHUNKS):
+            self._ask_for(path, row, lacking[start : start + BATCH_CHUNKS])
+
+    def _ask_for(self, path: str, row: FileRow, numbers: Sequence[int]) -> None:
+        key, own = entries.version_key(path, row), dict.fromkeys(numbers, "")
+        if places.is_system(path) and _size_here(path) == row.size:
+            own = {n: entries.short_hash(chunk_cache.own_chunk(path, n)) for n in own}
+        names = [f"{key}.{number}" for number in numbers] or [key]
+        self._asked.update(names)
+        request = {"ask": "read", "path": path, "row": row, "chunks": list(own.items())}
+        self.supply.ask(request, partial(self._on_chunks, path, key, own, names))
+
+    def _on_chunks(
+        self,
+        path: str,
+        key: str,
+        own: Mapping[int, str],
+        names: Sequence[str],
+        head: Head,
+        body: bytes,
+    ) -> None:
+        self._asked.difference_update(names)
+        if "denied" in head:
+            self._denied.update(
+                dict.fromkeys(names, Denied(string(head["denied"]), path))
+            )
+            return
+        self._held[key], offset = b"", 0  # The file is served.
+        for pair in sequence(head["sizes"]):
+            number, size = map(entries.whole, sequence(pair))
+            stored = body[offset : offset + size] or OWN_COPY + own[number].encode()
+            offset += size
+            self._held[f"{key}.{number}"] = stored
+            self._cache.store(f"{key}.{number}", stored)
+        while len(self._held) > HELD_CHUNKS:
+            self._held.popitem(last=False)
+
+
+def _size_here(path: str) -> int:
+    try:
+        return os.path.getsize(path)
+    except OSError:
+        return -1

@@ -1,0 +1,210 @@
+"""The mounted file system: one numbered directory for each mirror.
+
+A process cannot die while its request is unanswered, so an interrupted request is
+answered as soon as its process is being killed. Other signals are ignored, since a
+local disk never fails a stat with EINTR.
+
+When a mirror is denied something, the node hears of it first. The error reaches the
+task only after a delay, by which time it has been stopped.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import stat
+import time
+from contextlib import suppress
+from typing import Callable
+
+from node.view import entering, fuse, places
+from node.view.entries import FORBIDDEN, SET_ID, Denied, FileRow
+from node.view.fuse import KernelRequest, Opcode
+from node.view.mirror import FOLDER, Mirror, Unanswered
+from records.compat import NamedTuple
+
+NOBODY = 65534
+ERROR_DELAY_S = 1.0
+NAMES_MAX = 128  # in one answer; a page holds no more
+OPTIONS = "fd=%d,rootmode=40000,user_id=%d,group_id=%d,default_permissions"
+
+
+class ShownTree(NamedTuple):
+    """A mirror as it is mounted."""
+
+    mirror: Mirror
+    top: str  # the caller's path of its top directory
+    follows: Callable[[str], bool]  # whether a link is shown as what it leads to
+    refuses_set_id: bool
+
+
+class Inode(NamedTuple):
+    """What the kernel knows by a number."""
+
+    tree: ShownTree
+    path: str
+    row: FileRow
+
+
+class MountedTrees:
+    """Serves the kernel. `on_denied` gets a mirror, the denial and the thread's id."""
+
+    def __init__(
+        self, point: str, on_denied: Callable[[Mirror, Denied, int], bool]
+    ) -> None:
+        self._point, self._on_denied = point, on_denied
+        self._owner = os.geteuid(), os.getegid()
+        self._tops: dict[str, int] = {}  # by name
+        self._inodes: dict[int, Inode] = {}
+        self._numbers: dict[tuple[Mirror, str], int] = {}
+        self._count = fuse.ROOT_NODE
+        self._waiting: dict[int, KernelRequest] = {}  # by its number
+        self._failing: dict[int, float] = {}  # those that get an error, and when
+        self._interrupted: set[int] = set()
+        # The device must be opened in the user namespace that mounts it.
+        self.fd = os.open("/dev/fuse", os.O_RDWR | os.O_NONBLOCK)
+        flags = entering.MS_RDONLY | entering.MS_NOSUID | entering.MS_NODEV
+        options = OPTIONS % (self.fd, *self._owner)
+        entering.call("mount", "leoronic", point, "fuse", flags, options)
+
+    def show(self, tree: ShownTree) -> str:
+        """Add a tree, and return where it is."""
+        number = self._number(Inode(tree, tree.top, FOLDER))
+        self._tops[str(number)] = number
+        return f"{self._point}/{number}"
+
+    def drop(self, mirror: Mirror) -> None:
+        """Forget a tree that no task uses."""
+        for key in [key for key in self._numbers if key[0] is mirror]:
+            number = self._numbers.pop(key)
+            del self._inodes[number]
+            self._tops.pop(str(number), None)
+
+    def _number(self, inode: Inode) -> int:
+        key = inode.tree.mirror, inode.path
+        if key not in self._numbers:
+            self._numbers[key] = self._count = self._count + 1
+            self._inodes[self._count] = inode
+        return self._numbers[key]
+
+    # --- requests ---------------------------------------------------------------------
+
+    @property
+    def needs_looks(self) -> bool:
+        """Whether `look` has to be called soon."""
+        return bool(self._interrupted or self._failing)
+
+    def serve(self) -> None:
+        """Take one request from the kernel."""
+        try:
+            request = fuse.parse_request(os.read(self.fd, fuse.READ_BYTES))
+        except (BlockingIOError, FileNotFoundError):  # It was withdrawn.
+            return
+        if request.opcode == Opcode.INTERRUPT:
+            self._interrupted.add(request.first)
+        elif request.opcode not in (Opcode.FORGET, Opcode.BATCH_FORGET):
+            self._waiting[request.unique] = request
+            self._attempt(request)
+
+    def retry(self) -> None:
+        """Try the waiting requests again, after an answer from the caller."""
+        for request in list(self._waiting.values()):
+            if request.unique not in self._failing:
+                self._attempt(request)
+
+    def look(self) -> None:
+        """Answer the requests of dying processes, and those whose error is due."""
+        self._interrupted.intersection_update(self._waiting)
+        for unique in self._interrupted:
+            if _is_being_killed(self._waiting[unique].thread):
+                self._reply(unique, errno.EINTR)
+        for unique, due in list(self._failing.items()):
+            if time.monotonic() >= due:
+                self._reply(unique, errno.EIO)
+
+    def _attempt(self, request: KernelRequest) -> None:
+        try:
+            self._reply(request.unique, self._answer(request))
+        except Unanswered:
+            pass
+        except Denied as denial:
+            mirror = self._inodes[request.node].tree.mirror
+            if denial.why == FORBIDDEN:
+                self._reply(request.unique, errno.EACCES)
+            elif self._on_denied(mirror, denial, request.thread):
+                self._failing[request.unique] = time.monotonic() + ERROR_DELAY_S
+            else:
+                self._reply(request.unique, errno.EIO)
+
+    def _reply(self, unique: int, result: bytes | int) -> None:
+        del self._waiting[unique]
+        self._failing.pop(unique, None)
+        with suppress(FileNotFoundError):  # The kernel has given it up.
+            os.write(self.fd, fuse.reply(unique, result))
+
+    def _answer(self, request: KernelRequest) -> bytes | int:
+        if request.opcode == Opcode.INIT:
+            return fuse.greeting(request)
+        if request.opcode == Opcode.STATFS:
+            return fuse.disk_status()
+        if request.node == fuse.ROOT_NODE:
+            return self._answer_at_root(request)
+        if request.node not in self._inodes:
+            return errno.ESTALE
+        return self._answer_about(self._inodes[request.node], request)
+
+    def _answer_about(self, inode: Inode, request: KernelRequest) -> bytes | int:
+        tree, path, row = inode
+        if request.opcode == Opcode.LOOKUP:
+            return self._look_up(tree, places.child_of(path, request.name))
+        if request.opcode == Opcode.GETATTR:
+            return fuse.status(row, self._owner_of(inode))
+        if request.opcode == Opcode.READLINK:
+            return os.fsencode(row.target)
+        if request.opcode == Opcode.READ:
+            is_set_id = row.mode & stat.S_ISUID or row.mode & 0o2010 == 0o2010
+            if is_set_id and tree.refuses_set_id and not row.is_mine:
+                raise Denied(SET_ID, path)
+            return tree.mirror.read(path, row, request.first, request.second)
+        if request.opcode == Opcode.READDIR:
+            rows = tree.mirror.names(path)[request.first : request.first + NAMES_MAX]
+            shown = [(n, _shown(tree, places.child_of(path, n), r)) for n, r in rows]
+            return fuse.names(shown, request.first, request.second)
+        # For OPEN and OPENDIR, ENOSYS tells the kernel not to ask at all.
+        return errno.ENOTTY if request.opcode == Opcode.IOCTL else errno.ENOSYS
+
+    def _answer_at_root(self, request: KernelRequest) -> bytes | int:
+        if request.opcode == Opcode.GETATTR:
+            return fuse.status(FOLDER, self._owner)
+        if request.opcode == Opcode.LOOKUP and request.name in self._tops:
+            return fuse.entry(self._tops[request.name], FOLDER, self._owner)
+        if request.opcode == Opcode.LOOKUP:
+            return errno.ENOENT
+        return b"" if request.opcode == Opcode.READDIR else errno.ENOSYS
+
+    def _look_up(self, tree: ShownTree, path: str) -> bytes:
+        row = tree.mirror.row(path)
+        if row is None:
+            return fuse.entry(0, None, self._owner)
+        inode = Inode(tree, path, _shown(tree, path, row))
+        return fuse.entry(self._number(inode), inode.row, self._owner_of(inode))
+
+    def _owner_of(self, inode: Inode) -> tuple[int, int]:
+        """An overlay can write only to what is ours, and only below our directories."""
+        is_above_mine = inode.row.is_directory and not places.is_system(inode.path)
+        if inode.row.is_mine or inode.tree.top != "/" or is_above_mine:
+            return self._owner
+        return (0, 0) if self._owner == (0, 0) else (NOBODY, NOBODY)
+
+
+def _shown(tree: ShownTree, path: str, row: FileRow) -> FileRow:
+    return row.as_link() if row.target and not tree.follows(path) else row
+
+
+def _is_being_killed(thread: int) -> bool:
+    """Any fatal signal shows as a pending SIGKILL in each thread."""
+    with suppress(OSError), open(f"/proc/{thread}/status", "rb") as file:
+        mask = next(line for line in file if line.startswith(b"SigPnd")).split()[1]
+        return bool(int(mask, 16) >> (signal.SIGKILL - 1) & 1)
+    return True

@@ -1,0 +1,56 @@
+"""Whose path is it? The kinds of places that a view tells apart. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Iterable, Iterator
+
+# Always the node's, as far as it has them.
+NODES_FOLDERS = ("/dev", "/proc", "/sys", "/run", "/tmp", "/var/tmp")
+NODES_FILES = ("/etc/resolv.conf", "/etc/hosts")
+HOLDERS_OF_DATA = ("/mnt", "/media", "/srv")  # each folder in these is a data folder
+HOMES = ("/home", "/root", "/Users")
+
+_SYSTEM = re.compile(
+    r"/(?:usr|lib\w*|s?bin|opt|etc|var|boot|snap|nix|gnu)(?:/.*)?", re.DOTALL
+)
+_CACHE = re.compile(
+    r"/(?:__pycache__|\.cache|\.\w+_cache|\.texlive\d*|var/cache)(?:/|$)"
+)
+
+
+def is_within(path: str, top: str) -> bool:
+    """Return whether an absolute path is another one, or lies below it."""
+    return path == top or path.startswith(top.rstrip("/") + "/")
+
+
+def is_within_any(path: str, tops: Iterable[str]) -> bool:
+    """Return whether a path is within one of several."""
+    return any(is_within(path, top) for top in tops)
+
+
+def child_of(directory: str, name: str) -> str:
+    """Return the absolute path of a name in a directory."""
+    return f"{directory.rstrip('/')}/{name}"
+
+
+def descent(path: str) -> Iterator[str]:
+    """Yield the folders above an absolute path except /, outermost first; then it."""
+    names = path.split("/")
+    for count in range(2, len(names) + (path != "/")):
+        yield "/".join(names[:count])
+
+
+def is_system(path: str) -> bool:
+    """Return whether a path belongs to installed programs."""
+    return _SYSTEM.fullmatch(path) is not None
+
+
+def is_hidden_in(path: str, home: str) -> bool:
+    """Return whether a path is within a hidden name directly in a home directory."""
+    return path.startswith(home.rstrip("/") + "/.")
+
+
+def is_cached(path: str) -> bool:
+    """Return whether a path is a by-product that programs can make again."""
+    return _CACHE.search(path) is not None

@@ -1,0 +1,76 @@
+"""A trace as one content: the listings and the chunks that a job's first task used.
+
+    chunks, in their stored form | table (compressed JSON) | length of the table
+
+All of it may block.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from typing import Iterable, Mapping
+
+from node.view import entries
+from node.view.entries import FileRow, Folder
+from records.checks import mapping, sequence
+
+LENGTH = struct.Struct("<Q")
+
+
+def write_trace(
+    path: str,
+    folders: Mapping[str, Folder],
+    seen: Mapping[str, FileRow | None],
+    chunks: Iterable[tuple[str, bytes]],
+) -> None:
+    """Write a trace. Raises OSError."""
+    spans = {}
+    with open(path, "wb") as file:
+        for name, stored in chunks:
+            spans[name] = file.tell(), len(stored)
+            file.write(stored)
+        table = entries.pack([folders, seen, spans])
+        file.write(table + LENGTH.pack(len(table)))
+
+
+class TraceFile:
+    """A trace that is open for reading. Raises OSError or ValueError."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        with open(path, "rb") as file:
+            end = file.seek(max(file.seek(0, os.SEEK_END) - LENGTH.size, 0))
+            (length,) = LENGTH.unpack(file.read().ljust(LENGTH.size, b"\xff"))
+            file.seek(end - entries.whole(length, 0, end))
+            folders, seen, spans = sequence(entries.unpack(file.read(length)))
+        self._folders, self._seen = mapping(folders), mapping(seen)
+        self._spans = mapping(spans)
+
+    def listing(self, path: str) -> Folder | None:
+        """Return a directory's entries, if the trace has them."""
+        folder = self._folders.get(path)
+        return None if folder is None else entries.parse_folder(folder)
+
+    def knows(self, path: str) -> bool:
+        """Return whether `row` can tell what is at a path."""
+        return path in self._seen
+
+    def row(self, path: str) -> FileRow | None:
+        """Return what was at a path that was looked up."""
+        return None if self._seen[path] is None else entries.parse_row(self._seen[path])
+
+    def has(self, name: str) -> bool:
+        """Return whether it has a chunk."""
+        return name in self._spans
+
+    def stored(self, name: str) -> bytes:
+        """Return a chunk in its stored form, or b''."""
+        try:
+            offset, size = map(entries.whole, sequence(self._spans[name]))
+            with open(self.path, "rb", 0) as file:
+                return os.pread(
+                    file.fileno(), min(size, 2 * entries.CHUNK_BYTES), offset
+                )
+        except (KeyError, OSError, ValueError):
+            return b""

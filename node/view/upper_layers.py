@@ -1,0 +1,199 @@
+"""What a run has done to its view, read from the upper layers of its overlays.
+
+The upper layer of the directory is the workspace itself, with the prefetch in it.
+`lower` is the caller's tree, as the server shows it. All of it may block, and raises
+OSError if the server cannot answer.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import contextmanager, suppress
+from typing import Container, Iterator, Mapping
+
+from node.contents.content_store import digest_of_all, pieces_of
+from node.contents.filesystem import Signature, remove_tree, status_of
+from node.contents.manifest import Entry, Kind, stat_version
+from node.view import git_index, places
+from node.view.directory_index import DirectoryIndex, Scope
+from node.workspace.changes import KINDS, Placed
+
+OPAQUE = "user.overlay.opaque"  # on a directory that hides the one below it
+NO_INODE = -1
+
+
+def seal_complete(
+    top: str, placed: Mapping[str, Placed], index: DirectoryIndex
+) -> None:
+    """Detach the directories that are in the workspace whole from the caller's.
+
+    An overlay can rename only such directories.
+    """
+    sealed: set[str] = set()
+    for path in sorted(index.folders.keys() & placed.keys(), reverse=True):
+        children = (
+            (f"{path}/{name}", row) for name, row in index.folders[path].items()
+        )
+        if all(p in (sealed if row.is_directory else placed) for p, row in children):
+            sealed.add(path)
+            with suppress(OSError):  # It is read-only, or no directory.
+                os.setxattr(f"{top}/{path}", OPAQUE, b"y", follow_symlinks=False)
+
+
+def _is_whiteout(status: os.stat_result) -> bool:
+    return stat.S_ISCHR(status.st_mode) and not status.st_rdev
+
+
+@contextmanager
+def _opened_up(path: str) -> Iterator[bool]:
+    """Let us use a directory for a while; yield whether it was opaque."""
+    mode = stat.S_IMODE(os.lstat(path).st_mode)
+    if mode & 0o700 != 0o700:
+        os.chmod(path, mode | 0o700)
+    try:
+        is_opaque = OPAQUE in os.listxattr(path)
+        if is_opaque:
+            os.removexattr(path, OPAQUE)
+        yield is_opaque
+    finally:
+        if mode & 0o700 != 0o700:
+            os.chmod(path, mode)
+
+
+class DirectoryLayer:
+    """Finds the caller's entries, outside the prefetch, that a run changed or removed.
+
+    Afterwards the workspace is an ordinary directory, and `beneath` completes the
+    baseline with which it is compared.
+    """
+
+    def __init__(self, upper: str, lower: str, placed: Container[str]) -> None:
+        self.beneath: dict[str, Placed] = {}
+        self._upper, self._lower, self._placed = upper, lower, placed
+        self._visit("", hides_lower=False, has_lower=True)
+
+    def _visit(self, prefix: str, hides_lower: bool, has_lower: bool) -> None:
+        with _opened_up(f"{self._upper}/{prefix}") as is_opaque:
+            hides_lower |= is_opaque
+            names = os.listdir(f"{self._upper}/{prefix}")
+            if hides_lower and has_lower:
+                for name in set(os.listdir(f"{self._lower}/{prefix}")).difference(
+                    names
+                ):
+                    self._note_gone(prefix + name)
+            for name in names:
+                self._examine(prefix + name, hides_lower, has_lower)
+
+    def _examine(self, path: str, hides_lower: bool, has_lower: bool) -> None:
+        now = os.lstat(f"{self._upper}/{path}")
+        if _is_whiteout(now):
+            os.unlink(f"{self._upper}/{path}")
+            return self._note_gone(path)
+        is_directory = stat.S_ISDIR(now.st_mode)
+        if path in self._placed and not is_directory:
+            return
+        before = status_of(f"{self._lower}/{path}") if has_lower else None
+        was_directory = before is not None and stat.S_ISDIR(before.st_mode)
+        if was_directory and not is_directory:
+            self._note_gone(path)
+        elif before is not None and path not in self._placed:
+            self._note(path, before, now)
+        if is_directory:
+            self._visit(path + "/", hides_lower, was_directory)
+
+    def _note_gone(self, path: str) -> None:
+        before = status_of(f"{self._lower}/{path}")
+        if before is not None and path not in self._placed:
+            self._note(path, before, None)
+        if before is not None and stat.S_ISDIR(before.st_mode):
+            for name in os.listdir(f"{self._lower}/{path}"):
+                self._note_gone(f"{path}/{name}")
+
+    def _note(
+        self, path: str, before: os.stat_result, now: os.stat_result | None
+    ) -> None:
+        kind, lower = KINDS[stat.S_IFMT(before.st_mode)], f"{self._lower}/{path}"
+        entry = Entry(path, kind, before.st_mode & 0o777, before.st_mtime_ns)
+        if kind is Kind.LINK:
+            entry = entry._replace(target=os.readlink(lower))
+        elif kind is Kind.FILE:
+            # Opening for writing copies a file up. Any other need not be fetched.
+            digest = stat_version(before.st_size, before.st_mtime_ns)
+            if now and digest == stat_version(now.st_size, now.st_mtime_ns):
+                digest = digest_of_all(pieces_of(lower))
+            entry = entry._replace(size=before.st_size, digest=digest)
+        inode = NO_INODE if now is None else now.st_ino
+        look = Signature(before.st_mode, inode, before.st_size, before.st_mtime_ns, 0)
+        self.beneath[path] = Placed(entry, look)
+
+
+class OutsideLayer:
+    """Reduces the upper layer of a full view's root to the new files, which go home.
+
+    `inherited` are the paths that earlier tasks have made there.
+    """
+
+    def __init__(
+        self, upper: str, lower: str, scope: Scope, inherited: Container[str]
+    ) -> None:
+        self.dropped: list[str] = []  # writes that the user must hear about
+        self.changed = ""  # a path that was there, and that the run changed or removed
+        self._upper, self._lower = upper, lower
+        self._scope, self._inherited = scope, inherited
+        named = (*scope.named, *scope.written)
+        self._named = [p for p in named if places.is_hidden_in(p, scope.home)]
+        self.has_new_files = self._visit("", has_lower=True)
+
+    def _visit(self, path: str, has_lower: bool) -> bool:
+        with _opened_up(self._upper + path) as is_opaque:
+            if is_opaque and has_lower and path:
+                self._on_change(path)
+            names = os.listdir(self._upper + path)
+            kept = [n for n in names if self._is_kept(f"{path}/{n}", has_lower)]
+            for name in set(names).difference(kept):
+                remove_tree(f"{self._upper}{path}/{name}")
+        return bool(kept)
+
+    def _is_kept(self, path: str, has_lower: bool) -> bool:
+        now = os.lstat(self._upper + path)
+        before = status_of(self._lower + path) if has_lower else None
+        is_new = before is None or (path in self._inherited and not _is_whiteout(now))
+        if stat.S_ISDIR(now.st_mode):
+            was_directory = before is not None and stat.S_ISDIR(before.st_mode)
+            if not is_new and before is not None and before.st_mode != now.st_mode:
+                self._on_change(path)
+            has_kept = self._visit(path, was_directory)
+            return has_kept or (is_new and not self._is_dropped(path))
+        if is_new and not self._is_dropped(path):
+            return not _is_whiteout(now)
+        if before is None or not self._is_unchanged(path, before, now):
+            self._on_change(path)
+        return False
+
+    def _is_unchanged(
+        self, path: str, before: os.stat_result, now: os.stat_result
+    ) -> bool:
+        copies = self._upper + path, self._lower + path
+        if before.st_mode != now.st_mode or not stat.S_ISREG(now.st_mode):
+            return False
+        if git_index.is_only_refreshed(path, *copies):
+            return True
+        if (before.st_size, before.st_mtime_ns) != (now.st_size, now.st_mtime_ns):
+            return False
+        return len({digest_of_all(pieces_of(copy)) for copy in copies}) == 1
+
+    def _is_dropped(self, path: str) -> bool:
+        if places.is_system(path) and not places.is_within(path, self._scope.home):
+            return True
+        if any(
+            places.is_within(path, p) or places.is_within(p, path) for p in self._named
+        ):
+            return False
+        return places.is_hidden_in(path, self._scope.home) or places.is_cached(path)
+
+    def _on_change(self, path: str) -> None:
+        if not self._is_dropped(path):
+            self.changed = self.changed or path
+        elif not places.is_cached(path):
+            self.dropped.append(path)

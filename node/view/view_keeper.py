@@ -1,0 +1,170 @@
+"""One node's views: its jobs, their servers, and the requests between them.
+
+A node imports this module when it first needs a view, or is asked for a file.
+"""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from typing import Callable
+
+from node.config.node_settings import Settings
+from node.futures import spawn
+from node.links.streams import Streams
+from node.loop import Loop
+from node.running.interfaces import Witness
+from node.transfer.fetching import Transfers
+from node.view import mount_trial
+from node.view.caller_link import CallerLink
+from node.view.directory_index import read_index
+from node.view.file_service import HOME, FileService
+from node.view.file_source import SourceSite
+from node.view.guarded_runs import GuardedRun, KnownJob, PlaceholderRun
+from node.view.view_frames import Head
+from node.view.view_process import ENDED, ViewProcess
+from node.view.view_run import ViewRun
+from node.workspace.runs import RunFiles
+from records.checks import mapping, sequence, string
+from records.compat import NamedTuple
+from records.ended import Lack
+from records.needs import File
+from records.record import Record
+from records.submitter import DIRECTORY_NAME
+from records.ways import Way, way_of
+
+IDLE_S = 10.0  # after its last run, a view ends
+JOBS_MAX = 8  # that are remembered besides those with runs
+
+
+class ViewParts(NamedTuple):
+    """The parts of a node that its views use."""
+
+    config: Settings
+    loop: Loop
+    streams: Streams
+    transfers: Transfers
+    files: RunFiles
+    site: SourceSite
+    lasting_id: str
+    trial: mount_trial.MountTrial
+
+
+class CallersView:
+    """The server for one caller, and its runs."""
+
+    def __init__(
+        self, parts: ViewParts, ids: tuple[int, int], on_end: Callable[[], object]
+    ) -> None:
+        self.runs: set[ViewRun] = set()
+        self.links: dict[str, CallerLink] = {}  # by the key of their job
+        self._on_end = on_end
+        arguments = mount_trial.server_arguments(parts.config, ids)
+        self.process = ViewProcess(parts.loop, arguments, self._on_message)
+
+    def _on_message(self, head: Head) -> None:
+        if "request" in head:
+            spawn(self._pass_on(head))
+        elif head:
+            runs = [run for run in self.runs if run.belongs_to(head["job"])]
+            pids = sequence(head["pids"])
+            for run in [run for run in runs if run.witness.parent_pid in pids] or runs:
+                run.on_denied(string(head["denied"]), string(head["path"]))
+        else:
+            self._on_end()
+            for run in list(self.runs):
+                run.witness.note(ENDED, Lack.SERVER)
+
+    async def _pass_on(self, head: Head) -> None:
+        link = self.links[string(head["job"]).partition(" ")[0]]
+        answer, body = await link.ask(mapping(head["request"]))
+        self.process.send({**answer, "do": "answer", "id": head["number"]}, body)
+
+
+class ViewKeeper:
+    """Opens the runs of tasks that have an index, and serves this node's own jobs."""
+
+    def __init__(self, parts: ViewParts) -> None:
+        self._parts, self._loop = parts, parts.loop
+        self.service = FileService(
+            parts.loop, parts.site, self._find_index, parts.config.view
+        )
+        self._jobs: dict[tuple[str, str, int, int], KnownJob] = {}
+        self._views: dict[object, CallersView] = {}  # by caller and ids
+        self._view_of: dict[ViewRun, CallersView] = {}
+
+    def open(self, run_key: str, record: Record, witness: Witness) -> GuardedRun:
+        """Return the files of a new run, without touching a disk."""
+        if way_of(record.runs[run_key].detail) is Way.PLAIN:
+            return PlaceholderRun(self._parts.files, self, run_key, record, witness)
+        return ViewRun(self._parts.files, self, run_key, record, witness)
+
+    def close(self) -> None:
+        """End all views."""
+        for view in list(self._views.values()):
+            view.process.close()
+
+    async def find(self, file: File, node: str) -> bool:
+        """Get a content into the store, as fresh; return whether that worked."""
+        found = await self._parts.transfers.find(file.digest, file.size, node, True)
+        return found is not None
+
+    async def _find_index(self, digest: str, size: int) -> None:
+        if digest not in self._parts.files.contents.held:
+            await self._parts.transfers.find(digest, size, "", True)
+            self._parts.files.contents.release([digest])
+
+    async def job_of(self, record: Record, run_key: str) -> KnownJob:
+        """Return a task's job. Raises OSError or ValueError."""
+        parts, needs = self._parts, record.needs
+        file, submitter = needs.file(DIRECTORY_NAME), needs.submitter
+        assert file is not None and submitter is not None
+        # A task that waits for others may well need what those have written.
+        since_ns = 0 if needs.queue_conditions else submitter.listed_us * 1000
+        key = file.digest, record.label, submitter.listed_us, since_ns
+        if key not in self._jobs:
+            known = (job.index for k, job in self._jobs.items() if k[0] == file.digest)
+            path = parts.files.contents.path(file.digest)
+            index = next(known, None)
+            if index is None:
+                index = await self._loop.in_thread(read_index, path)
+            is_home = submitter.node == parts.lasting_id
+            at_home = partial(self.service.answer, node=HOME) if is_home else None
+            link = CallerLink(parts.streams, file, record.label, since_ns, at_home)
+            self._jobs.setdefault(key, KnownJob(os.urandom(8).hex(), index, link))
+        job = self._jobs[key] = self._jobs.pop(key)
+        for old in list(self._jobs)[:-JOBS_MAX]:
+            del self._jobs[old]
+        job.caller.node = record.runs[run_key].detail.get("caller", submitter.node)
+        self._loop.timers[self._jobs.clear] = self._loop.clock() + 60 * IDLE_S
+        return job
+
+    async def attach(self, run: ViewRun, job: KnownJob, way: Way) -> ViewProcess:
+        """Return the server for a job, and pass its denials on. Raises OSError."""
+        scope, ids = job.index.scope, (os.geteuid(), os.getegid())
+        obstacle = await self._parts.trial.outcome
+        if not obstacle:
+            ids = (scope.uid, scope.gid) if way is Way.FULL else ids
+            key = run.caller, ids
+            if key not in self._views:
+                self._views[key] = CallersView(
+                    self._parts, ids, partial(self._views.pop, key)
+                )
+            view = self._view_of[run] = self._views[key]
+            view.runs.add(run)
+            view.links[job.key] = job.caller
+            self._loop.timers.pop(view.process.close, None)
+            obstacle = await view.process.ready
+            if obstacle and obstacle != ENDED:
+                self._parts.trial.on_failed(obstacle)
+        if obstacle:
+            raise OSError(f"it cannot mount a view: {obstacle}")
+        return view.process
+
+    def detach(self, run: ViewRun) -> None:
+        """Undo `attach`."""
+        view = self._view_of.pop(run, None)
+        if view is not None:
+            view.runs.remove(run)
+            if not view.runs:
+                self._loop.timers[view.process.close] = self._loop.clock() + IDLE_S

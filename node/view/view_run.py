@@ -1,0 +1,275 @@
+"""A run in a view: its workspace is the upper layer over the caller's directory."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from typing import Callable
+
+from node.contents.delivery_notes import listed
+from node.contents.filesystem import remove_tree
+from node.contents.manifest import OUTSIDE, Entry, Kind
+from node.running.interfaces import UNMOUNTED, Prepared, ViewEntry, Witness
+from node.view import abilities, upper_layers
+from node.view.guarded_runs import GuardedRun, KnownJob, RunHost, row_of
+from node.view.upper_layers import DirectoryLayer, OutsideLayer
+from node.view.view_frames import Head
+from node.view.view_process import ENDED, ViewProcess
+from node.workspace.changes import Changes
+from node.workspace.layout import Layout
+from node.workspace.runs import RunFiles, WorkspaceSlot
+from records.checks import sequence, string
+from records.compat import Protocol
+from records.ended import Lack
+from records.needs import File
+from records.record import Content, Record
+from records.submitter import DIRECTORY_NAME
+from records.ways import Way, way_of
+
+SCRATCH = ".view"  # ends the name of a run's scratch directory, beside its workspace
+SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
+CROSS_DEVICE_ERROR = re.compile(r"(?i)cross-device link|EXDEV")
+
+with open(os.path.join(os.path.dirname(__file__), "entering.py")) as _file:
+    ENTERING = _file.read()
+
+
+class ViewHost(RunHost, Protocol):
+    """What a run in a view needs besides; see view_keeper.py."""
+
+    async def attach(self, run: ViewRun, job: KnownJob, way: Way) -> ViewProcess:
+        """Return the server for a job, and pass its denials on. Raises OSError."""
+
+    def detach(self, run: ViewRun) -> None:
+        """Undo `attach`."""
+
+
+class ViewRun(GuardedRun):
+    """A run in a full view or a directory view."""
+
+    def __init__(
+        self,
+        files: RunFiles,
+        host: ViewHost,
+        run_key: str,
+        record: Record,
+        witness: Witness,
+    ) -> None:
+        super().__init__(files, host, run_key, record, witness)
+        self.witness, self._views = witness, host
+        self._grant = record.runs[run_key].detail
+        self._way = way_of(self._grant)
+        self._kind = self._way.value
+        self._server: ViewProcess | None = None
+        self._has_begun = False
+        self._scratch = self._lower = self._lower_root = ""
+        self._has_dropped = False
+        self._earlier: dict[str, Entry] = {}  # the results of earlier tasks
+        self._view_key = ""  # under which the server knows its job
+
+    # --- before the run ---------------------------------------------------------------
+
+    async def prepare(self) -> Prepared:
+        """Build the workspace, and have the server show the caller's files."""
+        job = await self._open_job()
+        server = self._server = await self._views.attach(self, job, self._way)
+        task = await super().prepare()
+        assert self._slot is not None
+        await self._slot.thread.submit(self._make_scratch, self._slot)
+        request = await self._beginning(job)
+        self._has_begun = True
+        answer = await server.ask(request)
+        if "error" in answer:
+            self._has_begun = False
+            self._witness.note(f"{UNMOUNTED}: {answer['error']}", Lack.NO_VIEW)
+            return task
+        directory, machine = string(answer["directory"]), string(answer["machine"])
+        through = f"/proc/{server.pid}/root"
+        self._lower, self._lower_root = through + directory, through + machine
+        steps = [["overlay", directory, task.directory, "work", "directory"]]
+        if machine:
+            steps.append(["overlay", machine, "outside", "root-work", "root"])
+        steps += [
+            list(map(string, sequence(each))) for each in sequence(answer["steps"])
+        ]
+        scope = job.index.scope
+        is_callers = self._way.has_callers_programs
+        shown = scope.shown if is_callers else scope.directory
+        variables = {**task.variables, "LEORONIC_WORKSPACE": shown, "PWD": shown}
+        if is_callers:  # The directory is a mount, at which git would stop looking.
+            variables.setdefault("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1")
+        return task._replace(
+            directory=scope.directory,
+            command=self._record.needs.typed or task.command,
+            variables=variables,
+            executables={} if is_callers else task.executables,
+            view=ViewEntry(ENTERING, server.pid, self._scratch, steps, self._way),
+            workspace=task.directory,
+        )
+
+    async def _beginning(self, job: KnownJob) -> Head:
+        index, contents = self._record.needs.file(DIRECTORY_NAME), self._files.contents
+        submitter = self._record.needs.submitter
+        assert index is not None and submitter is not None
+        trace, trace_path = self._grant.get("trace"), ""
+        if trace is not None and trace.digest not in contents.held:
+            if "caller" not in self._grant:
+                await self._views.find(File("", trace.digest, trace.size, 0), "")
+                contents.release([trace.digest])
+        if trace is not None and trace.digest in contents.held:
+            trace_path = contents.path(trace.digest)
+        self._view_key = f"{job.key} {self._kind} {hash(frozenset(self._earlier))}"
+        return {
+            "do": "begin",
+            "job": self._view_key,
+            "index": contents.path(index.digest),
+            "changes": {p: row_of(e) for p, e in self._earlier.items()},
+            "trace": trace_path,
+            "is_full": self._way is Way.FULL,
+            "is_local": submitter.site == abilities.site(),
+        }
+
+    def _complete(self, layout: Layout) -> None:
+        if self._way is not Way.FULL:
+            layout.drop(OUTSIDE)
+        submitter = self._record.needs.submitter
+        if self._way.has_callers_programs and submitter is not None:
+            for path, _ in submitter.links:  # The environment itself is there.
+                layout.drop(path)
+        self._unsent, self._earlier = layout.unsent, layout.earlier
+
+    def _make_scratch(self, slot: WorkspaceSlot) -> None:
+        workspace = slot.workspace
+        self._scratch = scratch = workspace.path + SCRATCH
+        if not slot.has_scratch:
+            self._files.copies.note(slot.name, scratch)
+            for name in ("directory", "root"):
+                os.makedirs(f"{scratch}/{name}", exist_ok=True)
+            slot.has_scratch = True
+        for name in ("work", "root-work", "outside"):
+            with suppress(FileNotFoundError):
+                remove_tree(f"{scratch}/{name}")
+        os.mkdir(f"{scratch}/work")
+        if self._way is Way.FULL:
+            os.mkdir(f"{scratch}/root-work")
+            if OUTSIDE in workspace.placed:
+                os.rename(f"{workspace.path}/{OUTSIDE}", f"{scratch}/outside")
+            else:
+                os.mkdir(f"{scratch}/outside")
+            os.chmod(f"{scratch}/outside", 0o755)
+        if not self._earlier:
+            upper_layers.seal_complete(
+                workspace.path, workspace.placed, self._job.index
+            )
+
+    # --- during and after the run -----------------------------------------------------
+
+    def belongs_to(self, view_key: object) -> bool:
+        """Return whether the server knows this run's job by a key."""
+        return self._has_begun and view_key == self._view_key
+
+    def drain(self) -> None:
+        """Take note of all that the server has reported."""
+        if self._server is not None:
+            self._server.receive()
+
+    async def settle(self, has_succeeded: bool, errors: str) -> None:
+        """Hear the last denials, read the upper layers, and perhaps make a trace."""
+        assert self._slot is not None
+        if not self._has_begun:
+            return self._leave()
+        try:
+            await self._end()
+            self._look_for_signs(has_succeeded, errors)
+            if not self._witness.lack:
+                changed = await self._slot.thread.submit(self._read_layers, self._slot)
+                if changed:
+                    why = f"it changes {changed}, which is outside the directory"
+                    self._witness.note(why, Lack.HOME)
+            if has_succeeded and not self._witness.lack and self._wants_trace():
+                await self._make_trace()
+        except OSError:
+            is_open = self._server is not None and self._server.is_open
+            why = f"{self._record.adder} does not answer" if is_open else ENDED
+            self._witness.note(why, Lack.CALLER if is_open else Lack.SERVER)
+        finally:
+            self._leave()
+
+    async def _end(self, trace: str = "") -> Head:
+        assert self._server is not None
+        request = {"do": "end", "job": self._view_key, "trace": trace, "is_over": False}
+        return await self._server.ask(request)
+
+    def _leave(self) -> None:
+        if self._has_begun and self._server is not None:
+            request = {"do": "end", "job": self._view_key, "trace": "", "is_over": True}
+            self._server.ask(request)
+        self._has_begun = False
+        self._views.detach(self)
+
+    def _look_for_signs(self, has_succeeded: bool, errors: str) -> None:
+        sign = ""
+        if SET_ID_ERROR.search(errors) and os.geteuid():
+            sign = "a set-id program"
+        elif not has_succeeded and CROSS_DEVICE_ERROR.search(errors):
+            sign = "a cross-device error"
+        if sign and self._way is Way.FULL:
+            self.difference = f"{sign} in a view"
+        elif sign:
+            self._witness.note(f"it met {sign} in a view", Lack.NO_VIEW)
+
+    def _read_layers(self, slot: WorkspaceSlot) -> str:
+        """In the thread: return a path outside that the run has changed, or ''."""
+        workspace, scope = slot.workspace, self._job.index.scope
+        placed = workspace.placed
+        workspace.beneath = DirectoryLayer(workspace.path, self._lower, placed).beneath
+        if self._way is not Way.FULL:
+            return ""
+        upper = f"{self._scratch}/outside"
+        inherited = {p[len(OUTSIDE) :] for p in placed if p.startswith(OUTSIDE)}
+        layer = OutsideLayer(upper, self._lower_root, scope, inherited)
+        if layer.has_new_files:
+            os.rename(upper, f"{workspace.path}/{OUTSIDE}")
+        if layer.dropped:
+            paths = listed([scope.shown_path(path) for path in layer.dropped])
+            self._notes = [*self._notes, f"what it wrote to {paths} was dropped"]
+            self._has_dropped = True
+        return layer.changed and scope.shown_path(layer.changed)
+
+    def _changes(self, slot: WorkspaceSlot) -> Changes:
+        changes, given = super()._changes(slot), self._record.needs.workspace
+        kept = [entry for entry in changes.entries if entry.kind is not Kind.REMOVED]
+        if self._has_dropped and given and given.mirror and kept != changes.entries:
+            self._notes = [*self._notes, "so --mirror has removed nothing"]
+            return changes._replace(entries=kept)
+        return changes
+
+    def _wants_trace(self) -> bool:
+        is_first = not (self._job.is_traced or "trace" in self._grant)
+        is_useful = self._way is not Way.LOCAL and "caller" in self._grant
+        has_more = self._record.label and self._files.expects_more(self._record)
+        return is_first and is_useful and bool(has_more)
+
+    async def _make_trace(self) -> None:
+        assert self._slot is not None
+        self._job.is_traced, contents = True, self._files.contents
+        path = contents.scratch_path()
+        with suppress(OSError):  # The run has counted already.
+            if (await self._end(trace=path)).get("traced"):
+                self.trace = await self._slot.thread.submit(
+                    _adopt, contents.adopt, path
+                )
+
+    def discard(self) -> None:
+        """Stop building, and remove the workspace."""
+        self._leave()
+        super().discard()
+
+
+def _adopt(adopt: Callable[[str], str], path: str) -> Content:
+    try:
+        return Content(os.path.getsize(path), adopt(path))
+    finally:
+        with suppress(FileNotFoundError):  # The store has taken it.
+            os.unlink(path)

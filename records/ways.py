@@ -1,0 +1,39 @@
+"""The ways in which a task with a workspace can run. Pure (D6).
+
+The leader chooses one for each run (cluster/scheduling/way_choice.py), and writes it
+into the grant.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from records.record import Detail
+
+
+class Way(str, Enum):
+    """Whose files and programs a run sees. The value is stored in its grant."""
+
+    FULL = "full"  # the caller's, at their real paths
+    LOCAL = "local"  # a directory view on the caller's own machine
+    DIRECTORY = (
+        "directory"  # the caller's directory at its path; the rest is the node's
+    )
+    PLAIN = "plain"  # a workspace, with placeholders for what was not sent
+
+    @property
+    def has_callers_programs(self) -> bool:
+        """Whether a run has them, whatever its node has installed."""
+        return self is Way.FULL or self is Way.LOCAL
+
+    @property
+    def shown(self) -> str:
+        """What messages call it."""
+        if self is Way.PLAIN:
+            return "a plain workspace"
+        return "a full view" if self is Way.FULL else "a directory view"
+
+
+def way_of(grant: Detail) -> Way:
+    """Return the way in which a run was to run."""
+    return Way(grant.get("way", "plain"))
