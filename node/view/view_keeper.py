@@ -34,6 +34,7 @@ from records.submitter import DIRECTORY_NAME
 from records.ways import Way, way_of
 
 IDLE_S = 10.0  # after its last run, a view ends
+JOB_S = 600.0  # after the last start of a run, the jobs are forgotten
 JOBS_MAX = 8  # that are remembered besides those with runs
 
 
@@ -136,8 +137,11 @@ class ViewKeeper:
         for old in list(self._jobs)[:-JOBS_MAX]:
             del self._jobs[old]
         job.caller.node = record.runs[run_key].detail.get("caller", submitter.node)
-        self._loop.timers[self._jobs.clear] = self._loop.clock() + 60 * IDLE_S
+        self._loop.timers[self._forget_jobs] = self._loop.clock() + JOB_S
         return job
+
+    def _forget_jobs(self) -> None:
+        self._jobs.clear()
 
     async def attach(self, run: ViewRun, job: KnownJob, way: Way) -> ViewProcess:
         """Return the server for a job, and pass its denials on. Raises OSError."""

@@ -20,6 +20,7 @@ from node.view.view_frames import Head, framed, take_messages
 RECEIVE_BYTES = 1 << 16
 PING_S, PINGS_MISSED_MAX = 1.0, 12  # Pings are counted, since a machine may be asleep.
 REAP_S = 0.05
+CANNOT_START = "the view's server cannot start; see the log"
 ENDED = "the view's server has ended"
 
 
@@ -127,7 +128,8 @@ class ViewProcess:
             self._loop.log("the view's server said: " + os.fsdecode(said))
         self._reap()
         self._on_message({})
-        self.ready.resolve(abilities.NO_CTYPES if b"ctypes" in said else ENDED)
+        fault = abilities.NO_CTYPES if b"ctypes" in said else CANNOT_START
+        self.ready.resolve(fault if said else ENDED)
         for answer in self._answers.values():
             answer.fail(OSError(ENDED))
 
