@@ -11,7 +11,7 @@ from node.delivery.working_directory import Folder
 from node.futures import spawn
 from node.links.services import Service
 from node.links.streams import Stream
-from node.view.mount_trial import MountTrial
+from node.view.view_servers import ViewServers
 from node.workspace.earlier_results import ChainQueue, EarlierResults, ResultLocation
 from node.workspace.runs import RunFiles
 from records.record import Record, State
@@ -43,7 +43,7 @@ class TaskFiles:
         self._deliveries: ResultDeliveries | None = None
         streams.handlers[Service.DELIVER] = self._on_deliver
         self._offer, self._views = offer, None
-        self._trial = MountTrial(loop, config, self._on_viewless)
+        self._servers = ViewServers(loop, config, self._on_viewless)
         self.runs.open_guarded = lambda *run: self.views().open(*run)
         streams.handlers[Service.VIEW] = lambda stream: self.views().service.serve(
             stream
@@ -62,9 +62,9 @@ class TaskFiles:
     def try_views(self) -> None:
         """Find out whether this node can mount views. Until then, it offers them."""
         if self._offer["viewless"]:
-            self._trial.outcome.resolve(self._offer["viewless"])
+            self._servers.obstacle.resolve(self._offer["viewless"])
         else:
-            spawn(self._trial.run())
+            spawn(self._servers.try_mounting())
 
     def _on_viewless(self, why: str) -> None:
         self._offer["viewless"] = why
@@ -89,7 +89,7 @@ class TaskFiles:
             )
             parts = config, owner.loop, owner.streams, owner.files, self.runs, site
             self._views = ViewKeeper(
-                ViewParts(*parts, self._offer["lasting_id"], self._trial)
+                ViewParts(*parts, self._offer["lasting_id"], self._servers)
             )
         return self._views
 
@@ -103,8 +103,7 @@ class TaskFiles:
 
     def close_views(self) -> None:
         """End this node's views."""
-        if self._views is not None:
-            self._views.close()
+        self._servers.stop()
 
     # --- deliveries -------------------------------------------------------------------
 

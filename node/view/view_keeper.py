@@ -15,7 +15,6 @@ from node.links.streams import Streams
 from node.loop import Loop
 from node.running.interfaces import Witness
 from node.transfer.fetching import Transfers
-from node.view import mount_trial
 from node.view.caller_link import CallerLink
 from node.view.directory_index import read_index
 from node.view.file_service import HOME, FileService
@@ -24,6 +23,7 @@ from node.view.guarded_runs import GuardedRun, KnownJob, PlaceholderRun
 from node.view.view_frames import Head
 from node.view.view_process import ENDED, ViewProcess
 from node.view.view_run import ViewRun
+from node.view.view_servers import ViewServers
 from node.workspace.runs import RunFiles
 from records.checks import mapping, sequence, string
 from records.compat import NamedTuple
@@ -48,7 +48,7 @@ class ViewParts(NamedTuple):
     files: RunFiles
     site: SourceSite
     lasting_id: str
-    trial: mount_trial.MountTrial
+    servers: ViewServers
 
 
 class CallersView:
@@ -60,8 +60,7 @@ class CallersView:
         self.runs: set[ViewRun] = set()
         self.links: dict[str, CallerLink] = {}  # by the key of their job
         self._on_end = on_end
-        arguments = mount_trial.server_arguments(parts.config, ids)
-        self.process = ViewProcess(parts.loop, arguments, self._on_message)
+        self.process = parts.servers.start(ids, self._on_message)
 
     def _on_message(self, head: Head) -> None:
         if "request" in head:
@@ -99,11 +98,6 @@ class ViewKeeper:
         if way_of(record.runs[run_key].detail) is Way.PLAIN:
             return PlaceholderRun(self._parts.files, self, run_key, record, witness)
         return ViewRun(self._parts.files, self, run_key, record, witness)
-
-    def close(self) -> None:
-        """End all views."""
-        for view in list(self._views.values()):
-            view.process.close()
 
     async def find(self, file: File, node: str) -> bool:
         """Get a content into the store, as fresh; return whether that worked."""
@@ -146,7 +140,7 @@ class ViewKeeper:
     async def attach(self, run: ViewRun, job: KnownJob, way: Way) -> ViewProcess:
         """Return the server for a job, and pass its denials on. Raises OSError."""
         scope, ids = job.index.scope, (os.geteuid(), os.getegid())
-        obstacle = await self._parts.trial.outcome
+        obstacle = await self._parts.servers.obstacle
         if not obstacle:
             ids = (scope.uid, scope.gid) if way is Way.FULL else ids
             key = run.caller, ids
@@ -160,7 +154,7 @@ class ViewKeeper:
             self._loop.timers.pop(view.process.close, None)
             obstacle = await view.process.ready
             if obstacle and obstacle != ENDED:
-                self._parts.trial.on_failed(obstacle)
+                self._parts.servers.on_failed(obstacle)
         if obstacle:
             raise OSError(f"it cannot mount a view: {obstacle}")
         return view.process

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import socket
+import time
 from contextlib import suppress
 from itertools import count
 from typing import Callable, Sequence
@@ -19,7 +20,7 @@ from node.view.view_frames import Head, framed, take_messages
 
 RECEIVE_BYTES = 1 << 16
 PING_S, PINGS_MISSED_MAX = 1.0, 12  # Pings are counted, since a machine may be asleep.
-REAP_S = 0.05
+REAP_S = 0.01
 CANNOT_START = "the view's server cannot start; see the log"
 ENDED = "the view's server has ended"
 
@@ -32,7 +33,7 @@ class ViewProcess:
     ) -> None:
         """Start the process; raise OSError if that is impossible."""
         self.ready: LoopFuture[str] = LoopFuture()  # why it cannot mount, or ''
-        self.is_open = True
+        self.is_open, self.has_exited = True, False
         self._loop, self._on_message = loop, on_message
         self._received, self._unsent = bytearray(), bytearray()
         self._answers: dict[object, LoopFuture[Head]] = {}
@@ -134,5 +135,14 @@ class ViewProcess:
             answer.fail(OSError(ENDED))
 
     def _reap(self) -> None:
-        if not os.waitpid(self.pid, os.WNOHANG)[0]:
+        self.has_exited = self.has_exited or os.waitpid(self.pid, os.WNOHANG)[0] != 0
+        if not self.has_exited:
             self._loop.timers[self._reap] = self._loop.clock() + REAP_S
+
+    def await_exit(self, deadline: float) -> None:
+        """After `close`: block until it has exited, or kill it at the deadline."""
+        while not self.has_exited and self._loop.clock() < deadline:
+            time.sleep(REAP_S)
+            self._reap()
+        if not self.has_exited:
+            processes.send_signal(self.pid, signal.SIGKILL)
