@@ -1,0 +1,154 @@
+"""The way in which a task runs on a worker, and why not a better one."""
+
+from itertools import product
+
+import pytest
+
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE, full_view_on
+from cluster.scheduling.way_choice import choose_way
+from conditions import Condition
+from records.needs import Needs
+from records.record import Checking, Standing
+from records.submitter import MINE, NODE, Submitter
+from records.ways import Way
+from tests.support.sample_members import A, B, C, facts, process
+
+CALLER = Submitter(A, "Debian 12 on x86_64", serves_views=True, site="laptop")
+NO_FUSE = "it may not open /dev/fuse"
+
+# How each worker differs from another machine that has views.
+WORKERS = {
+    "other": {},
+    "older": {"system": "Debian 11 on x86_64"},
+    "arm": {"architecture": "aarch64"},
+    "viewless": {"viewless": NO_FUSE},
+    "borrowed": {"lease": 3600},
+    "home": {"lasting_id": A, "site": "laptop"},
+    "viewless home": {"lasting_id": A, "site": "laptop", "viewless": NO_FUSE},
+    "temporary": {"site": "laptop"},  # a second node on the caller's machine
+}
+# How each task differs from one without options: its submitter, and its conditions.
+TASKS = {
+    "usual": ({}, ()),
+    "--on": ({}, ("worker:on old9",)),
+    "worker:": ({}, ("worker:tag gpu",)),
+    "queue:": ({}, ("queue:is_first",)),
+    "--programs node": ({"programs": NODE}, ()),
+    "--programs mine": ({"programs": MINE}, ()),
+    "a program of the caller's": ({"required": ("program convert",)}, ()),
+    "a program that the caller lacks": ({"foreign": ("program nvcc",)}, ()),
+    "--programs mine --on": ({"programs": MINE}, ("worker:on old9",)),
+    "unserved": ({"serves_views": False}, ()),  # --no-send, or LEORONIC_VIEW=off
+}
+STANDINGS = {
+    "nothing": Standing(),
+    "no view works": Standing(frozenset([ANY_VIEW])),
+    "its processor is old": Standing(frozenset([full_view_on(B)])),
+    "another processor is old": Standing(frozenset([full_view_on(C)])),
+    "it lacks a program": Standing(frozenset([B])),
+    "a file was missed": Standing(has_missed=True),
+    "a view is checked": Standing(doubted=frozenset([ELSEWHERE]), check=Checking.DUE),
+    "a system is checked": Standing(check=Checking.DUE),
+}
+
+FULL, LOCAL = (Way.FULL, ""), (Way.LOCAL, "")
+NODES_PROGRAMS = Way.DIRECTORY, "the task asks for the node's programs"
+ARCHITECTURE = Way.DIRECTORY, "it has another architecture"
+PROCESSOR = Way.DIRECTORY, "the job's programs need a newer processor"
+UNFIT_FOR_VIEWS = Way.PLAIN, "the job does not work in a view"
+
+
+def worker_of(name):
+    usual = dict(lasting_id=B, system=CALLER.system, viewless="", site="elsewhere")
+    return Worker(process(B), {}, facts(B, **{**usual, **WORKERS[name]}), "old9")
+
+
+def choice(worker, task="usual", standing="nothing", is_served=True):
+    wishes, conditions = TASKS[task]
+    submitter = CALLER._replace(**wishes)
+    needs = Needs(conditions=tuple(map(Condition, conditions)), submitter=submitter)
+    return choose_way(worker_of(worker), needs, STANDINGS[standing], is_served)
+
+
+@pytest.mark.parametrize(
+    "worker, task, expected",
+    [
+        # A worker uses the first way that it can.
+        ("other", "usual", FULL),
+        ("older", "usual", FULL),
+        ("arm", "usual", ARCHITECTURE),
+        ("viewless", "usual", (Way.PLAIN, NO_FUSE)),
+        ("borrowed", "usual", (Way.PLAIN, "it is borrowed")),
+        # The caller's own machine needs no full view.
+        ("home", "usual", LOCAL),
+        ("home", "--programs node", LOCAL),
+        ("temporary", "usual", LOCAL),
+        ("viewless home", "usual", (Way.PLAIN, NO_FUSE)),
+        # What means the node's programs, and what does not.
+        ("other", "--on", NODES_PROGRAMS),
+        ("other", "worker:", NODES_PROGRAMS),
+        ("other", "--programs node", NODES_PROGRAMS),
+        ("other", "a program that the caller lacks", NODES_PROGRAMS),
+        ("temporary", "--on", NODES_PROGRAMS),
+        ("other", "queue:", FULL),
+        ("other", "a program of the caller's", FULL),
+        # --programs mine overrides these, but makes nothing possible.
+        ("other", "--programs mine", FULL),
+        ("other", "--programs mine --on", FULL),
+        ("temporary", "--programs mine --on", LOCAL),
+        ("arm", "--programs mine", ARCHITECTURE),
+        ("viewless", "--programs mine", (Way.PLAIN, NO_FUSE)),
+    ],
+)
+def test_the_way_follows_from_the_worker_and_the_task(worker, task, expected):
+    assert choice(worker, task) == expected
+
+
+@pytest.mark.parametrize(
+    "worker, standing, expected",
+    [
+        ("other", "no view works", UNFIT_FOR_VIEWS),
+        ("home", "no view works", UNFIT_FOR_VIEWS),
+        ("other", "its processor is old", PROCESSOR),
+        ("other", "another processor is old", FULL),
+        ("other", "it lacks a program", FULL),
+        ("other", "a file was missed", FULL),
+        ("home", "a view is checked", UNFIT_FOR_VIEWS),
+        ("home", "a system is checked", LOCAL),
+    ],
+)
+def test_a_job_avoids_only_the_ways_that_its_runs_blame(worker, standing, expected):
+    assert choice(worker, standing=standing) == expected
+
+
+@pytest.mark.parametrize("worker", ["other", "arm", "temporary"])
+def test_without_the_caller_or_a_trace_a_task_gets_a_plain_workspace(worker):
+    why = "the machine that added it is not connected"
+    assert choice(worker, is_served=False) == (Way.PLAIN, why)
+
+
+@pytest.mark.parametrize("worker", WORKERS)
+def test_a_task_that_is_served_no_view_gets_none_and_no_reason(worker):
+    assert choice(worker, "unserved") == (Way.PLAIN, "")
+    assert choose_way(worker_of(worker), Needs()) == (Way.PLAIN, "")  # seven fields
+
+
+def test_a_borrowed_or_viewless_node_never_gets_a_view():
+    cases = product(["borrowed", "viewless", "viewless home"], TASKS, STANDINGS)
+    assert {choice(*case).way for case in cases} == {Way.PLAIN}
+
+
+def test_every_way_with_the_programs_of_the_node_comes_with_a_reason():
+    served = sorted(TASKS.keys() - {"unserved"})
+    for case in product(WORKERS, served, STANDINGS, [True, False]):
+        way, why = choice(*case)
+        assert bool(why) != way.has_callers_programs, case
+
+
+@pytest.mark.parametrize("callers, workers", [("ppc64le", "ppc64"), ("x86_64", "64")])
+def test_architectures_are_compared_as_whole_words(callers, workers):
+    worker = worker_of("other")
+    worker.architecture = workers
+    needs = Needs(submitter=CALLER._replace(system="Debian 12 on " + callers))
+    assert choose_way(worker, needs) == ARCHITECTURE
