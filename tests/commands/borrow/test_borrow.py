@@ -209,6 +209,9 @@ def test_the_credential_reads_its_inputs_but_cannot_add_call_or_read_more(lab, h
                 call = request(b"", words, str(home.directory), "80", "")[1:]
                 assert pilot.ask("", "call", call) == refused
             assert pilot.ask("", "collect", b"{}") == refused
+            for to in ("", RELAY):
+                assert pilot.ask(to, "view", b"{}") == refused
+                assert pilot.ask(to, "chunks", names=inputs) == refused
             for data in private.values():
                 digest = sha256(data).hexdigest()
                 for to in ("", RELAY):

@@ -10,6 +10,7 @@ from commands.borrow.guard import NOT_ALLOWED, Guard, Verdict
 from commands.borrow.policy import BorrowStep, Demand, Pilots, Sightings
 from commands.port.errors import UsageError
 from node.contents.manifest import Entry, Kind, ManifestWriter
+from node.links.services import Service
 from records.encoding import decode, text_of
 from records.lease import parse_time_left
 from records.needs import File, Needs
@@ -78,6 +79,8 @@ def test_a_pilot_cannot_deny_that_its_run_is_borrowed(guard):
         request("content", digest=SECRET, is_file=True),
         request("small", digests=[INPUT, SECRET]),
         request("chain", key="2-" + COMRADE),
+        request(Service.VIEW),
+        request(Service.CHUNKS, names=[INPUT]),
     ],
 )
 def test_utilities_and_other_files_are_refused(guard, asked):
@@ -90,6 +93,16 @@ def test_a_pilot_reads_its_inputs_under_its_own_name(guard):
     assert guard.from_pilot("OPEN", asked) == Verdict(asked)
     with pytest.raises(ValueError, match="another node"):
         guard.from_pilot("OPEN", {**asked, "by": COMRADE})
+
+
+def test_a_pilot_cannot_read_a_trace_that_the_record_of_its_task_names(guard):
+    queue, earlier = granted(), "1.1.%s.0" % COMRADE
+    queue.grant(KEY, earlier, COMRADE, way="full", trace=[9, SECRET])
+    queue.advance(KEY, earlier, Phase.RETURNED, traced=[9, SECRET])
+    guard.from_home("RECORDS", records(queue))
+    whole = request("content", digest=SECRET, is_file=True)
+    for asked in whole, request("small", digests=[SECRET]):
+        assert guard.from_pilot("OPEN", asked).refusal["error"] == NOT_ALLOWED
 
 
 def test_a_pilot_reads_an_earlier_result_but_not_the_digests_in_its_files(guard):

@@ -12,8 +12,8 @@ PILOT = "0123abcd"
 SERVED_BY_PILOT = """content small live idle discard health usage memory transfers drain
     pause stop look_up""".split()
 OPENED_BY_PILOT = "content small chain hand_over".split()
-CLOSED_TO_PILOT = """call chain_lost collect cookie deliver detour ended inputs
-    long_inputs nodes piece receive release_calls unread update""".split()
+CLOSED_TO_PILOT = """call chain_lost chunks collect cookie deliver detour ended inputs
+    long_inputs nodes piece receive release_calls unread update view""".split()
 
 
 def opening(service, by, to):
