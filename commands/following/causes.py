@@ -13,6 +13,7 @@ from commands.port.call import Call
 from commands.port.wording import counted, lacking, listed
 from records.ended import CauseKind, classify
 from records.record import Record, State
+from records.ways import way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
 CAUSES_SHOWN = 10  # then the rest are only counted
 MACHINES_SHOWN = 4
 _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' names
+# A record has only this text. A path in the task's directory is relative.
+_WITHHELD = re.compile(r"it reads (?P<outside>~?/)?.*, which is private", re.DOTALL)
 
 
 async def report_failures(call: Call, records: Sequence[Record]) -> int:
@@ -86,29 +89,39 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
         )
     if "void" in detail:
         return "Drop --retries 0, so that it can run again with what it lacked"
-    if classify(record.given_up) is CauseKind.NO_MACHINE:
+    findings = core.scheduler.verdicts.findings(record)
+    if _has_no_machine(record):
+        if findings is not None and ELSEWHERE in findings.avoided:
+            return f"Drop the options that rule out {record.adder}"
         return "Install what is missing, or allow more machines"
     if classify(reasons.cause(record)) is CauseKind.TIMED_OUT:
         return "Allow more with --timeout"
-    findings = core.scheduler.verdicts.findings(record)
     is_unchecked = findings is None or not findings.has_own_failure
     if is_unchecked and all("sign" in reasons.detail(each) for each in group):
+        remedy = "To use only its programs: --programs mine"
+        if way_of(detail).has_callers_programs:
+            remedy = f"To run it there: --on {record.adder}"
         return (
             f"The cause may be {detail['sign']}, and {record.adder} could not check "
-            "that. To use only its programs: --programs mine"
+            f"that. {remedy}"
         )
     return ""
+
+
+def _has_no_machine(record: Record) -> bool:
+    return classify(record.given_up) is CauseKind.NO_MACHINE
 
 
 def _moved(blame: str, finding: Finding, home: str) -> str:
     if blame != ELSEWHERE:
         return f"the job ran in plain workspaces: {finding.void}"
-    remedy = (
-        "name the file with --send, or add: " if "private" in finding.void else "add: "
-    )
+    remedy, withheld = "add: --programs node", _WITHHELD.fullmatch(finding.void)
+    if withheld and withheld["outside"]:  # No view is served credentials.
+        remedy = f"name the file with --send (unless it holds credentials), or {remedy}"
+    elif withheld:  # The directory is the caller's with the node's programs too.
+        remedy = "name the file with --send"
     return (
-        f"the job was moved to {home}: {finding.void}. "
-        f"To use other machines, {remedy}--programs node"
+        f"the job was moved to {home}: {finding.void}. To use other machines, {remedy}"
     )
 
 
@@ -118,18 +131,23 @@ class Avoidances:
     def __init__(self, call: Call) -> None:
         self._call = call
         self._jobs: dict[Findings, str] = {}  # each with the name of its submitter
+        self._stranded: set[Findings] = set()  # jobs that had nowhere to move to
 
     def note(self, record: Record) -> None:
         """Take in a finished task."""
         findings = self._call.core.scheduler.verdicts.findings(record)
         if findings is not None:
             self._jobs[findings] = record.adder
+            if _has_no_machine(record):
+                self._stranded.add(findings)
 
     def report(self) -> None:
         """Print one line about the missing programs, and one for each checked cause."""
         lacks: dict[str, list[str]] = {}
         checked: dict[str, None] = {}
         for findings, home in self._jobs.items():
+            if findings in self._stranded:  # Its failure names the machines and causes.
+                continue
             for blame, finding in findings.avoided.items():
                 names = sorted(self._machines(blame, finding))
                 if finding.lack:

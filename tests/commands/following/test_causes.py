@@ -1,0 +1,81 @@
+"""The advice at the end of a wait must hold for the way in which the task ran."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.scheduling.verdicts import ELSEWHERE, Verdicts
+from commands.following import causes
+from records.ended import NO_MACHINE
+from records.needs import Needs
+from records.record import Phase, Record, Run, State
+from records.submitter import Submitter
+
+RUN = "1.1.%s.1" % ("b" * 16)
+
+
+def ending(state, phase, given_up="", **detail):
+    """Return the advice and the messages for a task that had one run on old1."""
+    record = Record("1-" + "a" * 16)
+    record.adder, record.needs = "laptop", Needs(submitter=Submitter(node="home"))
+    record.runs = {RUN: Run("b", 0, phase, {"node": "old1", **detail})}
+    record.state, record.given_up, record.upheld = state, given_up, "sign" in detail
+    verdicts, said = Verdicts(lambda record, keys: None), []
+    verdicts.on_change(record, is_gone=False)
+    core = SimpleNamespace(scheduler=SimpleNamespace(verdicts=verdicts, workers={}))
+    avoidances = causes.Avoidances(SimpleNamespace(core=core, err=said.append))
+    avoidances.note(record)
+    avoidances.report()
+    return causes.next_step(core, [record]), said
+
+
+@pytest.mark.parametrize(
+    "void, remedy",
+    [
+        (
+            "it reads ~/diary, which is private",
+            "name the file with --send (unless it holds credentials), "
+            "or add: --programs node",
+        ),
+        ("it reads diary, which is private", "name the file with --send"),
+        (
+            "it changes ~/private/log, which is outside the directory",
+            "add: --programs node",
+        ),
+    ],
+)
+def test_a_job_that_was_moved_home_is_offered_only_what_would_help(void, remedy):
+    _, said = ending(State.WAITING, Phase.RETURNED, void=void, blame=ELSEWHERE)
+    moved = f"the job was moved to laptop: {void}"
+    assert said == [f"{moved}. To use other machines, {remedy}"]
+
+
+@pytest.mark.parametrize(
+    "evidence, advice",
+    [
+        (
+            {"void": "it reads ~/diary, which is private", "blame": ELSEWHERE},
+            "Drop the options that rule out laptop",
+        ),
+        (
+            {"lack": "convert", "blame": "old1's id"},
+            "Install what is missing, or allow more machines",
+        ),
+    ],
+)
+def test_a_job_that_no_machine_may_run_is_not_said_to_have_moved(evidence, advice):
+    assert ending(State.FAILED, Phase.RETURNED, NO_MACHINE, **evidence) == (advice, [])
+
+
+@pytest.mark.parametrize(
+    "way, option",
+    [
+        ("full", "--on laptop"),
+        ("directory", "--programs mine"),
+        ("plain", "--programs mine"),
+    ],
+)
+def test_a_task_that_had_the_callers_programs_is_not_told_to_use_them(way, option):
+    evidence = {"exit": 132, "sign": "an older processor", "blame": "old1's id"}
+    advice, _ = ending(State.FAILED, Phase.ENDED, way=way, **evidence)
+    assert advice.endswith(": " + option)
