@@ -15,6 +15,7 @@ NOT_SETTINGS=' ID TASK_ID RUN ATTEMPT NODE STORAGE WORKSPACE BORROWED POOL_CALL 
 
 UNITS=''       # the directory of the user's units
 ASSIGNMENTS=() # NAME=VALUE for the node's environment
+LAUNCHER=()    # the words that run `leoronic`
 ROLE=()        # the options that start a ghost; empty for a comrade
 
 autostart() { # --install [--yes] [--ghost [X]] | --uninstall
@@ -38,6 +39,7 @@ autostart() { # --install [--yes] [--ghost [X]] | --uninstall
 install_autostart() { # IS_CONFIRMED
 	local text=''
 	collect_environment
+	choose_launcher
 	check_settings
 	if systemctl --user show-environment &>/dev/null; then
 		text=$(unit_text)
@@ -75,6 +77,16 @@ collect_environment() {
 		check_one_line "$name" "${!name}"
 		ASSIGNMENTS+=("$name=${!name}")
 	done
+}
+
+# The Debian package's AppArmor profile attaches only if its command is executed, not if bash is given the script.
+# systemd refuses a program with quotes or backslashes in its path, so a package at an unusual path is left to bash.
+choose_launcher() {
+	local command=${PROGRAM%/*/*}/bin/leoronic
+	LAUNCHER=("$BASH" "$PROGRAM/leoronic")
+	if [[ -e $PROGRAM/installed && -x $command && $command != *[![:alnum:]/._-]* ]]; then
+		LAUNCHER=("$command")
+	fi
 }
 
 check_one_line() { # NAME TEXT
@@ -116,7 +128,7 @@ unit_text() {
 	[[ $PWD != *[[:space:]\\] ]] || end=/
 	printf 'WorkingDirectory=%s\n' "${PWD//%/%%}$end"
 	for word in "${ASSIGNMENTS[@]}"; do printf 'Environment=%s\n' "$(quote_for_unit "$word")"; done
-	for word in "$BASH" "$PROGRAM/leoronic" ${ROLE[@]+"${ROLE[@]}"}; do
+	for word in "${LAUNCHER[@]}" ${ROLE[@]+"${ROLE[@]}"}; do
 		command+=" $(quote_for_unit "$(replace "$word" '$' '$$')")"
 	done
 	printf 'ExecStart=%s\n' "${command# }"
@@ -168,8 +180,9 @@ cron_line() {
 	((${#ROLE[@]} == 0)) || options=("${ROLE[@]}")
 	line="@reboot cd $(quote_for_cron "$PWD") &&"
 	for word in "${ASSIGNMENTS[@]}"; do line+=" ${word%%=*}=$(quote_for_cron "${word#*=}")"; done
-	line+=" exec $(quote_for_cron "$BASH") $(quote_for_cron "$PROGRAM/leoronic")$(printf ' %q' "${options[@]}") >/dev/null 2>&1"
-	line+=" $MARK"
+	line+=' exec'
+	for word in "${LAUNCHER[@]}"; do line+=" $(quote_for_cron "$word")"; done
+	line+="$(printf ' %q' "${options[@]}") >/dev/null 2>&1 $MARK"
 	((${#line} <= CRON_BYTES_MAX)) ||
 		die 100 "the line for cron has ${#line} bytes, and the limit is $CRON_BYTES_MAX; shorten PATH or a setting"
 	printf '%s' "$line"

@@ -12,6 +12,7 @@ import sys
 
 import pytest
 
+from node.program import INSTALLED_MARKER
 from tests.support.helpers import CHECKOUT, free_port
 
 CRONTAB = """#!/bin/sh
@@ -20,6 +21,7 @@ CRONTAB = """#!/bin/sh
 cat "$HOME/crontab" 2>/dev/null || { echo 'no crontab for ann' >&2; exit 1; }
 """
 SYSTEMCTL = '#!/bin/sh\necho "$*" >>"$HOME/systemctl-calls"\n'
+PYTHON = "#!/bin/sh\necho ok\n"
 OTHERS = "# mine\n\n@reboot  other  # leoronic\n5 * * * * echo 'a\\b'\n"
 
 
@@ -30,6 +32,7 @@ class User:
         self.home, self.directory = home, home / "it's 100% $work"
         self.crontab = home / "crontab"
         self.unit = home / ".config/systemd/user/leoronic.service"
+        self.program = CHECKOUT
         self.directory.mkdir()
         bin_ = home / "bin"
         bin_.mkdir()
@@ -50,7 +53,7 @@ class User:
         }
 
     def run(self, *words):
-        command = [shutil.which("bash"), str(CHECKOUT / "leoronic"), *words]
+        command = [shutil.which("bash"), str(self.program / "leoronic"), *words]
         return subprocess.run(
             command,
             cwd=str(self.directory),
@@ -117,6 +120,47 @@ def test_awkward_paths_and_settings_are_quoted_for_systemd(compatibility, tmp_pa
     user.env["LEORONIC_HOME"] = "/caf\udce9"
     done = user.run("--install", "--yes")
     assert done.returncode == 100 and "UTF-8" in done.stderr and not user.unit.exists()
+
+
+def install_package(user, prefix):
+    """Give a user the scripts of a package, and a Python that accepts all settings."""
+    user.env["LEORONIC_PYTHON"] = "python3"
+    user.program = program = prefix / "share/leoronic"
+    program.mkdir(parents=True)
+    shutil.copytree(CHECKOUT / "packaging/bin", prefix / "bin")
+    (prefix / "bin/leoronic").chmod(0o755)
+    shutil.copy(CHECKOUT / "leoronic", program)
+    for name in ("commands", "comrade.py", "leoronic_utilities"):
+        (program / name).symlink_to(CHECKOUT / name)
+    (program / INSTALLED_MARKER).touch()
+
+
+@pytest.mark.parametrize(
+    "tools, expected",
+    [
+        ({"systemctl": SYSTEMCTL}, '\nExecStart="{}" "--ghost"\n'),
+        ({"crontab": CRONTAB}, " exec '{}' --ghost >"),
+    ],
+    ids=["systemd", "cron"],
+)
+def test_a_package_starts_through_the_command_that_has_its_apparmor_profile(
+    tools, expected, tmp_path
+):
+    user = User(tmp_path, python3=PYTHON, **tools)
+    install_package(user, tmp_path / "usr")
+    preview = user.run("--install", "--ghost").stdout
+    assert expected.format(tmp_path / "usr/bin/leoronic") in preview
+
+
+@pytest.mark.parametrize("prefix, is_package", [("usr", False), ("it's", True)])
+def test_a_copied_folder_or_a_package_at_an_awkward_path_starts_through_bash(
+    prefix, is_package, tmp_path
+):
+    user = User(tmp_path, python3=PYTHON, systemctl=SYSTEMCTL)
+    install_package(user, tmp_path / prefix)
+    if not is_package:
+        (user.program / INSTALLED_MARKER).unlink()
+    assert f'/bash" "{user.program}/leoronic"\n' in user.run("--install").stdout
 
 
 def test_settings_are_checked_before_they_are_installed(tmp_path):
