@@ -24,6 +24,7 @@ from cluster.scheduling.eligibility import (
     TIMING,
     Pairing,
 )
+from cluster.scheduling.verdicts import ELSEWHERE
 from commands.following import lookup
 from commands.following.lookup import title
 from commands.machines.nodes import node_state
@@ -234,7 +235,10 @@ def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
         yield Requirement("FILES", False, text)
     missing_software = unequipped(core, record)
     if missing_software:
-        yield Requirement("programs", False, missing_software)
+        standing = core.scheduler.verdicts.standing(record)
+        needs_caller = standing.has_missed or ELSEWHERE in standing.avoided
+        subject = "the caller's machine" if needs_caller else "programs"
+        yield Requirement(subject, False, missing_software)
 
 
 def unequipped(core: Core, record: Record) -> str:

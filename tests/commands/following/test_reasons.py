@@ -5,9 +5,10 @@ import pytest
 from cluster.scheduling.scheduler import STREAK
 from commands.following.reasons import reason
 from commands.machines.nodes import node_rows
+from records.ended import Ended, Lack
 from records.needs import File, Needs
 from records.record import NewTask, Phase
-from records.submitter import CATALOG_NAME
+from records.submitter import CATALOG_NAME, Submitter
 from tests.support.offline_comrade import GIB, OfflineComrade, task
 from tests.support.sample_members import B, facts, process
 
@@ -62,6 +63,27 @@ def test_an_input_that_the_user_never_named_is_described_in_words(comrade):
     comrade.settle()
     add_other_comrade(comrade, awaits=[catalog.digest])
     assert "old2: waits for the list of the caller's programs" in why(comrade, "late")
+
+
+@pytest.mark.parametrize(
+    "kind, subject",
+    [
+        (Lack.PROGRAM, "programs"),
+        (Lack.FILE, "the caller's machine"),
+        (Lack.HOME, "the caller's machine"),
+    ],
+)
+def test_a_task_that_lacked_a_file_is_not_said_to_wait_for_programs(
+    comrade, kind, subject
+):
+    needs = Needs(submitter=Submitter(node="away"))
+    comrade.core.add(lambda acked: None, [NewTask("true", needs, "void")], 1.0)
+    comrade.settle()
+    comrade.begin("void")
+    end = Ended(comrade.run_of("void"), 1, "", 1.0, 2.0, 1.0, lack="x", lack_kind=kind)
+    comrade.core.executor.on_ended(end)
+    comrade.settle()
+    assert f"REASON {subject}: old1: " in why(comrade, "void")
 
 
 def test_a_task_that_can_never_start_names_the_task_to_retry(comrade):
