@@ -38,6 +38,7 @@ from records.needs import File, Layer
 
 NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier results
 UNLISTED = "leoronic_unlisted"  # a variable of --env, which the Snakemake plugin sets
+UNSENDABLE = [reason for reason in Reason if not reason.can_be_sent]
 INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row
 
 
@@ -78,6 +79,10 @@ class InputPart(NamedTuple):
     # Names to look for among the results of earlier tasks; None: it takes all of them.
     wanted: Sequence[str] | None
 
+    def omitting(self, reasons: Sequence[Reason]) -> InputPart:
+        """Return it with only the omissions that have one of some reasons."""
+        return self._replace(omitted=[o for o in self.omitted if o.reason in reasons])
+
 
 _NOTHING = InputPart((), (), (), ())
 
@@ -117,7 +122,7 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         surveys.append(_survey(site, tree, request, plan, code))
         # Nothing in a listed directory is left out for good.
         if surveys[0].is_listed and not request.is_dry_run:
-            shared, *parts = map(_without_sendable, (shared, *parts))
+            shared, *parts = (part.omitting(UNSENDABLE) for part in (shared, *parts))
         if surveys[0].absent:  # The call may end here. Otherwise one wake-up is enough.
             yield surveys.pop()
     batches: Iterator[list[Inputs]] = iter(())
@@ -173,10 +178,6 @@ def _survey(
     claims = Claims(plan.beyond, sent, large, given.get(UNLISTED, ""))
     environ = {**site.environ, **shell.variables, **given}
     return with_index(survey, site, tree, claims, environ, stores)
-
-
-def _without_sendable(part: InputPart) -> InputPart:
-    return part._replace(omitted=[o for o in part.omitted if not o.reason.can_be_sent])
 
 
 def _whole_paths(parts: Sequence[InputPart]) -> set[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from typing import Iterable, Iterator, Sequence
 
-from commands.inputs.choosing import ChosenInputs, InputPart
+from commands.inputs.choosing import UNSENDABLE, ChosenInputs, InputPart
 from commands.port.wording import amount, counted, listed
 from leoronic.inputs.file_choice import Omission, Reason
 from node.terminal import printable
@@ -29,15 +29,18 @@ def omissions(reply: ChosenInputs) -> list[Omission]:
 
 def as_in_a_view(reply: ChosenInputs) -> ChosenInputs:
     """Return a reply without the omissions that a view of the machine makes up for."""
-
-    def reduced(part: InputPart) -> InputPart:
-        return part._replace(
-            omitted=[o for o in part.omitted if o.reason in _NEVER_SENT]
-        )
-
     outside = [path for path in reply.outside if is_within_any(path, NODES_FOLDERS)]
-    shared, parts = reduced(reply.shared), list(map(reduced, reply.parts))
-    return reply._replace(shared=shared, parts=parts, outside=outside)
+    return _only(reply, _NEVER_SENT)._replace(outside=outside)
+
+
+def without_sendable(reply: ChosenInputs) -> ChosenInputs:
+    """Return a reply without the omissions that any view makes up for."""
+    return _only(reply, UNSENDABLE)
+
+
+def _only(reply: ChosenInputs, reasons: Sequence[Reason]) -> ChosenInputs:
+    shared, *parts = (part.omitting(reasons) for part in _parts(reply))
+    return reply._replace(shared=shared, parts=parts)
 
 
 def summary(reply: ChosenInputs, stdin_bytes: int = 0, verb: str = "sends") -> str:
@@ -60,13 +63,17 @@ def summary(reply: ChosenInputs, stdin_bytes: int = 0, verb: str = "sends") -> s
     return "; ".join(clauses)
 
 
-def outside_warning(reply: ChosenInputs, here: str) -> str:
-    """Return a line about paths outside that the tasks may write."""
+def outside_warning(reply: ChosenInputs, here: str, machines: Sequence[str]) -> str:
+    """Return a line about paths outside that the tasks may write.
+
+    It concerns only these `machines`, or all if there are none.
+    """
+    where = f"on {listed(machines, NAMES_SHOWN)}, " if machines else ""
     directories = ", ".join(reply.outside[:NAMES_SHOWN])
     directories += " and elsewhere" if reply.outside[NAMES_SHOWN:] else ""
     return (
-        f"anything written to {directories} stays on the machine that runs the task, "
-        f"and will not come back. Write into this directory, or add: --on {here}"
+        f"{where}anything written to {directories} stays on the machine that runs the "
+        f"task, and will not come back. Write into this directory, or add: --on {here}"
     )
 
 

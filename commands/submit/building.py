@@ -29,6 +29,7 @@ from records.compat import NamedTuple
 from records.needs import PROFILE_NAMES, Needs, Workspace
 from records.record import NewTask
 from records.submitter import Submitter
+from records.ways import Way
 
 VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
 WITHHELD_MAX = 20  # paths that a record lists
@@ -237,9 +238,12 @@ async def build(
         builder.close()
         raise
     reply = reading.reply
-    is_real = tasks and not request.is_dry_run  # which lists all that is not sent ahead
-    if is_real and machine_check.all_see_callers_paths(call.core, tasks[0].needs):
-        reply = report.as_in_a_view(reply)
+    if tasks and not request.is_dry_run:  # That lists all that is not sent ahead.
+        ways = machine_check.ways_of(call.core, tasks[0].needs).values()
+        if ways and all(way.has_callers_programs for way in ways):
+            reply = report.as_in_a_view(reply)
+        elif ways and Way.PLAIN not in ways:
+            reply = report.without_sendable(reply)
     verb = "would send" if request.is_dry_run else "sends"
     summary = report.summary(reply, given.file.size if given.file else 0, verb)
     rest = builder if builder.remaining else None

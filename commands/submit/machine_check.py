@@ -72,12 +72,6 @@ def ways_of(core: Core, needs: Needs) -> dict[str, Way]:
     return {w.name: choose_way(w, needs).way for w in workers if not w.draining}
 
 
-def all_see_callers_paths(core: Core, needs: Needs) -> bool:
-    """Return whether a task finds the caller's files wherever it runs."""
-    ways = ways_of(core, needs).values()
-    return bool(ways) and all(way.has_callers_programs for way in ways)
-
-
 def _has_callers_programs(worker: Worker, needs: Needs, submitter: Submitter) -> bool:
     if worker.lasting_id == submitter.node:
         return True

@@ -53,7 +53,11 @@ def announce(call: Call, built: Built) -> None:
             call.err(report.unguarded_warning(plain))
     if built.reply.outside and built.shell is not None and built.tasks:
         home = machine_check.home_unless_alone(call.core, built.tasks[0].needs)
-        _say(call, home and report.outside_warning(built.reply, home))
+        ways = machine_check.ways_of(call.core, built.tasks[0].needs)
+        others = sorted(name for name in ways if not ways[name].has_callers_programs)
+        if Way.FULL not in ways.values() or report.as_in_a_view(built.reply).outside:
+            others = []
+        _say(call, home and report.outside_warning(built.reply, home, others))
 
 
 def _say(call: Call, message: str) -> None:
@@ -82,7 +86,8 @@ async def give_hint(
     if not hint and failed and not all(way.has_callers_programs for way in ways):
         errors = [reasons.detail(each).get("cause", "") for each in failed[:CAUSES_MAX]]
         unsent = () if is_guarded else errors
-        hint = await hints.failure_hint(call, call.cwd, built.reply, unsent)
+        reply = report.without_sendable(built.reply) if is_guarded else built.reply
+        hint = await hints.failure_hint(call, call.cwd, reply, unsent)
         hint = hint or await hints.shell_hint(call, "\n".join(errors))
         hint = hint or await hints.parent_hint(call, failed[0])
     elif not hint and (failed or not problems) and is_guarded:
