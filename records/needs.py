@@ -311,4 +311,5 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "view": flag,
     "site": text_to(64),
     "at": NUMBER,
+    "nested": flag,
 }

@@ -48,6 +48,7 @@ class Submitter(NamedTuple):
     serves_views: bool = False  # to this task
     site: str = ""  # equal for nodes that see the same files; see Offer
     listed_us: int = 0  # when it listed its directory, by its own wall clock
+    is_nested: bool = False  # The task was added in the view of one of its tasks.
 
     @property
     def requirements(self) -> tuple[str, ...]:

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from cluster.core import Core
     from cluster.frames import Offer
     from node.delivery.delivery import DeliveryOutcome
+    from node.view.directory_index import ParentTask
     from node.view.view_keeper import ViewKeeper
     from roles.deliveries import FilesHost, ResultDeliveries
 
@@ -92,6 +93,10 @@ class TaskFiles:
                 ViewParts(*parts, self._offer["lasting_id"], self._servers)
             )
         return self._views
+
+    def parent_at(self, root: str) -> ParentTask | None:
+        """In a thread: return what the run with a `view_root` hands down, if any."""
+        return self._views.parent_at(root) if self._views else None
 
     async def _on_chunks(self, stream: Stream, names: list[str]) -> None:
         await self.views().service.serve_chunks(stream, names)

@@ -24,6 +24,7 @@ class WayChoice(NamedTuple):
 
 NO_VIEWS = WayChoice(Way.PLAIN)
 CALLER_IS_AWAY = WayChoice(Way.PLAIN, "the machine that added it is not connected")
+IS_NESTED = WayChoice(Way.PLAIN, "the task was added inside a view")
 
 
 def choose_way(
@@ -49,13 +50,16 @@ def choose_way(
 def _choose_view(
     worker: Worker, needs: Needs, submitter: Submitter, standing: Standing
 ) -> WayChoice:
+    # A nested task's directory may exist only in its parent's view, and a mount point
+    # must not appear among the user's files.
+    at_home = IS_NESTED if submitter.is_nested else WayChoice(Way.LOCAL)
     if worker.lasting_id == submitter.node:
-        return WayChoice(Way.LOCAL)
+        return at_home
     if submitter.programs != MINE:
         if submitter.programs == NODE or needs.worker_conditions or submitter.foreign:
             return WayChoice(Way.DIRECTORY, "the task asks for the node's programs")
     if worker.site == submitter.site:
-        return WayChoice(Way.LOCAL)
+        return at_home
     if not submitter.system.endswith(" on " + worker.architecture):
         return WayChoice(Way.DIRECTORY, "it has another architecture")
     if full_view_on(worker.lasting_id) in standing.avoided:

@@ -10,9 +10,10 @@ import os
 import time
 from typing import Mapping
 
+from commands.inputs.nested_calls import inherited
 from commands.port.remote_work import Json, WorkSite
 from commands.software.survey import Survey, keep_profile
-from leoronic.inputs.tree import Tree, is_in_view
+from leoronic.inputs.tree import Tree, as_task_sees, view_root
 from node.view import entries, places
 from node.view.indexing import Claims, make_index
 from node.view.kept_versions import FetchNotes
@@ -29,15 +30,19 @@ def with_index(
 ) -> Survey:
     """Return a survey with the index among its files. A dry run `stores` nothing."""
     listed_us = time.time_ns() // 1000
+    root = view_root(tree.top)
+    parent = site.parent_at(root) if root else None
+    survey = survey._replace(submitter=survey.submitter._replace(site=site.site))
+    if parent is not None:
+        survey = inherited(survey, site, parent)
+        claims = claims._replace(outer=parent.outer)
     index = make_index(tree, claims, environ, site.state)
-    can_be_mounted = tree.top != "/" and not is_in_view(tree.top)
+    can_be_mounted = as_task_sees(tree.top) != "/" and (parent is not None or not root)
     serves = survey.submitter.serves_views and site.serves_views and can_be_mounted
     files = list(survey.files)
     if stores and (serves or index.is_complete):
         files.append(keep_profile(site.contents, DIRECTORY_NAME, entries.pack(index)))
-    submitter = survey.submitter._replace(
-        serves_views=serves, site=site.site, listed_us=listed_us
-    )
+    submitter = survey.submitter._replace(serves_views=serves, listed_us=listed_us)
     return survey._replace(
         submitter=submitter, files=files, is_listed=index.is_complete
     )

@@ -23,7 +23,7 @@ from commands.port.columns import cut
 from commands.port.errors import UsageError
 from commands.port.role import Role
 from commands.port.wording import quoted
-from leoronic.inputs.tree import is_in_view
+from leoronic.inputs.tree import view_root
 from node.futures import NEVER, Event, LoopFuture, from_callback
 from node.terminal import printable
 
@@ -134,8 +134,8 @@ class Call:
         """Resolve a path relative to the caller's directory."""
         if not self.cwd and not text.startswith("/"):
             raise UsageError("the current directory no longer exists. cd to another")
-        if text.startswith("/") and is_in_view(self.cwd):
-            return "/".join(self.cwd.split("/")[:4]) + text
+        if text.startswith("/"):
+            return view_root(self.cwd) + text
         return os.path.join(self.cwd, text)
 
     # --- output -----------------------------------------------------------------------

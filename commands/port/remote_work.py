@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from commands.port.call import Call
     from commands.port.role import Role
     from node.contents.content_store import ContentStore
+    from node.view.directory_index import ParentTask
 
 Json = Any
 _task_environ = lru_cache(maxsize=1)(task_environ)
@@ -48,6 +49,7 @@ class WorkSite(NamedTuple):
     site: str = ""  # see Offer
     state: str = ""  # its state directory
     serves_views: bool = False
+    parent_at: Callable[[str], ParentTask | None] = lambda root: None  # by view_root
 
 
 RemoteFunction = Callable[[WorkSite, Json], Json]
@@ -66,7 +68,9 @@ def _site_of(role: Role) -> WorkSite:
         role.core.executor.offer,
     )
     who = offer["lasting_id"], offer["system"], offer["site"], config.home, config.view
-    return WorkSite(role.store.contents, protected.covers, environ, *who)
+    return WorkSite(
+        role.store.contents, protected.covers, environ, *who, role.task_files.parent_at
+    )
 
 
 def perform(function: RemoteFunction, role: Role, request: bytes) -> bytes:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from node.loop import Loop
     from node.store import Store
     from node.transfer.fetching import Transfers
+    from node.view.directory_index import ParentTask
     from records.record import Record
 
 
@@ -27,6 +28,9 @@ class FileErrands(Protocol):
 
     async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
         """Put a task's result into a directory of a node, and overwrite nothing."""
+
+    def parent_at(self, root: str) -> ParentTask | None:
+        """In a thread: return what the run with a `view_root` hands down, if any."""
 
 
 class Role(Protocol):

@@ -18,7 +18,7 @@ from enum import Enum
 from functools import partial
 from typing import Callable, Iterator, Sequence
 
-from leoronic.inputs.tree import real_path
+from leoronic.inputs.tree import real_path, view_root
 from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore, pieces_of
 from node.contents.delivery_notes import join_notes, make_report
 from node.contents.filesystem import make_directories
@@ -177,7 +177,7 @@ class Deliveries:
                 )
                 outside = None
                 if request.overwrite and not request.origin.is_borrowed:
-                    manifest, outside = split_off_outside(manifest)
+                    manifest, outside = split_off_outside(manifest, _root(request))
                 placement = ResultPlacement(
                     self._home, top, manifest, request.origin, request.overwrite
                 )
@@ -207,7 +207,9 @@ class Deliveries:
         """Place the new files outside the directory, and add them to the report."""
         origin = request.origin._replace(run=request.origin.run + " outside")
         with Staging(origin.run, partial(self._copies, request.holders)) as staging:
-            placement = ResultPlacement(self._home, "/", manifest, origin, True)
+            placement = ResultPlacement(
+                self._home, _root(request), manifest, origin, True
+            )
             placement.run(staging)
         inside.notes[:0] = [outside_note(manifest), *placement.notes]
         inside.problems += placement.problems
@@ -242,6 +244,11 @@ class Deliveries:
             yield from stream.pieces()
         finally:
             self._loop.call_soon(stream.close)
+
+
+def _root(request: DeliveryRequest) -> str:
+    """Return the root directory of the caller, which may be a task in a view."""
+    return view_root(request.directory) + "/"
 
 
 def _destination(request: DeliveryRequest) -> str:

@@ -8,15 +8,17 @@ from node.contents.delivery_notes import WROTE_OUTSIDE, abridged, listed
 from node.contents.manifest import OUTSIDE, Kind, Manifest
 
 
-def split_off_outside(manifest: Manifest) -> tuple[Manifest, Manifest | None]:
-    """Return the result for the directory, and any for /."""
+def split_off_outside(
+    manifest: Manifest, root: str
+) -> tuple[Manifest, Manifest | None]:
+    """Return the result for the directory, and any for `root`, which ends in /."""
     inside, outside = {}, {}
     for path, entry in manifest.entries.items():
         top, _, rest = path.partition("/")
         if top != OUTSIDE:
             inside[path] = entry
         elif entry.kind is not Kind.REMOVED:
-            if not (entry.kind is Kind.DIRECTORY and os.path.isdir("/" + rest)):
+            if not (entry.kind is Kind.DIRECTORY and os.path.isdir(root + rest)):
                 outside[rest] = entry._replace(path=rest)
     other = Manifest(manifest.source, outside) if outside else None
     return manifest._replace(entries=inside), other

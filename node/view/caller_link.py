@@ -6,12 +6,15 @@ import json
 from contextlib import closing
 from typing import Awaitable, Callable
 
+from leoronic.inputs.tree import as_task_sees, view_root
 from node.links.services import Service
 from node.links.streams import Streams
-from node.view import entries
+from node.view import entries, places
+from node.view.directory_index import DirectoryIndex
 from node.view.entries import AWAY
 from node.view.view_frames import Head, split_message
 from records.checks import sequence, string
+from records.compat import NamedTuple
 from records.needs import File
 
 SILENCE_S = 20.0  # A broken link is noticed much sooner.
@@ -20,23 +23,31 @@ PEER_S = 10.0
 NO_ANSWER: Head = {"denied": AWAY, "path": ""}
 
 
+class JobClaim(NamedTuple):
+    """What every request says about its job."""
+
+    index_file: File
+    job: str
+    since_ns: int
+    is_outer: bool = False  # It is about what the job has inherited; see NestedLink.
+
+
 class CallerLink:
     """The requests of one job. `at_home` answers them if this node is the caller."""
 
     def __init__(
         self,
         streams: Streams,
-        index: File,
-        job: str,
-        since_ns: int,
+        claim: JobClaim,
         at_home: Callable[[bytes], Awaitable[bytes]] | None,
     ) -> None:
         self.node = ""  # the caller's id, as the latest grant has it
         self._streams, self._at_home = streams, at_home
         self._about = {
-            "index": (index.size, index.digest),
-            "job": job,
-            "since": since_ns,
+            "index": (claim.index_file.size, claim.index_file.digest),
+            "job": claim.job,
+            "since": claim.since_ns,
+            "outer": claim.is_outer,
         }
 
     async def ask(self, request: Head) -> tuple[Head, bytes]:
@@ -91,3 +102,33 @@ class CallerLink:
             return list(map(entries.whole, sequence(head["sizes"]))), body
         except (KeyError, OSError, ValueError):
             return [0] * len(names), b""
+
+
+class NestedLink:
+    """The requests of a job that was added inside a view.
+
+    The `parent`'s node has the job's directory and its own, with all that it has
+    written there. The `first` caller has the rest, even after the parent has ended.
+    """
+
+    def __init__(
+        self, parent: CallerLink, first: CallerLink, index: DirectoryIndex
+    ) -> None:
+        assert index.outer is not None
+        self._parent, self._first = parent, first
+        self._root = view_root(index.scope.directory)
+        self._folders = as_task_sees(index.scope.directory), index.outer.directory
+
+    async def ask(self, request: Head) -> tuple[Head, bytes]:
+        """Like CallerLink.ask."""
+        if request["ask"] == "check":  # Neither of the two can vouch for all of it.
+            return {}, b""
+        if "path" in request:
+            path = string(request["path"])
+            if not places.is_within_any(path, self._folders):
+                return await self._first.ask(request)
+            request = {**request, "path": self._root + path.rstrip("/")}
+        head, body = await self._parent.ask(request)
+        if head.get("path"):
+            head = {**head, "path": as_task_sees(string(head["path"]))}
+        return head, body

@@ -11,10 +11,13 @@ import json
 import os
 from typing import Iterator, Mapping, Sequence
 
+from leoronic.inputs.tree import as_task_sees
 from node.view import entries, places
 from node.view.entries import FileRow, Folder, parse_absolute
 from records.checks import flag, mapping, sequence, string
 from records.compat import NamedTuple
+from records.needs import File
+from records.submitter import Submitter
 
 
 class Scope(NamedTuple):
@@ -53,6 +56,24 @@ class Scope(NamedTuple):
         return path
 
 
+class Outer(NamedTuple):
+    """For a job that was added inside a view: the claim on the first caller's files."""
+
+    scope: Scope
+    signature: str
+    since_ns: int
+    directory: str  # the parent task's
+    holder: str  # the lasting id of the parent's node
+
+
+class ParentTask(NamedTuple):
+    """What a running task hands down to those that it adds."""
+
+    outer: Outer
+    submitter: Submitter
+    catalog: File | None
+
+
 class DirectoryIndex(NamedTuple):
     """A scope, and the listings of the directory's folders."""
 
@@ -61,6 +82,20 @@ class DirectoryIndex(NamedTuple):
     folders: Mapping[str, Folder]  # by their paths in the directory; '' is the top
     is_complete: bool  # Otherwise the other folders are listed when they are used.
     followed: Sequence[str]  # links that the workspace has a copy of the target for
+    mode: int  # the permissions of the directory itself
+    outer: Outer | None = None
+
+    def as_mounted(self) -> DirectoryIndex:
+        """Return it with the scope that its tasks see."""
+        directory, shown = map(as_task_sees, self.scope[:2])
+        scope = self.outer.scope if self.outer else self.scope
+        return self._replace(scope=scope._replace(directory=directory, shown=shown))
+
+    def of_first_caller(self) -> DirectoryIndex:
+        """Return the part that a nested job inherits. Raises ValueError."""
+        if self.outer is None:
+            raise ValueError("that job was not added inside a view")
+        return DirectoryIndex(self.outer.scope, self.outer.signature, {}, False, (), 0)
 
     def rows(self) -> Iterator[tuple[str, FileRow]]:
         """Yield every entry with its path in the directory."""
@@ -97,14 +132,22 @@ class DirectoryIndex(NamedTuple):
 
 def parse_index(data: bytes) -> DirectoryIndex:
     """Read what `entries.pack` made of an index. Raises ValueError."""
-    scope, signature, listed, is_complete, followed = sequence(entries.unpack(data))
+    scope, signature, listed, is_complete, followed, mode, outer = sequence(
+        entries.unpack(data)
+    )
     folders = {
         path and parse_absolute("/" + path)[1:]: entries.parse_folder(folder)
         for path, folder in mapping(listed).items()
     }
     links = [string(path) for path in sequence(followed)]
     return DirectoryIndex(
-        _scope(scope), string(signature), folders, flag(is_complete), links
+        _scope(scope),
+        string(signature),
+        folders,
+        flag(is_complete),
+        links,
+        entries.whole(mode, 0, 0o777),
+        None if outer is None else _outer(outer),
     )
 
 
@@ -130,6 +173,12 @@ def _scope(value: object) -> Scope:
         {parse_absolute(path): string(each) for path, each in mapping(mounts).items()},
         _paths(unignored),
     )
+
+
+def _outer(value: object) -> Outer:
+    scope, signature, since_ns, directory, holder = sequence(value)
+    claim = _scope(scope), string(signature), entries.whole(since_ns)
+    return Outer(*claim, parse_absolute(directory), string(holder))
 
 
 def _paths(value: object) -> list[str]:

@@ -9,6 +9,9 @@ The first rule that applies to a path without links decides:
 
 The names in the folders above what rule 2 serves are visible too. A withheld file
 therefore stops the run, and does not seem absent.
+
+For a job that was added inside a view, only paths in that view are served, and the
+rules apply to them as its parent sees them.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ import re
 import stat
 from typing import Sequence
 
+from leoronic.inputs.tree import as_task_sees, view_root
 from node.view import places
 from node.view.directory_index import Scope
 
@@ -31,6 +35,7 @@ _SECRET = re.compile(
     r"|\.cache/huggingface/token|\.kaggle)(?:/|$)"
     r"|^/(?:proc|sys)(?:/|$)"
 )
+NOWHERE = "/proc"  # stands for a path on the wrong side of a view's root
 OPEN_BY_CUSTOM = ("", "/.config", "/.local", "/.local/share")  # within ~
 
 
@@ -41,24 +46,29 @@ class Exposure:
         self._own = [os.path.realpath(path) for path in own]
         self._own.append(places.child_of(scope.home, ".leoronic"))
         self._own_files = {_identity(path) for path in self._own}
-        claimed = [scope.directory, *scope.named, *scope.prefixes]
+        self._root = view_root(scope.directory)
+        claimed = [*map(self._within, [scope.directory, *scope.named]), *scope.prefixes]
         self._granted = {path for path in claimed if not is_wide(path, scope.home)}
         self._exempt = {scope.home.rstrip("/") + name for name in OPEN_BY_CUSTOM}
         ways = [*claimed, *map(os.path.dirname, scope.written), scope.home]
         self._visible = {"/", *(each for path in ways for each in places.descent(path))}
 
+    def _within(self, path: str) -> str:
+        return as_task_sees(path) if view_root(path) == self._root else NOWHERE
+
     def is_own(self, path: str) -> bool:
         """Return whether a path belongs to the node itself."""
-        return places.is_within_any(path, self._own)
+        return places.is_within_any(self._within(path), self._own)
 
     def is_secret(self, path: str) -> bool:
         """Return whether rule 1 applies."""
-        return self.is_own(path) or _SECRET.search(path) is not None
+        return self.is_own(path) or _SECRET.search(self._within(path)) is not None
 
     def may_read(self, path: str, status: os.stat_result) -> bool:
         """Return whether a file's bytes, or a directory's names, are served."""
         if self.is_secret(path) or (status.st_dev, status.st_ino) in self._own_files:
             return False
+        path = self._within(path)
         *folders, _ = ["/", *places.descent(path)]
         if path in self._granted or not self._granted.isdisjoint(folders):
             return True
@@ -68,11 +78,12 @@ class Exposure:
         if not status.st_mode & stat.S_IROTH:
             return False
         counted = (folder for folder in folders if folder not in self._exempt)
-        return all(os.stat(folder).st_mode & stat.S_IXOTH for folder in counted)
+        return all(os.stat(self._root + f).st_mode & stat.S_IXOTH for f in counted)
 
 
 def is_wide(path: str, home: str) -> bool:
     """Return whether a directory has much that a job in it has nothing to do with."""
+    path = as_task_sees(path)
     return places.is_within(home, path) or path in places.NODES_FOLDERS
 
 

@@ -109,7 +109,7 @@ class FileService:
         self._loop, self._site, self._find = loop, site, find
         self._serves_views = serves_views
         self._cache = ChunkCache(site.own[0])
-        self._sources: dict[str, FileSource] = {}  # by the digest of their index
+        self._sources: dict[tuple[str, bool], FileSource] = {}  # as for `_source`
         self._holders: OrderedDict[str, str] = OrderedDict()  # by a chunk's name
 
     async def serve(self, stream: Stream) -> None:
@@ -134,21 +134,24 @@ class FileService:
         if not self._serves_views and request["ask"] != "take":
             raise ValueError("this node serves no views")
         size, digest = sequence(request["index"])
-        source = await self._source(DIGEST(digest), entries.whole(size))
+        source = await self._source(
+            DIGEST(digest), entries.whole(size), flag(request["outer"])
+        )
         return await self._loop.in_thread(answer, source, request, node, self._holders)
 
-    async def _source(self, digest: str, size: int) -> FileSource:
-        source = self._sources.get(digest)
+    async def _source(self, digest: str, size: int, is_outer: bool) -> FileSource:
+        source = self._sources.get((digest, is_outer))
         if source is None:
             await self._find(digest, size)
-            source = await self._loop.in_thread(self._load, digest)
+            source = await self._loop.in_thread(self._load, digest, is_outer)
             if len(self._sources) >= SOURCES_MAX:
                 del self._sources[next(iter(self._sources))]
-            self._sources[digest] = source
+            self._sources[digest, is_outer] = source
         return source
 
-    def _load(self, digest: str) -> FileSource:
+    def _load(self, digest: str, is_outer: bool) -> FileSource:
         index = read_index(self._site.contents.path(digest))
+        index = index.of_first_caller() if is_outer else index
         expected = index.scope.signature(indexing.signing_key(self._site.own[0]))
         if not hmac.compare_digest(expected.encode(), index.signature.encode()):
             raise ValueError("that job was not added here")

@@ -18,7 +18,7 @@ from typing import Callable, Iterator, Mapping, Sequence
 
 from leoronic.inputs.ignore import IgnoreRules
 from leoronic.inputs.small_files import ignore_rules
-from leoronic.inputs.tree import Tree
+from leoronic.inputs.tree import Tree, real_path
 from node.contents.content_store import ContentStore
 from node.view import entries, indexing, places
 from node.view.directory_index import DirectoryIndex
@@ -83,7 +83,7 @@ class FileSource:
 
     def _open_folder(self, asker: Asker, path: str) -> str:
         """Return where a directory is, or '' if it is to seem empty."""
-        real = os.path.realpath(path)
+        real = real_path(path)
         try:
             status = os.lstat(real)
             if not os.access(real, os.R_OK | os.X_OK) and os.access(real, os.X_OK):
@@ -195,7 +195,7 @@ class FileSource:
 
     def _locate(self, asker: Asker, path: str, row: FileRow) -> str:
         """Return where a version of a file is, if the asker may have it."""
-        real = os.path.realpath(path)
+        real = real_path(path)
         try:
             status = os.lstat(real)
         except OSError as error:

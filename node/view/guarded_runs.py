@@ -6,12 +6,13 @@ placeholders; view_run.py has the run in a view.
 
 from __future__ import annotations
 
+import os
 import stat
 from typing import Sequence
 
 from node.contents.manifest import OUTSIDE, Entry, Kind
 from node.running.interfaces import Prepared, Witness
-from node.view.caller_link import CallerLink
+from node.view.caller_link import CallerLink, NestedLink
 from node.view.directory_index import DirectoryIndex
 from node.view.entries import AWAY, CHANGED, FORBIDDEN, SET_ID, FileRow
 from node.view.places import is_within
@@ -36,10 +37,17 @@ MODE_BITS = {
 
 
 class KnownJob:
-    """What this node remembers about a job while it runs its tasks."""
+    """What this node remembers about a job while it runs its tasks.
 
-    def __init__(self, key: str, index: DirectoryIndex, caller: CallerLink) -> None:
-        self.key, self.index, self.caller = key, index, caller
+    `caller` leads to its submitter, and `home` to the node that has its directory.
+    """
+
+    def __init__(
+        self, index: DirectoryIndex, since_ns: int, caller: CallerLink, home: CallerLink
+    ) -> None:
+        self.key, self.index = os.urandom(8).hex(), index.as_mounted()
+        self.since_ns, self.caller, self.home = since_ns, caller, home
+        self.ask = caller.ask if home is caller else NestedLink(home, caller, index).ask
         self.missed_once: set[str] = set()  # by its tasks here
         self.missed_often: set[str] = set()
         self.small_files: Sequence[File] | None = None  # once they have been fetched
@@ -164,7 +172,7 @@ class PlaceholderRun(GuardedRun):
         more = await self._take(job, own, others) if own or others else ()
         for file in (*(job.small_files or ()), *(more or ())):
             self._fetched.append(file.digest)
-            if not await self._host.find(file, job.caller.node):
+            if not await self._host.find(file, job.home.node):
                 job.small_files, self._supplied = None, ()
                 if own:
                     self.on_denied(AWAY, "")
@@ -174,9 +182,7 @@ class PlaceholderRun(GuardedRun):
     async def _take(
         self, job: KnownJob, needed: Sequence[str], optional: Sequence[str]
     ) -> Sequence[File] | None:
-        head, _ = await job.caller.ask(
-            {"ask": "take", "needed": needed, "optional": optional}
-        )
+        head, _ = await job.ask({"ask": "take", "needed": needed, "optional": optional})
         if "denied" not in head:
             return list(map(parse_file, sequence(head["files"])))
         if needed:

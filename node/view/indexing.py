@@ -15,11 +15,11 @@ from functools import lru_cache
 from typing import Collection, Iterable, Iterator, Mapping
 
 from leoronic.inputs.small_files import ignore_rules
-from leoronic.inputs.tree import TRANSIENT, Tree, join
+from leoronic.inputs.tree import TRANSIENT, Tree, join, real_path, view_root
 from node.contents import sqlite_files
 from node.contents.filesystem import create_private
 from node.view import abilities, places
-from node.view.directory_index import DirectoryIndex, Scope
+from node.view.directory_index import DirectoryIndex, Outer, Scope
 from node.view.entries import SIGNED_MAX, FileRow, Folder
 from node.view.exposure import is_wide
 from records.compat import NamedTuple
@@ -40,6 +40,7 @@ class Claims(NamedTuple):
     sent: Collection[str]  # all paths of the prefetch
     unignored: Collection[str]  # named directories that are not in it
     unlisted: str = ""  # a path that the tasks are not to see
+    outer: Outer | None = None  # if the call is made inside a view
 
 
 @lru_cache(maxsize=1)
@@ -99,6 +100,8 @@ def make_index(
     walk = _Walk(tree, claims, os.path.realpath(state))
     is_complete = walk.run(only_top=is_wide(tree.top, home))
     named = {*walk.targets, *_expanded(claims.outside, tree.top, home)}
+    if claims.outer is not None:
+        named.add(view_root(tree.top) + claims.outer.directory.rstrip("/"))
     present = sorted(filter(os.path.exists, named))[:NAMED_MAX]
     written = sorted(named.difference(present))[:NAMED_MAX]
     folders = {*present, *map(os.path.dirname, written)}
@@ -123,7 +126,10 @@ def make_index(
     )
     signature = scope.signature(signing_key(state))
     followed = sorted(tree.followed.intersection(claims.sent))
-    return DirectoryIndex(scope, signature, walk.folders, is_complete, followed)
+    mode = os.stat(tree.top).st_mode & 0o777
+    return DirectoryIndex(
+        scope, signature, walk.folders, is_complete, followed, mode, claims.outer
+    )
 
 
 def _expanded(names: Iterable[str], top: str, home: str) -> Iterator[str]:
@@ -136,7 +142,7 @@ def _expanded(names: Iterable[str], top: str, home: str) -> Iterator[str]:
 
 
 def _real(path: str) -> str:
-    return "/" + os.path.realpath(path).lstrip("/")
+    return "/" + real_path(path).lstrip("/")
 
 
 def _prefixes(environ: Mapping[str, str], home: str) -> Iterator[str]:

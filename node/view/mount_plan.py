@@ -15,7 +15,8 @@ import fcntl
 import os
 import stat
 from contextlib import suppress
-from typing import Iterable, Iterator, List, Sequence
+from itertools import islice
+from typing import Iterable, Iterator, List, Mapping, Sequence
 
 from node.view import abilities, places
 from node.view.directory_index import Scope
@@ -26,6 +27,7 @@ OURS = "/.leoronic"  # in a full view; no listing shows it
 NODE, CALLER, DIRECTORY = f"{OURS}/node", f"{OURS}/caller", f"{OURS}/directory"
 POINT_MODE = 0o1755  # marks a mount point of ours, so that anyone may remove it later
 NOT_FOR_FILES = ("/dev", "/proc", "/sys", "/run")  # unless the directory is in there
+WATCHED_MAX = 20  # named paths in the node's data folders; a sample tells the user
 
 Step = List[str]
 
@@ -43,6 +45,7 @@ class MountPlan(NamedTuple):
 
     steps: list[Step]
     points: frozenset[str]
+    staying: Mapping[str, str] = {}  # a named path -> the node's data folder around it
 
 
 class MountPlanner:
@@ -109,7 +112,8 @@ class MountPlanner:
             )
         steps += [["detach", NODE], ["detach", DIRECTORY]]
         needed = (*mounts, NODE, CALLER, DIRECTORY)
-        return MountPlan(steps, inner.union(*map(descent, needed)))
+        staying = _staying(scope, data, [top, *grafts, *links, *shared])
+        return MountPlan(steps, inner.union(*map(descent, needed)), staying)
 
     def _inside(self, scope: Scope) -> tuple[list[Step], frozenset[str]]:
         """Keep the state directory visible, if the caller's would cover it."""
@@ -214,6 +218,20 @@ def _data_folders() -> Iterator[str]:
                 yield from filter(_has, [child_of(top, n) for n in os.listdir(top)])
         elif not (places.is_system(top) or top in places.HOMES) and _has(top):
             yield top
+
+
+def _staying(
+    scope: Scope, data: Sequence[str], callers: Sequence[str]
+) -> dict[str, str]:
+    """Return some named paths that are the node's, each with its data folder."""
+    pairs = (
+        (path, folder)
+        for folder in data
+        if folder not in places.NODES_FOLDERS  # The add has warned of those.
+        for path in (*scope.written, *scope.named)
+        if is_within(path, folder) and not is_within_any(path, callers)
+    )
+    return dict(islice(pairs, WATCHED_MAX))
 
 
 def _grafts(

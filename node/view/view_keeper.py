@@ -13,10 +13,11 @@ from node.config.node_settings import Settings
 from node.futures import spawn
 from node.links.streams import Streams
 from node.loop import Loop
+from node.running import processes
 from node.running.interfaces import Witness
 from node.transfer.fetching import Transfers
-from node.view.caller_link import CallerLink
-from node.view.directory_index import read_index
+from node.view.caller_link import CallerLink, JobClaim
+from node.view.directory_index import DirectoryIndex, ParentTask, read_index
 from node.view.file_service import HOME, FileService
 from node.view.file_source import SourceSite
 from node.view.guarded_runs import GuardedRun, KnownJob, PlaceholderRun
@@ -58,7 +59,7 @@ class CallersView:
         self, parts: ViewParts, ids: tuple[int, int], on_end: Callable[[], object]
     ) -> None:
         self.runs: set[ViewRun] = set()
-        self.links: dict[str, CallerLink] = {}  # by the key of their job
+        self.jobs: dict[str, KnownJob] = {}  # by key
         self._on_end = on_end
         self.process = parts.servers.start(ids, self._on_message)
 
@@ -76,8 +77,8 @@ class CallersView:
                 run.witness.note(ENDED, Lack.SERVER)
 
     async def _pass_on(self, head: Head) -> None:
-        link = self.links[string(head["job"]).partition(" ")[0]]
-        answer, body = await link.ask(mapping(head["request"]))
+        job = self.jobs[string(head["job"]).partition(" ")[0]]
+        answer, body = await job.ask(mapping(head["request"]))
         self.process.send({**answer, "do": "answer", "id": head["number"]}, body)
 
 
@@ -118,21 +119,42 @@ class ViewKeeper:
         since_ns = 0 if needs.queue_conditions else submitter.listed_us * 1000
         key = file.digest, record.label, submitter.listed_us, since_ns
         if key not in self._jobs:
-            known = (job.index for k, job in self._jobs.items() if k[0] == file.digest)
             path = parts.files.contents.path(file.digest)
-            index = next(known, None)
-            if index is None:
-                index = await self._loop.in_thread(read_index, path)
-            is_home = submitter.node == parts.lasting_id
-            at_home = partial(self.service.answer, node=HOME) if is_home else None
-            link = CallerLink(parts.streams, file, record.label, since_ns, at_home)
-            self._jobs.setdefault(key, KnownJob(os.urandom(8).hex(), index, link))
+            index = await self._loop.in_thread(read_index, path)
+            claim = JobClaim(file, record.label, since_ns)
+            self._jobs.setdefault(key, self._new_job(record, index, claim))
         job = self._jobs[key] = self._jobs.pop(key)
         for old in list(self._jobs)[:-JOBS_MAX]:
             del self._jobs[old]
         job.caller.node = record.runs[run_key].detail.get("caller", submitter.node)
         self._loop.timers[self._forget_jobs] = self._loop.clock() + JOB_S
         return job
+
+    def _new_job(
+        self, record: Record, index: DirectoryIndex, claim: JobClaim
+    ) -> KnownJob:
+        def link_to(lasting_id: str, claim: JobClaim) -> CallerLink:
+            is_home = lasting_id == self._parts.lasting_id
+            at_home = partial(self.service.answer, node=HOME) if is_home else None
+            return CallerLink(self._parts.streams, claim, at_home)
+
+        submitter, outer = record.needs.submitter, index.outer
+        assert submitter is not None
+        if outer is None:
+            caller = link_to(submitter.node, claim)
+            return KnownJob(index, claim.since_ns, caller, caller)
+        home = link_to(outer.holder, claim)
+        home.node = record.home.node
+        claim = claim._replace(since_ns=outer.since_ns, is_outer=True)
+        return KnownJob(index, claim.since_ns, link_to(submitter.node, claim), home)
+
+    def parent_at(self, root: str) -> ParentTask | None:
+        """In a thread: return what the run with a `view_root` hands down, if any."""
+        bash = processes.read_process(int(root.split("/")[2]))
+        for run in list(self._view_of):
+            if bash is not None and run.witness.parent_pid == bash.parent:
+                return run.as_parent(self._parts.lasting_id)
+        return None
 
     def _forget_jobs(self) -> None:
         self._jobs.clear()
@@ -150,7 +172,7 @@ class ViewKeeper:
                 )
             view = self._view_of[run] = self._views[key]
             view.runs.add(run)
-            view.links[job.key] = job.caller
+            view.jobs[job.key] = job
             self._loop.timers.pop(view.process.close, None)
             obstacle = await view.process.ready
             if obstacle and obstacle != ENDED:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from typing import Callable
+from typing import Callable, Iterable
 
 from node.contents.delivery_notes import listed
-from node.contents.filesystem import remove_tree
+from node.contents.filesystem import remove_tree, status_of
 from node.contents.manifest import OUTSIDE, Entry, Kind
 from node.running.interfaces import UNMOUNTED, Prepared, ViewEntry, Witness
 from node.view import abilities, upper_layers
+from node.view.directory_index import Outer, ParentTask
 from node.view.guarded_runs import GuardedRun, KnownJob, RunHost, row_of
 from node.view.upper_layers import DirectoryLayer, OutsideLayer
 from node.view.view_frames import Head
@@ -19,15 +20,14 @@ from node.view.view_process import ENDED, ViewProcess
 from node.workspace.changes import Changes
 from node.workspace.layout import Layout
 from node.workspace.runs import RunFiles, WorkspaceSlot
-from records.checks import sequence, string
+from records.checks import mapping, sequence, string
 from records.compat import Protocol
 from records.ended import Lack
 from records.needs import File
 from records.record import Content, Record
-from records.submitter import DIRECTORY_NAME
+from records.submitter import CATALOG_NAME, DIRECTORY_NAME
 from records.ways import Way, way_of
 
-SCRATCH = ".view"  # ends the name of a run's scratch directory, beside its workspace
 SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
 CROSS_DEVICE_ERROR = re.compile(r"(?i)cross-device link|EXDEV")
 
@@ -48,6 +48,8 @@ class ViewHost(RunHost, Protocol):
 class ViewRun(GuardedRun):
     """A run in a full view or a directory view."""
 
+    _inner = "/upper"  # The slot's folder also has what the overlays need.
+
     def __init__(
         self,
         files: RunFiles,
@@ -66,6 +68,7 @@ class ViewRun(GuardedRun):
         self._scratch = self._lower = self._lower_root = ""
         self._has_dropped = False
         self._earlier: dict[str, Entry] = {}  # the results of earlier tasks
+        self._staying: set[tuple[str, str, int]] = set()  # from `_looks`
         self._view_key = ""  # under which the server knows its job
 
     # --- before the run ---------------------------------------------------------------
@@ -84,6 +87,9 @@ class ViewRun(GuardedRun):
             self._has_begun = False
             self._witness.note(f"{UNMOUNTED}: {answer['error']}", Lack.NO_VIEW)
             return task
+        staying = mapping(answer["staying"])
+        if staying:
+            self._staying = await self._slot.thread.submit(_looks, staying.items())
         directory, machine = string(answer["directory"]), string(answer["machine"])
         through = f"/proc/{server.pid}/root"
         self._lower, self._lower_root = through + directory, through + machine
@@ -141,12 +147,11 @@ class ViewRun(GuardedRun):
 
     def _make_scratch(self, slot: WorkspaceSlot) -> None:
         workspace = slot.workspace
-        self._scratch = scratch = workspace.path + SCRATCH
-        if not slot.has_scratch:
-            self._files.copies.note(slot.name, scratch)
-            for name in ("directory", "root"):
-                os.makedirs(f"{scratch}/{name}", exist_ok=True)
-            slot.has_scratch = True
+        self._scratch = scratch = slot.folder
+        workspace.set_top_mode(self._job.index.mode | 0o700)
+        for name in ("directory", "root"):
+            with suppress(FileExistsError):
+                os.mkdir(f"{scratch}/{name}")
         for name in ("work", "root-work", "outside"):
             with suppress(FileNotFoundError):
                 remove_tree(f"{scratch}/{name}")
@@ -168,6 +173,16 @@ class ViewRun(GuardedRun):
     def belongs_to(self, view_key: object) -> bool:
         """Return whether the server knows this run's job by a key."""
         return self._has_begun and view_key == self._view_key
+
+    def as_parent(self, lasting_id: str) -> ParentTask | None:
+        """Return what it hands down to the tasks that it adds on this node."""
+        index, needs = self._job.index, self._record.needs
+        if needs.submitter is None or not self._way.has_callers_programs:
+            return None
+        first = index.outer or index
+        claim = first.scope, first.signature, self._job.since_ns
+        outer = Outer(*claim, index.scope.directory, lasting_id)
+        return ParentTask(outer, needs.submitter, needs.file(CATALOG_NAME))
 
     def drain(self) -> None:
         """Take note of all that the server has reported."""
@@ -235,6 +250,11 @@ class ViewRun(GuardedRun):
             paths = listed([scope.shown_path(path) for path in layer.dropped])
             self._notes = [*self._notes, f"what it wrote to {paths} was dropped"]
             self._has_dropped = True
+        now = _looks(each[:2] for each in self._staying)
+        folders = listed(sorted({folder for _, folder, _ in now - self._staying}))
+        if folders:
+            node = self._grant.get("node")
+            self._notes = [*self._notes, f"what it wrote to {folders} stays on {node}"]
         return layer.changed and scope.shown_path(layer.changed)
 
     def _changes(self, slot: WorkspaceSlot) -> Changes:
@@ -265,6 +285,14 @@ class ViewRun(GuardedRun):
         """Stop building, and remove the workspace."""
         self._leave()
         super().discard()
+
+
+def _looks(paths: Iterable[tuple[str, object]]) -> set[tuple[str, str, int]]:
+    """Add the time of the last change to each item of MountPlan.staying."""
+    found = ((path, string(folder), status_of(path)) for path, folder in paths)
+    return {
+        (path, folder, now.st_ctime_ns if now else 0) for path, folder, now in found
+    }
 
 
 def _adopt(adopt: Callable[[str], str], path: str) -> Content:

@@ -165,7 +165,8 @@ class ViewServer:
     def _answer_begin(self, job: ViewJob, number: object) -> None:
         machine = job.machine.path if job.machine else ""
         paths = {"directory": job.directory, "machine": machine}
-        self._send({"id": number, "steps": job.plan.steps, **paths})
+        plan = {"steps": job.plan.steps, "staying": job.plan.staying}
+        self._send({"id": number, **plan, **paths})
 
     def _end(self, job: ViewJob | None, head: Head) -> None:
         if job is not None and head["trace"]:
@@ -182,8 +183,12 @@ class ViewServer:
 
     def _new_job(self, key: str, head: Head) -> ViewJob:
         changes = mapping(head["changes"]).items()
-        index = read_index(string(head["index"])).amended(
-            {path: entries.parse_row(row) if row else None for path, row in changes}
+        index = (
+            read_index(string(head["index"]))
+            .as_mounted()
+            .amended(
+                {path: entries.parse_row(row) if row else None for path, row in changes}
+            )
         )
         scope, is_full, is_local = (
             index.scope,

@@ -38,16 +38,17 @@ MANIFESTS_MAX = 4096  # kept parsed while there are workspaces
 
 
 class WorkspaceSlot:
-    """A workspace, with the thread that works on it."""
+    """A workspace, with the thread that works on it.
 
-    def __init__(self, files: RunFiles, name: str) -> None:
+    The workspace is the slot's private folder itself, or `inner` within that.
+    """
+
+    def __init__(self, files: RunFiles, name: str, inner: str) -> None:
         self.name, self.job = name, ""
-        self.workspace = WorkspaceDirectory(
-            os.path.join(files.directory, name), files.contents
-        )
+        self.folder = os.path.join(files.directory, name)
+        self.workspace = WorkspaceDirectory(self.folder + inner, files.contents)
         self.thread = files.loop.thread()
         self.is_noted = False  # so that it is removed after a crash
-        self.has_scratch = False  # for a view, beside it
         self._files = files
 
     def retire(self) -> None:
@@ -128,14 +129,14 @@ class RunFiles:
 
     # --- for runs ---------------------------------------------------------------------
 
-    def take_slot(self, name: str, job: str) -> WorkspaceSlot:
+    def take_slot(self, name: str, job: str, inner: str) -> WorkspaceSlot:
         """Return an idle workspace of this job, or a new one."""
         for slot in reversed(self._idle):
             if slot.job == job:
                 self._idle.remove(slot)
                 del self.loop.timers[slot.retire]
                 return slot
-        slot = WorkspaceSlot(self, name)
+        slot = WorkspaceSlot(self, name, inner)
         self._slots.add(slot)
         return slot
 
@@ -239,6 +240,7 @@ class PrivateRun(UnguardedRun):
     """A run in a workspace."""
 
     _is_path_unreal = False  # whether the user expects the caller's path in results
+    _inner = ""  # see WorkspaceSlot
 
     def __init__(self, files: RunFiles, run_key: str, record: Record) -> None:
         self._files, self._name, self._record = files, run_name(run_key), record
@@ -253,7 +255,8 @@ class PrivateRun(UnguardedRun):
     async def prepare(self) -> Prepared:
         """Build the workspace from the inputs and the results of earlier tasks."""
         record, files = self._record, self._files
-        slot = self._slot = files.take_slot(self._name, record.label + self._kind)
+        job = record.label + self._kind
+        slot = self._slot = files.take_slot(self._name, job, self._inner)
         links = await files.chains.links(record) if _follows_others(record) else ()
         try:
             if links:
@@ -367,8 +370,10 @@ class PrivateRun(UnguardedRun):
 
     def _build(self, slot: WorkspaceSlot, make_layout: Callable[[], Layout]) -> None:
         if not slot.is_noted:
-            self._files.copies.note(slot.name, slot.workspace.path)
+            self._files.copies.note(slot.name, slot.folder)
             slot.is_noted = True
+            if self._inner:
+                os.mkdir(slot.folder, 0o700)
         slot.workspace.build(make_layout(), self._is_cancelled)
 
     def _finish(

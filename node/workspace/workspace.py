@@ -123,6 +123,11 @@ class WorkspaceDirectory:
         self._start_clock(sum(entry.size for entry in others))
         self.placeholders.watch()
 
+    def set_top_mode(self, mode: int) -> None:
+        """Give the directory itself a mode; the one above it must then be private."""
+        set_mode(self.path, mode)
+        self._mode = os.stat(self.path).st_mode
+
     def _remove_unwanted(self, layout: Layout) -> None:
         """Remove what the last run left that this one is not to see."""
         folders = (

@@ -98,6 +98,42 @@ class TestBareGhost:
         check_line(line, ghost if as_local.is_typed_at_a_ghost(line) else comrade)
 
 
+class TestNestedTasks:
+    OTHERS = Setup(), Setup(is_ghost=True)
+    # The names are computed, so only the views can supply them.
+    SCRIPTS = {
+        "programs": "leoronic_run 'figures $(echo nepo. | rev); python3 -V; pwd'",
+        "what the parent wrote": "seq 400000 >.made; mkdir sub; cd sub\n"
+        "leoronic_run 'wc -l <$(echo edam./.. | rev) >n; echo up >../up'; cat n ../up",
+        "beside the directory": "leoronic_run 'figures ../x >../y'; cat ../y",
+        "a temporary directory": "cd $(mktemp -d); seq 3 >t\n"
+        "leoronic_run 'figures t >u'; cat u; rm -r $PWD",
+        "two levels": "echo \"leoronic_run 'figures .open >deep'\" >inner\n"
+        "leoronic_run '. leoronic_utilities; . ./inner; cat deep'; cat deep",
+    }
+    LOCALLY = """leoronic_run() { bash -c "$1"; }; export -f leoronic_run
+        PATH=$PWD/../local:$PATH; mkdir ../local; touch ../local/leoronic_utilities"""
+
+    @pytest.mark.parametrize("name", SCRIPTS)
+    def test_a_task_that_a_task_adds_has_the_local_result(self, lan, name):
+        folder = lan.first.folder(f"nested {list(self.SCRIPTS).index(name)}/work")
+        (folder / "driver").write_text(". leoronic_utilities\n" + self.SCRIPTS[name])
+        fresh = "rm -rf ../y sub up deep .made; echo a >.open; echo b >../x"
+        listing = "cat ../y sub/n up deep 2>&1 || :"
+        local, remote = (
+            lan.first.check(f"{fresh}\n{line}\n{listing}", folder)
+            for line in (f"{self.LOCALLY}; bash driver", "leoronic_run bash driver")
+        )
+        assert remote == local
+
+    def test_a_task_keeps_the_callers_programs_after_its_parent_has_ended(self, lan):
+        folder = lan.first.folder("orphan")
+        inner = "leoronic_add --no-results 'sleep 2; echo late | figures'"
+        script = f"""id=$(leoronic_run ". leoronic_utilities; {inner}")
+            leoronic_wait $id; leoronic_get_output $id"""
+        assert lan.first.check(script, folder) == "late\n"
+
+
 class TestPlaceholders:
     OTHERS = (Setup(HOST, has_views=False),)
 
@@ -137,6 +173,20 @@ class TestTwo32BitMachines:
         lan.first.check("truncate -s 5G ../5; echo end >>../5", folder)
         job = "leoronic_run 'set -- ../$((2 + 3)); stat -c %s $1; tail -c 4 $1'"
         assert lan.first.check(job, folder).split() == [str((5 << 30) + 4), "end"]
+
+
+def test_a_named_output_in_a_data_folder_of_the_node_is_reported():
+    with bare_lan(Setup()) as lan:
+        data = lan.scratch / lan.workers[0].name / "data"
+        data.mkdir()
+        (data / "input").write_text("the node's")
+        lan.workers[0].own(data)
+        folder = lan.first.folder("work")
+        code, out, err = lan.first.sh("leoronic_run cat /data/input", cwd=folder)
+        assert (code, out) == (0, b"the node's") and b"stays" not in err
+        code, _, err = lan.first.sh("leoronic_run 'seq 2 >/data/out'", cwd=folder)
+        assert code == 0 and b"what it wrote to /data stays on old2" in err
+        assert (data / "out").read_text() == "1\n2\n"
 
 
 def test_three_workers_cost_the_caller_little_more_than_one():

@@ -103,7 +103,9 @@ def test_what_a_view_may_not_do_moves_the_job_to_the_caller(
 
 
 def test_a_task_adds_tasks_that_use_its_view(cluster, work):
-    inner = "source leoronic_utilities; leoronic_run 'wc -l <.unsent >count'; cat count"
+    inner = (
+        "source leoronic_utilities; leoronic_run 'sh show | wc -l >count'; cat count"
+    )
     code, out, err = cluster.sh('leoronic_run "$1"'.replace("$1", inner), work)
     assert (code, out, (work / "count").read_text()) == (0, "1\n", "1\n"), err
 

@@ -66,10 +66,9 @@ def join(directory: str, name: str) -> str:
 
 def real_path(path: str) -> str:
     """Like os.path.realpath, but a path into a task's view stays in that view."""
-    found = _IN_VIEW.match(path)
-    if found is None:
+    root, real, hops = view_root(path), "", 0
+    if not root:
         return os.path.realpath(path)
-    root, real, hops = found[0], "", 0
     names = deque(path[len(root) :].split("/"))
     while names:
         name = names.popleft()
@@ -86,9 +85,15 @@ def real_path(path: str) -> str:
     return root + real
 
 
-def is_in_view(path: str) -> bool:
-    """Return whether a path is how a node reaches into the view of a running task."""
-    return _IN_VIEW.match(path) is not None
+def view_root(path: str) -> str:
+    """Return the prefix by which a path leads into a running task's view, or ''."""
+    found = _IN_VIEW.match(path)
+    return found[0] if found else ""
+
+
+def as_task_sees(path: str) -> str:
+    """Return a path without its `view_root`."""
+    return path[len(view_root(path)) :] or "/"
 
 
 def directories_above(path: str) -> Iterator[str]:
@@ -104,8 +109,8 @@ class Tree:
     def __init__(self, top: str, is_protected: Callable[[str], bool]) -> None:
         self.top = real_path(top)
         self.roots = list(dict.fromkeys([os.path.normpath(top), self.top]))
-        if is_in_view(top):  # The line names it as the task sees it.
-            self.roots.append(_IN_VIEW.sub("", self.top, 1))
+        if view_root(top):  # The line names it as the task sees it.
+            self.roots.append(as_task_sees(self.top))
         self.inner_links: set[str] = set()
         self.followed: set[str] = set()
         self.unexamined: set[str] = set()

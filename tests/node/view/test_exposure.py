@@ -36,12 +36,12 @@ def home():
     shutil.rmtree(str(top))
 
 
-def source_in(home, directory="work"):
+def source_in(home, directory="work", root=""):
     state, environ = (
         str(home / "state"),
         {"HOME": str(home), "PATH": f"{home}/tools/bin"},
     )
-    tree = Tree(str(home / directory), lambda path: False)
+    tree = Tree(root + str(home / directory), lambda path: False)
     claims = indexing.Claims(["~/named", "~/.aws/config", "~", "/"], (), ())
     index = indexing.make_index(tree, claims, environ, state)
     own = [state, str(home / "cookie")]
@@ -89,6 +89,18 @@ def test_proc_and_dots_lead_to_nothing_more(home):
     assert read(source, "/proc/self/environ") == entries.WITHHELD
     with pytest.raises(ValueError):
         read(source, f"{home}/work/../diary")
+
+
+@pytest.mark.parametrize("directory", ["work", "."])
+def test_a_job_added_inside_a_view_is_served_by_the_same_rules(home, directory):
+    root = f"/proc/{os.getpid()}/root"
+    source = source_in(home, directory, root)
+    mine = "work/mine" if directory == "work" else entries.WITHHELD
+    assert read(source, f"{root}{home}/work/mine") == mine
+    assert read(source, f"{root}{home}/open") == "open"
+    for name in "diary closed/x work/.netrc work/key state/db cookie".split():
+        assert read(source, f"{root}{home}/{name}") == entries.WITHHELD
+    assert read(source, home / "open") == entries.WITHHELD, "it is not in that view"
 
 
 @pytest.mark.parametrize("name", [".ssh", "closed", "work/keys"])

@@ -1,0 +1,41 @@
+"""Tasks that are added inside a view. Blocks, so it runs in a thread.
+
+Their directory is that of their parent's view, and so is served by the parent's node.
+Their programs are the parent's too, so its caller is their submitter.
+"""
+
+from __future__ import annotations
+
+from commands.port.remote_work import WorkSite
+from commands.software.survey import Survey
+from node.software import profile
+from node.view.directory_index import ParentTask
+from records.submitter import CATALOG_NAME, PROGRAM, split_requirement
+
+
+def inherited(survey: Survey, site: WorkSite, parent: ParentTask) -> Survey:
+    """Return a survey of this node as that of the machine which a running task sees."""
+    names: set[str] = set()
+    files = [file for file in survey.files if file.name != CATALOG_NAME]
+    if parent.catalog is not None:
+        path = site.contents.path(parent.catalog.digest)
+        names.update(profile.read_catalog(path).names)
+        files.append(parent.catalog)
+    texts = (*survey.submitter.required, *survey.absent)
+    called = {
+        text: name
+        for text, (kind, name) in zip(texts, map(split_requirement, texts))
+        if kind == PROGRAM and "/" not in name
+    }
+    submitter = survey.submitter._replace(
+        node=parent.submitter.node,
+        system=parent.submitter.system,
+        site=parent.submitter.site,
+        required=tuple(text for text, name in called.items() if name in names),
+        builds=(),
+        links=(),
+        is_nested=True,
+    )
+    # The parent may have extended its PATH, so no absence is certain.
+    absent = {text: False for text, name in called.items() if name not in names}
+    return survey._replace(submitter=submitter, files=files, absent=absent)
