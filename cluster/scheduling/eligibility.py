@@ -346,7 +346,9 @@ SOFTWARE = (
         lambda p: _blamed(p, p.standing.avoided), _finding, covers_line=_is_way_settled
     ),
     Rule(
-        _waits_for_caller, lambda p: f"it needs a file that only {p.record.adder} has"
+        _waits_for_caller,
+        lambda p: f"it needs a file that only {p.record.adder} has",
+        covers_line=_is_way_settled,
     ),
     Rule(
         lambda p: p.guest and p.standing.check is Checking.DUE,

@@ -9,10 +9,11 @@ from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE, full_view_on
 from cluster.scheduling.way_choice import choose_way
 from conditions import Condition
 from records.needs import Needs
-from records.record import Checking, Standing
+from records.record import Checking, Phase, Standing
 from records.submitter import MINE, NODE, Submitter
 from records.ways import Way
 from tests.support.sample_members import A, B, C, facts, process
+from tests.support.scheduler_bench import Bench, W
 
 CALLER = Submitter(A, "Debian 12 on x86_64", serves_views=True, site="laptop")
 NO_FUSE = "it may not open /dev/fuse"
@@ -152,3 +153,16 @@ def test_architectures_are_compared_as_whole_words(callers, workers):
     worker.architecture = workers
     needs = Needs(submitter=CALLER._replace(system="Debian 12 on " + callers))
     assert choose_way(worker, needs) == ARCHITECTURE
+
+
+def test_a_task_that_waits_for_its_caller_holds_up_none_that_has_a_trace():
+    bench = Bench()
+    worker = bench.worker(viewless="", lasting_id=B)
+    labels = "untraced/1-" + W, "traced/2-" + W, "traced/2-" + W
+    waiting, maker, served = (bench.add(label=x, submitter=CALLER) for x in labels)
+    for record in (waiting, maker, served):
+        bench.grant(record, worker)
+    bench.step(maker, Phase.ENDED, exit=0, traced=[100, "1" * 64])
+    for record in (waiting, served):
+        bench.step(record, Phase.RETURNED, missed="data.csv")
+    assert bench.take(worker) is served and bench.pick(worker) is None
