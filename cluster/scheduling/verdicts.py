@@ -7,7 +7,7 @@ back, and runs again in a way that cannot fail for the same reason:
     a file                the task gets it, from the caller's machine
     the caller's machine  the task does without a view, or waits for that machine
     a withheld file, or a change outside the directory    the job runs only there
-    what no view can do   the job runs in plain workspaces
+    the same even there, or what no view can do   the job runs in plain workspaces
 
 A failure is *suspect* if there is a sign that its machine caused it. It does not count
 until the submitter's machine, the *last resort*, has *checked* it by running the task:
@@ -104,8 +104,10 @@ def _verdict_on_void(
         why, evidence["missed"] = f"it needs {end.lack}, which was not sent", end.lack
     elif kind is Lack.CALLER and "trace" in grant:
         evidence["beyond"] = True
+    elif kind is Lack.HOME and machine != submitter.node:
+        evidence["blame"] = ELSEWHERE
     elif kind in (Lack.HOME, Lack.NO_VIEW):
-        evidence["blame"] = ELSEWHERE if kind is Lack.HOME else ANY_VIEW
+        evidence["blame"] = ANY_VIEW
     if not submitter.may_repeat:
         return Phase.ENDED, {"void": why, "cause": why}
     evidence.update({"void": why, "why": why})
