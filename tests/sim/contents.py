@@ -111,6 +111,7 @@ class Store:
             node.stock.on_stored(digest, self.world.sizes[digest])
 
     def store(self, digest, size):
+        self.world.judge.on_store(self, digest)
         self.world.sizes[digest] = size
         self.host.files.add(digest)
         self.tell(self.node.stock.on_stored, digest, size)

@@ -10,7 +10,8 @@ Most seeds have no ghosts. A seed is one of three kinds:
 
 In all three, owners may *claim* their machines, by leoronic_pause or by using the
 processor. In some seeds the machines are *unalike*: old ones lack a program and fail
-some jobs.
+some jobs. In others a caller serves *views*, and runs are void in every way that
+views.py describes.
 
 Then a random set of machines, the survivors, is healed permanently. The others are
 either healed too, or each stays broken in its own way. A machine with only a bad disk
@@ -31,7 +32,7 @@ from records.needs import File
 from records.record import LIVING, UNFINISHED, Phase, State
 from records.submitter import Submitter
 from tests.sim.judge import FINISHED, Broken
-from tests.sim.machines import NEW, OLD
+from tests.sim.views import NEW, OLD, equip, served_by
 from tests.sim.world import World
 
 FAULTS_S = 12.0  # faults happen for this long
@@ -171,6 +172,34 @@ PICKY = [
     ("0", {"programs": "mine"}),
     ("1", {}),
 ]
+VIEW_SEEDS = (2, 5)  # modulo 7
+OTHER_MACHINES = ["old", "old", "foreign", "viewless"]  # see views.equip
+VIEWING = [  # as PICKY
+    ("0", {}),
+    ("0 rare", {}),
+    ("0 unsent", {}),
+    ("0 unsent rare +convert", {}),
+    ("0 unsent private", {}),
+    ("0 unlisted", {}),
+    ("0 unsent set-id", {}),
+    ("0 changed", {}),
+    ("0 unsent private", {"may_repeat": False}),
+    ("0 +convert", {"required": ("program convert",)}),
+    ("0 new +convert", {"programs": "node"}),
+    ("0 rare", {"programs": "mine"}),
+    ("1 unsent", {}),
+]
+# Only the caller's machine is sure to be able to run a task with one of these words.
+NEEDING_CALLER = {"unsent", "private", "unlisted", "+convert"}
+# In a seed with views. K is a caller. The first two are no faults of the cluster.
+VIEW_FAULTS = [
+    "crash_views N 0.5|1; 6 crash_views N 0",
+    "crash_views K 1; 3 crash_views K 0",
+    "kill K",
+    "power_off K; 9 start K",
+    "suspend K; 11 wake K",
+    "partition K; 9 mend K",
+]
 FOR_EVER = ["partition %s", "partition %s mute", "partition %s deaf", "pause %s"]
 FOR_EVER += ["suspend %s", "kill %s", "power_off %s"]
 BAD_DISKS = ["disk %s full", "disk %s eio", "disk %s hung"]
@@ -191,6 +220,7 @@ class Faulty(World):
         self.victim = self.rng.choice(self.rng.choice([names, ghosts or names]))
         self.owners_rng = random.Random(f"owners {seed}")
         self.software_rng = random.Random(f"software {seed}")
+        self.has_views = seed % 7 in VIEW_SEEDS
         self.claimed = set()
 
     def inject(self, fault):
@@ -268,7 +298,10 @@ class Faulty(World):
             self.after(rng.uniform(0, 8 if name == late else 0.5), self.start, name)
         self.add_tasks()
         self.plan_claims()
-        self.plan_software()
+        if self.has_views:
+            self.plan_views()
+        else:
+            self.plan_software()
 
     def plan_software(self):
         """Make some machines old, and let the others add jobs that may fail there."""
@@ -292,11 +325,33 @@ class Faulty(World):
             submitter = Submitter(process.node_id, NEW, **wishes)
             self.add(name, count, command, submitter=submitter, **needs)
 
+    def plan_views(self):
+        """Let one machine add jobs with views, for machines of all kinds."""
+        rng, caller = self.software_rng, self.software_rng.choice(sorted(self.hosts))
+        for name, host in self.machines.items():
+            kinds = OTHER_MACHINES + ["borrowed"] * 3 * (name in self.ghosts)
+            equip(host, "new" if name == caller else rng.choice(kinds))
+        for number in range(rng.randint(2, 4)):
+            ending, wishes = rng.choice(VIEWING)
+            job = rng.choice([1, 4, 7]), "%.1f %s" % (rng.uniform(0.1, 1), ending)
+            more = wishes, {"label": f"view{number}", "retries": rng.choice([0, 0, 1])}
+            at = rng.uniform(1, FAULTS_S - 3)
+            self.after(at, self.add_served, caller, *job, *more)
+        faults = VIEW_FAULTS[:2] if self.judge.is_healthy else VIEW_FAULTS
+        for fault in rng.sample(faults, 2):  # while the last job is under way
+            self.after(at + rng.uniform(0, 3), self.inject, fault.replace("K", caller))
+
+    def add_served(self, name, count, command, wishes, needs):
+        process = self.hosts[name].process
+        if process is not None:
+            self.add(name, count, command, **served_by(process, **wishes), **needs)
+
     def add_tasks(self):
         """Schedule adds of all kinds of tasks, at random nodes and times."""
         rng, names = self.rng, sorted(self.hosts)
         span = rng.choice([FAULTS_S, FAULTS_S, 2.0])
-        for i in range(rng.randint(3, 8)):
+        # A seed with views adds jobs of its own, and is to take no longer for that.
+        for i in range(rng.randint(2, 4) if self.has_views else rng.randint(3, 8)):
             needs = {}
             for share, more in (
                 (0.2, {"retries": rng.randint(1, 2)}),
@@ -464,19 +519,23 @@ def may_finish(world):
     def is_stuck(record):
         wanted = [text for text in record.needs.conditions if text[0] == "w"]
         wanted += [file.digest for file in record.needs.files]
-        return not hosts or not there.issuperset(wanted) or not has_software(record)
+        is_possible = any(record.needs.has_workspace or not h.lease for h in hosts)
+        return not (is_possible and there.issuperset(wanted) and has_software(record))
 
     def has_software(record):
         submitter = record.needs.submitter
-        if submitter is None or record.command.split()[1] == "1":
+        if submitter is None or may_end_on_an_old_machine(world, record):
             return True
-        if may_end_on_an_old_machine(world, record):
-            return True
-        if submitter.programs == "mine":
+        words = record.command.split()
+        needs_caller = submitter.programs == "mine"
+        if submitter.serves_views:
+            needs_caller |= not NEEDING_CALLER.isdisjoint(words)
+        if needs_caller:
             return any(
                 getattr(h.process, "node_id", "") == submitter.node for h in hosts
             )
-        return any(host.system == NEW for host in hosts)
+        runs_anywhere = submitter.serves_views or words[1] == "1"
+        return runs_anywhere or any(host.system == NEW for host in hosts)
 
     left = unfinished(world)
     stuck = [record for record in left if is_stuck(record)]

@@ -22,6 +22,8 @@ Broken at once, with the name of the rule:
     D18      a run starts with its files, and no node fetches a file that it has
     D20      a run starts with its programs; a task that works where it was added fails
              only if that could not be checked; no task is void twice on one machine
+    VOID     a void run is no attempt, and no grant repeats one in the way that failed
+    VIEW     a view is granted only where it can work; a borrowed node gets no trace
     OWNER    a paused node starts nothing, and gives up a task only after RELEASE_S
     ORDER    a new task is younger than all that its node added; a new term is higher
 """
@@ -33,8 +35,10 @@ from cluster.replication.replication import WINDOW
 from cluster.working import pausing
 from cluster.working.worker import DUPLICATE
 from net import DEAD_S
+from records.ended import Lack
 from records.keys import run_order, split_key
 from records.record import FINAL, LIVING, Phase, State
+from records.ways import Way, way_of
 
 FINISHED = (State.FAILED, State.DONE, State.DELETED)  # Late news may move a task on.
 BY_WORKER = (Phase.STARTED, Phase.RETURNED, Phase.ENDED)
@@ -52,6 +56,7 @@ SLOW_S = 4.0  # extra time if a frame takes up to 0.5 s: a dial and four frames
 GOSSIP_S = 5.0  # until all of a component know where a ghost is
 RESET_S = 25.0  # a reset looks like a death, and excuses a lost run for this long
 LOOK_S = 0.25  # between two checks of the ghosts
+VOIDS_MAX = 30  # of one task; each worker's delay doubles while the caller is silent
 
 
 class Broken(AssertionError):
@@ -104,6 +109,7 @@ class Judge:
         self.is_prompt = True  # no process was paused, no clock jumped
         self.lives, self.of_task = {}, {}  # by run; by task
         self.last_death = -COPY_S
+        self.voids, self.traces = {}, set()  # run -> the kind of its lack; digests
         # Copies of records.
         self.copies = {}  # writer, key -> deleted, given_up, runs
         self.gone = []  # process, key: in this event
@@ -185,7 +191,8 @@ class Judge:
         is_sound = (
             record.command.split()[1] == "0" and record.needs.submitter.may_repeat
         )
-        is_excused = record.upheld or record.given_up or not is_sound
+        is_outdated = Lack.VERSION in map(self.voids.get, record.runs)
+        is_excused = record.upheld or record.given_up or is_outdated or not is_sound
         self.check(is_excused, "D20", "%s fails because of its machine", record.key)
 
     def _on_new(self, process, record):
@@ -213,6 +220,7 @@ class Judge:
             component = frozenset(process.node.members.component)
             self.granted[run] = value.worker, self.world.t, component
             self._on_grant(process, record)
+            self._check_grant_after_voids(process, record, run)
         self.terms[process.writer] = max(term, highest)
         self.check(self.granted[run][0] == value.worker, "S11", "%s moves", run)
         if value.phase is Phase.LOST:
@@ -223,6 +231,8 @@ class Judge:
             is_own = value.worker == process.writer
             self.check(is_own, "S8", "%s of %s", value.phase, run)
             self.said[run, value.phase] = value.detail
+            if run in self.voids and value.phase is Phase.ENDED:
+                self._check_void_end(record, run)
         elif value.phase >= FINAL:
             is_same = self.said[run, value.phase] == value.detail
             self.check(is_same, "S8", "%s is reported in two ways", run)
@@ -300,6 +310,9 @@ class Judge:
 
     def _check_software(self, process, run, record):
         submitter, host = record.needs.submitter, process.host
+        self._check_way(process, run, record)
+        if way_of(record.runs[run].detail).has_callers_programs:
+            return
         required = {text.split()[1] for text in submitter.requirements}
         self.check(not required & host.lacks, "D20", "%s lacks its programs", run)
         me = process.node.executor.offer["lasting_id"]
@@ -385,6 +398,67 @@ class Judge:
         t = self.world.t
         lives = [life for life in self.lives.values() if life.is_alive(t)]
         return [life for life in lives if life.process in processes]
+
+    # --- views and void runs ------------------------------------------------------
+
+    def _check_way(self, process, run, record):
+        submitter, host = record.needs.submitter, process.host
+        grant = record.runs[run].detail
+        way = way_of(grant)
+        if host.lease:
+            is_bare = not grant.keys() & {"way", "trace", "caller"}
+            self.check(is_bare, "VIEW", "%s is borrowed: %s", host.name, grant)
+        if way is Way.PLAIN:
+            return
+        is_possible = submitter.serves_views and not host.viewless
+        is_possible = is_possible and bool(grant.keys() & {"caller", "trace"})
+        self.check(is_possible, "VIEW", "%s cannot have a view", run)
+        is_local = submitter.site == host.name
+        is_alike = submitter.system.split()[-1] == host.architecture
+        is_right = {Way.LOCAL: is_local, Way.FULL: is_alike and not is_local}
+        self.check(is_right.get(way, True), "VIEW", "%s has %s", run, way.shown)
+
+    def on_store(self, process, digest):
+        is_leaked = process.host.lease and digest in self.traces
+        self.check(not is_leaked, "VIEW", "%s gets a trace", process.host.name)
+
+    def on_void(self, run, record, kind):
+        self.voids[run] = kind
+        count = sum(life.run in self.voids for life in self.of_task[record.key])
+        self.check(count <= VOIDS_MAX, "VOID", "%s loops", record.key)
+
+    def _check_void_end(self, record, run):
+        """Check that a void run ends only if no further run may, or could, help."""
+        is_last = record.deleted or not record.needs.submitter.may_repeat
+        is_last = is_last or self.voids[run] is Lack.VERSION
+        self.check(is_last and not record.runs[run].is_good, "VOID", "%s counts", run)
+
+    def _check_grant_after_voids(self, leader, record, run):
+        """Check a new grant against the void runs that its leader knows of."""
+        returned = [k for k, r in record.runs.items() if r.phase is Phase.RETURNED]
+        voids = [key for key in returned if key in self.voids]
+        if not voids:
+            return
+        counted = [run_order(key)[0] for key in record.runs.keys() - {run, *returned}]
+        is_next = run_order(run)[0] <= max(counted, default=0) + 1
+        self.check(is_next, "VOID", "%s counts a void run as an attempt", run)
+        grant, caller = record.runs[run].detail, record.needs.submitter.node
+        worker = leader.node.scheduler.workers[record.runs[run].worker]
+        way, is_home = way_of(grant), worker.lasting_id == caller
+        for key in voids:
+            before = self.lives[key].process.node.executor.offer["lasting_id"]
+            is_same_machine = before == worker.lasting_id
+            is_served = "caller" in grant
+            had_trace = "trace" in record.runs[key].detail
+            is_different = {
+                Lack.PROGRAM: way.has_callers_programs or not is_same_machine,
+                Lack.FILE: not worker.lease and (is_served or way is not Way.PLAIN),
+                Lack.CALLER: is_served or way is Way.PLAIN or not had_trace,
+                Lack.HOME: way is Way.PLAIN if before == caller else is_home,
+                Lack.NO_VIEW: way is Way.PLAIN,
+                Lack.SERVER: True,  # A new server starts.
+            }[self.voids[key]]
+            self.check(is_different, "VOID", "%s repeats %s", run, key)
 
     # --- disks --------------------------------------------------------------------
 

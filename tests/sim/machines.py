@@ -21,13 +21,14 @@ from node.relay import FRESH_S
 from records.ended import Ended
 from records.needs import File
 from records.submitter import PROGRAM, requirement
+from records.ways import way_of
 from tests.sim.contents import RATE, Store
+from tests.sim.views import NEW, NO_VIEWS, NOTHING, OLD, Views
 
 TICK_S = 0.002  # events within this interval happen together
 DRIFT = 0.005  # a clock gains or loses up to this much of a second each second
 WALL_S = 315e6  # wall clocks are wrong by up to ten years
 MEMORY, DISK = 1 << 30, 1 << 40
-NEW, OLD = "a new system", "an old system"
 ERRORS = {"full": "no space left", "eio": "disk I/O error"}
 DIAL_S, REDIAL_S = 1.0, (0.2, 2.0)
 HANDSHAKE_S = 3.0  # the timeout of a handshake
@@ -116,6 +117,13 @@ class Machine:
         self.refusal = 0.0  # how often the sandbox refuses a run
         self.wanted = ""  # the argument of ghost.py
         self.system, self.lacks = NEW, set()  # and the programs that it does not have
+        self.architecture, self.viewless, self.lease = "", NO_VIEWS, 0
+        self.crashes = 0.0  # how often a view's server ends during a run
+
+    def software(self):
+        """Return the fields of Identity that say how tasks can run here."""
+        fields = {"system": self.system, "architecture": self.architecture}
+        return dict(fields, viewless=self.viewless, site=self.name)
 
     def tag_names(self):
         return [text.partition(" ")[2] for text in self.tags]
@@ -276,7 +284,7 @@ class Process:
                 self.world.after(PEER_TIMEOUT_S, wire.fail, other, "broken")
 
 
-class Worker(Process, Store):
+class Worker(Process, Store, Views):
     """The code around a core that comrades and ghosts share."""
 
     def __init__(self, host):
@@ -407,7 +415,7 @@ class Worker(Process, Store):
         """Start a run of `SECONDS EXIT [MACHINE..] [+PROGRAM..] [new] [=BYTES PATH]`.
 
         It fails on those machines, calls those programs, fails on an old system if it
-        says `new`, and leaves a result of that size.
+        says `new`, and leaves a result of that size. views.py has further words.
         """
         world, host, executor = self.world, self.host, self.node.executor
         if world.rng.random() < host.refusal:
@@ -419,10 +427,12 @@ class Worker(Process, Store):
         self.runs[effect.run] = world.t + delay
         if float(seconds):  # Only the end of an instant run is reported.
             world.after(delay, self.tell, executor.on_started, effect.run, host.wall())
-        is_too_old = "new" in bad and host.system == OLD
+        grant = effect.record.runs[effect.run].detail
+        is_old = host.system == OLD and not way_of(grant).has_callers_programs
+        is_too_old = "new" in bad and is_old
         code = 1 if host.name in bad or is_too_old else int(code)
         took = float(seconds) * host.pace
-        end = effect.run, code, "", took, bad
+        end = effect.run, code, "", took, effect.record
         world.after(0.03 + took, self._end_unless_frozen, self._frozen_for(), end)
 
     def _freeze(self, is_frozen):
@@ -453,17 +463,24 @@ class Worker(Process, Store):
             at = max(self.world.t + delay, self.runs[effect.run])
             self.world.at(at, self._end_run, effect.run, 143, effect.cause)
 
-    def _end_run(self, run, code, cause, took=0.0, words=()):
+    def _end_run(self, run, code, cause, took=0.0, record=None):
+        """End a run. Only one that was not killed comes with its record."""
         if self.host.is_asleep:
-            self.world.after(0.1, self._end_run, run, code, cause, took, words)
+            self.world.after(0.1, self._end_run, run, code, cause, took, record)
         elif self.is_alive() and self.runs.pop(run, None) is not None:
-            called = {word[1:] for word in words if word.startswith("+")}
-            lack = min(called & self.host.lacks, default="")
-            code = code or bool(lack) * 1
+            words, traced, (lack, kind) = (), None, NOTHING
+            if record is not None:
+                words, grant = record.command.split(), record.runs[run].detail
+                lack, kind = self.lack_of(record, grant)
+                traced = None if code or lack else self.trace_of(run, record, grant)
+            if lack:
+                code = 1
+                self.world.judge.on_void(run, record, kind)
             self.world.judge.on_end(run, code, cause or lack and "void")
             times = self.host.wall(), self.host.wall(), took
             outputs = self.output_of(run), [0, ""], *self.results_of(run, words)
-            ended = Ended(run, code, cause, *times, *outputs, lack=lack)
+            ended = Ended(run, code, cause, *times, *outputs)
+            ended = ended._replace(traced=traced, lack=lack, lack_kind=kind)
             self.tell(self.node.executor.on_ended, ended)
 
     def output_of(self, run):
@@ -502,9 +519,8 @@ class Comrade(Worker):
     def new_node(self):
         host = self.host
         who = (self.node_id, self.writer, host.name, host.address, self.starts)
-        me = worker.Identity(
-            *who, host.cores, MEMORY, host.tag_names(), system=host.system
-        )
+        me = worker.Identity(*who, host.cores, MEMORY, host.tag_names())
+        me = me._replace(**host.software())
         return Core(me, lambda regex, text: regex in text)
 
     def load(self, node):
@@ -666,8 +682,9 @@ class Ghost(Worker):
         self.choice = Attachment(host.wanted, self.world.rng.random)
         who = (self.writer, self.writer, host.name, host.address, 1)
         me = worker.Identity(*who, host.cores, MEMORY, host.tag_names())
-        me = me._replace(lasting_id=host.name, system=host.system)
+        me = me._replace(lasting_id=host.name, **host.software())
         self.node = GhostCore(me, self.choice)
+        self.node.executor.offer["lease"] = host.lease
         self.dialled = self.dials = 0  # the number of the current dial; the total
 
     def begin(self):

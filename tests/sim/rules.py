@@ -15,14 +15,16 @@ from cluster.replication import membership, persistence, replication
 from cluster.replication.membership import Membership
 from cluster.replication.persistence import Persistence
 from cluster.replication.replication import Replication
-from cluster.scheduling import scheduler, verdicts
+from cluster.scheduling import eligibility, scheduler, verdicts
 from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.verdicts import Verdicts
+from cluster.scheduling.way_choice import WayChoice
 from cluster.working import worker
 from cluster.working.worker import RunKeeper
 from records.purged import Purged
 from records.record import Phase, Standing
+from records.ways import Way
 from taskqueue import Queue
 from tests.cluster.replication import test_membership as ballots
 from tests.cluster.scheduling import test_scheduler as grants
@@ -30,6 +32,7 @@ from tests.sim import machines
 from tests.sim import test_ghost_histories as ghosts
 from tests.sim import test_histories as histories
 from tests.sim import test_stored_tasks as stored
+from tests.sim import test_ways as ways
 from tests.sim.faults import simulate
 
 SEEDS = 40
@@ -389,4 +392,30 @@ rule(
     (DeadEnds, "_uphold", nothing),
     random_seeds,
     4,
+)
+
+# --- views ----------------------------------------------------------------------------
+
+rule(
+    "a void run is no attempt",
+    (worker, "verdict_on", always((Phase.ENDED, {}))),
+    random_seeds,
+    2,
+)
+rule(
+    "a void run is repeated in another way",
+    (verdicts, "ANY_VIEW", "nothing"),
+    random_seeds,
+    2,
+)
+rule(
+    "a view is granted only where it can work",
+    (eligibility, "choose_way", always(WayChoice(Way.FULL))),
+    random_seeds,
+    2,
+)
+rule(
+    "a borrowed node gets no view",
+    (Scheduler, "_terms", always({"way": "full", "caller": "a"})),
+    ways.test_a_borrowed_node_gets_no_view_and_a_miss_sends_the_task_home,
 )

@@ -7,7 +7,7 @@ from cluster.scheduling.verdicts import DOUBTS_MAX
 from commands.following import reasons
 from records.record import Phase, State
 from records.submitter import Submitter
-from tests.sim.machines import NEW, OLD
+from tests.sim.views import NEW, OLD
 from tests.sim.world import World
 from tests.support.seed_tiers import slow
 

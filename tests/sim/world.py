@@ -182,6 +182,9 @@ class World:
     def refuse(self, name, share):
         self.machines[name].refusal = share
 
+    def crash_views(self, name, share):
+        self.machines[name].crashes = share
+
     def disk(self, name, trouble=""):
         """Set a disk's fault: full, hung, slow, eio, once (one failure), or none."""
         disk = self.machines[name].disk
@@ -278,7 +281,7 @@ class World:
         self.mend()
         for name, host in self.machines.items():
             self.disk(name)
-            host.is_asleep, host.refusal = False, 0.0
+            host.is_asleep, host.refusal, host.crashes = False, 0.0, 0.0
             self.resume(name)
 
     # --- user commands ----------------------------------------------------------------

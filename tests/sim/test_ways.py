@@ -1,0 +1,161 @@
+"""Ways, void runs and traces, on a caller `a` and machines of other kinds."""
+
+import pytest
+
+from commands.following import reasons
+from records.ended import Lack
+from records.record import State
+from records.ways import Way, way_of
+from tests.sim.views import equip, served_by
+from tests.sim.world import World
+
+
+def cluster(**kinds):
+    """Start the caller and these machines; x is a ghost."""
+    world = World(1, ["a", *sorted(kinds.keys() - {"x"})], kinds.keys() & {"x"})
+    for name, host in world.machines.items():
+        equip(host, kinds.get(name, "new"))
+        world.start(name)
+    scheduler = world.node("a").scheduler
+    assert world.until(lambda: len(scheduler.workers) == len(world.machines), 10)
+    assert world.until(world.is_agreed, 5)
+    return world
+
+
+def add(world, count, command, **wishes):
+    needs = served_by(world.hosts["a"].process, **wishes)
+    world.add("a", count, command, label="job", **needs)
+    world.run(0.1)
+
+
+def drain(world, name, is_on=True):
+    process = world.machines[name].process
+    process.tell(process.node.executor.offer.update, {"draining": is_on})
+    world.run(0.5)
+
+
+def job(world, at="a"):
+    return world.node(at).queue.job("job")
+
+
+def finish(world, at="a"):
+    assert world.until(lambda: not world.node(at).scheduler.unfinished, 60)
+    return {record.state for record in job(world, at)}
+
+
+def runs(world, record):
+    """Return the machine, the way and the lack (or None) of each run that started."""
+    voids = world.judge.voids
+    return [
+        (life.host.name, way_of(record.runs[life.run].detail), voids.get(life.run))
+        for life in world.judge.of_task[record.key]
+    ]
+
+
+def results(world, at="a"):
+    """Return the machines and the ways of the runs that count."""
+    return {runs(world, record)[-1][:2] for record in job(world, at)}
+
+
+def test_each_machine_uses_the_first_way_that_it_can():
+    world = cluster(b="old", c="foreign", x="viewless")
+    add(world, 8, "1 0")
+    assert finish(world) == {State.DONE} and not world.judge.voids
+    ways = Way.LOCAL, Way.FULL, Way.DIRECTORY, Way.PLAIN
+    assert results(world) == set(zip("abcx", ways))
+
+
+@pytest.mark.parametrize(
+    "kind, word, void, then",
+    [
+        ("foreign", "+convert", (Way.DIRECTORY, Lack.PROGRAM), ("a", Way.LOCAL)),
+        ("viewless", "unsent", (Way.PLAIN, Lack.FILE), ("b", Way.PLAIN)),
+        ("old", "private", (Way.FULL, Lack.HOME), ("a", Way.LOCAL)),
+        ("old", "set-id", (Way.FULL, Lack.NO_VIEW), ("b", Way.PLAIN)),
+    ],
+)
+def test_after_a_void_run_the_first_attempt_takes_another_way(kind, word, void, then):
+    world = cluster(b=kind)
+    drain(world, "a")
+    add(world, 1, "0.2 0 " + word)
+    world.run(1)
+    drain(world, "a", False)
+    assert finish(world) == {State.DONE}
+    (record,) = job(world)
+    assert runs(world, record) == [("b", *void), (*then, None)]
+    assert record.next_attempt() == 1
+
+
+def test_what_the_callers_own_view_withholds_is_found_in_a_plain_workspace():
+    world = cluster()
+    add(world, 1, "0.2 0 unlisted")
+    assert finish(world) == {State.DONE}
+    expected = [("a", Way.LOCAL, Lack.HOME), ("a", Way.PLAIN, None)]
+    assert runs(world, *job(world)) == expected
+
+
+@pytest.mark.parametrize(
+    "word, wishes", [("changed", {}), ("set-id", {"may_repeat": False})]
+)
+def test_a_void_run_that_is_not_to_be_repeated_fails_with_its_cause(word, wishes):
+    world = cluster()
+    add(world, 1, "0.2 0 " + word, **wishes)
+    assert finish(world) == {State.FAILED} and len(world.judge.lives) == 1
+    assert reasons.cause(*job(world)) == word
+
+
+def test_a_server_that_keeps_crashing_is_tried_ever_more_rarely():
+    world = cluster()
+    world.crash_views("a", 1.0)
+    add(world, 1, "0.1 0")
+    world.run(60)
+    assert list(world.judge.voids.values()) == [Lack.SERVER] * 6  # 1, 2, 4, ... s apart
+    world.heal()
+    assert finish(world) == {State.DONE}
+
+
+def test_a_borrowed_node_gets_no_view_and_a_miss_sends_the_task_home():
+    world = cluster(b="old", x="borrowed")
+    add(world, 12, "0.5 0 unsent")
+    assert finish(world) == {State.DONE} and world.judge.traces
+    histories = [runs(world, record) for record in job(world)]
+    borrowed = [run for history in histories for run in history if run[0] == "x"]
+    assert set(borrowed) == {("x", Way.PLAIN, Lack.FILE)}
+    assert max(map(len, histories)) == 2
+
+
+def without_caller(command):
+    """Let b make the trace of a job and c copy it, then end both a and b."""
+    world = cluster(b="old", c="old")
+    drain(world, "a")
+    drain(world, "c")
+    add(world, 6, command)
+    assert world.until(lambda: world.judge.traces & world.hosts["c"].files, 5)
+    assert not world.judge.traces & world.hosts["a"].files
+    world.kill("a")
+    world.kill("b")
+    drain(world, "c", False)
+    return world
+
+
+def test_the_last_machine_finishes_a_job_in_a_view_from_its_trace():
+    world = without_caller("2 0 +convert")
+    assert finish(world, "c") == {State.DONE}
+    assert results(world, "c") == {("b", Way.FULL), ("c", Way.FULL)}
+
+
+def test_a_task_that_needs_more_than_the_trace_runs_in_a_plain_workspace():
+    world = without_caller("2 0 rare")
+    assert finish(world, "c") == {State.DONE}
+    expected = [("c", Way.FULL, Lack.CALLER), ("c", Way.PLAIN, None)]
+    assert runs(world, max(job(world, "c"))) == expected
+
+
+def test_a_task_that_also_opens_a_placeholder_waits_for_the_caller():
+    world = without_caller("2 0 rare unsent")
+    world.run(60)
+    last = max(job(world, "c"))
+    assert [lack for _, _, lack in runs(world, last)] == [Lack.CALLER, Lack.FILE]
+    assert "c: it needs a file that only a has" in reasons.reason(world.node("c"), last)
+    world.start("a")
+    assert finish(world, "c") == {State.DONE}

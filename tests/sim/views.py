@@ -1,0 +1,100 @@
+"""Views in the simulator: what a run lacks in the way that it was granted, and traces.
+
+Words in a task's command say what it does, and so where it is void:
+
+    +PROGRAM   calls a program        with the programs of a machine that lacks it
+    unsent     reads an unsent file   in a plain workspace, until it has been missed
+    rare       reads a file that no trace has      in a view, while the caller is away
+    private    reads a withheld file  in a view on another machine
+    unlisted   reads in a folder that cannot be listed     in any view, even at home
+    set-id     cannot work in a view  in any view
+    changed    reads a file that has changed since the add     in any view; it fails
+
+Any run in a view needs the caller or its job's trace, and a server that does not crash.
+"""
+
+import hashlib
+
+from records.ended import Lack
+from records.needs import File, Workspace
+from records.record import SMALL_BYTES, Content
+from records.submitter import DIRECTORY_NAME, Submitter
+from records.ways import Way, way_of
+
+HERE, FOREIGN = "x86_64", "aarch64"  # architectures; callers have the first
+NEW, OLD = "a new system on " + HERE, "an old system"
+NO_VIEWS = "it has no views"
+LEASE_S = 3600
+INDEX = File(DIRECTORY_NAME, "%064x" % 3000, 10, 0)
+LARGE_TRACE_BYTES = 30 * SMALL_BYTES
+IN_ANY_VIEW = {"unlisted": Lack.HOME, "set-id": Lack.NO_VIEW, "changed": Lack.VERSION}
+NOTHING = "", Lack.PROGRAM
+
+
+def equip(host, kind):
+    """Set up a machine that has not started. All but a `new` one lack `convert`."""
+    host.architecture = FOREIGN if kind == "foreign" else HERE
+    host.system = {"new": NEW, "foreign": "a new system on " + FOREIGN}.get(kind, OLD)
+    host.lacks = set() if kind == "new" else {"convert"}
+    host.viewless = NO_VIEWS if kind == "viewless" else ""
+    host.lease = LEASE_S if kind == "borrowed" else 0  # It offers views all the same.
+
+
+def served_by(process, **wishes):
+    """Return the needs of a task whose submitter serves views."""
+    site = process.host.name
+    submitter = Submitter(process.node_id, NEW, serves_views=True, site=site, **wishes)
+    return dict(submitter=submitter, files=(INDEX,), workspace=Workspace(), results="")
+
+
+class Views:
+    """The views of a process: a base class of machines.Worker."""
+
+    def lack_of(self, record, grant):
+        """Return what a run that ends now has lacked, and the kind of that."""
+        way, words = way_of(grant), record.command.split()[2:]
+        called = {word[1:] for word in words if word.startswith("+")}
+        if not way.has_callers_programs and called & self.host.lacks:
+            return min(called & self.host.lacks), Lack.PROGRAM
+        if way is not Way.PLAIN:
+            return self._lack_in_view(record, grant, words)
+        if "unsent" not in words:
+            return NOTHING
+        if self.host.lease or not any(
+            "missed" in run.detail for run in record.runs.values()
+        ):
+            return "unsent", Lack.FILE
+        return NOTHING if self._hears_caller(grant) else ("no answer", Lack.CALLER)
+
+    def _lack_in_view(self, record, grant, words):
+        if self.host.crashes and self.world.rng.random() < self.host.crashes:
+            return "its server has ended", Lack.SERVER
+        is_traced = "trace" in grant and self._can_get(grant["trace"].digest)
+        if not (self._hears_caller(grant) or (is_traced and "rare" not in words)):
+            return "no answer", Lack.CALLER
+        me = self.node.executor.offer["lasting_id"]
+        if "private" in words and me != record.needs.submitter.node:
+            return "private", Lack.HOME
+        return next(((w, IN_ANY_VIEW[w]) for w in words if w in IN_ANY_VIEW), NOTHING)
+
+    def _reachable(self):
+        world = self.world
+        awake = [p for p in world.processes() if not p.is_paused]
+        return [p for p in awake if world.connects(p.place(), self.place())]
+
+    def _hears_caller(self, grant):
+        return any(p.node.me.node_id == grant.get("caller") for p in self._reachable())
+
+    def _can_get(self, digest):
+        return any(digest in p.host.files for p in [self, *self._reachable()])
+
+    def trace_of(self, run, record, grant):
+        """Store and return the trace of a run that has succeeded, if it makes one."""
+        is_useful = way_of(grant) in (Way.FULL, Way.DIRECTORY) and "caller" in grant
+        if not (is_useful and record.label) or "trace" in grant:
+            return None
+        size = self.world.rng.choice([100, LARGE_TRACE_BYTES])
+        digest = hashlib.sha256(b"trace of " + run.encode("ascii")).hexdigest()
+        self.world.judge.traces.add(digest)
+        self.store(digest, size)
+        return Content(size, digest)
