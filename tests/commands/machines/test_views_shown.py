@@ -1,0 +1,210 @@
+"""What leoronic_nodes, leoronic_doctor and leoronic_why say about views."""
+
+import json
+import time
+
+import pytest
+
+from commands.machines.nodes import node_rows
+from commands.port.columns import width_of
+from node.links.services import Service
+from node.view import abilities
+from records.ended import Ended, Lack
+from records.needs import File, Needs, Workspace
+from records.record import NewTask
+from records.submitter import DIRECTORY_NAME, NODE, Submitter
+from tests.support.offline_comrade import OfflineComrade
+from tests.support.sample_members import B, facts, process
+
+SYSTEM = "Debian 12 on x86_64"
+OBSTACLES = sorted(abilities.REMEDIES.keys() - {abilities.IS_OFF})
+UNKNOWN = "the trial mount failed: \033[2J" + "very " * 20 + "oddly"
+
+
+@pytest.fixture
+def comrade():
+    """Return old1, which has views, and answers for all nodes that they are healthy."""
+
+    async def answer(to, service, patience):
+        if service is Service.HEALTH:
+            return {"wall": time.time()}
+        rows = node_rows(comrade.core).items()
+        return {"nodes": [dict(row, id=node_id) for node_id, row in rows]}
+
+    comrade = OfflineComrade()
+    comrade.streams.ask = answer
+    comrade.core.executor.offer.update(viewless="", system=SYSTEM, site="here")
+    comrade.core.refresh()
+    comrade.settle()
+    return comrade
+
+
+def link_old2(comrade, viewless="", **more):
+    comrade.core.on_link(B, process(B))
+    sent = facts(B, name="old2", links=["id"], viewless=viewless, **more)
+    sent.update(address="127.0.0.3", version=comrade.core.me.version)
+    comrade.core.on_frame(B, "MEMBER", sent)
+    comrade.tick()
+
+
+def shown(comrade, *words, tty="1"):
+    """Return the lines of a utility that succeeds, by default at 80 columns."""
+    client = comrade.client(*words, tty=tty)
+    comrade.advance(0.1)
+    assert (client.answer.code, client.answer.err) == (0, [])
+    return client.answer.lines
+
+
+# --- leoronic_nodes -------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("why", abilities.REMEDIES)
+def test_nodes_gives_the_whole_reason_below_a_node_without_views(comrade, why):
+    link_old2(comrade, why)
+    _, first, second, note = shown(comrade, "nodes")
+    assert "old1" in first and "old2" in second and note == "  no views: " + why
+
+
+def test_nodes_cuts_a_long_reason_and_escapes_its_control_characters(comrade):
+    link_old2(comrade, UNKNOWN)
+    note = shown(comrade, "nodes")[-1]
+    assert note.startswith("  no views: the trial mount failed")
+    assert width_of(note) <= 80 and "\033" not in note
+
+
+def test_scripts_get_one_line_for_each_node_and_the_reason_in_json(comrade):
+    link_old2(comrade, abilities.NO_DEVICE)
+    assert len(shown(comrade, "nodes", tty="")) == 1 + 2
+    rows = json.loads("".join(shown(comrade, "nodes", "--json")))
+    views = [(row["view"], row["no_view"]) for row in rows]
+    assert views == [(True, None), (False, abilities.NO_DEVICE)]
+
+
+# --- leoronic_doctor ------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("why", OBSTACLES)
+def test_doctor_says_how_a_node_gets_views_but_counts_no_problem(comrade, why):
+    link_old2(comrade, why)
+    assert shown(comrade, "doctor") == [
+        "old2: it uses only its own programs: " + why,
+        "    for views, on old2: " + abilities.REMEDIES[why],
+        "2 nodes, all is well",
+    ]
+
+
+def test_doctor_suggests_nothing_for_an_obstacle_that_it_does_not_know(comrade):
+    link_old2(comrade, UNKNOWN)
+    note, _ = shown(comrade, "doctor")
+    assert note.startswith("old2: ") and note.endswith("oddly") and "\033" not in note
+
+
+@pytest.mark.parametrize(
+    "offer",
+    [
+        {},
+        {"viewless": abilities.IS_OFF},
+        {"viewless": abilities.NO_DEVICE, "tags": ["borrowed", "slurm-7"]},
+    ],
+    ids=["it has views", "they are switched off", "it is borrowed"],
+)
+def test_doctor_is_silent_about_views_if_there_is_nothing_to_fix(comrade, offer):
+    link_old2(comrade, **offer)
+    assert shown(comrade, "doctor") == ["2 nodes, all is well"]
+
+
+# --- leoronic_why ---------------------------------------------------------------------
+
+
+def add(comrade, caller="id", **wishes):
+    """Add the task t, whose submitter serves views."""
+    site = "here" if caller == "id" else "there"
+    submitter = Submitter(caller, SYSTEM, serves_views=True, site=site, **wishes)
+    files = (File(DIRECTORY_NAME, "c" * 64, 9, 0),)
+    needs = Needs(files=files, results="", workspace=Workspace(), submitter=submitter)
+    comrade.core.add(bool, [NewTask("true", needs, "t")], 1.0)
+    comrade.settle()
+
+
+def end_void(comrade, lack, kind):
+    """End the run of t, and keep it from starting again."""
+    comrade.core.executor.offer["draining"] = True
+    ended = Ended(comrade.run_of("t"), 1, "", 1.0, 2.0, 1.0, lack=lack, lack_kind=kind)
+    comrade.core.executor.on_ended(ended)
+    comrade.settle()
+
+
+@pytest.mark.parametrize(
+    "offer, wishes, remark",
+    [
+        ({}, {}, ""),
+        (
+            {"architecture": "aarch64"},
+            {},
+            "; in a directory view, because it has another architecture",
+        ),
+        (
+            {},
+            {"programs": NODE},
+            "; in a directory view, because the task asks for the node's programs",
+        ),
+        (
+            {"viewless": abilities.NO_DEVICE},
+            {},
+            "; in a plain workspace, because it may not open /dev/fuse",
+        ),
+        ({"lease": 3600}, {}, "; in a plain workspace, because it is borrowed"),
+        (
+            {},
+            {"caller": "gone"},
+            "; in a plain workspace, because the machine that added it is not "
+            "connected",
+        ),
+    ],
+)
+def test_why_says_why_a_node_would_not_use_a_full_view(comrade, offer, wishes, remark):
+    comrade.core.executor.offer["draining"] = True
+    add(comrade, **wishes)
+    link_old2(comrade, **offer)
+    lines = shown(comrade, "why", "t")
+    assert lines[:2] == ["t is waiting", "  ok       old2: fits" + remark]
+
+
+def test_why_names_the_view_of_a_running_and_of_a_finished_task(comrade):
+    add(comrade)
+    comrade.begin("t")
+    way = "  in a directory view"
+    assert shown(comrade, "why", "t") == ["t is running on old1", way]
+    comrade.end("t")
+    assert shown(comrade, "why", "t") == ["t is done on old1, exit 0", way]
+
+
+@pytest.mark.parametrize(
+    "kind, lack, text",
+    [
+        (Lack.PROGRAM, "convert", "that machine lacks convert"),
+        (Lack.FILE, "data.csv", "it needs data.csv, which was not sent"),
+        *((kind, "a clause", "a clause") for kind in (Lack.CALLER, Lack.SERVER)),
+        *((kind, "a clause", "a clause") for kind in (Lack.HOME, Lack.NO_VIEW)),
+    ],
+)
+def test_why_shows_a_void_run_and_no_failed_try(comrade, kind, lack, text):
+    add(comrade)
+    end_void(comrade, lack, kind)
+    headline, void, _ = shown(comrade, "why", "t")
+    assert (headline, void) == ("t is waiting", "  a run on old1 was void: " + text)
+
+
+def test_why_says_that_a_job_has_given_up_views(comrade):
+    add(comrade)
+    end_void(comrade, "it met a set-id program in a view", Lack.NO_VIEW)
+    way = "in a plain workspace, because the job does not work in a view"
+    assert shown(comrade, "why", "t")[-1].endswith(way)
+
+
+def test_why_names_the_changed_file_for_which_a_task_has_failed(comrade):
+    add(comrade)
+    cause = "data.csv has changed since the task was added"
+    end_void(comrade, cause, Lack.VERSION)
+    lines = shown(comrade, "why", "t")
+    assert lines[:2] == ["t is failed on old1, exit 1", "  " + cause]
