@@ -50,7 +50,8 @@ class Exposure:
         claimed = [*map(self._within, [scope.directory, *scope.named]), *scope.prefixes]
         self._granted = {path for path in claimed if not is_wide(path, scope.home)}
         self._exempt = {scope.home.rstrip("/") + name for name in OPEN_BY_CUSTOM}
-        ways = [*claimed, *map(os.path.dirname, scope.written), scope.home]
+        ways = [*claimed, *map(os.path.dirname, scope.written)]
+        ways.append(places.child_of(scope.home, ".cache"))  # see is_dispensable
         self._visible = {"/", *(each for path in ways for each in places.descent(path))}
 
     def _within(self, path: str) -> str:

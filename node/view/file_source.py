@@ -95,7 +95,7 @@ class FileSource:
             raise _denial(error, path) from None
         if self._exposure.is_own(real):
             return ""
-        if not is_served and real != places.child_of(self._scope.home, ".cache"):
+        if not is_served and not places.is_dispensable(real, self._scope.home):
             raise Denied(WITHHELD, path)
         return real if is_served else ""
 

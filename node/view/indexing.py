@@ -180,8 +180,8 @@ class _Walk:
                 if len(os.listdir(self._tree.full(path))) > room:
                     return False
                 folder = dict(self._entries(path))
-            except OSError:  # A task cannot read it either.
-                folder = {}
+            except OSError:  # A task that uses it gets the caller's answer then.
+                continue
             self.folders[path], room = folder, room - len(folder)
             if only_top:
                 return False

@@ -57,13 +57,11 @@ class Mirror:
         self.read_files: dict[str, FileRow] = {}
         self.own_files: dict[str, bytes] = {}  # the node's, in place of the caller's
         self._cache, self._points = cache, points
-        self._invented: set[str] = set()  # the points that the caller does not show
+        self._invented: set[str] = set()  # the points that the caller does not have
         self._asked: set[str] = set()  # paths of directories, and names of chunks
         self._denied: dict[str, Denied] = {}  # ... until `forget_denials`
         self._held: OrderedDict[str, bytes] = OrderedDict()  # stored forms, by name
-        self._runs: dict[
-            str, tuple[int, int]
-        ] = {}  # a file -> its last chunks in a row
+        self._runs: dict[str, tuple[int, int]] = {}  # a file's last chunks in a row
 
     def forget_denials(self) -> None:
         """Ask again next time: all that waited for the latest answer has seen it."""
@@ -86,7 +84,7 @@ class Mirror:
         except Denied:
             if path not in self._points:
                 raise
-            row = None
+            return FOLDER  # It may well exist, so its entries are still asked for.
         if row is None and path in self._points:
             self._invented.add(path)
             return FOLDER

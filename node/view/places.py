@@ -18,6 +18,12 @@ _CACHE = re.compile(
     r"/(?:__pycache__|\.cache|\.\w+_cache|\.texlive\d*|var/cache)(?:/|$)"
 )
 
+# Programs look into these folders of ~/.cache unasked, and do without them.
+_DISPENSABLE = re.compile(
+    r"/\.cache/(?:fontconfig|matplotlib|ImageMagick|gstreamer-[0-9.]+|mesa_\w+|pip"
+    r"|ccache|go-build|babl|gegl-[0-9.]+|inkscape|blender|thumbnails)"
+)
+
 
 def is_within(path: str, top: str) -> bool:
     """Return whether an absolute path is another one, or lies below it."""
@@ -54,3 +60,8 @@ def is_hidden_in(path: str, home: str) -> bool:
 def is_cached(path: str) -> bool:
     """Return whether a path is a by-product that programs can make again."""
     return _CACHE.search(path) is not None
+
+
+def is_dispensable(path: str, home: str) -> bool:
+    """Return whether a folder may seem empty where it would be withheld."""
+    return bool(_DISPENSABLE.fullmatch(path, len(home))) and path.startswith(home)

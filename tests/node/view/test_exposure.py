@@ -109,6 +109,20 @@ def test_the_names_in_a_withheld_directory_are_not_listed(home, name):
     assert (head["denied"], body) == (entries.WITHHELD, b"")
 
 
+def test_a_private_cache_is_withheld_unless_programs_can_do_without_it(home):
+    for name in ("fontconfig", "models"):
+        (home / ".cache" / name).mkdir(parents=True)
+        (home / ".cache" / name / "x").touch()
+    (home / ".cache").chmod(0o700)
+    source = source_in(home)
+    _, body = ask(source, ask="list", path=str(home / ".cache/fontconfig"))
+    assert entries.unpack(body) == {}
+    _, body = ask(source, ask="list", path=str(home / ".cache"))
+    assert "models" in entries.unpack(body), "it must not seem absent"
+    head, _ = ask(source, ask="list", path=str(home / ".cache/models"))
+    assert head["denied"] == entries.WITHHELD
+
+
 def test_a_widened_scope_has_another_signature(home):
     index, key = source_in(home)._index, indexing.signing_key(str(home / "state"))
     assert index.scope.signature(key) == index.signature
