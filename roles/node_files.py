@@ -138,7 +138,9 @@ class TaskFiles:
             raise OSError("the task has been forgotten")
         heir = records[key]
         results = self._core.handed_on(heir)
-        question = results, heir.home, heir.added
+        earlier = (records[result.key] for result in results)
+        due = {each.key for each in earlier if each.is_away and not each.undelivered}
+        question = results, due, heir.home, heir.added
         if question != self._last_question:  # All tasks of a map ask the same.
             self._last_links = [
                 ResultLocation(
@@ -148,6 +150,7 @@ class TaskFiles:
                     _subdirectory(records[result.key], heir),
                     _subdirectory(heir, records[result.key]),
                     records[result.key].runs[result.run_key].is_borrowed,
+                    result.key in due,
                 )
                 for result in results
             ]

@@ -12,6 +12,7 @@ from typing import Sequence
 
 from node.contents.manifest import OUTSIDE, Entry, Kind
 from node.running.interfaces import Prepared, Witness
+from node.view import abilities
 from node.view.caller_link import CallerLink, NestedLink
 from node.view.directory_index import DirectoryIndex
 from node.view.entries import AWAY, CHANGED, FORBIDDEN, SET_ID, FileRow
@@ -28,7 +29,12 @@ from records.record import Record
 
 SMALL_FILE_BYTES, SMALL_BYTES_MAX = 1 << 20, 32 << 20  # fetched after a first miss
 MISSES_MAX = 4  # of one task, which then gets the whole directory
-EARLIER_RESULTS = "the results of earlier tasks"  # a miss that is not a path
+EARLIER_RESULTS = "a result of an earlier task"  # a miss that is not a path
+DELIVERY_LOOK_S = 0.1
+NOT_RECEIVED = (
+    "without a full view, it did not see what an earlier task wrote outside the "
+    "directory"
+)
 MODE_BITS = {
     Kind.FILE: stat.S_IFREG,
     Kind.DIRECTORY: stat.S_IFDIR,
@@ -100,6 +106,18 @@ class GuardedRun(PrivateRun):
     async def _open_job(self) -> KnownJob:
         self._job = await self._host.job_of(self._record, self._key)
         return self._job
+
+    async def _receive_outside(self, keys: set[str]) -> None:
+        """Without a full view, only a delivery to this machine can supply that."""
+        submitter, files = self._record.needs.submitter, self._files
+        if keys and (submitter is None or submitter.site != abilities.site()):
+            self._notes = [*self._notes, NOT_RECEIVED]
+            return
+        while keys and not self._is_cancelled():
+            links = await files.chains.links(self._record)
+            if not any(link.is_due and link.key in keys for link in links):
+                break
+            await files.loop.sleep(DELIVERY_LOOK_S)
 
     def _is_unsent_result(self, path: str) -> bool:
         return path in self._unsent

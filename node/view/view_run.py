@@ -29,6 +29,7 @@ from records.submitter import CATALOG_NAME, DIRECTORY_NAME
 from records.ways import Way, way_of
 
 SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
+OWNER_ERROR = re.compile(r"(?i)(?:owner|chown).*Invalid argument")  # of an unmapped id
 CROSS_DEVICE_ERROR = re.compile(r"(?i)cross-device link|EXDEV")
 
 with open(os.path.join(os.path.dirname(__file__), "entering.py")) as _file:
@@ -136,6 +137,10 @@ class ViewRun(GuardedRun):
             "is_local": submitter.site == abilities.site(),
         }
 
+    async def _receive_outside(self, keys: set[str]) -> None:
+        if self._way is not Way.FULL:
+            await super()._receive_outside(keys)
+
     def _complete(self, layout: Layout) -> None:
         if self._way is not Way.FULL:
             layout.drop(OUTSIDE)
@@ -229,6 +234,8 @@ class ViewRun(GuardedRun):
             sign = "a set-id program"
         elif not has_succeeded and CROSS_DEVICE_ERROR.search(errors):
             sign = "a cross-device error"
+        elif not has_succeeded and OWNER_ERROR.search(errors):
+            sign = "a change of owner"
         if sign and self._way is Way.FULL:
             self.difference = f"{sign} in a view"
         elif sign:

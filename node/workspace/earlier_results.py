@@ -36,6 +36,7 @@ class ResultLocation(NamedTuple):
     earlier_within: str
     later_within: str
     is_borrowed: bool  # its worker was not one of the user's machines
+    is_due: bool = False  # it has yet to be delivered
 
 
 class ChainQueue(NamedTuple):

@@ -335,6 +335,13 @@ class PrivateRun(UnguardedRun):
             for manifest, link in zip(manifests, links)
         ]
         layout = await slot.thread.submit(self._input_layout, results)
+        await self._receive_outside(
+            {
+                link.key
+                for link, each in zip(links, manifests)
+                if OUTSIDE in each.entries
+            }
+        )
         link_of = {manifest.source: link for manifest, link in zip(manifests, links)}
         for entry, manifest in layout.items.values():
             if entry.is_large and manifest.source in link_of:
@@ -342,6 +349,9 @@ class PrivateRun(UnguardedRun):
                 link = link_of[manifest.source]
                 await files.chains.large_file(link, entry.digest, entry.size)
         return layout
+
+    async def _receive_outside(self, keys: set[str]) -> None:
+        """Get what the earlier tasks with these keys wrote outside the directory."""
 
     # --- in the workspace's thread ----------------------------------------------------
 

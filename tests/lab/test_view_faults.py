@@ -217,8 +217,11 @@ def test_a_task_times_out_while_the_caller_is_frozen(lan):
     worker = lan.workers[0]
     with blocked_task(lan, "--timeout", "8", then="sleep 600") as task:
         until("the task has ended", lambda: not task_processes(worker), 15)
-        until("the task has failed", lambda: worker.state(task) == "failed", 15)
         await_clean(worker)
+    # That run was void if the caller was lost first, and the next one then times out.
+    code, _, err = lan.first.sh(f"leoronic_wait {task}")
+    assert code == 1 and b"time-out after 8s" in err, err
+    await_clean(worker)
 
 
 def test_a_task_is_paused_while_the_caller_is_frozen_but_its_server_is_not(lan):

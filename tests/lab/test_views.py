@@ -189,6 +189,18 @@ def test_a_named_output_in_a_data_folder_of_the_node_is_reported():
         assert (data / "out").read_text() == "1\n2\n"
 
 
+def test_a_step_without_a_full_view_and_what_an_earlier_one_wrote_outside():
+    with bare_lan(Setup(), is_drained=False) as lan:
+        folder = lan.first.folder("chain/work")
+        script = """first='head -c 30000000 /dev/urandom >../mid'
+            leoronic_add --name first --on old2 --programs mine "$first" >&2
+            id=$(leoronic_add --after first --on old1 'wc -c <../mid')
+            leoronic_wait $id; leoronic_get_output $id"""
+        assert lan.first.check(script, folder) == "30000000\n"
+        elsewhere = "leoronic_run --after first --on old2 'cat ../mid | wc -c'"
+        assert b"it did not see" in lan.first.sh(elsewhere, cwd=folder)[2]
+
+
 def test_three_workers_cost_the_caller_little_more_than_one():
     one = bytes_for_a_convert_job(Setup())
     three = bytes_for_a_convert_job(Setup(), Setup(), Setup())
