@@ -16,9 +16,7 @@ class Way(str, Enum):
 
     FULL = "full"  # the caller's, at their real paths
     LOCAL = "local"  # a directory view on the caller's own machine
-    DIRECTORY = (
-        "directory"  # the caller's directory at its path; the rest is the node's
-    )
+    DIRECTORY = "directory"  # the caller's at its path; the rest is the node's
     PLAIN = "plain"  # a workspace, with placeholders for what was not sent
 
     @property

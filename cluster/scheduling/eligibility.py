@@ -323,7 +323,7 @@ HARDWARE = (
 SOFTWARE = (
     Rule(
         lambda p: p.guest and p.guest.programs == MINE and p.uses_other_programs,
-        lambda p: f"--programs mine keeps it on {p.record.adder}",
+        lambda p: f"--programs mine needs a full view, or {p.record.adder}",
         covers_line=_is_way_settled,
         for_borrow="with --programs mine",
     ),

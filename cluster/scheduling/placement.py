@@ -59,9 +59,7 @@ class Placement:
         self.transfers = CopyOrders(scheduler, dispatch, owner)
         self._comrades: dict[str, Worker] = {}  # for which the to-do lists were made
         self._unsafe: deque[str] = deque()  # tasks that may lack a second copy
-        self._unspread: dict[
-            str, deque[str]
-        ] = {}  # a comrade -> tasks that it may lack
+        self._unspread: dict[str, deque[str]] = {}  # the tasks a comrade may lack
         self._kept: Counter[str] = Counter()  # a comrade -> second copies given to it
         self._lost_since: dict[str, float] = {}  # by digest
         self._versions: tuple[int, ...] = ()  # of what the last round was based on

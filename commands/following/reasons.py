@@ -36,6 +36,7 @@ from records.compat import NamedTuple
 from records.ended import CauseKind, classify
 from records.keys import run_order
 from records.record import UNFINISHED, Detail, Label, Phase, Record, State
+from records.submitter import DIRECTORY_NAME
 from records.ways import way_of
 
 if TYPE_CHECKING:
@@ -89,6 +90,7 @@ def explanation(core: Core, record: Record) -> Iterator[str]:
     if losses:
         yield "lost its node " + counted(losses, "time")
     yield from _repeats(record)
+    yield from _way(core, record)
     retry = lookup.retry_of(core, record)
     if retry is not None:
         yield f"retried as {retry.shown}, which is {retry.state.value}"
@@ -120,8 +122,18 @@ def _repeats(record: Record) -> Iterator[str]:
                 outcome = f"was checked on {record.adder}, where it failed too"
             what = run.detail.get("cause") or f"exit {run.detail.get('exit')}"
             yield f"a failure on {node} ({run.detail['sign']}) {outcome}: {what}"
-    if "way" in detail(record):
-        yield "in " + way_of(detail(record)).shown
+
+
+def _way(core: Core, record: Record) -> Iterator[str]:
+    """Say in which way a task runs or ran, and why not a better one if that holds."""
+    run = record.runs.get(record.telling_run() or "")
+    if run is None or not detail(record) or not record.needs.file(DIRECTORY_NAME):
+        return
+    way = way_of(run.detail)
+    workers = (w for w in core.scheduler.workers.values() if w.writer == run.worker)
+    choices = (_pairing(core, worker, record).choice for worker in workers)
+    why = next((choice.why for choice in choices if choice.way is way), "")
+    yield f"in {way.shown}" + (why and f", because {why}")
 
 
 def detail(record: Record) -> Detail:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import shlex
-from typing import Iterable, Iterator, Sequence
+from typing import Iterable, Iterator, Mapping, Sequence
 
 from commands.inputs.choosing import UNSENDABLE, ChosenInputs, InputPart
 from commands.port.wording import amount, counted, listed
 from leoronic.inputs.file_choice import Omission, Reason
 from node.terminal import printable
 from node.view.places import NODES_FOLDERS, is_within_any
+from records.ways import Way
 
 NAMES_SHOWN = 3
 _NEVER_SENT = (Reason.UNREADABLE, Reason.UNEXAMINED, Reason.SPECIAL)
@@ -25,6 +26,14 @@ def omissions(reply: ChosenInputs) -> list[Omission]:
     distinct = dict.fromkeys(o for part in _parts(reply) for o in part.omitted)
     missing = [omission for omission in distinct if omission.path not in sent]
     return sorted(missing, key=lambda omission: not omission.is_named)
+
+
+def as_seen(reply: ChosenInputs, ways: Mapping[str, Way]) -> ChosenInputs:
+    """Return a reply without the omissions that all machines' ways make up for."""
+    if not ways or Way.PLAIN in ways.values():
+        return reply
+    is_whole = all(way.has_callers_programs for way in ways.values())
+    return as_in_a_view(reply) if is_whole else without_sendable(reply)
 
 
 def as_in_a_view(reply: ChosenInputs) -> ChosenInputs:

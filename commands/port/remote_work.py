@@ -68,9 +68,11 @@ def _site_of(role: Role) -> WorkSite:
         role.core.executor.offer,
     )
     who = offer["lasting_id"], offer["system"], offer["site"], config.home, config.view
-    return WorkSite(
-        role.store.contents, protected.covers, environ, *who, role.task_files.parent_at
-    )
+
+    def parent_at(root: str) -> ParentTask | None:
+        return role.task_files.parent_at(root)
+
+    return WorkSite(role.store.contents, protected.covers, environ, *who, parent_at)
 
 
 def perform(function: RemoteFunction, role: Role, request: bytes) -> bytes:

@@ -29,7 +29,6 @@ from records.compat import NamedTuple
 from records.needs import PROFILE_NAMES, Needs, Workspace
 from records.record import NewTask
 from records.submitter import Submitter
-from records.ways import Way
 
 VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
 WITHHELD_MAX = 20  # paths that a record lists
@@ -103,9 +102,7 @@ class Builder:
         self._model, self._recipe = model, recipe
         self._commands: deque[str] = deque()  # of the rows that have no task yet
         self._needs: list[Needs] = []  # by part
-        self._typed: dict[
-            int, str
-        ] = {}  # by row: commands in which paths were redirected
+        self._typed: dict[int, str] = {}  # by row, where paths were redirected
         self.is_listed = False  # whether the tasks know the whole directory
 
     @property
@@ -130,9 +127,8 @@ class Builder:
         template = await _template(self._call, self._values, roots)
         needs, as_typed = self._model.needs, None
         if needs.submitter is not None and template.polls_directory:
-            submitter = needs.submitter._replace(
-                serves_views=False
-            )  # It would hide that.
+            # A view would hide what the line waits for.
+            submitter = needs.submitter._replace(serves_views=False)
             self._model = self._model._replace(
                 needs=needs._replace(submitter=submitter)
             )
@@ -239,11 +235,7 @@ async def build(
         raise
     reply = reading.reply
     if tasks and not request.is_dry_run:  # That lists all that is not sent ahead.
-        ways = machine_check.ways_of(call.core, tasks[0].needs).values()
-        if ways and all(way.has_callers_programs for way in ways):
-            reply = report.as_in_a_view(reply)
-        elif ways and Way.PLAIN not in ways:
-            reply = report.without_sendable(reply)
+        reply = report.as_seen(reply, machine_check.ways_of(call.core, tasks[0].needs))
     verb = "would send" if request.is_dry_run else "sends"
     summary = report.summary(reply, given.file.size if given.file else 0, verb)
     rest = builder if builder.remaining else None

@@ -96,11 +96,12 @@ async def doctor(call: Call) -> int:
     for report in reports:  # This is no problem: such a node only does less.
         why = report.get("no_view")
         if why and why != abilities.IS_OFF and not is_borrowed(report["tags"]):
-            call.line(f"{report['name']}: it uses only its own programs: {why}")
+            call.line(f"{report['name']} has no views: {why}")
+            call.line("    It uses only its own programs.")
             if why in abilities.REMEDIES:
-                call.line(
-                    f"    for views, on {report['name']}: {abilities.REMEDIES[why]}"
-                )
+                call.line("    To change that, do this there, and restart the node:")
+            for line in abilities.REMEDIES.get(why, ()):
+                call.line("        " + line)
     verdict = counted(count, "problem") if count else "all is well"
     call.line(f"{counted(len(reports), 'node')}, {verdict}")
     if len(reports) == 1 and "port" in reports[0]:

@@ -296,6 +296,7 @@ class Notes:
             self._errors.add(_errors_of(record))
         notes, removal = split_report(record.brought)
         notes, paths, more = split_outside(notes)
+        paths = [path for path in paths if path not in self._outside]
         self._outside = [*self._outside, *paths][:LISTED_MAX]
         self._outside_count += len(paths) + more
         if notes:

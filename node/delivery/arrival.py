@@ -9,6 +9,7 @@ import os
 import stat
 import time
 
+from leoronic.inputs.tree import as_task_sees
 from node.contents import permissions
 from node.contents.confinement import is_inside
 from node.contents.delivery_notes import abridged
@@ -43,6 +44,7 @@ class Arrival:
         self.earlier = home.journal.of_run(origin.run) if overwrite else {}
         self.placed = Spellings()  # the paths that hold this result
         self._creation_limits: dict[str, int] = {}  # by directory
+        self._lead = "/" if as_task_sees(top) == "/" else ""  # of a path in a note
 
     @property
     def is_trusted(self) -> bool:
@@ -93,13 +95,13 @@ class Arrival:
         safe = mode & permissions.audience_limit(entry, full)
         if safe != mode:
             why = "it may be a copy of a file with another group or ACL"
-            self.note(f"{abridged(entry.path)} got mode {safe:o}, since {why}")
+            self.note(f"{self.shown(entry.path)} got mode {safe:o}, since {why}")
         return safe
 
     def changed_mode(self, entry: Entry, present: int, is_behind_link: bool) -> int:
         """Return the mode for an entry whose name has the mode `present` now."""
         mode = permissions.changed_mode(entry, present, self.origin.umask)
-        present, path = present & 0o777, abridged(entry.path)
+        present, path = present & 0o777, self.shown(entry.path)
         if is_behind_link and entry.reach is Reach.UNLIKELY:
             if mode != present:
                 self.note(f"{path} lies behind a link, and keeps its mode")
@@ -115,12 +117,16 @@ class Arrival:
 
     # --- reporting --------------------------------------------------------------------
 
+    def shown(self, path: str) -> str:
+        """Return a path of the result as a note names it."""
+        return abridged(self._lead + path)
+
     def describe(self, action: Action, entry: Entry, other: str) -> str:
         """Return the note for an action that involves a second name."""
         shown = other
         if other.startswith(self.top.rstrip("/") + "/"):
-            shown = os.path.relpath(other, self.top)
-        return action.value.format(path=abridged(entry.path), other=shown)
+            shown = self._lead + os.path.relpath(other, self.top)
+        return action.value.format(path=self.shown(entry.path), other=shown)
 
     def note(self, note: str) -> None:
         """Tell the user something, unless it is empty."""

@@ -24,7 +24,7 @@ from typing import Iterator
 from leoronic.inputs.tree import real_path
 from node.contents import permissions, sqlite_files
 from node.contents.confinement import has_no_exit, stays_inside
-from node.contents.delivery_notes import abridged, listed
+from node.contents.delivery_notes import listed
 from node.contents.filesystem import set_mode, set_time, signature, status_of
 from node.contents.manifest import (
     Entry,
@@ -97,7 +97,7 @@ class ResultPlacement:
                 elif entry.kind is not Kind.REMOVED:
                     staged += self._stage(entry, number, staging)
         if self._refused_links:
-            links = listed([abridged(path) for path in self._refused_links])
+            links = listed([self._arrival.shown(path) for path in self._refused_links])
             why = "a borrowed node's links may not lead out of the directory"
             arrival.note(f"{links} stayed behind: {why}")
         if arrival.overwrite and any(map(self._may_destroy, entries)):
@@ -130,7 +130,7 @@ class ResultPlacement:
         try:
             yield
         except (OSError, RecursionError) as error:  # in an endless chain of links
-            self.problems.append(f"{abridged(entry.path)}: {words(error)}")
+            self.problems.append(f"{self._arrival.shown(entry.path)}: {words(error)}")
 
     def _may_destroy(self, entry: Entry) -> bool:
         if entry.kind is Kind.REMOVED:

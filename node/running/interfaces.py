@@ -42,9 +42,7 @@ class Prepared(NamedTuple):
     stdin: str = os.devnull  # a path
     variables: Mapping[str, str | None] = {}  # laid over the node's; None removes one
     umask: int | None = None  # None for the node's
-    executables: Mapping[
-        str, str
-    ] = {}  # files that it may run or load -> their digests
+    executables: Mapping[str, str] = {}  # what it may run or load, with digests
     view: ViewEntry | None = None
     workspace: str = ""  # in a view: where the node sees the files of `directory`
 

@@ -35,9 +35,7 @@ class JobSetting(NamedTuple):
     # Those that are here only in name, as python without its venv -> what is missing.
     unsuitable: Mapping[str, str] = {}
     unmet: str = ""  # one of the job's requirements that this machine does not meet
-    other_build: str = (
-        ""  # one of the line's programs that differs from the submitter's
-    )
+    other_build: str = ""  # a program of the line that differs from the submitter's
 
     @property
     def lacks_programs(self) -> bool:

@@ -19,15 +19,20 @@ NO_NAMESPACES = "it may not create user namespaces"
 APPARMOR = "AppArmor restricts user namespaces"
 NO_OVERLAY = "its working directory cannot hold an overlay"
 NO_CTYPES = "its Python lacks ctypes"
-REMEDIES = {
-    IS_OFF: "start it without that setting",
-    OLD_KERNEL: "install Debian 12, or a kernel from the backports",
-    NO_DEVICE: "sudo modprobe fuse; sudo chmod 666 /dev/fuse (Docker: --privileged)",
-    NO_NAMESPACES: "sudo sysctl kernel.unprivileged_userns_clone=1 "
-    "user.max_user_namespaces=10000, and start it outside any chroot",
-    APPARMOR: "install Leoronic's Debian package, and start it as: leoronic",
-    NO_OVERLAY: "start it in a directory on a local disk with ext4, XFS or Btrfs",
-    NO_CTYPES: "sudo apt install python3",
+REMEDIES = {  # as lines that can be pasted or read in 80 columns
+    OLD_KERNEL: ["install Debian 12, or a kernel from the backports"],
+    NO_DEVICE: [
+        "sudo modprobe fuse && sudo chmod 666 /dev/fuse",
+        "or, in Docker, start the container with --privileged",
+    ],
+    NO_NAMESPACES: [
+        "sudo sysctl user.max_user_namespaces=10000",
+        "sudo sysctl kernel.unprivileged_userns_clone=1",
+        "and start it outside any chroot",
+    ],
+    APPARMOR: ["install Leoronic's Debian package, and start it as: leoronic"],
+    NO_OVERLAY: ["start it in a directory on a local disk with ext4, XFS or Btrfs"],
+    NO_CTYPES: ["sudo apt install python3"],
 }
 
 

@@ -62,9 +62,7 @@ class ViewJob:
         self.directory = ""  # where it is mounted
         self.machine: MachineTree | None = None
         self.runs = 0
-        self.is_stale = (
-            False  # One of its files has changed, so a next run starts anew.
-        )
+        self.is_stale = False  # A file has changed, so a next run starts anew.
         self.waiting: list[Callable[[], None]] | None = []  # None once it is ready
 
 

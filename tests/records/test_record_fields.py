@@ -16,7 +16,7 @@ PROTOCOL_AND_FORMAT = 11, 4
 FIELDS = {
     "Record": "k o by at id label re home c n del gu up got fail val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge",
-    "Submitter": "id os use one req far size exe ln var rep view site at",
+    "Submitter": "id os use one req far size exe ln var rep view site at nested",
     "Detail": "node at why exit cause end took out err left large borrowed cpu "
     "peak way caller trace traced lack void missed beyond sign blame",
     # These are encoded by position or number.

@@ -173,9 +173,8 @@ class Warm:
             return
         # A leaving worker that is still in a call counts against max_workers.
         room = limit - sum(1 for w in self._crew.workers if w.calls or not w.is_leaving)
-        parcels: dict[
-            Future, list[WorkerRecord]
-        ] = {}  # by the call whose files they get
+        # By the call whose files they get.
+        parcels: dict[Future, list[WorkerRecord]] = {}
         for call in itertools.islice(self._backlog.pending, limit):
             match = next((w for w in starting if self._can_run(w, call)), None)
             if match is not None:

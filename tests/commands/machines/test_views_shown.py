@@ -17,7 +17,7 @@ from tests.support.offline_comrade import OfflineComrade
 from tests.support.sample_members import B, facts, process
 
 SYSTEM = "Debian 12 on x86_64"
-OBSTACLES = sorted(abilities.REMEDIES.keys() - {abilities.IS_OFF})
+OBSTACLES = sorted(abilities.REMEDIES)
 UNKNOWN = "the trial mount failed: \033[2J" + "very " * 20 + "oddly"
 
 
@@ -58,7 +58,7 @@ def shown(comrade, *words, tty="1"):
 # --- leoronic_nodes -------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("why", abilities.REMEDIES)
+@pytest.mark.parametrize("why", [*OBSTACLES, abilities.IS_OFF])
 def test_nodes_gives_the_whole_reason_below_a_node_without_views(comrade, why):
     link_old2(comrade, why)
     _, first, second, note = shown(comrade, "nodes")
@@ -86,17 +86,19 @@ def test_scripts_get_one_line_for_each_node_and_the_reason_in_json(comrade):
 @pytest.mark.parametrize("why", OBSTACLES)
 def test_doctor_says_how_a_node_gets_views_but_counts_no_problem(comrade, why):
     link_old2(comrade, why)
-    assert shown(comrade, "doctor") == [
-        "old2: it uses only its own programs: " + why,
-        "    for views, on old2: " + abilities.REMEDIES[why],
+    lines = shown(comrade, "doctor")
+    assert (lines[0], lines[-1]) == (
+        "old2 has no views: " + why,
         "2 nodes, all is well",
-    ]
+    )
+    assert [line.strip() for line in lines[3:-1]] == abilities.REMEDIES[why]
+    assert max(map(width_of, lines)) <= 80
 
 
 def test_doctor_suggests_nothing_for_an_obstacle_that_it_does_not_know(comrade):
     link_old2(comrade, UNKNOWN)
-    note, _ = shown(comrade, "doctor")
-    assert note.startswith("old2: ") and note.endswith("oddly") and "\033" not in note
+    note, _, _ = shown(comrade, "doctor")
+    assert note.startswith("old2 ") and note.endswith("oddly") and "\033" not in note
 
 
 @pytest.mark.parametrize(
@@ -177,6 +179,16 @@ def test_why_names_the_view_of_a_running_and_of_a_finished_task(comrade):
     assert shown(comrade, "why", "t") == ["t is running on old1", way]
     comrade.end("t")
     assert shown(comrade, "why", "t") == ["t is done on old1, exit 0", way]
+
+
+def test_why_says_why_a_running_task_has_a_plain_workspace(comrade):
+    comrade.core.executor.offer["viewless"] = abilities.NO_DEVICE
+    comrade.core.refresh()
+    comrade.tick()
+    add(comrade)
+    comrade.begin("t")
+    way = "  in a plain workspace, because " + abilities.NO_DEVICE
+    assert shown(comrade, "why", "t") == ["t is running on old1", way]
 
 
 @pytest.mark.parametrize(
