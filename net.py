@@ -40,6 +40,7 @@ PIECE_BYTES = 16 << 10  # sent at once: 2 s at 64 kbit/s, which does not look li
 SEND_BUFFER_BYTES = 64 << 10  # fills 100 Mbit/s with a round trip of 5 ms
 WAITING_BYTES_MAX = 4 << 20  # a peer further behind is dropped, and catches up later
 SMALL_BYTES = 1000  # a stream's answer up to this size does not wait behind files
+EARLY_BYTES = 160 << 10  # of a stream go before later parts; a view's chunk fits
 READ_BYTES = 120 << 10  # at a time; from 128 KiB on, malloc asks the kernel each time
 
 # Pythons that were built for old systems, such as conda's, lack these names.
@@ -86,7 +87,8 @@ class Link:
 
     `node` and `writer` are set once the other end has authenticated and TLS is up. From
     then on, what `send` is given leaves at the next `flush`: heartbeats first, then
-    other frames in order, and last the bulk data of streams, one piece at a time.
+    other frames in order, and last the bulk data of streams, one piece at a time. The
+    early part of a stream overtakes the rest, so a short answer waits for no long file.
     """
 
     is_expendable = True  # a bug in handling its frames closes the link, nothing more
@@ -108,6 +110,7 @@ class Link:
         self.on_proof: Callable[[Link, PeerHello], object] = lambda link, peer: None
         self.ended: End | None = None
         self.bulk: deque[Frame] = deque()
+        self._early: deque[Frame] = deque()
         self._loop, self._owner, self._sock = loop, owner, sock
         self._is_leaving = False
         self._waiting: deque[tuple[str, bytes]] = deque()
@@ -144,8 +147,9 @@ class Link:
         """Queue a frame, unless it is too long. A BYE ends the link."""
         if not self.node or self.ended is not None or self._is_leaving:
             return
-        if kind in ("DATA", "END") and fields["at"] + len(fields["body"]) > SMALL_BYTES:
-            self.bulk.append((kind, fields))
+        reach = fields["at"] + len(fields["body"]) if kind in ("DATA", "END") else 0
+        if reach > SMALL_BYTES:
+            (self.bulk if reach > EARLY_BYTES else self._early).append((kind, fields))
             self.watch()
             return
         try:
@@ -178,8 +182,9 @@ class Link:
             kind, payload = self._waiting.popleft()
             self._waiting_bytes -= len(payload)
             self._wire += self.codec.seal(kind, payload)
-        if self.bulk and not (self._wire or self._is_leaving):
-            kind, fields = self.bulk.popleft()
+        pieces = self._early or self.bulk
+        if pieces and not (self._wire or self._is_leaving):
+            kind, fields = pieces.popleft()
             self._wire += self.codec.seal(kind, encode(fields))
         # An error does not end the link here, because a BYE may be waiting to be read.
         with suppress(OSError):
@@ -191,7 +196,8 @@ class Link:
 
     def watch(self) -> None:
         """Have the loop watch the socket, also for writing if something is waiting."""
-        has_more = self._wire or self._waiting or self.codec.out or self.bulk
+        pieces = self._early or self.bulk
+        has_more = self._wire or self._waiting or self.codec.out or pieces
         on_write = self.flush if has_more else None
         self._loop.watch(self._sock.fileno(), self.on_readable, on_write)
 

@@ -238,6 +238,17 @@ def test_damaged_bytes_end_a_link_that_has_frames_waiting_and_deliver_none(ends,
     assert not [frame for frame in ends.received if frame[0] is other]
 
 
+def test_a_short_answer_overtakes_a_long_file_and_each_keeps_its_order(ends):
+    one, _ = ends.joined()
+    body = bytes(net.EARLY_BYTES // 2)
+    frames = [(stream, n) for stream, count in ((1, 9), (2, 3)) for n in range(count)]
+    for stream, n in frames:
+        one.send("DATA", {"n": stream, "at": n * len(body), "body": body})
+    ends.until(lambda: len(ends.received) == len(frames))
+    got = [(fields["n"], fields["at"] // len(body)) for _, _, fields in ends.received]
+    assert got == [*frames[:2], (2, 0), (2, 1), *frames[2:9], (2, 2)]
+
+
 def test_heartbeats_overtake_queued_frames_and_bulk_data_comes_last(ends):
     one, _ = ends.joined()
     one.bulk.extend(
