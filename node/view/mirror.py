@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import stat
 from collections import OrderedDict
+from contextlib import suppress
 from functools import partial
 from typing import Callable, Collection, Iterable, Mapping, Sequence
 
@@ -21,6 +22,7 @@ from node.view.view_frames import Head
 from records.checks import sequence, string
 
 BATCH_CHUNKS = 8  # in one request
+COMPARED_CHUNKS = 16  # in one request, if they are probably here already
 AHEAD_CHUNKS_MAX = 24  # of a file that is read from start to end
 HELD_CHUNKS = 64  # the latest stay in memory, in case the cache has no room
 FOLDER = FileRow(stat.S_IFDIR | 0o755, 4096)
@@ -126,6 +128,12 @@ class Mirror:
             self.supply.ask({"ask": "list", "path": path}, partial(self._on_list, path))
         raise Unanswered
 
+    def expect(self, folders: Iterable[str]) -> None:
+        """Ask for the listings of some folders and of those above, all at once."""
+        for path in sorted({"/"}.union(*map(places.descent, folders))):
+            with suppress(Denied, Unanswered):
+                self._folder(path)
+
     def _on_list(self, path: str, head: Head, body: bytes) -> None:
         self._asked.discard(path)
         if "denied" in head:
@@ -192,9 +200,19 @@ class Mirror:
         if name in self._denied:
             raise self._denied[name]
         if name not in self._asked:
-            self._ask_for(path, row, [number])
+            self._ask_for(path, row, self._together(path, row, number))
             self.fetch(path, row, ahead)
+            if not number and ".so" in path:  # The loader reads a library's end next.
+                self.fetch(path, row, [row.chunks - 1])
         raise Unanswered
+
+    def _together(self, path: str, row: FileRow, number: int) -> list[int]:
+        """Return the chunks to ask for at once. Those of an own copy cost nothing."""
+        if not _may_have(path, row):
+            return [number]
+        first = number - number % COMPARED_CHUNKS
+        others = self.lacking(path, row, range(first, first + COMPARED_CHUNKS))
+        return sorted({number, *others})
 
     def _copies(self, name: str) -> Iterable[bytes]:
         yield self._held.get(name, b"")
@@ -230,7 +248,7 @@ class Mirror:
 
     def _ask_for(self, path: str, row: FileRow, numbers: Sequence[int]) -> None:
         key, own = entries.version_key(path, row), dict.fromkeys(numbers, "")
-        if places.is_system(path) and _size_here(path) == row.size:
+        if _may_have(path, row):
             own = {n: entries.short_hash(chunk_cache.own_chunk(path, n)) for n in own}
         names = [f"{key}.{number}" for number in numbers] or [key]
         self._asked.update(names)
@@ -263,8 +281,9 @@ class Mirror:
             self._held.popitem(last=False)
 
 
-def _size_here(path: str) -> int:
+def _may_have(path: str, row: FileRow) -> bool:
+    """Return whether this machine seems to have the same system file."""
     try:
-        return os.path.getsize(path)
+        return places.is_system(path) and os.path.getsize(path) == row.size
     except OSError:
-        return -1
+        return False

@@ -163,23 +163,26 @@ class ViewKeeper:
         """Return the server for a job, and pass its denials on. Raises OSError."""
         scope, ids = job.index.scope, (os.geteuid(), os.getegid())
         obstacle = await self._parts.servers.obstacle
-        if not obstacle:
-            ids = (scope.uid, scope.gid) if way is Way.FULL else ids
-            key = run.caller, ids
-            if key not in self._views:
-                self._views[key] = CallersView(
-                    self._parts, ids, partial(self._views.pop, key)
-                )
-            view = self._view_of[run] = self._views[key]
-            view.runs.add(run)
-            view.jobs[job.key] = job
-            self._loop.timers.pop(view.process.close, None)
-            obstacle = await view.process.ready
-            if obstacle and obstacle != ENDED:
-                self._parts.servers.on_failed(obstacle)
         if obstacle:
             raise OSError(f"it cannot mount a view: {obstacle}")
+        ids = (scope.uid, scope.gid) if way is Way.FULL else ids
+        key = run.caller, ids
+        if key not in self._views:
+            on_end = partial(self._views.pop, key)
+            self._views[key] = CallersView(self._parts, ids, on_end)
+        view = self._view_of[run] = self._views[key]
+        view.runs.add(run)
+        view.jobs[job.key] = job
+        self._loop.timers.pop(view.process.close, None)
         return view.process
+
+    async def await_ready(self, server: ViewProcess) -> None:
+        """Wait until a server has mounted its view. Raises OSError."""
+        obstacle = await server.ready
+        if obstacle and obstacle != ENDED:
+            self._parts.servers.on_failed(obstacle)
+        if obstacle:
+            raise OSError(f"it cannot mount a view: {obstacle}")
 
     def detach(self, run: ViewRun) -> None:
         """Undo `attach`."""

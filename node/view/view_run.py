@@ -10,6 +10,7 @@ from typing import Callable, Iterable
 from node.contents.delivery_notes import listed
 from node.contents.filesystem import remove_tree, status_of
 from node.contents.manifest import OUTSIDE, Entry, Kind
+from node.futures import LoopFuture
 from node.running.interfaces import UNMOUNTED, Prepared, ViewEntry, Witness
 from node.view import abilities, upper_layers
 from node.view.directory_index import Outer, ParentTask
@@ -28,6 +29,8 @@ from records.record import Content, Record
 from records.submitter import CATALOG_NAME, DIRECTORY_NAME
 from records.ways import Way, way_of
 
+DIRECTORY_SCRATCH = "directory", "work"
+ROOT_SCRATCH = "root", "root-work", "outside"
 SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
 OWNER_ERROR = re.compile(r"(?i)(?:owner|chown).*Invalid argument")  # of an unmapped id
 CROSS_DEVICE_ERROR = re.compile(r"(?i)cross-device link|EXDEV")
@@ -41,6 +44,9 @@ class ViewHost(RunHost, Protocol):
 
     async def attach(self, run: ViewRun, job: KnownJob, way: Way) -> ViewProcess:
         """Return the server for a job, and pass its denials on. Raises OSError."""
+
+    async def await_ready(self, server: ViewProcess) -> None:
+        """Wait until a server has mounted its view. Raises OSError."""
 
     def detach(self, run: ViewRun) -> None:
         """Undo `attach`."""
@@ -78,12 +84,14 @@ class ViewRun(GuardedRun):
         """Build the workspace, and have the server show the caller's files."""
         job = await self._open_job()
         server = self._server = await self._views.attach(self, job, self._way)
+        # The server gets ready meanwhile, unless it must know of earlier results.
+        begun = None if self._record.needs.after else await self._begin(server, job)
         task = await super().prepare()
         assert self._slot is not None
         await self._slot.thread.submit(self._make_scratch, self._slot)
-        request = await self._beginning(job)
-        self._has_begun = True
-        answer = await server.ask(request)
+        begun = begun or await self._begin(server, job)
+        await self._views.await_ready(server)
+        answer = await begun
         if "error" in answer:
             self._has_begun = False
             self._witness.note(f"{UNMOUNTED}: {answer['error']}", Lack.NO_VIEW)
@@ -115,7 +123,7 @@ class ViewRun(GuardedRun):
             workspace=task.directory,
         )
 
-    async def _beginning(self, job: KnownJob) -> Head:
+    async def _begin(self, server: ViewProcess, job: KnownJob) -> LoopFuture[Head]:
         index, contents = self._record.needs.file(DIRECTORY_NAME), self._files.contents
         submitter = self._record.needs.submitter
         assert index is not None and submitter is not None
@@ -127,7 +135,8 @@ class ViewRun(GuardedRun):
         if trace is not None and trace.digest in contents.held:
             trace_path = contents.path(trace.digest)
         self._view_key = f"{job.key} {self._kind} {hash(frozenset(self._earlier))}"
-        return {
+        self._has_begun = True
+        request = {
             "do": "begin",
             "job": self._view_key,
             "index": contents.path(index.digest),
@@ -136,6 +145,7 @@ class ViewRun(GuardedRun):
             "is_full": self._way is Way.FULL,
             "is_local": submitter.site == abilities.site(),
         }
+        return server.ask(request)
 
     async def _receive_outside(self, keys: set[str]) -> None:
         if self._way is not Way.FULL:
@@ -154,24 +164,29 @@ class ViewRun(GuardedRun):
         workspace = slot.workspace
         self._scratch = scratch = slot.folder
         workspace.set_top_mode(self._job.index.mode | 0o700)
-        for name in ("directory", "root"):
-            with suppress(FileExistsError):
-                os.mkdir(f"{scratch}/{name}")
-        for name in ("work", "root-work", "outside"):
-            with suppress(FileNotFoundError):
-                remove_tree(f"{scratch}/{name}")
-        os.mkdir(f"{scratch}/work")
-        if self._way is Way.FULL:
-            os.mkdir(f"{scratch}/root-work")
-            if OUTSIDE in workspace.placed:
-                os.rename(f"{workspace.path}/{OUTSIDE}", f"{scratch}/outside")
-            else:
-                os.mkdir(f"{scratch}/outside")
+        self._empty_scratch()
+        if OUTSIDE in workspace.placed:
+            os.rename(f"{workspace.path}/{OUTSIDE}", f"{scratch}/outside")
             os.chmod(f"{scratch}/outside", 0o755)
         if not self._earlier:
             upper_layers.seal_complete(
                 workspace.path, workspace.placed, self._job.index
             )
+
+    def _empty_scratch(self) -> None:
+        """In the thread: give the overlays empty directories."""
+        is_full = self._way is Way.FULL
+        for name in DIRECTORY_SCRATCH + ROOT_SCRATCH * is_full:
+            path = f"{self._scratch}/{name}"
+            with suppress(FileExistsError):
+                os.mkdir(path)
+            os.chmod(path, 0o755)
+            for each in os.listdir(path):
+                remove_tree(f"{path}/{each}")
+
+    def _park(self, slot: WorkspaceSlot, job: str) -> None:
+        super()._park(slot, job)
+        slot.thread.submit(self._empty_scratch)  # while the next task is granted
 
     # --- during and after the run -----------------------------------------------------
 

@@ -19,6 +19,7 @@ import os
 import select
 import signal
 import socket
+import sys
 from contextlib import suppress
 from functools import partial
 from itertools import count
@@ -28,7 +29,7 @@ from node.contents.filesystem import remove_tree
 from node.version import VERSION
 from node.view import abilities, entering, entries, places
 from node.view.chunk_cache import ChunkCache
-from node.view.directory_index import DirectoryIndex, read_index
+from node.view.directory_index import DirectoryIndex, Scope, read_index
 from node.view.entries import CHANGED, Denied
 from node.view.mirror import Mirror, OnAnswer, Supply
 from node.view.mount_plan import MountPlan, MountPlanner, NodeFolders
@@ -251,9 +252,18 @@ class ViewServer:
         if machine is not None:
             job.machine = machine
             job.mirrors.append(machine.mirror)
+            if not machine.mirror.seen:
+                machine.mirror.expect(_first_folders(job.index.scope))
         waiting, job.waiting = job.waiting or [], None
         for answer in waiting:
             answer()
+
+
+def _first_folders(scope: Scope) -> list[str]:
+    """Return the folders into which almost any task looks at its start."""
+    libraries = "/usr/lib/" + getattr(sys.implementation, "_multiarch", "locale")
+    system = ["/etc", "/usr/bin", "/usr/lib64", "/usr/lib/locale", libraries]
+    return [*system, *scope.prefixes, os.path.dirname(scope.directory)]
 
 
 def _ancestry(pid: int) -> list[int]:

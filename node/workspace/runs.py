@@ -296,7 +296,7 @@ class PrivateRun(UnguardedRun):
             return Collected(failure=f"its files cannot be kept: {words(error)}")
         finally:
             if is_reusable:
-                self._files.park(slot, job)
+                self._park(slot, job)
             else:
                 slot.retire()
         if not wanted or not self._record.needs.results:
@@ -309,6 +309,9 @@ class PrivateRun(UnguardedRun):
         self._is_discarded = True
         if self._slot is not None:
             self._slot.retire()
+
+    def _park(self, slot: WorkspaceSlot, job: str) -> None:
+        self._files.park(slot, job)
 
     async def _chained_layout(
         self, slot: WorkspaceSlot, links: Sequence[ResultLocation]
