@@ -42,6 +42,7 @@ from records.compat import Protocol
 from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, was_returned
 from records.record import NO_CONTENT, Content, Record
 
+COLD_SHARE = 0.1  # of a run's time, spent in waiting for the caller's files
 # `wait` knows only bash's own children. Descriptor 9 reaches all that they start too.
 LEFT_RUNNING = (
     "background processes were stopped, so their results may be incomplete. "
@@ -411,7 +412,10 @@ class Sandbox:
             lack, kind = watch.lack, watch.lack_kind
             return ended._replace(exit=1, lack=lack, lack_kind=kind)
         difference = run.workspace.difference or difference
-        return ended._replace(difference=difference, traced=run.workspace.trace)
+        cold = run.workspace.waited_s > COLD_SHARE * ended.took or None
+        return ended._replace(
+            difference=difference, traced=run.workspace.trace, cold=cold
+        )
 
     async def _was_crowded_out(self, record: Record) -> bool:
         """Return whether a task deserves one more run because the store took its room.

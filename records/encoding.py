@@ -115,6 +115,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "caller": shared(text_to(1000)),
     "trace": _content,
     "traced": _content,
+    "cold": flag,
     "lack": _message,
     "void": _message,
     "missed": parse_path,

@@ -90,6 +90,7 @@ class Ended(NamedTuple):
     cpu: float | None = None  # seconds of processor time
     peak: int | None = None  # bytes of memory
     traced: Content | None = None
+    cold: bool | None = None
     # For verdicts.py, which decides what they mean.
     lack: str = ""  # a program or a file; for the other kinds, a whole clause
     lack_kind: Lack = Lack.PROGRAM

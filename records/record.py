@@ -113,6 +113,7 @@ class Detail(TypedDict, total=False):
     caller: str  # the node id of the submitter, if it was connected
     trace: Content  # the job's
     traced: Content  # the trace that this run made
+    cold: bool  # it waited for the caller's files, so it says nothing about speed
     # The evidence of void runs and suspect failures; see verdicts.py.
     lack: str  # the program that it lacked
     void: str  # any other reason why it does not count

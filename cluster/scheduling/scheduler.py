@@ -121,7 +121,8 @@ class Scheduler(Backlog):
                 self._refuse(refuser, record.key, run.detail.get("why", ""), now)
         elif run.is_good:
             worker.failed = 0
-            self.speeds.learn(record, worker.name, run.detail.get("took", 0.0), now)
+            if "cold" not in run.detail:
+                self.speeds.learn(record, worker.name, run.detail.get("took", 0.0), now)
         elif run.phase is Phase.ENDED and record.state is not State.DELETED:
             is_own_failure = run.detail.get("exit") == record.needs.own_failure
             worker.failed = 0 if is_own_failure else worker.failed + 1

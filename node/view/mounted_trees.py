@@ -14,8 +14,8 @@ import errno
 import os
 import signal
 import stat
-import time
 from contextlib import suppress
+from time import monotonic
 from typing import Callable
 
 from node.view import entering, fuse, places
@@ -62,6 +62,7 @@ class MountedTrees:
         self._waiting: dict[int, KernelRequest] = {}  # by its number
         self._failing: dict[int, float] = {}  # those that get an error, and when
         self._interrupted: set[int] = set()
+        self._waited_s = self._waits_since = 0.0
         # The device must be opened in the user namespace that mounts it.
         self.fd = os.open("/dev/fuse", os.O_RDWR | os.O_NONBLOCK)
         flags = entering.MS_RDONLY | entering.MS_NOSUID | entering.MS_NODEV
@@ -95,6 +96,11 @@ class MountedTrees:
         """Whether `look` has to be called soon."""
         return bool(self._interrupted or self._failing)
 
+    @property
+    def waited_s(self) -> float:
+        """For how long there have been unanswered requests, in all."""
+        return self._waited_s + bool(self._waiting) * (monotonic() - self._waits_since)
+
     def serve(self) -> None:
         """Take one request from the kernel."""
         try:
@@ -104,6 +110,7 @@ class MountedTrees:
         if request.opcode == Opcode.INTERRUPT:
             self._interrupted.add(request.first)
         elif request.opcode not in (Opcode.FORGET, Opcode.BATCH_FORGET):
+            self._waited_s, self._waits_since = self.waited_s, monotonic()
             self._waiting[request.unique] = request
             self._attempt(request)
 
@@ -120,7 +127,7 @@ class MountedTrees:
             if _is_being_killed(self._waiting[unique].thread):
                 self._reply(unique, errno.EINTR)
         for unique, due in list(self._failing.items()):
-            if time.monotonic() >= due:
+            if monotonic() >= due:
                 self._reply(unique, errno.EIO)
 
     def _attempt(self, request: KernelRequest) -> None:
@@ -133,11 +140,12 @@ class MountedTrees:
             if denial.why == FORBIDDEN:
                 self._reply(request.unique, errno.EACCES)
             elif self._on_denied(mirror, denial, request.thread):
-                self._failing[request.unique] = time.monotonic() + ERROR_DELAY_S
+                self._failing[request.unique] = monotonic() + ERROR_DELAY_S
             else:
                 self._reply(request.unique, errno.EIO)
 
     def _reply(self, unique: int, result: bytes | int) -> None:
+        self._waited_s, self._waits_since = self.waited_s, monotonic()
         del self._waiting[unique]
         self._failing.pop(unique, None)
         with suppress(FileNotFoundError):  # The kernel has given it up.

@@ -21,7 +21,7 @@ from node.view.view_process import ENDED, ViewProcess
 from node.workspace.changes import Changes
 from node.workspace.layout import Layout
 from node.workspace.runs import RunFiles, WorkspaceSlot
-from records.checks import mapping, sequence, string
+from records.checks import mapping, real, sequence, string
 from records.compat import Protocol
 from records.ended import Lack
 from records.needs import File
@@ -96,6 +96,7 @@ class ViewRun(GuardedRun):
             self._has_begun = False
             self._witness.note(f"{UNMOUNTED}: {answer['error']}", Lack.NO_VIEW)
             return task
+        self.waited_s = -real(answer["waited"])
         staying = mapping(answer["staying"])
         if staying:
             self._staying = await self._slot.thread.submit(_looks, staying.items())
@@ -215,7 +216,7 @@ class ViewRun(GuardedRun):
         if not self._has_begun:
             return self._leave()
         try:
-            await self._end()
+            self.waited_s += real((await self._end())["waited"])
             self._look_for_signs(has_succeeded, errors)
             if not self._witness.lack:
                 changed = await self._slot.thread.submit(self._read_layers, self._slot)

@@ -165,14 +165,14 @@ class ViewServer:
         machine = job.machine.path if job.machine else ""
         paths = {"directory": job.directory, "machine": machine}
         plan = {"steps": job.plan.steps, "staying": job.plan.staying}
-        self._send({"id": number, **plan, **paths})
+        self._send({"id": number, "waited": self._trees.waited_s, **plan, **paths})
 
     def _end(self, job: ViewJob | None, head: Head) -> None:
         if job is not None and head["trace"]:
             tracing = Tracing(job.mirrors, job.index.scope, string(head["trace"]))
             self._tracings[tracing] = head["id"]
         else:
-            self._send({"id": head["id"]})
+            self._send({"id": head["id"], "waited": self._trees.waited_s})
         if job is not None:
             job.runs -= flag(head["is_over"])
 
@@ -262,8 +262,12 @@ class ViewServer:
 def _first_folders(scope: Scope) -> list[str]:
     """Return the folders into which almost any task looks at its start."""
     libraries = "/usr/lib/" + getattr(sys.implementation, "_multiarch", "locale")
-    system = ["/etc", "/usr/bin", "/usr/lib64", "/usr/lib/locale", libraries]
-    return [*system, *scope.prefixes, os.path.dirname(scope.directory)]
+    return [
+        *("/etc", "/usr/bin", "/usr/sbin", "/usr/lib64", "/usr/share/locale"),
+        *("/usr/lib/locale/C.utf8/LC_MESSAGES", f"{libraries}/gconv"),
+        *(f"{prefix}/bin" for prefix in scope.prefixes),
+        os.path.dirname(scope.directory),
+    ]
 
 
 def _ancestry(pid: int) -> list[int]:

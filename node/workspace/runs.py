@@ -184,6 +184,7 @@ class UnguardedRun:
 
     difference = ""
     trace: Content | None = None
+    waited_s = 0.0
 
     def drain(self) -> None:
         """Do nothing."""

@@ -18,7 +18,7 @@ FIELDS = {
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge",
     "Submitter": "id os use one req far size exe ln var rep view site at nested",
     "Detail": "node at why exit cause end took out err left large borrowed cpu "
-    "peak way caller trace traced lack void missed beyond sign blame",
+    "peak way caller trace traced cold lack void missed beyond sign blame",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "Layer": "manifest only",
