@@ -47,8 +47,8 @@ def answer(
     kind = request["ask"]
     try:
         if kind == "list":
-            folder = source.listing(asker, parse_absolute(request["path"]))
-            return join_message({}, entries.pack(folder))
+            path = parse_absolute(request["path"])
+            return join_message({}, source.packed_listing(asker, path))
         if kind == "read":
             return _read(source, asker, request, node, holders)
         if kind == "check":

@@ -11,6 +11,7 @@ Every path is resolved here and then judged by exposure.py, whatever a request c
 from __future__ import annotations
 
 import os
+import threading
 import time
 import zlib
 from contextlib import contextmanager, suppress
@@ -37,6 +38,7 @@ from node.workspace.snapshot import InputError, Inputs, Snapshot
 from records.compat import NamedTuple
 
 SAMPLE_BYTES = 4096  # of a chunk, to see whether compressing it is worth the time
+SHARED_S = 3.0
 FUTURE_NS = 10**9  # a later time is a clock's fault, not a change
 
 
@@ -65,11 +67,28 @@ class FileSource:
         self._index, self._scope, self._site = index, index.scope, site
         self._exposure = Exposure(index.scope, site.own)
         self._noted: set[tuple[str, str]] = set()  # jobs and paths
+        self._shared: dict[tuple[Asker, str], bytes] = {}  # see `packed_listing`
+        self._shared_until, self._turn = 0.0, threading.Lock()
         self._rules = IgnoreRules()
         with suppress(OSError):
             self._rules = ignore_rules(Tree(index.scope.directory, lambda path: False))
 
     # --- names ------------------------------------------------------------------------
+
+    def packed_listing(self, asker: Asker, path: str) -> bytes:
+        """Return a listing as it travels.
+
+        A job's workers all ask for the same large system folders at once. Many threads
+        that list would starve the event loop, so they take turns and share the result.
+        """
+        if not (asker.since_ns and places.is_system(path)):
+            return entries.pack(self.listing(asker, path))
+        with self._turn:
+            if time.monotonic() > self._shared_until:
+                self._shared, self._shared_until = {}, time.monotonic() + SHARED_S
+            if (asker, path) not in self._shared:
+                self._shared[asker, path] = entries.pack(self.listing(asker, path))
+            return self._shared[asker, path]
 
     def listing(self, asker: Asker, path: str) -> Folder:
         """Return a directory's entries, without the results that came after the add."""

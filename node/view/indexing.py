@@ -67,9 +67,7 @@ def describe(path: str, status: os.stat_result) -> FileRow | None:
     elif not (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
         return None
     is_mine = os.geteuid() in (status.st_uid, 0)
-    if (
-        not is_mine and mode >> 3 & ~mode & 0o7
-    ):  # Its group has more rights than others.
+    if not is_mine and mode >> 3 & ~mode & 0o7:  # Its group may do more than others.
         is_mine = status.st_gid in (os.getegid(), *os.getgroups())
     times = status.st_mtime_ns, status.st_ctime_ns
     modified_ns, changed_ns = (max(min(t, SIGNED_MAX), -SIGNED_MAX) for t in times)
@@ -154,9 +152,7 @@ def _prefixes(environ: Mapping[str, str], home: str) -> Iterator[str]:
             parent, last = os.path.split(folder)
             if name != "PATH" or last not in ("bin", "sbin", "shims"):
                 yield folder
-            elif (
-                parent == f"{home}/.local"
-            ):  # Its `share` has the data of all programs.
+            elif parent == f"{home}/.local":  # Its `share` has all programs' data.
                 yield from (folder, f"{parent}/lib", f"{parent}/pipx")
             else:
                 yield folder if is_wide(parent, home) else parent

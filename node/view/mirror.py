@@ -23,6 +23,7 @@ from records.checks import sequence, string
 
 BATCH_CHUNKS = 8  # in one request
 COMPARED_CHUNKS = 16  # in one request, if they are probably here already
+NEIGHBOURS_MAX = 16  # in a folder whose files are compared together, as in a locale
 AHEAD_CHUNKS_MAX = 24  # of a file that is read from start to end
 HELD_CHUNKS = 64  # the latest stay in memory, in case the cache has no room
 FOLDER = FileRow(stat.S_IFDIR | 0o755, 4096)
@@ -202,9 +203,19 @@ class Mirror:
         if name not in self._asked:
             self._ask_for(path, row, self._together(path, row, number))
             self.fetch(path, row, ahead)
-            if not number and ".so" in path:  # The loader reads a library's end next.
-                self.fetch(path, row, [row.chunks - 1])
+            if not number:
+                self._anticipate(path, row)
         raise Unanswered
+
+    def _anticipate(self, path: str, row: FileRow) -> None:
+        """Ask for what often follows the start of a file, since a trip may be slow."""
+        if ".so" in path:  # The loader reads a library's end next.
+            self.fetch(path, row, [row.chunks - 1])
+        parent = os.path.dirname(path)
+        folder = self.folders.get(parent, {})
+        for name, other in folder.items() if len(folder) <= NEIGHBOURS_MAX else ():
+            if other.is_file and _may_have(f"{parent}/{name}", other):
+                self.fetch(f"{parent}/{name}", other, range(BATCH_CHUNKS))
 
     def _together(self, path: str, row: FileRow, number: int) -> list[int]:
         """Return the chunks to ask for at once. Those of an own copy cost nothing."""
