@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.distant_worker import distant_cluster
-from tests.support.helpers import processes_of, until
+from tests.support.helpers import children_of, until
 
 pytestmark = pytest.mark.slow
 
@@ -123,9 +123,8 @@ def test_a_run_whose_server_is_killed_does_not_count(cluster, work, tmp_path):
     )
     task = cluster.sh("leoronic_add sh slow", work)[1].strip()
     until("it runs", began.exists)
-    for pid in processes_of(cluster.worker.home):
-        if b"view_server" in Path(f"/proc/{pid}/cmdline").read_bytes():
-            os.kill(pid, signal.SIGKILL)
+    (server,) = children_of(cluster.worker.pid, b"view_server")
+    os.kill(server, signal.SIGKILL)
     gate.touch()
     script = f"leoronic_wait {task} && leoronic_get_output {task}"
     assert cluster.sh(script, work)[:2] == (0, "1\n")
