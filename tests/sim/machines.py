@@ -481,6 +481,7 @@ class Worker(Process, Store, Views):
             outputs = self.output_of(run), [0, ""], *self.results_of(run, words)
             ended = Ended(run, code, cause, *times, *outputs)
             ended = ended._replace(traced=traced, lack=lack, lack_kind=kind)
+            ended = ended._replace(cold="cold" in words or None)
             self.tell(self.node.executor.on_ended, ended)
 
     def output_of(self, run):

@@ -11,6 +11,7 @@ Words in a task's command say what it does, and so where it is void:
     changed    reads a file that has changed since the add     in any view; it fails
 
 Any run in a view needs the caller or its job's trace, and a server that does not crash.
+With the word `cold`, a run has spent much of its time in waiting for the caller.
 """
 
 import hashlib

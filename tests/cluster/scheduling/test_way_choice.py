@@ -40,6 +40,7 @@ TASKS = {
     "a program of the caller's": ({"required": ("program convert",)}, ()),
     "a program that the caller lacks": ({"foreign": ("program nvcc",)}, ()),
     "--programs mine --on": ({"programs": MINE}, ("worker:on old9",)),
+    "nested": ({"is_nested": True}, ()),
     "unserved": ({"serves_views": False}, ()),  # --no-send, or LEORONIC_VIEW=off
 }
 STANDINGS = {
@@ -86,6 +87,10 @@ def choice(worker, task="usual", standing="nothing", is_served=True):
         ("home", "--programs node", LOCAL),
         ("temporary", "usual", LOCAL),
         ("viewless home", "usual", (Way.PLAIN, NO_FUSE)),
+        # A nested task's directory may not exist there.
+        ("other", "nested", FULL),
+        ("home", "nested", (Way.PLAIN, "the task was added inside a view")),
+        ("temporary", "nested", (Way.PLAIN, "the task was added inside a view")),
         # What means the node's programs, and what does not.
         ("other", "--on", NODES_PROGRAMS),
         ("other", "worker:", NODES_PROGRAMS),
