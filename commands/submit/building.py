@@ -120,13 +120,13 @@ class Builder:
             advice = f"Add: --env {name}"
             self._call.err(f"${name} is too large to be sent by itself. {advice}")
 
-    async def first_tasks(self) -> list[NewTask]:
+    async def first_tasks(self, home: str) -> list[NewTask]:
         """Check the commands of all rows, and return the tasks of the first batch."""
         await self._reading.begin()
         roots = () if self._recipe.no_send else self._reading.reply.roots
         template = await _template(self._call, self._values, roots)
         needs, as_typed = self._model.needs, None
-        if needs.submitter is not None and template.polls_directory:
+        if needs.submitter is not None and await self._polls(template, home):
             # A view would hide what the line waits for.
             submitter = needs.submitter._replace(serves_views=False)
             self._model = self._model._replace(
@@ -144,6 +144,12 @@ class Builder:
         if roots and not self._model.needs.results:
             await self._warn_if_redirected()
         return await self._ready_tasks()
+
+    async def _polls(self, template: Template, home: str) -> bool:
+        """Return whether the line waits for a path in its directory, or in `home`."""
+        if template.polls_directory or not home or home not in self._values.command:
+            return template.polls_directory
+        return (await _template(self._call, self._values, [home])).polls_directory
 
     async def _warn_if_redirected(self) -> None:
         """Without results, even a shared disk gets nothing at an absolute path."""
@@ -228,7 +234,7 @@ async def build(
         if shell is not None:
             await builder.survey(_wishes(call, options, needs))
             sent.update(shell.variables if shell.sends_variables else ())
-        tasks = await builder.first_tasks()
+        tasks = await builder.first_tasks(_home_in(shell))
         await warn_of_unsent(call, values.command, sent, reading.reply.variables_read)
     except BaseException:
         builder.close()
@@ -240,6 +246,10 @@ async def build(
     summary = report.summary(reply, given.file.size if given.file else 0, verb)
     rest = builder if builder.remaining else None
     return Built(tasks, reply, summary, shell, rest, builder.is_listed)
+
+
+def _home_in(shell: Shell | None) -> str:
+    return shell.variables.get("HOME", "").rstrip("/") if shell else ""
 
 
 def _merges_output(call: Call, options: Options) -> bool:
