@@ -33,7 +33,7 @@ class Case(NamedTuple):
     shell_mib: int = SHELL_MIB
     seconds: int = 60  # the cap on each process's processor time
     step: int = 1  # the least by which the limit can be exceeded
-    is_refused: bool = True  # otherwise the excess is left out
+    is_refused: bool = True  # otherwise the excess is not sent ahead
 
 
 SMALL = {
@@ -267,9 +267,14 @@ def _stored_kib(node):
 def check_beyond(case):
     """Check the answer to an input just beyond the limit; return it."""
     outcome = try_at(case, case.most + case.step)
-    assert outcome.code != 0 and case.beyond in outcome.err, outcome
     if case.is_refused:
+        assert outcome.code != 0 and case.beyond in outcome.err, outcome
         assert outcome.is_queue_empty and outcome.stored_kib < 1024, outcome
+    else:
+        assert outcome.code == 0, "the task did not get the rest when it used it"
+        call = case.call.replace("leoronic_run", "leoronic_run --dry-run")
+        dry_run = try_at(case._replace(call=call), case.most + case.step)
+        assert case.beyond in dry_run.err, dry_run
     return outcome
 
 
