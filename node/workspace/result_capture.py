@@ -57,6 +57,7 @@ class ResultCapture:
 
     def __init__(self, contents: ContentStore, top: str, scratch: str) -> None:
         self._contents, self._top, self._scratch = contents, top, scratch
+        self.lasting = os.path.dirname(top)  # on the same disk, and outlives it
         self.seeks_own_path = False  # in small results, which would be wrong at home
         self._with_own_path: dict[str, None] = {}
 
@@ -153,7 +154,7 @@ class ResultCapture:
     def _overflow(self, path: str, digest: str) -> str:
         """Keep a content beside the workspace, with a link to it in the store."""
         name = f"{OVERFLOW_PREFIX}{digest[:16]}{os.urandom(4).hex()}"
-        kept, link = f"{os.path.dirname(self._top)}/{name}", f"{self._scratch}/{name}"
+        kept, link = f"{self.lasting}/{name}", f"{self._scratch}/{name}"
         os.rename(path, kept)
         try:
             os.symlink(kept, link)

@@ -402,6 +402,7 @@ class PrivateRun(UnguardedRun):
                 changes = self._changes(slot)
                 if patterns:
                     capture = ResultCapture(files.contents, workspace.path, files.notes)
+                    capture.lasting = files.directory
                     capture.seeks_own_path = self._is_path_unreal
                     notes, is_confined = self._notes, self._is_confined
                     result = capture.store(changes, patterns, notes, is_confined)
