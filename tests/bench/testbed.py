@@ -140,10 +140,10 @@ class Testbed:
         (card,) = json.loads(self.submitter.ip("-s", "-j", "link", "show", "eth0"))
         return card["stats64"]["tx"]["bytes"]
 
-    def written_bytes(self):
-        """Return what the nodes, with their finished tasks, have written to disks."""
+    def written_bytes(self, machine):
+        """Return what a node, with its finished tasks, has written to disks."""
         total = 0
-        for pid in [pid for machine in self.machines for pid in machine.pids()]:
+        for pid in machine.pids():
             with suppress(OSError):
                 lines = Path("/proc", str(pid), "io").read_text().splitlines()
                 total += int(dict(line.split(": ") for line in lines)["write_bytes"])

@@ -6,6 +6,7 @@ this one's processors. Every result is checked.
 
 import heapq
 import os
+import random
 import time
 from typing import NamedTuple
 
@@ -13,6 +14,7 @@ from tests.bench.testbed import BYTES_S, SLOTS, Testbed, missing
 
 MB = 10**6
 SLOWER = 6
+SMALL_FILE = 4000
 CLEANING_S = 3.0  # until the space that is left after leoronic_clean is measured
 
 
@@ -25,6 +27,7 @@ class Work(NamedTuple):
     shared: int = 0  # bytes that all tasks read
     output: int = 0  # bytes from each task
     slow_machine: str = ""
+    options: str = ""  # of leoronic_map
 
     def shrunk(self, factor):
         """Return this job, with the same limit, for links `factor` times slower."""
@@ -36,19 +39,27 @@ class Work(NamedTuple):
             (folder / "scene").write_bytes(os.urandom(self.shared))
         for number in range(self.tasks) if self.input else ():
             (folder / ("%d.in" % number)).write_bytes(os.urandom(self.input))
-        os.sync()
+
+    def jobs(self, folder):
+        """Yield a remark for each job once its inputs are ready; None if untimed."""
+        yield ""
+        if self.slow_machine and not self.options:
+            yield ", second job"  # Speeds are learned from finished tasks.
+
+    def _source(self, number):
+        return f"{number}.in" if self.input else "scene" if self.shared else "/dev/null"
 
     def _command(self):
         sleep = "sleep %g" % self.seconds
         if self.slow_machine:
             slow = (self.slow_machine, self.seconds * SLOWER, sleep)
             sleep = 'if [ "$HOSTNAME" = %s ]; then sleep %g; else %s; fi' % slow
-        source = "{}.in" if self.input else "scene" if self.shared else "/dev/null"
-        write = "(echo {}; head -c %d %s) >{}.out" % (self.output, source)
+        write = "(echo {}; head -c %d %s) >{}.out" % (self.output, self._source("{}"))
         return "%s; %s" % (sleep, write)
 
     def for_leoronic(self):
-        return "seq 0 %d | leoronic_map '%s'" % (self.tasks - 1, self._command())
+        words = (self.tasks - 1, self.options, self._command())
+        return "seq 0 %d | leoronic_map %s '%s'" % words
 
     def for_parallel(self, parallel):
         options = "--return {}.out"
@@ -60,7 +71,7 @@ class Work(NamedTuple):
     def check(self, folder):
         """Check the results, and remove them."""
         for number in range(self.tasks):
-            source = folder / ("%d.in" % number if self.input else "scene")
+            source = folder / self._source(number)
             expected = b"%d\n" % number
             if self.output:
                 with source.open("rb") as file:
@@ -90,6 +101,61 @@ class Work(NamedTuple):
             heapq.heappush(free_at, ended_at)
             returned_at = max(returned_at, ended_at) + self.output / BYTES_S
         return returned_at
+
+
+class Tables(Work):
+    """The inputs are CSV files of sensor readings, which zlib shrinks to a quarter."""
+
+    def prepare(self, folder):
+        choice = random.Random(1).choice
+        sites = ["north field", "south field", "glasshouse", "orchard", "cellar"]
+        readings = [
+            "%s,sensor-%02d,%.1f,%d,%s\n"
+            % (site, n % 40, 12 + n % 130 / 10, 40 + n % 37, "ok" if n % 50 else "low")
+            for site in sites
+            for n in range(2000)
+        ]
+        times = [
+            "%02d:%02d:%02d," % (s // 3600, s // 60 % 60, s % 60) for s in range(86400)
+        ]
+        for number in range(self.tasks):
+            day = "2026-03-%02d " % (number % 28 + 1)
+            rows = range(self.input // 45)
+            text = "".join(day + times[n // 6 % 86400] + choice(readings) for n in rows)
+            (folder / ("%d.in" % number)).write_text(text[: self.input])
+
+    def limit(self, machines):
+        """Return the time of the tasks alone, since the files need not travel whole."""
+        return -(-self.tasks // (machines * SLOTS)) * self.seconds
+
+
+class Edited(Work):
+    """The job runs again after 0.5% of the shared file was inserted, and appended."""
+
+    limit = Tables.limit
+
+    def jobs(self, folder):
+        yield None
+        old, half = (folder / "scene").read_bytes(), self.shared // 2
+        inserted, appended = (os.urandom(self.shared // 200) for _ in range(2))
+        (folder / "scene").write_bytes(old[:half] + inserted + old[half:] + appended)
+        yield ""
+
+
+class ManyFiles(Work):
+    """What the tasks share is a directory of small files, and each task reads all."""
+
+    def prepare(self, folder):
+        (folder / "scene").mkdir()
+        for number in range(self.shared // SMALL_FILE):
+            (folder / "scene" / str(number)).write_bytes(os.urandom(SMALL_FILE))
+
+    def _command(self):
+        return "sleep %g; cat scene/* | wc -c >{}.out" % self.seconds
+
+    def check(self, folder):
+        for number in range(self.tasks):
+            assert int((folder / ("%d.out" % number)).read_text()) == self.shared
 
 
 class Chain(Work):
@@ -130,17 +196,21 @@ WORKS = {
     "render": Work(48, 2, shared=100 * MB, output=MB // 2),
     "videos": Work(8, 8, input=40 * MB, output=20 * MB),
     "slow": Work(20, 2, slow_machine="old2"),
+    "race": Work(20, 2, slow_machine="old2", options="--race"),
+    "tables": Tables(32, 2, input=20 * MB, output=MB),
+    "edited": Edited(16, 2, shared=100 * MB),
+    "many_files": ManyFiles(32, 2, shared=5000 * SMALL_FILE),
     "chain": Chain(8, 4, output=20 * MB),
 }
 HEAD = (
     "| work | by | s | of the limit | tasks per machine | MB sent by the submitter "
-    "| MB written | MB left after clean | load |\n|" + "---|" * 9
+    "| MB written by it | by all | MB left after clean | load |\n|" + "---|" * 10
 )
 
 
 def _row(name, by, seconds, limit, *more):
     cells = [name, by, "%.1f" % seconds, "%.2f" % (limit / seconds), *map(str, more)]
-    cells += [""] * (8 - len(cells)) + ["%.1f" % os.getloadavg()[0]]
+    cells += [""] * (9 - len(cells)) + ["%.1f" % os.getloadavg()[0]]
     print("| %s |" % " | ".join(cells), flush=True)
 
 
@@ -152,17 +222,28 @@ def with_leoronic(name, shrink, comrades, ghosts=0):
     with Testbed(comrades, ghosts, shrink) as bed:
         work.prepare(bed.folder)
         bed.start_leoronic()
-        # Speeds are learned from finished tasks, so a second job can avoid a slow node.
-        for again in ("", ", second job") if work.slow_machine else ("",):
-            sent, written = bed.sent_bytes(), bed.written_bytes()
+        for remark in work.jobs(bed.folder):
+            os.sync()
+            before = _counters(bed)
             seconds = bed.run(work.for_leoronic())
-            sent, written = bed.sent_bytes() - sent, bed.written_bytes() - written
+            moved = [now - then for now, then in zip(_counters(bed), before)]
             work.check(bed.folder)
+            if remark is None:
+                continue
             shares = bed.tasks_per_machine()
             bed.run("leoronic_clean")
             time.sleep(CLEANING_S)
-            sizes = [size // MB for size in (sent, written, bed.stored_bytes())]
-            _row(name, by + again, seconds, limit, shares, *sizes)
+            sizes = [_megabytes(size) for size in (*moved, bed.stored_bytes())]
+            _row(name, by + remark, seconds, limit, shares, *sizes)
+
+
+def _counters(bed):
+    written = [bed.written_bytes(machine) for machine in bed.machines]
+    return bed.sent_bytes(), written[0], sum(written)
+
+
+def _megabytes(size):
+    return "%.*f" % (size < 10 * MB, size / MB)
 
 
 def with_parallel(name, shrink, machines):
@@ -170,11 +251,15 @@ def with_parallel(name, shrink, machines):
     with Testbed(machines, shrink=shrink) as bed:
         work.prepare(bed.folder)
         parallel = bed.start_ssh()
-        sent = bed.sent_bytes()
-        seconds = bed.run(work.for_parallel(parallel))
-        sent = bed.sent_bytes() - sent
-        work.check(bed.folder)
-        _row(name, "GNU parallel", seconds, limit, "", sent // MB)
+        for remark in work.jobs(bed.folder):
+            os.sync()
+            sent = bed.sent_bytes()
+            seconds = bed.run(work.for_parallel(parallel))
+            sent = bed.sent_bytes() - sent
+            work.check(bed.folder)
+            if remark is not None:
+                _row(name, "GNU parallel", seconds, limit, "", _megabytes(sent))
+                break
 
 
 def measure(names, machines, by, shrink):
