@@ -46,7 +46,7 @@ class Work(NamedTuple):
         if self.slow_machine and not self.options:
             yield ", second job"  # Speeds are learned from finished tasks.
 
-    def _source(self, number):
+    def _input_of(self, number):
         return f"{number}.in" if self.input else "scene" if self.shared else "/dev/null"
 
     def _command(self):
@@ -54,7 +54,7 @@ class Work(NamedTuple):
         if self.slow_machine:
             slow = (self.slow_machine, self.seconds * SLOWER, sleep)
             sleep = 'if [ "$HOSTNAME" = %s ]; then sleep %g; else %s; fi' % slow
-        write = "(echo {}; head -c %d %s) >{}.out" % (self.output, self._source("{}"))
+        write = "(echo {}; head -c %d %s) >{}.out" % (self.output, self._input_of("{}"))
         return "%s; %s" % (sleep, write)
 
     def for_leoronic(self):
@@ -71,7 +71,7 @@ class Work(NamedTuple):
     def check(self, folder):
         """Check the results, and remove them."""
         for number in range(self.tasks):
-            source = folder / self._source(number)
+            source = folder / self._input_of(number)
             expected = b"%d\n" % number
             if self.output:
                 with source.open("rb") as file:
