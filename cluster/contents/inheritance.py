@@ -5,13 +5,17 @@ conditions, and of everything that those were heirs of. It receives the results 
 newest tries, if these succeeded.
 
 Thousands of tasks may run after the same job, so what they receive is computed once for
-each distinct set of conditions, and kept until one of the earlier tasks changes.
+each distinct set of conditions, and kept until one of the earlier tasks changes. A step
+of a chain continues from what was computed for the step before.
 """
 
 from __future__ import annotations
 
+import re
+from bisect import bisect_left
 from collections import Counter
 from fnmatch import fnmatchcase
+from itertools import takewhile
 from typing import Iterable, Iterator, Tuple
 
 from records.compat import NamedTuple
@@ -40,11 +44,29 @@ def parents_of(record: Record) -> Parents:
     return () if record.needs.workspace is None else record.needs.after
 
 
+class Ancestry:
+    """The tasks behind some parents, and what that answer depends on."""
+
+    def __init__(self, first: Ancestry | None = None) -> None:
+        # By root, each after its own ancestors; None unless it has left a result.
+        self.tasks: dict[str, InheritedResult | None] = {}
+        self.watched: dict[str, str] = {}  # labels, and roots with their good run
+        if first is not None:
+            self.tasks, self.watched = first.tasks.copy(), first.watched.copy()
+
+    def is_outdated_by(self, record: Record, comes_or_goes: bool) -> bool:
+        """Return whether a change of a record may change the answer."""
+        if record.root in self.watched:
+            return comes_or_goes or self.watched[record.root] != _successful_run(record)
+        return record.label in self.watched
+
+
 class Inheritance:
     """All results behind one set of parents, oldest first, indexed by path."""
 
-    def __init__(self, results: list[InheritedResult]) -> None:
-        self.results = results
+    def __init__(self, ancestry: Ancestry) -> None:
+        self.ancestry = ancestry
+        self.results = results = list(filter(None, ancestry.tasks.values()))
         self._manifests = [
             File("results of " + result.key, result.left.digest, result.left.size, 0)
             for result in results
@@ -56,6 +78,7 @@ class Inheritance:
             while path:
                 self._below.setdefault(path, []).append(file)
                 path = path.rpartition("/")[0]
+        self._paths = sorted(self._below)
 
     def large_inputs(self, named: Iterable[str]) -> list[File]:
         """Return the large contents that an heir is certain to need.
@@ -68,11 +91,21 @@ class Inheritance:
             return files + list(self._by_path.values())
         for name in named:
             files += self._below.get(name.rstrip("/"), ())
-            if any(sign in name for sign in "*?["):
-                for path, below in self._below.items():
-                    if path.count("/") == name.count("/") and fnmatchcase(path, name):
-                        files += below
+            start, *rest = re.split(r"[*?[]", name)
+            if not rest:
+                continue
+            for path in self._beginning_with(start):
+                if path.count("/") == name.count("/") and fnmatchcase(path, name):
+                    files += self._below[path]
         return files
+
+    def _beginning_with(self, start: str) -> Iterator[str]:
+        indexes = range(bisect_left(self._paths, start), len(self._paths))
+        later = map(self._paths.__getitem__, indexes)
+        return takewhile(lambda path: path.startswith(start), later)
+
+
+NOTHING = Inheritance(Ancestry())
 
 
 class Chains:
@@ -82,27 +115,20 @@ class Chains:
         self._queue = queue
         self._heirs: Counter[Parents] = Counter()  # of the unfinished tasks
         self._cache: dict[Parents, Inheritance] = {}
-        self._ancestors: dict[str, InheritedResult | None] | None = (
-            None  # of all heirs, by root
-        )
-        # What the cached answers depend on: labels, and roots with their good run.
-        self._watched: dict[str, str] = {}
+        self._of_all: Ancestry | None = None  # of all heirs
 
     def on_change(self, record: Record, old: State | None, new: State | None) -> None:
         """Follow one change of the queue."""
         if record.needs.conditions and (old in UNFINISHED) != (new in UNFINISHED):
             self._count_heir(parents_of(record), new in UNFINISHED)
-        if not self._watched:
+        comes_or_goes = old is None or new is None
+        if not (comes_or_goes or State.DONE in (old, new)):
             return
-        if record.root in self._watched:
-            is_stale = self._watched[record.root] != _successful_run(record)
-            is_stale = is_stale or old is None or new is None
-        else:
-            is_stale = record.label in self._watched
-        if is_stale:
-            self._cache.clear()
-            self._watched.clear()
-            self._ancestors = None
+        if self._of_all and self._of_all.is_outdated_by(record, comes_or_goes):
+            self._of_all = None
+        for parents, each in list(self._cache.items()):
+            if each.ancestry.is_outdated_by(record, comes_or_goes):
+                del self._cache[parents]
 
     def _count_heir(self, parents: Parents, is_unfinished: bool) -> None:
         if not parents:
@@ -112,59 +138,65 @@ class Chains:
         if not self._heirs[parents]:
             del self._heirs[parents]
         if was_known != (parents in self._heirs):
-            self._ancestors = None
+            self._of_all = None
 
     def inheritance(self, parents: Parents) -> Inheritance:
         """Return the results behind some parents, as far as they have succeeded."""
-        if parents not in self._cache:
-            results = [result for result in self._walk(parents).values() if result]
-            if len(self._cache) >= CACHED_MAX:
-                del self._cache[next(iter(self._cache))]
-            self._cache[parents] = Inheritance(results)
-        return self._cache[parents]
+        if not parents:
+            return NOTHING
+        found = self._cache.pop(parents, None) or Inheritance(self._walk(parents))
+        self._cache[parents] = found  # The most recently used is last.
+        if len(self._cache) > CACHED_MAX:
+            del self._cache[next(iter(self._cache))]
+        return found
 
     def ancestors(self) -> dict[str, InheritedResult | None]:
         """Return every task that an unfinished task is an heir of, by its root."""
-        if self._ancestors is None:
+        if self._of_all is None:
             parents = dict.fromkeys(one for some in self._heirs for one in some)
-            self._ancestors = self._walk(tuple(parents))
-        return self._ancestors
+            self._of_all = self._walk(tuple(parents))
+        return self._of_all.tasks
 
-    def _walk(self, parents: Parents) -> dict[str, InheritedResult | None]:
-        """Return all ancestors by root, each after its own, with their results."""
-        ancestors: dict[str, InheritedResult | None] = {}
-        seen: set[str] = set()  # keys and labels; conditions may form a cycle
+    def _walk(self, parents: Parents) -> Ancestry:
+        """Find all ancestors, each after its own, with their results."""
+        direct = self._tasks_of(parents)
+        ancestry = Ancestry(self._known_ancestry(direct[0]) if direct else None)
+        watched = ancestry.watched
+        entered: set[str] = set()  # Conditions may form a cycle.
+        watched.update((parent, "") for parent in parents if parent not in watched)
         # An explicit stack, since a chain may be longer than Python's recursion limit.
-        stack: list[tuple[Record | None, Iterator[Record]]]
-        stack = [(None, self._tasks_of(parents, seen))]
+        stack: list[tuple[Record | None, Iterator[Record]]] = [(None, iter(direct))]
         while stack:
             heir, remaining = stack[-1]
-            parent = next(remaining, None)
-            if parent is not None:
-                stack.append((parent, self._tasks_of(parents_of(parent), seen)))
-                continue
-            stack.pop()
-            if heir is not None:
-                self._watched[heir.root] = _successful_run(heir)
-                ancestors[heir.root] = _result_of(heir)
-        return ancestors
+            task = next(remaining, None)
+            if task is None:
+                stack.pop()
+                if heir is not None:
+                    watched[heir.root] = _successful_run(heir)
+                    ancestry.tasks[heir.root] = _result_of(heir)
+            elif task.root not in entered and task.root not in ancestry.tasks:
+                entered.add(task.root)
+                new = [p for p in parents_of(task) if "/" not in p or p not in watched]
+                watched.update((parent, "") for parent in new if parent not in watched)
+                stack.append((task, iter(self._tasks_of(new))))
+        return ancestry
 
-    def _tasks_of(self, parents: Parents, seen: set[str]) -> Iterator[Record]:
-        """Yield the newest tries of the parents not seen yet, oldest first."""
+    def _known_ancestry(self, task: Record) -> Ancestry | None:
+        """Return a task's ancestors, if they are known and it is not among them."""
+        known = self._cache.get(parents_of(task))
+        if known is None or task.root in known.ancestry.tasks:
+            return None
+        return known.ancestry
+
+    def _tasks_of(self, parents: Iterable[str]) -> list[Record]:
+        """Return the newest tries of some tasks and jobs, oldest first."""
         tasks: list[Record] = []
         for parent in parents:
-            if parent in seen:
-                continue
-            self._watched.setdefault(parent, "")
             if "/" in parent:
-                seen.add(parent)
                 tasks += self._queue.job_of(parent)
             else:
                 tasks += filter(None, [self._queue.newest(parent)])
-        for task in sorted(tasks, key=self._first_try):
-            if task.root not in seen:
-                seen.add(task.root)
-                yield task
+        return sorted(tasks, key=self._first_try)
 
     def _first_try(self, task: Record) -> Record:
         return self._queue.records.get(task.origin, task) if task.origin else task

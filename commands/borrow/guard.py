@@ -102,6 +102,8 @@ class Guard:
             return Verdict(self._restricted_offer(fields))
         if kind == "OPEN":
             is_allowed = self._may_open(fields["n"], fields["verb"], fields["args"])
+            if fields["verb"] == Service.CHAIN:  # Its rights come from the full answer.
+                fields = {**fields, "args": {**fields["args"], "known": []}}
             return Verdict(fields) if is_allowed else _refuse(fields, NOT_ALLOWED)
         if kind in ("DATA", "END"):  # It sends data only in answer to a request.
             return Verdict(fields if fields["n"] < 0 or not fields["body"] else None)

@@ -33,6 +33,12 @@ def signature(status: os.stat_result) -> Signature:
     return Signature(status.st_mode, status.st_ino, status.st_size, *times)
 
 
+def has_signature(status: os.stat_result, known: Signature) -> bool:
+    """Return whether a status has a signature. Making one would take twice as long."""
+    times = status.st_mtime_ns, status.st_ctime_ns
+    return (status.st_mode, status.st_ino, status.st_size) + times == known
+
+
 def status_of(path: str) -> os.stat_result | None:
     """Return the status of a path without following a link; None if it is free."""
     try:

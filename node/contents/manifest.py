@@ -137,6 +137,13 @@ class Manifest(NamedTuple):
                 yield piece
 
 
+class Item(NamedTuple):
+    """An entry, and the manifest that has its bytes if they are inline."""
+
+    entry: Entry
+    manifest: Manifest
+
+
 def open_source(source: Source) -> BinaryIO:
     """Open a content for reading."""
     return io.BytesIO(source) if isinstance(source, bytes) else open(source, "rb")

@@ -3,7 +3,8 @@
 A file counts as untouched if its signature is the same, which includes the time of its
 last status change. No program can set that time. It proves nothing, however, if the
 file system's clock has not ticked between our writing the file and the task's start,
-or if the file system has coarse times. Such files are compared by content.
+or if the file system has coarse times. Such files are compared by content. Any other
+untouched file costs one look at its status, and is then left out of all further work.
 
 Everything here may block, so it runs in a thread.
 """
@@ -12,7 +13,7 @@ from __future__ import annotations
 
 import os
 import stat
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import Callable, Container, Iterator
 
 from node.contents import permissions, sqlite_files
@@ -21,11 +22,12 @@ from node.contents.filesystem import (
     COARSE_NS,
     COARSEST_NS,
     Signature,
+    has_signature,
     set_mode,
     signature,
     status_of,
 )
-from node.contents.manifest import UNKNOWN_MODE, Entry, Kind, check_path, parents
+from node.contents.manifest import UNKNOWN_MODE, Entry, Kind, check_path
 from node.errors import words
 from node.workspace.stand_ins import StandIns
 from records.compat import NamedTuple
@@ -46,7 +48,8 @@ class Changes(NamedTuple):
     entries: list[Entry]
     special: list[str]  # paths of sockets, FIFOs and devices
     problems: list[str]  # what could not be examined
-    present: dict[str, os.stat_result]  # every path in the workspace
+    present: dict[str, os.stat_result]  # every path but the certainly untouched files
+    gone: list[str]  # the paths that were there before the run, and are not now
     # Unchanged directories that are closed to some, for the results that lie in them.
     closed: dict[str, Entry]
 
@@ -69,20 +72,21 @@ class Comparison:
         self._group = -1  # of the workspace, and so of new files in it
         self._placed, self._started_ns, self._has_modes, self._stand_ins = start[:4]
         self._placeholders = start.placeholders
+        self._untouched: set[str] = set()  # files whose signatures prove that
+        self._below_replaced: set[str] = set()  # paths in stand-ins that are gone
 
     def changes(self) -> Changes:
         """Return the differences. The task must be gone."""
-        changes = Changes([], [], [], {}, {})
+        changes = Changes([], [], [], {}, [], {})
         changes.present.update(self._scan(changes.problems))
         self._fold_logs(changes.present)
         ended_ns = 0
-        given = self._given(changes.present)
         audiences = permissions.Audiences(each.entry for each in self._placed.values())
         for path, status in sorted(changes.present.items()):
             if stat.S_IFMT(status.st_mode) not in KINDS:
                 changes.special.append(path)
                 continue
-            placed = given.get(path)
+            placed = None if path in self._below_replaced else self._placed.get(path)
             try:
                 if placed is not None and self._is_untouched(placed, status):
                     _note_if_closed(placed.entry, changes.closed)
@@ -96,7 +100,9 @@ class Comparison:
             is_fresh = self._started_ns - slack <= entry.time_ns <= ended_ns + slack
             entry = audiences.mark(entry, placed.entry if placed else None)
             changes.entries.append(entry._replace(is_fresh=is_fresh))
-        for path in sorted(self._placed.keys() - changes.present.keys()):
+        doubtful = self._placed.keys() - self._untouched
+        changes.gone.extend(sorted(doubtful.difference(changes.present)))
+        for path in changes.gone:
             gone = self._placed[path].entry
             reach = self._stand_ins.reach(gone)
             changes.entries.append(
@@ -106,61 +112,83 @@ class Comparison:
 
     def _fold_logs(self, present: dict[str, os.stat_result]) -> None:
         """Make one file of each database that the task left with a log."""
-        for database in {sqlite_files.database_of(path) for path in present}:
+        databases = {sqlite_files.database_of(path) for path in present}
+        for end in sqlite_files.LOGS:
+            databases.update(path for path in present if path + end in self._untouched)
+        for database in databases:
             full = self._full(database)
             is_file = database in present and stat.S_ISREG(present[database].st_mode)
-            if is_file and sqlite_files.has_log(full):
+            if (is_file or database in self._untouched) and sqlite_files.has_log(full):
                 with suppress(OSError):  # If it is damaged, it goes home as it is.
                     self._fold(database, present)
 
     def _fold(self, database: str, present: dict[str, os.stat_result]) -> None:
-        group = {
-            database + end for end in ("", *sqlite_files.COMPANIONS)
-        } & present.keys()
-        given = self._placed
-        if all(p in given and self._is_untouched(given[p], present[p]) for p in group):
+        group = {database + end for end in ("", *sqlite_files.COMPANIONS)}
+        given, found = self._placed, [path for path in group if path in present]
+        if all(p in given and self._is_untouched(given[p], present[p]) for p in found):
             return
         sqlite_files.fold(self._full(database))
-        for path in group:
+        self._untouched -= group
+        for path in found:
             del present[path]
         present[database] = os.lstat(self._full(database))
 
-    def _given(self, present: dict[str, os.stat_result]) -> dict[str, Placed]:
-        """Return the inputs, without the contents of stand-ins that are gone."""
-        gone = {
-            path
-            for path, placed in self._placed.items()
-            if placed.entry.stands_in
-            and path in present
-            and present[path].st_ino != placed.signature.inode
-        }
-        if not gone:
-            return self._placed
-        return {p: it for p, it in self._placed.items() if gone.isdisjoint(parents(p))}
-
     def _scan(self, problems: list[str]) -> Iterator[tuple[str, os.stat_result]]:
-        """Yield every path in the workspace, and make it readable for us."""
+        """Yield every path that may have changed, and make it readable for us."""
         top = status_of(self._top)
         if top is None or not stat.S_ISDIR(top.st_mode):
             return  # The task removed it.
         self._group = top.st_gid
-        pending = [("", top)]
+        pending = [("", top, True)]
         while pending:
-            prefix, status = pending.pop()
-            directory = self._full(prefix)
+            prefix, status, is_given = pending.pop()
             if status.st_mode & 0o700 != 0o700:
-                set_mode(directory, status.st_mode & 0o777 | 0o700)
-            names = []
-            with _noting(problems, prefix):
-                names = os.listdir(directory)
-            for name in names:
-                if prefix + name in self._placeholders:
-                    continue
-                with _noting(problems, prefix + name):
-                    status = os.lstat(directory + name)
-                    yield check_path(prefix + name), status
-                    if stat.S_ISDIR(status.st_mode):
-                        pending.append((f"{prefix}{name}/", status))
+                set_mode(self._full(prefix), status.st_mode & 0o777 | 0o700)
+            for path, status in self._scan_directory(prefix, is_given, problems):
+                yield path, status
+                if not is_given:
+                    self._below_replaced.add(path)
+                if stat.S_ISDIR(status.st_mode):
+                    is_kept = is_given and not self._is_replaced_stand_in(path, status)
+                    pending.append((path + "/", status, is_kept))
+
+    def _scan_directory(
+        self, prefix: str, is_given: bool, problems: list[str]
+    ) -> Iterator[tuple[str, os.stat_result]]:
+        directory, names = self._full(prefix), []
+        try:
+            names = os.listdir(directory)
+        except OSError as error:
+            problems.append(f"{prefix:.100}: {words(error)}")
+        for name in names:
+            path = prefix + name
+            if path in self._placeholders:
+                continue
+            try:
+                status = os.lstat(directory + name)
+                placed = self._placed.get(path) if is_given else None
+                if placed is not None and self._proves_untouched(placed, status):
+                    self._untouched.add(path)
+                else:
+                    yield check_path(path), status
+            except (OSError, ValueError) as error:
+                problems.append(f"{path:.100}: {words(error)}")
+
+    def _is_replaced_stand_in(self, path: str, status: os.stat_result) -> bool:
+        placed = self._placed.get(path)
+        if placed is None or not placed.entry.stands_in:
+            return False
+        return status.st_ino != placed.signature.inode
+
+    def _proves_untouched(self, placed: Placed, status: os.stat_result) -> bool:
+        """Return whether a status shows a file that has not been touched."""
+        changed_ns = status.st_ctime_ns
+        return (
+            changed_ns < self._started_ns
+            and changed_ns % COARSE_NS != 0
+            and placed.entry.kind is Kind.FILE
+            and has_signature(status, placed.signature)
+        )
 
     def _change(
         self, path: str, status: os.stat_result, placed: Placed | None
@@ -212,21 +240,10 @@ class Comparison:
             return os.readlink(full) == placed.entry.target
         if (now.size, now.modified_ns) != (before.size, before.modified_ns):
             return False
-        is_proof = now.changed_ns < self._started_ns and now.changed_ns % COARSE_NS != 0
-        if now == before and is_proof:
-            return True
         return digest_of_all(pieces_of(full)) == placed.entry.digest
 
     def _full(self, path: str) -> str:
         return f"{self._top}/{path}"
-
-
-@contextmanager
-def _noting(problems: list[str], path: str) -> Iterator[None]:
-    try:
-        yield
-    except (OSError, ValueError) as error:
-        problems.append(f"{path:.100}: {words(error)}")
 
 
 def _note_if_closed(entry: Entry, closed: dict[str, Entry]) -> None:

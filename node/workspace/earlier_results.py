@@ -1,24 +1,33 @@
 """Chains: bringing the results of earlier tasks to the worker of a later one.
 
 A comrade finds them in its queue. A ghost has no queue, so it asks its clairvoyant.
+
+All tasks of a map receive the same results, and each step of a chain those of the step
+before and one more. So the latest lists are kept, with their manifests and indexes.
 """
 
 from __future__ import annotations
 
 import json
+import os
+from collections import deque
 from typing import Callable, Sequence
 
 from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES
-from node.contents.manifest import Source
+from node.contents.manifest import NUMBER_MAX, OUTSIDE, Manifest, Source
+from node.legacy.format2 import load_manifest
 from node.links.services import Service
 from node.links.streams import Stream, Streams
+from node.loop import Thread
 from node.transfer.fetching import Transfers
+from node.workspace.result_index import EarlierResult, ResultIndex
 from records.compat import NamedTuple
 from records.record import Record
 
 ANSWER_S = 20.0  # for the clairvoyant; then the run is handed back
 CLAIRVOYANT = ""  # in a stream's address
+KEPT_MAX = 8  # lists of results; more than the jobs that a node runs at once
 
 
 class ResultLocation(NamedTuple):
@@ -47,12 +56,31 @@ class ChainQueue(NamedTuple):
     report_lost: Callable[[str, str], object]  # task and run: it is to run again
 
 
+class ReceivedResults(NamedTuple):
+    """The results behind some tasks, whose manifests have been read."""
+
+    links: Sequence[ResultLocation]
+    results: ResultIndex
+    manifests: dict[str, Manifest]  # by digest
+    origins: dict[Source, ResultLocation]  # by the source of a manifest
+    outside: set[str]  # the keys of the tasks that wrote outside the directory
+
+
+class _Answer(NamedTuple):
+    """A list of results as a ghost is told it. Its `name` saves telling it again."""
+
+    name: str
+    links: Sequence[ResultLocation]
+
+
 class EarlierResults:
     """The earlier results of this node's runs."""
 
     def __init__(self, streams: Streams, transfers: Transfers) -> None:
         self._streams, self._transfers = streams, transfers
         self._queue: ChainQueue | None = None
+        self._received: deque[ReceivedResults] = deque(maxlen=KEPT_MAX)
+        self._answers: deque[_Answer] = deque(maxlen=KEPT_MAX)  # given or got
 
     def serve(self, queue: ChainQueue) -> None:
         """On a comrade: use its own queue, and answer its ghosts."""
@@ -64,14 +92,44 @@ class EarlierResults:
         """Return the results that a task receives, oldest first. Raises OSError."""
         if self._queue is not None:
             return self._queue.links(record.key)
+        known = dict(self._answers)
         stream = self._streams.open(
-            CLAIRVOYANT, Service.CHAIN, ANSWER_S, key=record.key
+            CLAIRVOYANT, Service.CHAIN, ANSWER_S, key=record.key, known=list(known)
         )
-        return [ResultLocation(*row) for row in json.loads(await stream.read_all())]
+        name, rows = json.loads(await stream.read_all())
+        if name not in known:
+            known[name] = [ResultLocation(*row) for row in rows]
+            self._answers.append(_Answer(name, known[name]))
+        return known[name]
 
-    async def manifest(self, link: ResultLocation) -> Source:
-        """Fetch a result's manifest. If it is lost, its task runs again: OSError."""
-        return await self._fetch(link, link.digest, link.size, is_file=False)
+    async def receive(
+        self, record: Record, thread: Thread, is_pilot: bool
+    ) -> ReceivedResults:
+        """Return a task's results with their manifests, which a thread reads.
+
+        Raises OSError or BadManifest. If a manifest is lost, its task runs again.
+        """
+        links = await self.links(record)
+        others = list(self._received)
+        for each in others:
+            if each.links is links or each.links == links:
+                return each
+        known: dict[str, Manifest] = {}
+        for each in others:
+            known.update(each.manifests)
+        sources = {
+            link.digest: await self._fetch(link, link.digest, link.size, is_file=False)
+            for link in links
+            if link.digest not in known
+        }
+        received = await thread.submit(_read, links, sources, known, others, is_pilot)
+        self._received.append(received)
+        return received
+
+    def forget(self) -> None:
+        """Let go of the lists that were kept."""
+        self._received.clear()
+        self._answers.clear()
 
     async def large_file(self, link: ResultLocation, digest: str, size: int) -> None:
         """Fetch a large file of a result into the store. Raises OSError."""
@@ -95,11 +153,44 @@ class EarlierResults:
             names = {"key": link.key, "run": link.run}
             await self._streams.ask(CLAIRVOYANT, Service.CHAIN_LOST, ANSWER_S, **names)
 
-    async def _serve_links(self, stream: Stream, key: str) -> None:
+    async def _serve_links(self, stream: Stream, key: str, known: list[str]) -> None:
         assert self._queue is not None
-        stream.end(json.dumps(list(self._queue.links(key))).encode("ascii"))
+        links = self._queue.links(key)
+        name = next((each.name for each in self._answers if each.links is links), "")
+        if not name:
+            name = os.urandom(8).hex()
+            self._answers.append(_Answer(name, links))
+        stream.end(json.dumps([name, [] if name in known else links]).encode("ascii"))
 
     async def _serve_lost(self, stream: Stream, key: str, run: str) -> Fields:
         assert self._queue is not None
         self._queue.report_lost(key, run)
         return {"ok": True}
+
+
+def _read(
+    links: Sequence[ResultLocation],
+    sources: dict[str, Source],
+    known: dict[str, Manifest],
+    others: list[ReceivedResults],
+    is_pilot: bool,
+) -> ReceivedResults:
+    known.update((digest, load_manifest(each)) for digest, each in sources.items())
+    manifests = {link.digest: known[link.digest] for link in links}
+    results = [
+        EarlierResult(
+            manifests[link.digest],
+            link.newer_from_ns if link.newer_until_ns else NUMBER_MAX,
+            link.earlier_within,
+            link.later_within,
+            link.is_borrowed and not is_pilot,
+        )
+        for link in links
+    ]
+    return ReceivedResults(
+        links,
+        ResultIndex(results, [each.results for each in others]),
+        manifests,
+        {manifests[link.digest].source: link for link in links},
+        {link.key for link in links if OUTSIDE in manifests[link.digest].entries},
+    )

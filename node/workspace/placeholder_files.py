@@ -16,7 +16,14 @@ import threading
 from contextlib import suppress
 from typing import Mapping
 
-from node.contents.filesystem import Signature, set_mode, set_time, signature, status_of
+from node.contents.filesystem import (
+    Signature,
+    has_signature,
+    set_mode,
+    set_time,
+    signature,
+    status_of,
+)
 from node.contents.manifest import Entry
 
 # MODIFY, ATTRIB, OPEN, MOVED_FROM, MOVED_TO and DELETE
@@ -42,7 +49,8 @@ class PlaceholderFiles:
     def remove_others(self, wanted: Mapping[str, Entry]) -> None:
         """Remove those that the next run is not to find."""
         for path in list(self.signatures):
-            if wanted.get(path) is not self._entries[path]:
+            old, new = self._entries[path], wanted.get(path)
+            if new is not old and new != old:
                 os.unlink(f"{self._top}/{path}")
                 del self.signatures[path]
 
@@ -106,7 +114,11 @@ class PlaceholderFiles:
                 status = status_of(f"{self._top}/{path}")
             except OSError:
                 return path
-            if status is None or status.st_nlink > 1 or signature(status) != before:
+            if (
+                status is None
+                or status.st_nlink > 1
+                or not has_signature(status, before)
+            ):
                 return path
         return self._tripped
 

@@ -9,12 +9,12 @@ a moment, because the job's next task usually follows at once and needs the same
 from __future__ import annotations
 
 import os
-from functools import partial
+from functools import lru_cache, partial
 from typing import Callable, Sequence
 
 import conditions
 from node.contents.content_store import ContentStore
-from node.contents.manifest import OUTSIDE, BadManifest, Manifest, Source
+from node.contents.manifest import OUTSIDE, BadManifest, Manifest
 from node.errors import words
 from node.futures import LoopFuture
 from node.legacy.format2 import load_manifest
@@ -23,8 +23,8 @@ from node.running.interfaces import Collected, Prepared, Witness
 from node.workspace.changes import Changes
 from node.workspace.copies import Copies, run_name
 from node.workspace.copy_names import renames, unique_name
-from node.workspace.earlier_results import EarlierResults, ResultLocation
-from node.workspace.layout import EarlierResult, Layout
+from node.workspace.earlier_results import EarlierResults, ReceivedResults
+from node.workspace.layout import Layout
 from node.workspace.result_capture import OVERFLOW_PREFIX, CapturedResult, ResultCapture
 from node.workspace.reuse import is_worth_keeping
 from node.workspace.snapshot import layers_of
@@ -34,7 +34,8 @@ from records.submitter import DIRECTORY_NAME
 
 LINGER_S = 0.3  # an idle workspace waits this long for the job's next task ...
 LINGER_LARGE_S = 2.0  # ... or this long, if it holds large files
-MANIFESTS_MAX = 4096  # kept parsed while there are workspaces
+MANIFESTS_MAX = 256  # of inputs, kept parsed; neighbours in a job share theirs
+MANIFESTS_S = 5.0  # after the last workspace has gone, parsed manifests go too
 
 
 class WorkspaceSlot:
@@ -48,6 +49,7 @@ class WorkspaceSlot:
         self.folder = os.path.join(files.directory, name)
         self.workspace = WorkspaceDirectory(self.folder + inner, files.contents)
         self.thread = files.loop.thread()
+        self.layout: Layout | None = None  # of the latest run
         self.is_noted = False  # so that it is removed after a crash
         self._files = files
 
@@ -83,7 +85,7 @@ class RunFiles:
         self.open_guarded: Callable[[str, Record, Witness], PrivateRun] | None = None
         self._slots: set[WorkspaceSlot] = set()
         self._idle: list[WorkspaceSlot] = []
-        self._manifests: dict[str, Manifest] = {}  # by digest; threads share it
+        self._load_manifest = lru_cache(MANIFESTS_MAX)(load_manifest)
         os.makedirs(notes, 0o700, exist_ok=True)
         self.copier.do(partial(self._clear, os.listdir(notes)))
 
@@ -129,13 +131,14 @@ class RunFiles:
 
     # --- for runs ---------------------------------------------------------------------
 
-    def take_slot(self, name: str, job: str, inner: str) -> WorkspaceSlot:
-        """Return an idle workspace of this job, or a new one."""
-        for slot in reversed(self._idle):
-            if slot.job == job:
-                self._idle.remove(slot)
-                del self.loop.timers[slot.retire]
-                return slot
+    def take_slot(self, name: str, jobs: Sequence[str], inner: str) -> WorkspaceSlot:
+        """Return an idle workspace of one of these jobs, best first, or a new one."""
+        self.loop.timers.pop(self.forget_manifests, None)
+        idle = {slot.job: slot for slot in self._idle}
+        for slot in filter(None, map(idle.get, jobs)):
+            self._idle.remove(slot)
+            del self.loop.timers[slot.retire]
+            return slot
         slot = WorkspaceSlot(self, name, inner)
         self._slots.add(slot)
         return slot
@@ -164,19 +167,16 @@ class RunFiles:
             self._idle.remove(slot)
             self.loop.timers.pop(slot.retire, None)
         if not self._slots:
-            self._manifests.clear()
+            self.loop.timers[self.forget_manifests] = self.loop.clock() + MANIFESTS_S
 
-    def cached_manifest(self, digest: str) -> Manifest | None:
-        """Return a manifest that was read before."""
-        return self._manifests.get(digest)
+    def forget_manifests(self) -> None:
+        """Let go of all manifests that have been read."""
+        self._load_manifest.cache_clear()
+        self.chains.forget()
 
-    def read_manifest(self, digest: str, source: Source) -> Manifest:
-        """In a thread: return a manifest, reading it unless it was read before."""
-        manifest = self._manifests.get(digest) or load_manifest(source)
-        if len(self._manifests) >= MANIFESTS_MAX:
-            self._manifests.clear()
-        self._manifests[digest] = manifest
-        return manifest
+    def read_manifest(self, digest: str, path: str) -> Manifest:
+        """In a thread: return a stored manifest, which is read only once."""
+        return self._load_manifest(path)
 
 
 class UnguardedRun:
@@ -256,17 +256,20 @@ class PrivateRun(UnguardedRun):
     async def prepare(self) -> Prepared:
         """Build the workspace from the inputs and the results of earlier tasks."""
         record, files = self._record, self._files
-        job = record.label + self._kind
-        slot = self._slot = files.take_slot(self._name, job, self._inner)
-        links = await files.chains.links(record) if _follows_others(record) else ()
+        # A job that it runs after is over, and had many of the same files.
+        jobs = [job + self._kind for job in (record.label, *record.needs.after)]
+        slot = self._slot = files.take_slot(self._name, jobs, self._inner)
         try:
-            if links:
-                layout = await self._chained_layout(slot, links)
+            if _follows_others(record):
+                layout = await self._chained_layout(slot)
                 await slot.thread.submit(self._build, slot, lambda: layout)
             elif _has_inputs(record) or not slot.workspace.is_empty:
-                await slot.thread.submit(self._build, slot, self._input_layout)
+                await slot.thread.submit(self._build, slot, partial(self._layout, slot))
         except RuntimeError:
             raise OSError("no thread can be started") from None
+        except OSError:  # The store may have dropped one that was read before.
+            files.forget_manifests()
+            raise
         finally:
             if self._fetched:
                 files.contents.release(self._fetched)
@@ -314,44 +317,17 @@ class PrivateRun(UnguardedRun):
     def _park(self, slot: WorkspaceSlot, job: str) -> None:
         self._files.park(slot, job)
 
-    async def _chained_layout(
-        self, slot: WorkspaceSlot, links: Sequence[ResultLocation]
-    ) -> Layout:
+    async def _chained_layout(self, slot: WorkspaceSlot) -> Layout:
         """Fetch what the task receives from earlier tasks, and return the layout."""
-        files, manifests = self._files, []
-        for link in links:
-            manifest = files.cached_manifest(link.digest)
-            if manifest is None:
-                self._fetched.append(link.digest)
-                source = await files.chains.manifest(link)
-                read = files.read_manifest
-                manifest = await slot.thread.submit(read, link.digest, source)
-            manifests.append(manifest)
-        results = [
-            EarlierResult(
-                manifest,
-                link.newer_from_ns,
-                link.newer_until_ns,
-                link.earlier_within,
-                link.later_within,
-                link.is_borrowed and not files.is_borrowed,
-            )
-            for manifest, link in zip(manifests, links)
-        ]
-        layout = await slot.thread.submit(self._input_layout, results)
-        await self._receive_outside(
-            {
-                link.key
-                for link, each in zip(links, manifests)
-                if OUTSIDE in each.entries
-            }
-        )
-        link_of = {manifest.source: link for manifest, link in zip(manifests, links)}
+        chains, is_pilot = self._files.chains, self._files.is_borrowed
+        received = await chains.receive(self._record, slot.thread, is_pilot)
+        layout = await slot.thread.submit(self._layout, slot, received)
+        await self._receive_outside(received.outside)
         for entry, manifest in layout.items.values():
-            if entry.is_large and manifest.source in link_of:
+            if entry.is_large and manifest.source in received.origins:
                 self._fetched.append(entry.digest)
-                link = link_of[manifest.source]
-                await files.chains.large_file(link, entry.digest, entry.size)
+                link = received.origins[manifest.source]
+                await chains.large_file(link, entry.digest, entry.size)
         return layout
 
     async def _receive_outside(self, keys: set[str]) -> None:
@@ -359,18 +335,20 @@ class PrivateRun(UnguardedRun):
 
     # --- in the workspace's thread ----------------------------------------------------
 
-    def _input_layout(self, results: Sequence[EarlierResult] = ()) -> Layout:
+    def _layout(
+        self, slot: WorkspaceSlot, received: ReceivedResults | None = None
+    ) -> Layout:
         files, needs = self._files, self._record.needs
-        layout = Layout()
+        layout = slot.layout = Layout(slot.layout)
         for layer in layers_of(needs):
             source = files.contents.path(layer.manifest)
             layout.add_inputs(files.read_manifest(layer.manifest, source), layer.only)
         if needs.submitter:
             for path, target in needs.submitter.links:
                 layout.add_link(path, target)
-        if results and needs.workspace is not None:
+        if received is not None and needs.workspace is not None:
             named = () if self._takes_all_results else needs.workspace.named
-            layout.add_results(results, named)
+            layout.add_results(received.results, named, int(self._record.added * 1e9))
         self._complete(layout)
         self._notes, self._is_confined = layout.notes, layout.is_confined
         return layout

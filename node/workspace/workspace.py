@@ -3,7 +3,8 @@
 One workspace can serve several runs, one after the other. Files that a run left
 untouched stay for the next, so a large input that many tasks share is copied once for
 each slot rather than for each run. They are real copies (or reflinks), never hard
-links: whatever a task writes, it affects no other task.
+links: whatever a task writes, it affects no other task. Such a file costs each further
+run one look at its status, when that run has ended.
 
 Everything here may block, so it runs in a thread.
 """
@@ -23,6 +24,7 @@ from node.contents.content_store import ContentStore
 from node.contents.filesystem import (
     COARSE_NS,
     COARSEST_NS,
+    has_signature,
     remove_tree,
     set_mode,
     set_time,
@@ -30,9 +32,9 @@ from node.contents.filesystem import (
     status_of,
     write_all,
 )
-from node.contents.manifest import Entry, Kind, local_times
+from node.contents.manifest import NUMBER_MAX, Entry, Item, Kind, local_times
 from node.workspace.changes import Baseline, Changes, Comparison, Placed
-from node.workspace.layout import Item, Layout
+from node.workspace.layout import Layout
 from node.workspace.placeholder_files import PlaceholderFiles
 from node.workspace.stand_ins import StandIns
 from records.needs import File
@@ -43,6 +45,7 @@ CANNOT_SENDFILE = (errno.EINVAL, errno.ENOSYS)  # on some FUSE file systems
 TICK_S = 0.002  # between two looks at whether the kernel's clock has ticked
 TICK_LOOKS = 6  # it ticks at least every 10 ms
 WORTH_WAITING_BYTES = 2 << 20  # hashing this much takes longer than a tick
+WRITE_S = 50e-6  # the least that writing a file takes
 SLOW_BYTES, SLOW_PATHS = 32 << 20, 5000  # from here on, a removal is noticeable
 
 
@@ -60,6 +63,7 @@ class WorkspaceDirectory:
         self._has_modes = True
         self._stand_ins = StandIns(path)
         self._paths_found = 0  # after the last run
+        self._compared_at = 0.0  # the end of the last comparison
 
     @property
     def placed(self) -> Mapping[str, Placed]:
@@ -118,7 +122,8 @@ class WorkspaceDirectory:
         entries = [item.entry for item in layout.items.values()]
         directories = [entry for entry in entries if entry.kind is Kind.DIRECTORY]
         others = [item.entry for item in new if item.entry.kind is not Kind.DIRECTORY]
-        self._set_attributes([*others, *sorted(directories, reverse=True)])
+        outdated = self._outdated(others)
+        self._set_attributes([*outdated, *others, *sorted(directories, reverse=True)])
         self._stand_ins.hold(entries)
         self._start_clock(sum(entry.size for entry in others))
         self.placeholders.watch()
@@ -130,22 +135,49 @@ class WorkspaceDirectory:
 
     def _remove_unwanted(self, layout: Layout) -> None:
         """Remove what the last run left that this one is not to see."""
-        folders = (
-            p.entry for p in self._placed.values() if p.entry.kind is Kind.DIRECTORY
-        )
-        if any(not folder.mode & 0o200 for folder in folders):
-            raise PermissionError  # Nothing could be added to it.
-        for path in sorted(self._placed, reverse=True):
-            old, new = self._placed[path], layout.items.get(path)
-            full = self._full(path)
-            if old.entry.kind is Kind.DIRECTORY:
-                is_wanted = new is not None and new.entry.kind is Kind.DIRECTORY
-            else:
-                is_wanted = new is not None and new.entry == old.entry
-                is_wanted = is_wanted and signature(os.lstat(full)) == old.signature
-            if not is_wanted:
-                remove_tree(full)
-                del self._placed[path]
+        unwanted = set(self._disturbed())
+        for path, (old, _) in self._placed.items():
+            new = layout.items.get(path)
+            if old.kind is Kind.DIRECTORY:
+                if not old.mode & 0o200:
+                    raise PermissionError  # Nothing could be added to it.
+                if new is None or new.entry.kind is not Kind.DIRECTORY:
+                    unwanted.add(path)
+            elif new is None or (new.entry is not old and new.entry != old):
+                unwanted.add(path)
+        for path in sorted(unwanted, reverse=True):
+            remove_tree(self._full(path))
+            del self._placed[path]
+
+    def _disturbed(self) -> list[str]:
+        """Return the files and links that have changed while no task was running.
+
+        In a new workspace, the first file is unobserved until the last is written. A
+        pause that is shorter than that needs no check either.
+        """
+        if time.monotonic() - self._compared_at < len(self._placed) * WRITE_S:
+            return []
+        return [
+            path
+            for path, (entry, before) in self._placed.items()
+            if entry.kind is not Kind.DIRECTORY
+            and not has_signature(os.lstat(self._full(path)), before)
+        ]
+
+    def _outdated(self, new: list[Entry]) -> list[Entry]:
+        """Return the earlier results that stay, if they need later times.
+
+        As in a new workspace, they are newer than all inputs, and in their own order.
+        """
+        if not new:
+            return []
+        kept = [each for each in self._placed.values() if each.entry.is_fresh]
+        kept = [each for each in kept if each.entry.kind is not Kind.DIRECTORY]
+        input_ns = max((e.time_ns for e in new if not e.is_fresh), default=0)
+        if any(each.signature.modified_ns <= input_ns for each in kept):
+            return [each.entry for each in kept]
+        result_ns = min((e.time_ns for e in new if e.is_fresh), default=NUMBER_MAX)
+        return [each.entry for each in kept if each.entry.time_ns >= result_ns]
 
     def _create(self, item: Item, is_cancelled: Callable[[], bool]) -> None:
         entry, full = item.entry, self._full(item.entry.path)
@@ -200,7 +232,9 @@ class WorkspaceDirectory:
         disk = self._started_ns, self._has_modes
         start = Baseline(placed, *disk, self._stand_ins, self.placeholders.signatures)
         changes = Comparison(self.path, start, self._now_ns).changes()
-        self._paths_found = len(changes.present)
+        new = sum(path not in self._placed for path in changes.present)
+        self._paths_found = len(self._placed) + new
+        self._compared_at = time.monotonic()
         return changes
 
     def tidy(self, changes: Changes) -> bool:
@@ -211,21 +245,25 @@ class WorkspaceDirectory:
             return False
 
     def _tidy(self, changes: Changes) -> bool:
-        changed = {entry.path for entry in changes.entries}.union(changes.special)
+        changed = {entry.path for entry in changes.entries}
+        changed.update(changes.special, changes.gone)
         top = status_of(self.path)
         if changes.problems or top is None or top.st_mode != self._mode:
             return False
-        for path, placed in list(self._placed.items()):
-            status = changes.present.get(path)
-            if status is None or path in changed:
+        for path in changed.union(changes.present):
+            placed = self._placed.get(path)
+            if placed is None:
+                continue
+            if path in changed:
                 if placed.entry.kind is Kind.DIRECTORY:
                     return False
                 del self._placed[path]
-            elif (
-                placed.entry.kind is Kind.FILE and signature(status) != placed.signature
+            elif placed.entry.kind is not Kind.DIRECTORY and not has_signature(
+                changes.present[path], placed.signature
             ):
                 del self._placed[path]  # same bytes, but perhaps linked elsewhere now
-        for path in sorted(changes.present.keys() - self._placed.keys(), reverse=True):
+        left = [path for path in changes.present if path not in self._placed]
+        for path in sorted(left, reverse=True):
             with suppress(FileNotFoundError):  # It was moved into the store.
                 remove_tree(self._full(path))
         return True

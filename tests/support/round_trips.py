@@ -22,8 +22,9 @@ from node.delivery.journal import Journal
 from node.delivery.placing import ResultPlacement
 from node.delivery.staging import Staging
 from node.legacy.format2 import load_manifest
-from node.workspace.layout import EarlierResult, Layout
+from node.workspace.layout import Layout
 from node.workspace.result_capture import ResultCapture
+from node.workspace.result_index import EarlierResult, ResultIndex
 from node.workspace.snapshot import Snapshot
 from node.workspace.workspace import WorkspaceDirectory
 
@@ -130,7 +131,7 @@ class RoundTrips:
             EarlierResult(ended.manifest, is_confined=ended.origin.is_borrowed)
             for ended in after
         ]
-        layout.add_results(earlier, named)
+        layout.add_results(ResultIndex(earlier), named)
         workspace.build(layout, bool)
         origin, printed = task.origin, ""
         if callable(command):

@@ -14,6 +14,7 @@ from conditions import Condition
 from node import futures
 from node.loop import Loop, clock
 from node.running import disks
+from node.workspace.earlier_results import EarlierResults
 from node.workspace.runs import RunFiles
 from records.needs import File, Needs
 from records.record import Record
@@ -46,7 +47,9 @@ class Box(Told):
         files.make_room = lambda size, age_s: None
         files.reclaimable_bytes = lambda directory: 0
         runs = facts.home + "/runs"
-        workspaces = RunFiles(self.loop, facts.directory, runs, files, chains=None)
+        workspaces = RunFiles(
+            self.loop, facts.directory, runs, files, EarlierResults(None, None)
+        )
         self.sandbox = sandbox.Sandbox(self.loop, facts, self, files, workspaces, self)
 
     def close(self):

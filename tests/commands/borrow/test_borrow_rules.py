@@ -121,7 +121,8 @@ def test_a_pilot_reads_an_earlier_result_but_not_the_digests_in_its_files(guard)
             guard.from_home("DATA", {"n": -7, "body": bytes([byte])})
         guard.from_home("END", {"n": -7, "body": b""})
 
-    assert guard.from_pilot("OPEN", request("chain", key=KEY)).refusal is None
+    asked = request("chain", key=KEY, known=["from an earlier link"])
+    assert guard.from_pilot("OPEN", asked).forward["args"] == {"key": KEY, "known": []}
     answer(json.dumps([[KEY, RUN, COMRADE, 500, manifest, 0, 0]]).encode())
     assert not may_read(large) and may_read(manifest)
     answer(inline + writer.end())

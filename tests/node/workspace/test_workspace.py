@@ -11,8 +11,8 @@ from node.contents import filesystem
 from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind
 from node.workspace import snapshot as snapshots
 from node.workspace import workspace as workspaces
-from node.workspace.layout import EarlierResult
 from node.workspace.result_capture import OVERFLOW_PREFIX
+from node.workspace.result_index import EarlierResult, ResultIndex
 from node.workspace.snapshot import InputError, Snapshot, store_file, stored_versions
 from records.needs import Needs, Workspace
 from tests.support.round_trips import RoundTrips, tree, write
@@ -285,7 +285,8 @@ def test_an_input_that_the_user_edited_after_the_result_wins(machine, home):
     two = machine.run(machine.add(), "printf 2 | tee a >b", [one])
     write(home, a="edited", b="1")  # Only the first task's b was delivered.
     layout = machine.layout(machine.add("a", "b").layers)
-    layout.add_results([EarlierResult(e.manifest, 0, 2**62) for e in (one, two)], [])
+    results = ResultIndex([EarlierResult(e.manifest, 0) for e in (one, two)])
+    layout.add_results(results, [], added_ns=2**62)
     workspace = machine.workspace()
     workspace.build(layout, bool)
     assert tree(workspace.path) == {"a": "edited", "b": "2"}
