@@ -40,7 +40,7 @@ async def update_attach(call: Call) -> int:
             f"after the update, this node does not know {counted(unknown)} of this "
             "call. See: leoronic_jobs"
         )
-    records = await lookup.load(call, saved.place.remaining)
+    records = lookup.listing(call).add_keys(saved.place.remaining)
     call.bookmark.place = None
     return await ending(call, records, **saved.facts)
 

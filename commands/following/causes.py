@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Iterator, Sequence
 from cluster.scheduling.verdicts import ELSEWHERE
 from commands.following import reasons
 from commands.following.lookup import title
+from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.wording import counted, lacking, listed
 from records.ended import CauseKind, classify
@@ -26,19 +27,36 @@ _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' 
 _WITHHELD = re.compile(r"it reads (?P<outside>~?/)?.*, which is private", re.DOTALL)
 
 
-async def report_failures(call: Call, records: Sequence[Record]) -> int:
+async def report_failures(call: Call, records: TaskList) -> int:
     """Say why some tasks were unsuccessful, and return the exit code."""
-    groups: dict[object, list[Record]] = {}
-    for record in records:
-        groups.setdefault(_cause_of(record), []).append(record)
+    groups: dict[object, list[int]] = {}
+    for index, record in enumerate(records):
+        groups.setdefault(_cause_of(record), []).append(index)
         await call.checkpoint()
     ranked = sorted(groups.values(), key=len, reverse=True)
     for group in ranked[:CAUSES_SHOWN]:
-        call.err(describe(call.core, group))
+        examples = await _examples(call, records.chosen(group))
+        call.err(describe(call.core, examples, len(group)))
     hidden = sum(map(len, ranked[CAUSES_SHOWN:]))
     if hidden:
         call.err(f"... and {hidden} more. See: leoronic_get_queue failed")
     return 1 if records else 0
+
+
+async def _examples(call: Call, group: TaskList) -> list[Record]:
+    """Return the first task, and all others that `describe` would learn more from."""
+    kinds: dict[object, Record] = {}
+    largest = group[0]
+    for record in group:
+        detail = reasons.detail(record)
+        kinds.setdefault((detail.get("node"), "sign" in detail), record)
+        largest = max(largest, record, key=_peak)
+        await call.checkpoint()
+    return [*kinds.values(), largest]
+
+
+def _peak(record: Record) -> int:
+    return reasons.detail(record).get("peak", 0)
 
 
 def _cause_of(record: Record) -> object:
@@ -60,19 +78,19 @@ def _cause_of(record: Record) -> object:
     return record.state, code, bool(record.delivery_error), _VARYING.sub("0", text)
 
 
-def describe(core: Core, group: list[Record]) -> str:
-    """Say in one line how some tasks ended alike, where, and what to do next."""
-    first = max(group, key=lambda record: reasons.detail(record).get("peak", 0))
+def describe(core: Core, group: list[Record], count: int = 1) -> str:
+    """Say in one line how `count` tasks like these ended, and what to do next."""
+    first = max(group, key=_peak)
     if classify(reasons.cause(first)) is not CauseKind.OUT_OF_MEMORY:
         first = group[0]
     text = reasons.ending(first)
-    if len(group) > 1 and first.state is State.FAILED and not first.delivery_error:
+    if count > 1 and first.state is State.FAILED and not first.delivery_error:
         nodes = sorted({reasons.detail(record).get("node", "") for record in group})
         where = listed([node for node in nodes if node], MACHINES_SHOWN)
-        tasks = f"{title(first)} and {len(group) - 1} more"
+        tasks = f"{title(first)} and {count - 1} more"
         text = f"{tasks} {reasons.failure(first, where)}"
-    elif len(group) > 1:
-        text = f"{counted(len(group))} ended like this one: {text}"
+    elif count > 1:
+        text = f"{counted(count)} ended like this one: {text}"
     advice = next_step(core, group)
     return f"{text.rstrip('.')}. {advice}" if advice else text
 

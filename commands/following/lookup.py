@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Iterable
 
+from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import listed, quoted
@@ -24,7 +25,7 @@ VALUE_CHARS_MAX = 60  # of a map's value, in a task's title
 class Match(NamedTuple):
     """What one word means."""
 
-    records: list[Record]
+    records: TaskList
     job: str  # the job's label, or "" if the word means a single task
 
 
@@ -55,31 +56,28 @@ async def match(call: Call, word: str) -> Match:
         raise UsageError(f"{quoted(word)} is not an id. Name one task or one job")
     queue = call.core.queue
     try:
-        return Match([find_task(call.core, word)], "")
+        return Match(listing(call, [find_task(call.core, word)]), "")
     except Refused:
         label = queue.last_under(word)
         if not label:
             raise
-    tries = await load(call, list(queue.labels[label]))
     # The first tries decide the order, so that a map stays in the order of its values.
-    newest = {record.root: record for record in sorted(tries)}
-    for root in newest.keys() & queue.tries.keys():
-        newest[root] = queue.newest(root) or newest[root]
-    return Match(list(newest.values()), label)
+    tries = listing(call).add_keys(queue.labels[label]).by_age()
+    return Match(newest_tries(call, tries.keys), label)
 
 
-async def select(call: Call, words: Iterable[str]) -> list[Record]:
-    """Return the tasks that some words mean, each once."""
-    found: dict[str, Record] = {}
-    for word in words:
-        records = (await match(call, word)).records
-        found.update((record.key, record) for record in records)
-        await call.checkpoint()
-    return list(found.values())
+async def select(call: Call, word: str) -> TaskList:
+    """Return the tasks that a word means."""
+    return (await match(call, word)).records
+
+
+def listing(call: Call, records: Iterable[Record] = ()) -> TaskList:
+    """Return a new list of tasks."""
+    return TaskList(call.core.queue.records, records)
 
 
 async def load(call: Call, keys: Iterable[str]) -> list[Record]:
-    """Return the records that still exist. A finished one takes time to unpack."""
+    """Return the records that still exist. For many of them, use a TaskList."""
     records = []
     for key in keys:
         record = call.core.queue.records.get(key)
@@ -89,16 +87,24 @@ async def load(call: Call, keys: Iterable[str]) -> list[Record]:
     return records
 
 
-async def newest_tries(call: Call, keys: Iterable[str]) -> list[Record]:
+def newest_tries(call: Call, keys: Iterable[str]) -> TaskList:
     """Return the newest try of each of these tasks, each once."""
-    queue = call.core.queue
-    newest: dict[str, Record] = {}
-    for record in await load(call, keys):
-        if record.root not in newest:
-            retried = queue.newest(record.root) if record.root in queue.tries else None
-            newest[record.root] = retried or record
-            await call.checkpoint()
-    return list(newest.values())
+    queue, roots = call.core.queue, origins(call.core)
+    newest, retried = listing(call), set()
+    for key in filter(queue.records.__contains__, keys):
+        root = roots.get(key, key)
+        if root not in queue.tries:
+            newest.add_keys([key])
+        elif root not in retried:
+            retried.add(root)
+            tries = listing(call).add_keys([root, *queue.tries[root]])
+            newest.add_from(tries, [max(range(len(tries)), key=tries.head)])
+    return newest
+
+
+def origins(core: Core) -> dict[str, str]:
+    """Map the key of each retry to that of its first try."""
+    return {key: root for root, retries in core.queue.tries.items() for key in retries}
 
 
 def retry_of(core: Core, record: Record) -> Record | None:
@@ -117,6 +123,12 @@ def is_open(core: Core, key: str) -> bool:
 def is_awaited(core: Core, record: Record) -> bool:
     """Say whether a task is unfinished, or its results are on their way here."""
     return is_open(core, record.key) or core.is_coming(record)
+
+
+def awaited(core: Core, tasks: TaskList) -> list[Record]:
+    """Return those of some tasks for which `is_awaited` holds."""
+    possible = tasks.among(core.queue.records.live, core.deliveries.away)
+    return [record for record in possible if is_awaited(core, record)]
 
 
 def short_title(job: str, value: str, value_chars: int = VALUE_CHARS_MAX) -> str:

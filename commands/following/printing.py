@@ -19,6 +19,7 @@ from cluster.scheduling.verdicts import QUICK_S
 from commands.following import gaps
 from commands.following.gaps import OutputUnavailable
 from commands.following.lookup import title
+from commands.following.task_list import TaskList
 from commands.port.bookmark import WaitPosition
 from commands.port.call import Call
 from commands.port.errors import Refused
@@ -266,7 +267,7 @@ def newest(core: Core, record: Record) -> Record:
 
 
 def continued(
-    call: Call, remaining: list[Record], streams: Streams, place: WaitPosition
+    call: Call, remaining: TaskList, streams: Streams, place: WaitPosition
 ) -> OutputPrinter | None:
     """Return a printer for the last of these tasks, if an earlier call has begun it."""
     if not place.run:

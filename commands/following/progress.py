@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections import Counter
 
 from commands.following import reasons
-from commands.following.lookup import is_awaited, is_open, title
+from commands.following.lookup import awaited, is_open, title
+from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.errors import Refused
 from commands.port.wording import counted
@@ -26,11 +27,11 @@ BAR_CHARS = 20
 class Progress:
     """Follows the tasks of one wait. `is_logged` asks for lines without a terminal."""
 
-    def __init__(self, call: Call, records: list[Record], is_logged: bool) -> None:
+    def __init__(self, call: Call, records: TaskList, is_logged: bool) -> None:
         core = call.core
         self._call = call
         self._total = len(records)
-        self._left_at_start = sum(is_awaited(core, record) for record in records)
+        self._left_at_start = len(awaited(core, records))
         self._started_at = core.now
         self._seen_version = -1
         # Output may be about to appear, so only a silent wait draws its line at once.
@@ -48,7 +49,7 @@ class Progress:
         has_news = self._is_logged and self._counts != self._logged_counts
         return min(update_at, self._log_at if has_news else NEVER)
 
-    async def update(self, records: list[Record]) -> None:
+    async def update(self, records: TaskList) -> None:
         """Show the progress, given all tasks that are not known to have succeeded.
 
         Raise Refused if none of the remaining tasks can ever start.
@@ -56,8 +57,8 @@ class Progress:
         call, core = self._call, self._call.core
         self._seen_version = core.queue.version
         self._update_at = core.now + UPDATE_S + len(records) / TASKS_PER_EXTRA_S
-        left = [record for record in records if is_awaited(core, record)]
-        states = Counter(record.state for record in records)
+        left = awaited(core, records)
+        states = Counter(records.states())
         self._counts = f"{self._total - len(left)}/{self._total} finished"
         for state in (State.RUNNING, State.FAILED):
             if states[state]:

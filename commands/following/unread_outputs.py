@@ -25,6 +25,7 @@ from records.record import SMALL_BYTES, Content, Record
 DELAY_S = 0.05  # an output that is printed within this time needs no copy
 ANSWER_S = 1.0  # for another comrade to answer from its memory
 LAG_S = 5.0  # for a change to arrive that another comrade has (D3)
+BATCH_TASKS = 500  # unpacked between two checkpoints
 ASKED_MAX = 5000  # keys in one request, which must fit a frame
 
 
@@ -37,18 +38,25 @@ class _Due(NamedTuple):
 
 
 class UnreadOutputs:
-    """A context in which a command prints these streams of these tasks, in order."""
+    """A context in which a command prints these streams of some tasks, in order."""
 
-    def __init__(self, call: Call, records: Iterable[Record], streams: Streams) -> None:
+    def __init__(self, call: Call, streams: Streams) -> None:
         self._call = call
         self._reader = OutputReader([which for which, _ in streams], self._on_finished)
         self._due: deque[_Due] = deque()
         self._is_copying = False
         self._copied: dict[str, int] = {}  # bytes by task, until they are printed
         self._copied_bytes = 0
-        if streams:
-            for record in records:
-                self._reader.note(newest(call.core, record))
+        self._has_streams = bool(streams)
+
+    async def expect(self, records: Iterable[Record]) -> None:
+        """Keep the outputs of these tasks."""
+        if not self._has_streams:
+            return
+        for number, record in enumerate(records, 1):
+            self._reader.note(newest(self._call.core, record))
+            if number % BATCH_TASKS == 0:
+                await self._call.checkpoint()
 
     def __enter__(self) -> UnreadOutputs:
         self._call.core.readers.active.add(self._reader)
@@ -116,13 +124,13 @@ async def unread_tasks(call: Call) -> set[str]:
     return await _ask_comrades(call, Service.UNREAD) | call.core.readers.tasks()
 
 
-async def catch_up(call: Call, records: Iterable[Record]) -> set[str]:
+async def catch_up(call: Call, tasks: Iterable[str]) -> set[str]:
     """Wait until this comrade knows of the ends that the others know of.
 
     Return the tasks for which that did not happen in time.
     """
     core, live = call.core, call.core.queue.records.live
-    keys = [record.key for record in records if record.key in live]
+    keys = [key for key in tasks if key in live]
     behind: set[str] = set()
     for start in range(0, len(keys), ASKED_MAX):
         behind |= await _ask_comrades(

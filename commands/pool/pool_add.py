@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Iterable
 from commands.adding.enqueue import add_to_queue
 from commands.following import lookup, reasons
 from commands.following.printing import STDOUT, print_so_far
+from commands.following.task_list import TaskList
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import IdTaken, Refused, invalid_argument, parse_seconds
 from commands.submit.steps import make_tasks
@@ -181,7 +182,7 @@ async def _report(call: Call, record: Record) -> bool:
         core.on_result_lost(record.key, run_key)
         call.put("K", printable(f"{record.name} lost {missing[0]}"))
         return False
-    await wait.attend(call, [record], ())
+    await wait.attend(call, TaskList(call.core.queue.records, [record]), ())
     record = core.queue.records.get(record.key, record)
     ending = printable(reasons.ending(record))
     if record.delivery_error:

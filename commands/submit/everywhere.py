@@ -6,6 +6,7 @@ from commands.adding.enqueue import add_to_queue
 from commands.following import lookup, reasons
 from commands.following.gaps import Gaps, OutputUnavailable
 from commands.following.printing import BOTH, read_piece
+from commands.following.task_list import TaskList
 from commands.following.unread_outputs import UnreadOutputs
 from commands.machines.nodes import node_rows
 from commands.port.call import Call
@@ -35,10 +36,10 @@ async def run_everywhere(call: Call, task: NewTask) -> int:
 
 
 async def resume(
-    call: Call, current: list[Record], later: list[str], problems: list[str]
+    call: Call, current: TaskList, later: list[str], problems: list[str]
 ) -> int:
     """Continue after an update."""
-    return await _collect(call, current + await lookup.load(call, later), problems)
+    return await _collect(call, list(current.add_keys(later)), problems)
 
 
 async def _collect(call: Call, records: list[Record], problems: list[str]) -> int:
@@ -49,10 +50,13 @@ async def _collect(call: Call, records: list[Record], problems: list[str]) -> in
         lambda: {"later": later, "problems": [*gaps.messages(), *problems]},
     )
     try:
-        with UnreadOutputs(call, records, BOTH) as reading:
+        with UnreadOutputs(call, BOTH) as reading:
+            await reading.expect(records)
             for record in records:
                 del later[0]
-                unsuccessful = await wait.attend(call, [record], ())
+                unsuccessful = await wait.attend(
+                    call, lookup.listing(call, [record]), ()
+                )
                 problems += map(reasons.ending, unsuccessful)
                 ended = call.core.queue.records.get(record.key, record)
                 gaps.note(ended, await _print_labelled(call, ended))

@@ -7,8 +7,9 @@ from typing import Sequence
 from commands.adding.enqueue import add_to_queue
 from commands.adding.option_help import lists_options
 from commands.adding.options import Options
-from commands.following import causes
+from commands.following import causes, lookup
 from commands.following.printing import BOTH
+from commands.following.task_list import TaskList
 from commands.inputs import hints
 from commands.port.call import Call
 from commands.port.wording import counted, listed
@@ -47,7 +48,7 @@ async def map_(call: Call) -> int:
     earlier = await _earlier_tasks(call, options, prefix, home)
     may_split = not (earlier or "--no-wait" in options)
     built = await building.build(call, options, sweep, bool(earlier), may_split)
-    continuation = Continuation({}, {})
+    continuation = afresh = Continuation(lookup.listing(call), {}, {})
     if earlier:
         continuation = await resuming.continue_from(
             call, earlier, built, sweep, reruns_missing=not resumes
@@ -58,7 +59,7 @@ async def map_(call: Call) -> int:
         _explain(call, earlier[0].label.name, continuation, resumes)
     else:
         name = options.name or building.new_name(call, prefix)
-        label, continuation = building.label_for(call, name), Continuation({}, {})
+        label, continuation = building.label_for(call, name), afresh
     del earlier, sweep
     rows = [row for row in range(len(built.tasks)) if row not in continuation.reused]
     if rows:
@@ -76,11 +77,11 @@ async def map_(call: Call) -> int:
 
 async def _earlier_tasks(
     call: Call, options: Options, prefix: str, home: str
-) -> list[Record]:
+) -> TaskList:
     """Return the tasks of earlier maps that this one may continue."""
     resumes = "--resume" in options
     if not resumes and ("--no-wait" in options or "--dry-run" in options):
-        return []
+        return lookup.listing(call)
     name = options.name or prefix
     return await resuming.earlier_tasks(
         call, name, not options.name, home, only_interrupted=not resumes
@@ -92,7 +93,7 @@ async def _run_job(
 ) -> int:
     """Add the tasks that are needed, and wait for the whole job."""
     count, name = len(built.tasks), Label(label).name
-    new = resuming.new_tasks(call, built.tasks, continuation, label)
+    new = await resuming.new_tasks(call, built.tasks, continuation, label)
     built.tasks.clear()
     waits = "--no-wait" not in options
     added: list[Record] = []
@@ -108,14 +109,15 @@ async def _run_job(
             call.line(name)
         return 0
     # Earlier successes are silent when resuming. Attaching prints the whole output.
-    records = _in_order(count, continuation.reused, added, "--resume" in options)
-    keys = [record.key for record in (*added, *continuation.reused.values())]
-    keys += [record.key for record in continuation.replaced.values()]
+    earlier, reused, replaced = continuation[:3]
+    records = _in_order(call, count, continuation, added, "--resume" in options)
+    keys = [record.key for record in added]
+    keys += [earlier.keys[index] for index in (*reused.values(), *replaced.values())]
     del added
     return await _finish_map(call, records, name, count, keys, built)
 
 
-async def resume_map(call: Call, records: list[Record], name: str, count: int) -> int:
+async def resume_map(call: Call, records: TaskList, name: str, count: int) -> int:
     """Continue a map after an update."""
     _say_on_interrupt(call, name)
     keys = list(call.core.queue.labels.get(records[0].label, ()))
@@ -131,7 +133,7 @@ def _say_on_interrupt(call: Call, name: str) -> None:
 
 async def _finish_map(
     call: Call,
-    records: list[Record],
+    records: TaskList,
     name: str,
     count: int,
     keys: list[str],
@@ -145,7 +147,7 @@ async def _finish_map(
     code = await causes.report_failures(call, problems)
     if built is not None:
         await give_hint(call, built, "".join(keys[:1]), problems, complaints)
-    failed = sum(record.state is State.FAILED for record in problems)
+    failed = sum(state is State.FAILED for state in problems.states())
     if failed:
         call.err(
             f"{failed} of {counted(count)} failed. "
@@ -155,19 +157,25 @@ async def _finish_map(
 
 
 def _in_order(
-    count: int, reused: dict[int, Record], added: list[Record], skips_done: bool
-) -> list[Record]:
+    call: Call,
+    count: int,
+    continuation: Continuation,
+    added: list[Record],
+    skips_done: bool,
+) -> TaskList:
     """Return the records to wait for, in the order of their rows."""
+    earlier, reused = continuation.earlier, continuation.reused
     if not reused:
-        return list(added)
-    new = iter(added)
-    records = []
+        return lookup.listing(call, added)
+    new, records = iter(added), lookup.listing(call)
     for row in range(count):
-        record = reused.get(row)
-        if record is None:
+        if row not in reused:
             records.append(next(new))
-        elif not (skips_done and record.state is State.DONE and not record.is_away):
-            records.append(record)
+            continue
+        _, key, state = earlier.head(reused[row])
+        is_home = state is State.DONE and key not in call.core.deliveries.away
+        if not (skips_done and is_home):
+            records.add_from(earlier, [reused[row]])
     return records
 
 
@@ -184,7 +192,7 @@ def _warn_of_outdated(call: Call, records: Sequence[Record]) -> None:
 
 def _explain(call: Call, name: str, continuation: Continuation, resumes: bool) -> None:
     reused = continuation.reused.values()
-    done = sum(record.state is State.DONE for record in reused)
+    done = sum(continuation.earlier.head(index)[2] is State.DONE for index in reused)
     if not resumes or done < len(reused):
         unfinished = counted(len(reused) - done)
         call.err(f"attaching to {name}: {done} done, {unfinished} unfinished")

@@ -14,6 +14,7 @@ from typing import Iterator, Sequence
 
 from commands.adding import enqueue
 from commands.following import lookup
+from commands.following.task_list import TaskList
 from commands.inputs.choosing import existing_paths
 from commands.inputs.directory_listing import changed_since_fetched
 from commands.inputs.history import ABSENT, History
@@ -33,35 +34,42 @@ _OUTCOME_FIELDS = [o.field for o in TASK_OPTIONS if o.field and o.effect is OUTC
 
 
 class Continuation(NamedTuple):
-    """How the tasks of a map relate to earlier ones. Keys are indexes of rows."""
+    """How the tasks of a map relate to earlier ones."""
 
-    reused: dict[int, Record]
-    replaced: dict[int, Record]  # finished tasks whose next try the new one is
+    earlier: TaskList
+    # Both map the index of a row to one of `earlier`.
+    reused: dict[int, int]
+    replaced: dict[int, int]  # finished tasks whose next try the new one is
     missing: Sequence[str] = ()  # results of reused tasks that are not here any more
     outdated: Sequence[Record] = ()  # unfinished, but with other inputs or options
 
 
 async def earlier_tasks(
     call: Call, name: str, is_prefix: bool, home: str, only_interrupted: bool
-) -> list[Record]:
+) -> TaskList:
     """Return the newest tries in the jobs of a name and directory, newest job first."""
-    queue = call.core.queue
+    queue, earlier = call.core.queue, lookup.listing(call)
     if only_interrupted and _has_twin(call):
-        return []
+        return earlier
     names = {job for job in queue.jobs if job.startswith(name)} if is_prefix else {name}
     jobs = []
     for label in [label for label in queue.labels if Label(label).name in names]:
         if only_interrupted and not _is_unattended(call, queue.labels.get(label, ())):
             continue
-        tries = await lookup.newest_tries(call, list(queue.labels.get(label, ())))
-        tasks = [record for record in tries if record.home == home]
-        states = {record.state for record in tasks}
+        tasks = lookup.listing(call)
+        for record in lookup.newest_tries(call, queue.labels.get(label, ())):
+            if record.home == home:
+                tasks.append(record)
+            await call.checkpoint()
+        states = set(tasks.states())
         was_stopped = State.DELETED in states and states.isdisjoint(UNFINISHED)
         if tasks and not (only_interrupted and was_stopped):
             jobs.append(tasks)
         await call.checkpoint()
-    jobs.sort(key=max, reverse=True)
-    return [record for tasks in jobs for record in tasks]
+    jobs.sort(key=lambda job: max(map(job.head, range(len(job)))), reverse=True)
+    for job in jobs:
+        earlier.add_from(job)
+    return earlier
 
 
 @contextmanager
@@ -85,50 +93,93 @@ def _is_unattended(call: Call, keys: Sequence[str]) -> bool:
 
 
 async def continue_from(
-    call: Call,
-    earlier: list[Record],
-    built: Built,
-    values: Values,
-    reruns_missing: bool,
+    call: Call, earlier: TaskList, built: Built, values: Values, reruns_missing: bool
 ) -> Continuation:
     """Match tasks with earlier ones. `reruns_missing`: if their results are gone."""
-    by_line: dict[tuple[str, str], deque[Record]] = defaultdict(deque)
+    comparison, lines = _Comparison(call, built, values), _Lines()
     for record in earlier:
-        by_line[record.command, record.value].append(record)
-    comparison = _Comparison(call, built, values)
-    await comparison.note_results(earlier)
-    await comparison.note_fetched(earlier)
-    reused, replaced, outdated = {}, {}, []
-    for row, task in enumerate(built.tasks):
-        candidates = by_line.get((task.command, task.value))
-        if candidates:
-            record = candidates.popleft()
-            if await comparison.is_same(record, task, built.reply.indexes[row]):
-                reused[row] = record
-            elif record.state in UNFINISHED:
-                outdated.append(record)
-            else:
-                replaced[row] = record
+        lines.add(record)
+        await comparison.note(record)
         await call.checkpoint()
-    missing = await comparison.missing_results(reused)
+    await comparison.note_fetched()
+    reused, replaced, outdated, results = {}, {}, [], {}
+    for row, task in enumerate(built.tasks):
+        await call.checkpoint()
+        index = lines.take(task)
+        if index is None:
+            continue
+        record = earlier[index]
+        if _line_of(record) != _line_of(task):  # Only their hashes are equal.
+            continue
+        if await comparison.is_same(record, task, built.reply.indexes[row]):
+            reused[row] = index
+            paths = await comparison.delivered_paths(record)
+            if paths:
+                results[row] = paths
+        elif record.state in UNFINISHED:
+            outdated.append(record)
+        else:
+            replaced[row] = index
+    missing = await _missing(call, results)
     if reruns_missing:
         replaced.update((row, reused.pop(row)) for row in missing)
         missing = {}
     paths = [path for each in missing.values() for path in each]
-    return Continuation(reused, replaced, paths, outdated)
+    return Continuation(earlier, reused, replaced, paths, outdated)
 
 
-def new_tasks(
+def _line_of(task: Record | NewTask) -> tuple[str, str]:
+    return task.command, task.value
+
+
+class _Lines:
+    """Numbers tasks, and finds them again by a hash of their command and value."""
+
+    def __init__(self) -> None:
+        self._first: dict[int, int] = {}
+        self._others: dict[int, deque[int]] = defaultdict(deque)
+        self._count = 0
+
+    def add(self, record: Record) -> None:
+        line = hash(_line_of(record))
+        if self._first.setdefault(line, self._count) != self._count:
+            self._others[line].append(self._count)
+        self._count += 1
+
+    def take(self, task: NewTask) -> int | None:
+        """Return the first number for a task's line that has not been taken yet."""
+        line = hash(_line_of(task))
+        if line in self._first:
+            return self._first.pop(line)
+        others = self._others.get(line)
+        return others.popleft() if others else None
+
+
+async def _missing(call: Call, results: dict[int, list[str]]) -> dict[int, list[str]]:
+    """Return, by row, those of some delivered results that have been removed since."""
+    paths = list({path for paths in results.values() for path in paths})
+    if not paths:
+        return {}
+    request = [call.cwd, paths, None]
+    here = await remote_work.run_on(call, call.ghost, existing_paths, request)
+    gone = {row: [p for p in each if p not in here] for row, each in results.items()}
+    return {row: each for row, each in gone.items() if each}
+
+
+async def new_tasks(
     call: Call, tasks: list[NewTask], continuation: Continuation, label: str
 ) -> list[NewTask]:
     """Return the tasks that have to be added to the job with this label."""
     new = []
     for row, task in enumerate(tasks):
-        previous = continuation.replaced.get(row)
+        index = continuation.replaced.get(row)
+        previous = None if index is None else continuation.earlier[index]
         if previous is not None and previous.label == label:
             new.append(enqueue.as_retry(call.core, task, previous))
         elif row not in continuation.reused:
             new.append(task._replace(label=label))
+        if previous is not None:
+            await call.checkpoint()
     return new
 
 
@@ -140,15 +191,16 @@ class _Comparison:
         self._values = {os.path.normpath(v) for row in values.rows for v in row}
         self._produced: set[tuple[str, str]] = set()  # paths and versions
         self._outdated_jobs: set[str] = set()  # a file that they fetched has changed
+        self._jobs: set[str] = set()  # the labels of the earlier tasks
         self._roots = built.reply.roots
 
-    async def note_results(self, records: list[Record]) -> None:
-        for record in records:
-            self._produced.update((await self._history.results(record) or {}).items())
-            await self._call.checkpoint()
+    async def note(self, record: Record) -> None:
+        """Take in an earlier task."""
+        self._jobs.add(record.label)
+        self._produced.update((await self._history.results(record) or {}).items())
 
-    async def note_fetched(self, records: list[Record]) -> None:
-        call, jobs = self._call, sorted({record.label for record in records})
+    async def note_fetched(self) -> None:
+        call, jobs = self._call, sorted(self._jobs)
         changed = await remote_work.run_on(
             call, call.ghost, changed_since_fetched, jobs
         )
@@ -176,23 +228,10 @@ class _Comparison:
             return True
         return version == ABSENT and path in self._values  # It has become a value.
 
-    async def missing_results(self, reused: dict[int, Record]) -> dict[int, list[str]]:
-        """Return, by row, the delivered results that have been removed since."""
-        results = {}
-        for row, record in reused.items():
-            if record.brought:
-                versions = await self._history.results(record) or {}
-                results[row] = [p for p in versions if versions[p] != ABSENT]
-        paths = list({path for paths in results.values() for path in paths})
-        if not paths:
-            return {}
-        call = self._call
-        request = [call.cwd, paths, None]
-        here = await remote_work.run_on(call, call.ghost, existing_paths, request)
-        gone = {
-            row: [p for p in each if p not in here] for row, each in results.items()
-        }
-        return {row: each for row, each in gone.items() if each}
+    async def delivered_paths(self, record: Record) -> list[str]:
+        """Return the files that a task has placed at home."""
+        versions = await self._history.results(record) if record.brought else None
+        return [path for path, each in (versions or {}).items() if each != ABSENT]
 
 
 def _without_inputs(needs: Needs) -> Needs:

@@ -7,6 +7,7 @@ from typing import Sequence
 
 from commands.adding import enqueue
 from commands.following import lookup
+from commands.following.task_list import TaskList
 from commands.inputs import chosen_files, report
 from commands.inputs.choosing import InputRequest
 from commands.inputs.history import History
@@ -63,19 +64,25 @@ async def retry(call: Call) -> None:
 async def _all_failed(call: Call) -> list[Record]:
     heads = call.core.queue.records.heads()
     keys = [key for _, key, state in heads if state is State.FAILED]
-    newest = await lookup.newest_tries(call, keys)
-    return sorted(record for record in newest if record.state is State.FAILED)
+    return sorted(await _failed(call, lookup.newest_tries(call, keys)))
+
+
+async def _failed(call: Call, tasks: TaskList) -> list[Record]:
+    states = zip(tasks.keys, tasks.states())
+    return await lookup.load(call, [k for k, state in states if state is State.FAILED])
 
 
 async def _chosen(call: Call, words: Sequence[str]) -> list[Record]:
     """Return the tasks that are named one by one, and the failed ones of jobs."""
     chosen: dict[str, Record] = {}
     for word in words:
-        keys = [record.key for record in (await lookup.match(call, word)).records]
-        newest = await lookup.newest_tries(call, keys)
-        for record in newest:
-            if len(newest) == 1 or record.state is State.FAILED:
-                chosen[record.key] = record
+        tasks = await lookup.select(call, word)
+        if len(tasks) == 1:
+            records = [lookup.retry_of(call.core, tasks[0]) or tasks[0]]
+        else:
+            records = await _failed(call, tasks)
+        chosen.update((record.key, record) for record in records)
+        await call.checkpoint()
     finished = [record for record in chosen.values() if record.state not in UNFINISHED]
     for record in chosen.values():
         if record.state in UNFINISHED:
@@ -130,7 +137,10 @@ async def _renew(
     node = "" if node == call.core.me.node_id else node
     is_map = any(record.value for record in records)
     keys = queue.labels.get(group.label, ()) if is_map else ()
-    job = await lookup.load(call, list(keys))
+    other_values = []
+    for record in lookup.listing(call).add_keys(keys):
+        other_values.append(record.value)
+        await call.checkpoint()
     request = InputRequest(
         directory=directory,
         commands=[record.command for record in records],
@@ -138,7 +148,7 @@ async def _renew(
         sends=group.sends,
         no_send=group.no_send,
         variables=dict(text.split("=", 1) for text in group.env),
-        other_values=[record.value for record in job],
+        other_values=other_values,
         has_after=any(record.needs.after for record in records),
         wants_versions=True,
         shell=await _stored_shell(call, group, records[0]),

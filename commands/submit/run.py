@@ -6,8 +6,9 @@ from cluster.scheduling.verdicts import NOT_FOUND
 from commands.adding.enqueue import add_to_queue
 from commands.adding.option_help import lists_options
 from commands.adding.options import Options
-from commands.following import causes, reasons
+from commands.following import causes, lookup, reasons
 from commands.following.printing import BOTH
+from commands.following.task_list import TaskList
 from commands.inputs import hints
 from commands.port.call import Call
 from commands.port.errors import NoSuchProgram, Refused, UsageError
@@ -45,17 +46,15 @@ async def run(call: Call) -> int:
     if "--everywhere" in options:
         return await run_everywhere(call, built.tasks[0])
     records = await add_to_queue(call, built.tasks, wait_for_files=False, is_tied=True)
-    return await finish_run(call, records, built)
+    return await finish_run(call, lookup.listing(call, records), built)
 
 
-async def finish_run(
-    call: Call, records: list[Record], built: Built | None = None
-) -> int:
+async def finish_run(call: Call, records: TaskList, built: Built | None = None) -> int:
     """Wait for the task of a run. After an update, `built` is no longer known."""
     (record,), complaints = records, hints.Complaints()
     call.bookmark.ends_as("run", dict)
     try:
-        problems = await wait.attend(call, [record], BOTH, on_stderr=complaints.read)
+        problems = await wait.attend(call, records, BOTH, on_stderr=complaints.read)
     except (Cancelled, Refused):  # The caller has left, or the task can never start.
         call.core.delete([record.key])
         raise

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Iterable
 
 from commands.adding.options import Options
 from commands.following import reasons
+from commands.following.task_list import TaskList
 from commands.inputs import hints, report
 from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
 from commands.submit import building, machine_check, values
 from commands.submit.building import Built
-from records.record import NewTask, Record, State
+from records.record import NewTask, State
 from records.ways import Way, way_of
 
+FAILURES_MAX = 1000  # failed tasks on which a hint is based
 CAUSES_MAX = 20  # failed tasks whose last error message is searched for file names
 
 
@@ -71,16 +74,13 @@ async def print_dry_run(call: Call, built: Built, rows: Iterable[int]) -> None:
 
 
 async def give_hint(
-    call: Call,
-    built: Built,
-    key: str,
-    problems: list[Record],
-    complaints: hints.Complaints,
+    call: Call, built: Built, key: str, problems: TaskList, complaints: hints.Complaints
 ) -> None:
     """Say what the tasks seem to have lacked. `key` is that of any of them."""
     record = call.core.queue.records.get(key) if complaints.lines else None
     hint = record and await hints.program_hint(call, built.shell, record, complaints)
-    failed = [record for record in problems if record.state is State.FAILED]
+    all_failed = (each for each in problems if each.state is State.FAILED)
+    failed = list(islice(all_failed, FAILURES_MAX))
     ways = {way_of(reasons.detail(each)) for each in failed or filter(None, [record])}
     is_guarded = built.is_listed or Way.PLAIN not in ways
     if not hint and failed and not all(way.has_callers_programs for way in ways):

@@ -63,11 +63,12 @@ async def clean(call: Call) -> int:
 
 def _all_tries(core: Core, matches: list[Match]) -> tuple[list[str], set[str]]:
     """Return the keys that some words mean, and those that were named by id."""
-    keys, by_id = [], set()
+    keys, by_id, origins = [], set(), lookup.origins(core)
     for found in matches:
         if found.job:
-            for newest in found.records:
-                keys += [newest.root, *core.queue.tries.get(newest.root, ())]
+            for newest in found.records.keys:
+                root = origins.get(newest, newest)
+                keys += [root, *core.queue.tries.get(root, ())]
         else:
             keys.append(found.records[0].key)
             by_id.add(found.records[0].key)

@@ -38,13 +38,14 @@ async def del_task(call: Call) -> int:
         chosen = list(call.core.scheduler.unfinished)
         if chosen and "yes" not in options:
             await _confirm(call, chosen)
+        keys = [record.key for record in chosen]
     else:
-        chosen = []
+        keys = []
         for found in await matches(call, words, problems):
-            chosen += found.records
-            if not any(record.state in UNFINISHED for record in found.records):
+            keys += found.records.keys
+            if set(found.records.states()).isdisjoint(UNFINISHED):
                 problems.append(_already_finished(found))
-    keys = list(dict.fromkeys(record.key for record in chosen))
+    keys = list(dict.fromkeys(keys))
     for start in range(0, len(keys), DELETE_BATCH):
         batch = keys[start : start + DELETE_BATCH]
         # Tasks may have finished while the user or the disk was answering.

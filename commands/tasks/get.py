@@ -26,11 +26,12 @@ async def get(call: Call) -> int:
     """
     name, *given = call.parse(1, 2)[1]
     directory = os.path.abspath(call.path("".join(given) or "."))
-    chosen = await lookup.select(call, [name])
+    chosen = await lookup.select(call, name)
     fetched = failed = 0
     for number, record in enumerate(chosen, 1):
         call.progress(f"fetching the files of task {number} of {len(chosen)}")
         record = await _settled(call, record, directory)
+        await call.checkpoint()
         if record.left()[1]:
             fetched += 1
             failed += not await _fetch(call, record, directory)

@@ -6,12 +6,12 @@ from commands.following import lookup, printing
 from commands.following.gaps import Gaps
 from commands.following.lookup import title
 from commands.following.printing import Streams
+from commands.following.task_list import TaskList
 from commands.following.unread_outputs import UnreadOutputs, catch_up
 from commands.port.call import Call
 from commands.port.errors import Refused, WrongOutput
 from commands.tasks.wait import attend
 from node.units import format_size
-from records.record import Record
 
 
 async def get_output(call: Call) -> int:
@@ -26,7 +26,7 @@ async def get_output(call: Call) -> int:
     """
     options, words = call.parse(1, 1, "stderr", "follow")
     streams = printing.STDERR_AS_DATA if "stderr" in options else printing.STDOUT
-    records = await lookup.select(call, words)
+    records = await lookup.select(call, words[0])
     if "follow" in options:
         code = await _print_to_the_end(call, records, streams)
     else:
@@ -42,19 +42,20 @@ async def get_output(call: Call) -> int:
     return code
 
 
-async def _print_to_the_end(call: Call, records: list[Record], streams: Streams) -> int:
+async def _print_to_the_end(call: Call, records: TaskList, streams: Streams) -> int:
     try:
-        await attend(call, list(records), streams)
+        await attend(call, lookup.listing(call).add_from(records), streams)
     except WrongOutput as error:
         call.err(str(error))
         return error.code
     return 0
 
 
-async def _print_all_so_far(call: Call, records: list[Record], streams: Streams) -> int:
+async def _print_all_so_far(call: Call, records: TaskList, streams: Streams) -> int:
     gaps = Gaps()
-    with UnreadOutputs(call, records, streams) as reading:
-        behind = await catch_up(call, records)
+    with UnreadOutputs(call, streams) as reading:
+        await reading.expect(records)
+        behind = await catch_up(call, records.keys)
         try:
             for record in records:
                 record = printing.newest(call.core, record)

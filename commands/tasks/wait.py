@@ -9,6 +9,7 @@ from commands.following.gaps import Gaps
 from commands.following.lookup import is_awaited, title
 from commands.following.printing import OnStderr, OutputPrinter, Streams
 from commands.following.progress import Progress
+from commands.following.task_list import TaskList
 from commands.following.unread_outputs import UnreadOutputs
 from commands.port.bookmark import WaitPosition
 from commands.port.call import ANY_NUMBER, Call
@@ -53,47 +54,49 @@ async def wait(call: Call) -> int:
         remaining = await _everything(call, covered)
     else:
         remaining, by_id = await _named(call, words)
-        covered = {record.key for record in remaining}
-    return await _await_all(call, remaining, by_id, covered, deadline, [])
+        covered = set(remaining.keys)
+    return await _await_all(
+        call, remaining, by_id, covered, deadline, lookup.listing(call)
+    )
 
 
 async def resume_wait(
     call: Call,
-    remaining: list[Record],
+    remaining: TaskList,
     by_id: list[str],
     failed: list[str],
     seconds: float,
     deadlines: dict[str, float],
 ) -> int:
     """Continue a wait after an update. A deadline holds only on its node's clock."""
-    covered = {*failed, *call.bookmark.start.failures, *(r.key for r in remaining)}
+    covered = {*failed, *call.bookmark.start.failures, *remaining.keys}
     deadline = min(call.core.now + seconds, deadlines.get(call.core.me.node_id, NEVER))
-    failures = await lookup.load(call, failed)
+    failures = lookup.listing(call).add_keys(failed)
     return await _await_all(call, remaining, set(by_id), covered, deadline, failures)
 
 
 async def _await_all(
     call: Call,
-    remaining: list[Record],
+    remaining: TaskList,
     by_id: set[str],
     covered: set[str],
     deadline: float,
-    failures: list[Record],
+    failures: TaskList,
 ) -> int:
     core, total = call.core, len(remaining)
     call.bookmark.ends_as(
         "wait",
         lambda: {
             "by_id": list(by_id),
-            "failed": [record.key for record in failures],
+            "failed": failures.keys,
             "seconds": deadline - core.now,
             "deadlines": {core.me.node_id: deadline},
         },
     )
     while remaining:
-        failures += await attend(call, remaining, (), deadline)
+        failures.add_from(await attend(call, remaining, (), deadline))
         if remaining:
-            unfinished = sum(is_awaited(core, record) for record in remaining)
+            unfinished = len(lookup.awaited(core, remaining))
             call.err(f"timed out: {unfinished} of {counted(total)} not finished")
             return TIMED_OUT
         failures, remaining = await _split_off_retried(call, failures, by_id)
@@ -104,55 +107,54 @@ async def _await_all(
     return await causes.report_failures(call, failures)
 
 
-async def _everything(call: Call, unwaited: set[str]) -> list[Record]:
+async def _everything(call: Call, unwaited: set[str]) -> TaskList:
     """Return the unfinished tasks, and those of this shell with something to report."""
-    records = {record.key: record for record in call.core.scheduler.unfinished}
-    for record in sorted(await lookup.newest_tries(call, unwaited - records.keys())):
+    records = lookup.listing(call, call.core.scheduler.unfinished)
+    for record in lookup.newest_tries(call, unwaited.difference(records.keys)).by_age():
         has_report = record.is_away or record.brought not in ("", HOME)
         if record.state is State.FAILED or (record.state is State.DONE and has_report):
-            records[record.key] = record
-    return list(records.values())
+            records.append(record)
+        await call.checkpoint()
+    return records.distinct()
 
 
-async def _named(call: Call, words: list[str]) -> tuple[list[Record], set[str]]:
+async def _named(call: Call, words: list[str]) -> tuple[TaskList, set[str]]:
     """Return the tasks that some words mean, and the keys of those named by id."""
-    records: dict[str, Record] = {}
-    by_id = set()
+    records, by_id = lookup.listing(call), set()
     for word in words:
         found = await lookup.match(call, word)
-        records.update((record.key, record) for record in found.records)
+        records.add_from(found.records)
         if not found.job:
             by_id.add(found.records[0].key)
         await call.checkpoint()
-    return list(records.values()), by_id
+    return records.distinct(), by_id
 
 
 async def _split_off_retried(
-    call: Call, failures: list[Record], by_id: set[str]
-) -> tuple[list[Record], list[Record]]:
+    call: Call, failures: TaskList, by_id: set[str]
+) -> tuple[TaskList, TaskList]:
     """Return the failures that are final, and the retries that replace the others.
 
     An id means one try. A job means the newest, which may have been added meanwhile.
     """
-    final: dict[str, Record] = {}
-    retries: dict[str, Record] = {}
+    final, retries = lookup.listing(call), lookup.listing(call)
     for record in failures:
         retry = None if record.key in by_id else lookup.retry_of(call.core, record)
         if retry is None:
-            final[record.key] = record
+            final.append(record)
         else:
-            retries[retry.key] = retry
+            retries.append(retry)
         await call.checkpoint()
-    return list(final.values()), list(retries.values())
+    return final.distinct(), retries.distinct()
 
 
 async def attend(
     call: Call,
-    remaining: list[Record],
+    remaining: TaskList,
     streams: Streams,
     until: float = NEVER,
     on_stderr: OnStderr | None = None,
-) -> list[Record]:
+) -> TaskList:
     """Wait until tasks have finished and any results due here have been delivered.
 
     Meanwhile print their `streams`, one task after the other. Return the tasks that
@@ -160,10 +162,11 @@ async def attend(
     and WrongOutput if all succeeded but an output is missing, or a replaced run has
     left a part on stdout.
 
-    Tasks are removed from `remaining` as they finish, because each holds 1.5 KB. Those
-    still in it on return were unfinished at the deadline.
+    Tasks are removed from `remaining` as they finish. Those still in it on return were
+    unfinished at the deadline.
     """
-    with UnreadOutputs(call, remaining, streams) as reading:
+    with UnreadOutputs(call, streams) as reading:
+        await reading.expect(remaining)
         notes = Notes(call, reading)
         try:
             failures = await _follow(call, remaining, streams, until, on_stderr, notes)
@@ -176,14 +179,14 @@ async def attend(
 
 async def _follow(
     call: Call,
-    remaining: list[Record],
+    remaining: TaskList,
     streams: Streams,
     until: float,
     on_stderr: OnStderr | None,
     notes: Notes,
-) -> list[Record]:
+) -> TaskList:
     core, start = call.core, call.bookmark.take_start()
-    failures = await lookup.load(call, start.failures)
+    failures = lookup.listing(call).add_keys(start.failures)
     notes.earlier_flaws = start.flaws
     progress = Progress(call, remaining, is_logged=not streams)
     remaining.reverse()
@@ -201,7 +204,7 @@ async def _follow(
         is_unchanged = version == core.queue.version
         is_all_printed = printer.is_complete or (is_unchanged and not has_printed)
         if is_finished and is_all_printed and not is_awaited(core, record):
-            remaining.pop()
+            remaining.drop_last()
             notes.report(record, printer)
             printer = None
             is_batching = bool(streams) and len(remaining) >= BATCH_FROM_TASKS
@@ -213,7 +216,8 @@ async def _follow(
         elif core.now >= until:
             break
         elif core.now >= progress.due_at:
-            await progress.update(failures + remaining)
+            both = lookup.listing(call).add_from(failures).add_from(remaining)
+            await progress.update(both)
         elif is_batching:
             is_batching = False
             await call.sleep(BATCH_S)
@@ -225,14 +229,11 @@ async def _follow(
 
 
 def _place(
-    remaining: list[Record],
-    failures: list[Record],
-    notes: Notes,
-    printer: OutputPrinter | None,
+    remaining: TaskList, failures: TaskList, notes: Notes, printer: OutputPrinter | None
 ) -> WaitPosition:
     return (printer.place() if printer else WaitPosition())._replace(
-        remaining=[record.key for record in reversed(remaining)],
-        failures=[record.key for record in failures],
+        remaining=remaining.keys[::-1],
+        failures=list(failures.keys),
         flaws=notes.flaws(),
     )
 

@@ -15,7 +15,7 @@ async def why(call: Call) -> None:
     "not yet". For a job, each of its tasks is explained.
     """
     _, words = call.parse(1, 1)
-    for record in await lookup.select(call, words):
+    for record in await lookup.select(call, words[0]):
         # Scripts read the id at the start of the first line.
         name = title(record) if call.width else record.shown
         call.line(headline(name, record))

@@ -54,7 +54,7 @@ async def job(call: Call, name: str) -> object:
         raise Refused(f"the job {quoted(name)} has been cleaned")
     failures = await _failures(call, {label}, FAILURES_SHOWN)
     keys = call.core.queue.labels.get(label, [])[:SQUARES_MAX]
-    tries = await lookup.newest_tries(call, keys)
+    tries = await lookup.load(call, lookup.newest_tries(call, keys).keys)
     return {
         **summaries[0]._asdict(),
         "failures": rows(call, failures.get(name, [])),
@@ -67,7 +67,7 @@ async def images(call: Call, name: str, most: str = "6") -> object:
     """List the first image among the results of a job's first finished tasks."""
     count = min(number("most", most), IMAGES_MAX)
     keys = call.core.queue.labels[_label_of(call, name)][: 2 * count]
-    tries = await lookup.newest_tries(call, keys)
+    tries = lookup.newest_tries(call, keys)
     found = []
     for record in [record for record in tries if record.state is State.DONE][:count]:
         size, digest = record.left()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+from hashlib import sha256
 from typing import Iterator
 
 from commands.following import lookup, reasons
@@ -132,7 +133,11 @@ async def output(call: Call, word: str, which: str = "out", at: str = "0") -> ob
 
 async def results_version(call: Call, word: str) -> object:
     """Return what changes whenever the results of a task or job do."""
-    return [record.left()[1] for record in await lookup.select(call, [word])]
+    version = sha256()
+    for record in await lookup.select(call, word):
+        version.update(record.left().digest.encode() + b",")
+        await call.checkpoint()
+    return version.hexdigest()
 
 
 async def waits(call: Call) -> object:
