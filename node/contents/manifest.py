@@ -30,6 +30,7 @@ PATH_BYTES_MAX = 4095  # Linux accepts no longer path
 NUMBER_MAX = 2**63 - 1  # sizes and times are signed 64-bit numbers in the kernel
 LARGE_BYTES = 256 << 10  # from this size on, a file is worth a transfer of its own
 LARGE_FILES_MAX = 200  # for each task or result: its record lists every one of them
+BUFFER_BYTES = 64 << 10  # neighbouring small files are read together
 NOT_INLINE = -1
 UNKNOWN_MODE = -1
 # In a result, this directory has the new files outside the task's, by absolute path.
@@ -127,14 +128,7 @@ class Manifest(NamedTuple):
     def inline_pieces(self, entry: Entry) -> Iterator[bytes]:
         """Yield the bytes of an inline file."""
         with open_source(self.source) as file:
-            file.seek(entry.offset)
-            remaining = entry.size
-            while remaining:
-                piece = file.read(min(remaining, PIECE_BYTES))
-                if not piece:
-                    raise BadManifest(f"the stored copy of {entry.path} is cut short")
-                remaining -= len(piece)
-                yield piece
+            yield from read_inline(file, entry)
 
 
 class Item(NamedTuple):
@@ -146,7 +140,23 @@ class Item(NamedTuple):
 
 def open_source(source: Source) -> BinaryIO:
     """Open a content for reading."""
-    return io.BytesIO(source) if isinstance(source, bytes) else open(source, "rb")
+    return (
+        io.BytesIO(source)
+        if isinstance(source, bytes)
+        else open(source, "rb", BUFFER_BYTES)
+    )
+
+
+def read_inline(source: BinaryIO, entry: Entry) -> Iterator[bytes]:
+    """Yield the bytes of an inline file from its open manifest."""
+    source.seek(entry.offset)
+    remaining = entry.size
+    while remaining:
+        piece = source.read(min(remaining, PIECE_BYTES))
+        if not piece:
+            raise BadManifest(f"the stored copy of {entry.path} is cut short")
+        remaining -= len(piece)
+        yield piece
 
 
 def parents(path: str) -> Iterator[str]:

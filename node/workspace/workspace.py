@@ -17,7 +17,8 @@ import os
 import time
 from contextlib import suppress
 from functools import partial
-from typing import Callable, Iterable, Mapping
+from itertools import groupby
+from typing import BinaryIO, Callable, Iterable, Mapping
 
 from node.contents import permissions
 from node.contents.content_store import ContentStore
@@ -32,7 +33,14 @@ from node.contents.filesystem import (
     status_of,
     write_all,
 )
-from node.contents.manifest import NUMBER_MAX, Entry, Item, Kind, local_times
+from node.contents.manifest import (
+    NUMBER_MAX,
+    Entry,
+    Kind,
+    local_times,
+    open_source,
+    read_inline,
+)
 from node.workspace.changes import Baseline, Changes, Comparison, Placed
 from node.workspace.layout import Layout
 from node.workspace.placeholder_files import PlaceholderFiles
@@ -116,8 +124,10 @@ class WorkspaceDirectory:
         new = [item for path, item in layout.items.items() if path not in self._placed]
         # Links come last, so that nothing can be written through one.
         new.sort(key=lambda item: (item.entry.kind is Kind.LINK, item.entry.path))
-        for item in new:
-            self._create(item, is_cancelled)
+        for source, items in groupby(new, lambda item: item.manifest.source):
+            with open_source(source) as manifest:
+                for item in items:
+                    self._create(item.entry, manifest, is_cancelled)
         self.placeholders.create(layout.placeholders, is_sparse=self._has_modes)
         entries = [item.entry for item in layout.items.values()]
         directories = [entry for entry in entries if entry.kind is Kind.DIRECTORY]
@@ -179,20 +189,25 @@ class WorkspaceDirectory:
         result_ns = min((e.time_ns for e in new if e.is_fresh), default=NUMBER_MAX)
         return [each.entry for each in kept if each.entry.time_ns >= result_ns]
 
-    def _create(self, item: Item, is_cancelled: Callable[[], bool]) -> None:
-        entry, full = item.entry, self._full(item.entry.path)
+    def _create(
+        self, entry: Entry, manifest: BinaryIO, is_cancelled: Callable[[], bool]
+    ) -> None:
+        full = self._full(entry.path)
         if entry.kind is Kind.DIRECTORY:
             os.mkdir(full)
             return
         if entry.kind is Kind.LINK:
             os.symlink(entry.target, full)
             return
-        with open(full, "xb", 0) as file:
+        fd = os.open(full, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
+        try:
             if entry.is_large:
                 stored = File(entry.path, entry.digest, entry.size, entry.mode)
-                copy_content(self._contents, stored, file.fileno(), is_cancelled)
+                copy_content(self._contents, stored, fd, is_cancelled)
             else:
-                _write(item.manifest.inline_pieces(entry), file.fileno(), is_cancelled)
+                _write(read_inline(manifest, entry), fd, is_cancelled)
+        finally:
+            os.close(fd)
 
     def _set_attributes(self, entries: list[Entry]) -> None:
         times = local_times(entries, self._now_ns)

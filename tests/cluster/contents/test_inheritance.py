@@ -2,6 +2,7 @@
 
 from cluster.contents.due_results import AT_ONCE, Delivery
 from cluster.effects import Bring
+from records import table
 from records.needs import File, Needs, Workspace
 from records.record import NewTask, Phase, State
 from tests.support.core_network import Lan
@@ -112,3 +113,29 @@ def test_a_chain_is_delivered_in_order_and_one_home_holds_up_no_other():
     assert comrade.brought() == [*hanging[:AT_ONCE], first]
     comrade.core.on_delivery(first, runs[first], Delivery.DELIVERED)
     assert comrade.brought() == [second]
+
+
+def test_each_step_of_a_chain_unpacks_only_the_step_before(monkeypatch):
+    comrade, unpacked, decode = DrainedComrade(), [], table.decode
+    keys = [comrade.add()]
+    for _ in range(60):
+        keys.append(comrade.add(keys[-1]))
+    monkeypatch.setattr(table, "decode", lambda t: unpacked.append(t) or decode(t))
+    counts = []
+    for number, key in enumerate(keys):
+        assert comrade.handed_on(key) == keys[:number]
+        comrade.end(key)
+        counts.append(len(unpacked))
+    assert counts[50] - counts[40] == counts[20] - counts[10] > 0
+
+
+def test_a_lost_result_is_no_longer_handed_on_by_any_later_step():
+    comrade = DrainedComrade()
+    first = comrade.add()
+    second = comrade.add(first)
+    last = comrade.add(second)
+    run = comrade.end(first)
+    comrade.end(second)
+    assert comrade.handed_on(last) == [first, second]
+    comrade.core.on_result_lost(first, run)
+    assert comrade.handed_on(last) == [second]

@@ -1,0 +1,69 @@
+"""Commands on a large job keep its tasks packed, and outlast their purging."""
+
+import tracemalloc
+
+import pytest
+
+from commands.following.task_list import TaskList
+from records.checks import canonical
+from records.record import Phase, State
+from tests.support.offline_comrade import OfflineComrade
+
+WRITER = "b" * 16
+BYTES_PER_TASK = 400  # An unpacked record takes over 1,000.
+
+
+def with_job(count, code=0):
+    """Return a comrade with a finished job, whose tasks all had this exit code."""
+    comrade = OfflineComrade()
+    for number in range(1, count + 1):
+        detail = {"node": "old2", "exit": code, "at": 1e9, "end": 2e9, "took": 1.0}
+        run = {f"1.1.{WRITER}.{number}": [WRITER, 0, Phase.ENDED, detail]}
+        task = {"k": f"{number}-{WRITER}", "o": number, "c": f"echo {number}"}
+        task.update(label=f"job/1-{WRITER}", val=str(number), runs=run)
+        assert comrade.core.queue.merge([canonical(task)])
+    comrade.settle()
+    return comrade
+
+
+def peak_bytes(count, code, words):
+    comrade = with_job(count, code)
+    tracemalloc.start()
+    try:
+        answer = comrade.ask(*words)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    return answer, peak - 4 * len(answer.out)  # The test's client copies the output.
+
+
+@pytest.mark.parametrize(
+    "line, code, expected",
+    [
+        ("wait job", 0, 0),
+        ("wait job", 3, 1),
+        ("why job", 0, 0),
+        ("retry job", 0, 0),
+        ("get_output job", 0, 0),
+        ("get job", 0, 1),
+        ("del_task job", 0, 1),
+    ],
+)
+def test_a_command_does_not_hold_the_records_of_a_job(line, code, expected):
+    _, small = peak_bytes(100, code, line.split())
+    answer, large = peak_bytes(600, code, line.split())
+    assert answer.code == expected, answer.err
+    assert large - small < 500 * BYTES_PER_TASK
+
+
+def test_many_equal_failures_are_all_counted():
+    (message,) = with_job(50, code=3).ask("wait", "job").err
+    assert "job[1]" in message and "and 49 more failed on old2 (exit 3)" in message
+
+
+def test_a_list_keeps_the_tasks_that_are_purged_meanwhile():
+    queue = with_job(3, code=3).core.queue
+    tasks = TaskList(queue.records).add_keys(reversed(list(queue.records))).by_age()
+    queue.purge(tasks.keys)
+    assert not queue.records and list(tasks.states()) == [State.FAILED] * 3
+    assert [record.value for record in tasks] == ["1", "2", "3"]
