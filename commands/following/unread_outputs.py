@@ -14,6 +14,7 @@ from typing import Iterable, Sequence
 
 from cluster.awaited_outputs import OutputReader
 from commands.following.printing import Streams, newest
+from commands.following.task_list import TaskList
 from commands.port.call import Call
 from node.contents.content_store import FREE_BYTES
 from node.disk import free_bytes
@@ -49,10 +50,11 @@ class UnreadOutputs:
         self._copied_bytes = 0
         self._has_streams = bool(streams)
 
-    async def expect(self, records: Iterable[Record]) -> None:
+    async def expect(self, records: TaskList) -> None:
         """Keep the outputs of these tasks."""
         if not self._has_streams:
             return
+        self._reader.unread.update(dict.fromkeys(records.keys, ()))
         for number, record in enumerate(records, 1):
             self._reader.note(newest(self._call.core, record))
             if number % BATCH_TASKS == 0:

@@ -51,7 +51,7 @@ async def _collect(call: Call, records: list[Record], problems: list[str]) -> in
     )
     try:
         with UnreadOutputs(call, BOTH) as reading:
-            await reading.expect(records)
+            await reading.expect(lookup.listing(call, records))
             for record in records:
                 del later[0]
                 unsuccessful = await wait.attend(
