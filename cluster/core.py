@@ -8,6 +8,7 @@ Pure (D6); base.py explains how a role drives it.
     disk        what the disk lacks                            persistence.py
     scheduler   which task goes where                          scheduler.py
     dead ends   which tasks wait in vain                       deadends.py
+    races       which running tasks get a second copy          racing.py
     executor    what this process offers, and what it runs     worker.py
     stock       the contents in this node's store              stock.py
     inventory   which node has which large content             inventory.py
@@ -25,7 +26,7 @@ decides, its grants to this node start, records are sent, then facts.
 from __future__ import annotations
 
 from itertools import islice
-from typing import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Callable, Iterable, Mapping
 
 from cluster.awaited_outputs import Readers
 from cluster.base import PAUSE_S, Node
@@ -48,6 +49,9 @@ from cluster.working.worker import Identity
 from records.keys import NUMBER_MAX, run_order
 from records.needs import File
 from records.record import FINAL, SMALL_BYTES, UNFINISHED, NewTask, Record, State
+
+if TYPE_CHECKING:
+    from cluster.scheduling.racing import Races
 
 START_S = 3.0  # after a start, the comrades known from before are awaited this long
 MEET_S = 2.0  # a new peer has this long to report which tasks are done
@@ -81,6 +85,7 @@ class Core(Node):
         self._dead_ends = DeadEnds(self.scheduler, self.members, self)
         self._adder = Adder(queue, self.disk, me.writer, me.name, self)
         self._releases = Releases(self.pausing, self.scheduler, self)
+        self._races: Races | None = None  # until a task has --race
         self._awaited: dict[str, float] = {}  # a comrade's id -> until when
         self._forget_at = 0.0
         self._version = -1  # of the membership, as the scheduler knows it
@@ -177,6 +182,9 @@ class Core(Node):
             self._dead_ends.close()
         self.scheduler.decide(self.now, members.is_gone, members.facts["ballot"])
         self.placement.plan(members.version)
+        if self._races is not None:
+            for key in self._races.decide(members.facts["ballot"]):
+                self.replicas.living[key] = self.now  # A new grant needs a witness.
         if self.now >= self._forget_at:
             self._purge_excess()
 
@@ -221,6 +229,7 @@ class Core(Node):
         self.replicas.on_change(record, is_gone=new is None)
         self.deliveries.on_change(record, is_gone=new is None)
         self.readers.on_change(record)
+        self._follow_race(record, old, new)
         source = self.replicas.source
         for run_key, run in record.runs.items():
             _, term, leader, _ = run_order(run_key)
@@ -236,6 +245,17 @@ class Core(Node):
             for file in record.needs.files:
                 if file.digest not in self.stock.files and not is_large(file):
                     self.emit(Want(file.digest, file.size, source, True))
+
+    def _follow_race(
+        self, record: Record, old: State | None, new: State | None
+    ) -> None:
+        if not record.needs.race:
+            return
+        if self._races is None:
+            from cluster.scheduling.racing import Races
+
+            self._races = Races(self.scheduler, self.placement.transfers, self)
+        self._races.on_change(record, old, new)
 
     def _on_trace_demand(self, trace: Trace, is_needed: bool) -> None:
         size, digest = trace.content
@@ -351,6 +371,8 @@ class Core(Node):
         that an unfinished task receives, and the inputs that could remake them.
         """
         needed = {*self.inputs.users, *self.scheduler.traces.needed()}
+        if self._races is not None:
+            needed.update(self._races.undecided_results())
         inherited = [
             result.key for result in self.chains.ancestors().values() if result
         ]

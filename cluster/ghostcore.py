@@ -197,7 +197,7 @@ class GhostCore(Node):
             for run in self._ends(record):
                 if record.key in self.untold:
                     needed.update(content.digest for content in run.outputs)
-                elif record.is_away:
+                elif record.is_away or (run.is_good and record.state in UNFINISHED):
                     needed.update(content.digest for content in run.results)
         return needed
 

@@ -26,7 +26,7 @@ from records.checks import (
     string,
     text_to,
 )
-from records.keys import KEY, LABEL, WRITER, hash64, is_name, run_order
+from records.keys import KEY, LABEL, RUN_KEY, WRITER, hash64, is_name, run_order
 from records.needs import (
     COMMAND_BYTES_MAX,
     decode_needs,
@@ -44,6 +44,7 @@ WORDS_CHARS = 500  # of a message in a record; a longer one is cut
 
 parse_writer = matching(WRITER)
 _key = matching(KEY)
+_run_key = matching(RUN_KEY)
 
 
 def _message(value: object) -> str:
@@ -100,6 +101,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "node": shared(_message),
     "at": real,
     "why": _message,
+    "original": _run_key,
     "exit": number_to(255),
     "cause": _message,
     "end": real,
@@ -139,6 +141,8 @@ FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of R
     "up": ("upheld", flag),
     "got": ("brought", _message),
     "fail": ("undelivered", _message),
+    "lost": ("lost_attempt", NUMBER),
+    "won": ("winner", _run_key),
     "val": ("value", text_to(COMMAND_BYTES_MAX)),
     "runs": ("runs", _runs),
 }

@@ -6,6 +6,7 @@ may be merged in any order, any number of times:
     what was fixed when it was added          that of the older copy
     deleted, given_up, upheld                 the greater value
     brought, undelivered                      the greater value
+    lost_attempt, winner                      the greater value
     runs                                      joined key by key
 
 Of two copies of a run, a final one wins (RETURNED < ENDED < UNDONE). Otherwise the
@@ -35,6 +36,8 @@ def absorb(one: Record, other: Record) -> Record:
     older.upheld = older.upheld or newer.upheld
     older.brought = max(older.brought, newer.brought)
     older.undelivered = max(older.undelivered, newer.undelivered)
+    older.lost_attempt = max(older.lost_attempt, newer.lost_attempt)
+    older.winner = max(older.winner, newer.winner)
     runs = dict(older.runs)
     for key, run in newer.runs.items():
         runs[key] = max(runs[key], run, key=run_rank) if key in runs else run

@@ -106,6 +106,7 @@ class Needs(NamedTuple):
     # The command for a view, if paths were redirected to the workspace in the other.
     typed: str = ""
     merges_output: bool = False  # The caller has one file for stdout and stderr.
+    race: bool = False  # An idle core may run a second copy; see racing.py.
 
     @property
     def has_workspace(self) -> bool:
@@ -294,6 +295,7 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "submitter": ("by", lambda value: _decode_submitter(canonical(value))),
     "typed": ("typed", text_to(COMMAND_BYTES_MAX)),
     "merges_output": ("merge", flag),
+    "race": ("race", flag),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
 SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter

@@ -97,6 +97,7 @@ class Detail(TypedDict, total=False):
     node: str  # the name of its worker
     at: float
     why: str  # why it was handed back
+    original: str  # from the grant of a second copy (--race): the key of the first run
     exit: int
     cause: str  # why it failed
     end: float
@@ -140,6 +141,11 @@ class Run(NamedTuple):
     def is_suspect(self) -> bool:
         """Whether it failed with a sign that its machine was the cause."""
         return "sign" in self.detail and self.phase is Phase.ENDED and not self.is_good
+
+    @property
+    def original(self) -> str:
+        """The key of the run of which it is a second copy, or ''."""
+        return self.detail.get("original", "")
 
     @property
     def is_borrowed(self) -> bool:
@@ -204,7 +210,8 @@ class Record:
 
     __slots__ = (
         "key order adder added name label origin home command needs value deleted "
-        "given_up upheld brought undelivered runs state digest text same line"
+        "given_up upheld brought undelivered lost_attempt winner runs "
+        "state digest text same line"
     ).split()
 
     def __init__(self, key: str = "", order: int = 0) -> None:
@@ -221,6 +228,9 @@ class Record:
         self.upheld = False  # its suspect failures count like any others
         self.brought = ""  # set once its results are delivered: HOME, or a remark
         self.undelivered = ""  # why delivery failed; ignored once `brought` is set
+        # Only with --race; see `is_reserve` and `telling_run`.
+        self.lost_attempt = 0  # the last one whose original run was declared lost
+        self.winner = ""  # the key of the success that its home has taken
         self.runs: dict[str, Run] = NO_RUNS
         # Local to this copy; never stored or sent.
         self.state = State.WAITING
@@ -251,6 +261,28 @@ class Record:
         keys = [key for key, run in self.runs.items() if run.phase in LIVING]
         return sorted(keys, key=run_order) if len(keys) > 1 else keys
 
+    def rivals(self, run_key: str) -> list[Run]:
+        """Return the second copies of a run, or the original of a second copy."""
+        original = self.runs[run_key].original
+        runs = self.runs.items()
+        return [run for key, run in runs if key == original or run.original == run_key]
+
+    def is_reserve(self, run: Run) -> bool:
+        """Return whether a run is a second copy whose outcome does not count so far.
+
+        Nodes may hear of two ends in either order, so a race is decided in one place:
+        by the worker of the original. A copy takes over once that worker has handed its
+        own run back, or has been declared lost.
+        """
+        original = run.original
+        if original not in self.runs or self.runs[original].phase is Phase.RETURNED:
+            return False
+        return run_order(original)[0] > self.lost_attempt
+
+    def counts(self, run: Run) -> bool:
+        """Return whether a run is a success that makes the task done."""
+        return run.is_good and not self.is_reserve(run)
+
     def is_excused(self, run: Run) -> bool:
         """Return whether a run has failed, but that does not count, or not yet."""
         return run.is_suspect and not self.upheld
@@ -274,16 +306,24 @@ class Record:
 
         For a done task it is the smallest successful run, for a running one the
         smallest live run, and otherwise the latest one that counts as an attempt.
+
+        Both runs of a race count only if the original was lost and has come back. Then
+        the one that the task's home has taken stays, and otherwise the copy.
         """
         runs = self.runs.items()
+        if self.winner in self.runs and self.counts(self.runs[self.winner]):
+            return self.winner
         if self.state is State.DONE:
-            return min((key for key, run in runs if run.is_good), key=run_order)
+            good = [key for key, run in runs if self.counts(run)]
+            copies = [key for key in good if self.runs[key].original]
+            return min(copies or good, key=run_order)
         if self.state is State.RUNNING:
             return self.living()[0]
         kept = (
             key
             for key, run in runs
-            if run.phase is not Phase.RETURNED and not self.is_excused(run)
+            if run.phase is not Phase.RETURNED
+            and not (self.is_excused(run) or self.is_reserve(run))
         )
         return max(kept, key=run_order, default=None)
 
@@ -326,7 +366,7 @@ def derive(record: Record) -> State:
     for run in record.runs.values():
         if run.phase in LIVING:
             state = State.RUNNING
-        elif run.is_good:
+        elif record.counts(run):
             return State.DONE
         elif run.phase is Phase.ENDED and not failures:
             failures = len(record.attempts(Phase.ENDED))

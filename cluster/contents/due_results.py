@@ -5,6 +5,9 @@ The comrade that is its home, or the clairvoyant of the ghost that is, emits Bri
 records the outcome. Each directory has its own limit, so one that hangs holds up no
 other. The results of a chain are delivered in the chain's order. A job's results are
 held while its inputs are still being read, so that none of them becomes an input.
+
+The home of a task with --race also records which success it takes. A run that returns
+from the other side of a partition then cannot replace the one that the user has.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from cluster.contents.inheritance import Chains, Parents, parents_of
 from cluster.effects import Bring
 from cluster.owner import Owner
 from records.encoding import WORDS_CHARS
-from records.record import HOME, Home, Phase, Record
+from records.record import HOME, Home, Phase, Record, State
 from taskqueue import Queue
 
 AT_ONCE = 8  # deliveries to one directory
@@ -61,12 +64,15 @@ class DueResults:
         self._under_way: dict[str, Home] = {}
         self._retry_at: dict[Home, float] = {}
         self._changed: dict[Home, None] = {}  # homes for the next `flush`
+        self._won: list[str] = []  # tasks with --race that may have a new winner
 
     def on_change(self, record: Record, is_gone: bool) -> None:
         """Follow one change of the queue."""
         key, home = record.key, record.home
         if not home:
             return
+        if record.needs.race:
+            self._won.append(key)
         if not is_gone and record.is_away:
             self.away[key] = home
         elif self.away.pop(key, None) is None:
@@ -116,6 +122,8 @@ class DueResults:
 
     def flush(self) -> None:
         """Start the deliveries that may start."""
+        if self._won:
+            self._record_winners()
         for home, at in list(self._retry_at.items()):
             if self._owner.is_due(at):
                 del self._retry_at[home]
@@ -125,6 +133,14 @@ class DueResults:
             node = self._local_node(home.node)
             if node is not None and home in self._due and home not in self._retry_at:
                 self._bring(home, node)
+
+    def _record_winners(self) -> None:
+        keys, self._won = self._won, []
+        for record in filter(None, map(self._queue.records.get, keys)):
+            winner = record.telling_run() if record.state is State.DONE else None
+            if winner and winner > record.winner and self._local_node(record.home.node):
+                self._queue.change(record.key, "winner", winner)
+                self._owner.turn_by(self._owner.now)
 
     def _bring(self, home: Home, node: str) -> None:
         due = self._due[home]

@@ -109,7 +109,10 @@ class Backlog:
         self.verdicts.on_change(record, is_gone=new is None)
         if old is not new:
             for condition in record.needs.conditions:
-                self._index_condition(condition, record.key, new is State.WAITING)
+                # A second copy needs to know where the conditions hold, too.
+                may_race = record.needs.race and condition.kind.is_worker
+                is_open = new in UNFINISHED if may_race else new is State.WAITING
+                self._index_condition(condition, record.key, is_open)
             if new in UNFINISHED and old not in UNFINISHED:
                 _enter(self.unfinished, record)
                 self._count_requirements(record, 1)
@@ -129,12 +132,10 @@ class Backlog:
             self._reopen(ConditionKind.AFTER.of(record.root))
             self._reopen(conditions.IS_FIRST)
 
-    def _index_condition(
-        self, condition: Condition, key: str, is_waiting: bool
-    ) -> None:
+    def _index_condition(self, condition: Condition, key: str, is_open: bool) -> None:
         index = self.wanted if condition.kind.is_worker else self._awaited
         keys = index.setdefault(condition, set())
-        if is_waiting:
+        if is_open:
             keys.add(key)
         else:
             keys.discard(key)
@@ -271,7 +272,7 @@ class Backlog:
         if only is not None:
             keys = keys.intersection(only)
         records = [self.queue.records.live[key] for key in keys]
-        records = [record for record in records if record.line is None]
+        records = [r for r in records if r.line is None and r.state is State.WAITING]
         records.sort(key=attrgetter("order", "key"))  # So each is appended to its line.
         self._unplaced.extend(records[SCAN:])
         for record in records[:SCAN]:

@@ -41,6 +41,7 @@ from cluster.scheduling.eligibility import (
 )
 from cluster.scheduling.speeds import Speeds, job_of
 from records.ended import CauseKind, was_returned
+from records.keys import run_order
 from records.record import (
     LIVING,
     SMALL_BYTES,
@@ -359,6 +360,8 @@ class Scheduler(Backlog):
         for run_key, record in list(self.runs.get(writer, {}).items()):
             run = record.runs.get(run_key)  # A misbehaving peer may have replaced it.
             if run is not None and run.phase in LIVING:
+                if record.needs.race and not run.original:
+                    self.queue.change(record.key, "lost_attempt", run_order(run_key)[0])
                 self.queue.advance(record.key, run_key, Phase.LOST)
 
     def _serve(self, worker: Worker, now: float, ballot: Ballot) -> bool:
@@ -372,11 +375,24 @@ class Scheduler(Backlog):
             cause = f"lost its node {LOSSES_MAX} times"
             self.queue.change(record.key, "given_up", cause)
         else:
-            self._grants += 1
-            parts = record.next_attempt(), ballot.term, ballot.writer, self._grants
-            run_key, terms = "%d.%d.%s.%d" % parts, self._terms(worker, record, now)
-            self.queue.grant(record.key, run_key, worker.writer, worker.name, **terms)
+            self.grant(record, worker, now, ballot)
         return True
+
+    def grant(
+        self,
+        record: Record,
+        worker: Worker,
+        now: float,
+        ballot: Ballot,
+        original: str = "",
+    ) -> None:
+        """Add a run. A second copy belongs to the same attempt as its `original`."""
+        attempt, terms = record.next_attempt(), self._terms(worker, record, now)
+        if original:
+            attempt, terms["original"] = run_order(original)[0], original
+        self._grants += 1
+        run_key = "%d.%d.%s.%d" % (attempt, ballot.term, ballot.writer, self._grants)
+        self.queue.grant(record.key, run_key, worker.writer, worker.name, **terms)
 
     def _terms(self, worker: Worker, record: Record, now: float) -> dict[str, object]:
         """Return what a grant says about the way to run; a ghost could not know it."""

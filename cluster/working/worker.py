@@ -15,6 +15,10 @@ D3   A worker that sees a smaller run of its task STARTED stops its own.
 D4   A grant is handed back if its term is old, if the task runs elsewhere, or if no
      core is free: its leader did not know what this node knows.
 D13  RETURNED and ENDED are written when the run is gone, not when it is told to stop.
+
+A second copy (--race) and its original are *rivals*, and not duplicates. The original
+is stopped when the copy has succeeded, and the copy when the original has ended. A run
+that fails while its rival may still succeed is handed back, so only the last one fails.
 """
 
 from __future__ import annotations
@@ -30,7 +34,7 @@ from records.compat import NamedTuple
 from records.ended import DELETED, HANDED_BACK, Ended
 from records.keys import run_order
 from records.needs import File
-from records.record import Detail, Phase, Record, State
+from records.record import LIVING, Detail, Phase, Record, State
 from records.submitter import VARIABLES_NAME
 from taskqueue import Queue
 
@@ -46,6 +50,7 @@ CLAIRVOYANT = "clairvoyant"  # the tag of a comrade that has ghosts
 # Why a run was stopped or handed back, besides DELETED and HANDED_BACK.
 DUPLICATE = "a duplicate: the same task started earlier on another node"
 SUPERFLUOUS = "the task has already finished"
+OUTRUN = "a second copy has finished first"
 SUSPENDED = "this process was suspended for a while"
 STALE = "granted by a leader of an older term"
 ELSEWHERE = "granted by a leader that did not know of another run"
@@ -192,7 +197,8 @@ class RunKeeper:
         if record.runs[run_key].phase is Phase.LOST:
             self._advance(record.key, run_key, Phase.STARTED)
         why = unwanted(record, run_key)
-        started = (key for key, r in record.runs.items() if r.phase is Phase.STARTED)
+        others = _duplicates(record, run_key)
+        started = (key for key in others if record.runs[key].phase is Phase.STARTED)
         if any(run_order(key) < run_order(run_key) for key in started):
             why = why or DUPLICATE
         if why:
@@ -288,6 +294,10 @@ class RunKeeper:
             self._advance(key, end.run, phase, **evidence)
         elif why and why != DELETED and not (has_succeeded or end.lack):
             self._advance(key, end.run, Phase.RETURNED, why=why)
+        elif record and run and not has_succeeded and _defers(record, end.run):
+            how = evidence.get("cause") or end.cause or f"exit {end.exit}"
+            why = why or f"it failed ({how}) while another copy ran"
+            self._advance(key, end.run, Phase.RETURNED, why=why)
         else:
             fields = end._asdict().items()
             detail = {k: v for k, v in fields if v is not None and k not in UNRECORDED}
@@ -316,11 +326,30 @@ def unwanted(record: Record, run_key: str) -> str:
         return DELETED
     is_done = record.state is State.DONE and record.telling_run() != run_key
     has_failed = record.state is State.FAILED and not record.given_up
-    return SUPERFLUOUS if is_done or has_failed else ""
+    if is_done or has_failed:
+        return SUPERFLUOUS
+    rivals = record.rivals(run_key) if record.needs.race else ()
+    if record.runs[run_key].original:
+        return SUPERFLUOUS if any(run.phase >= Phase.ENDED for run in rivals) else ""
+    return OUTRUN if any(run.is_good for run in rivals) else ""
+
+
+def _defers(record: Record, run_key: str) -> bool:
+    """Return whether a run that has failed leaves the outcome to a rival."""
+    if record.deleted and not record.runs[run_key].original:
+        return False  # A deleted task keeps the files of its original.
+    return any(run.phase in (*LIVING, Phase.ENDED) for run in record.rivals(run_key))
+
+
+def _duplicates(record: Record, run_key: str) -> list[str]:
+    """Return the other live runs of a task, except the original of a second copy."""
+    own = run_key, record.runs[run_key].original
+    return [key for key in record.living() if key not in own]
 
 
 def _runs_elsewhere(record: Record, run_key: str) -> bool:
     """Return whether another run of this task has started, or may start first."""
-    living = record.living()
-    others = (record.runs[key].phase for key in living if key != run_key)
-    return Phase.STARTED in others or living[0] != run_key
+    return any(
+        record.runs[key].phase is Phase.STARTED or run_order(key) < run_order(run_key)
+        for key in _duplicates(record, run_key)
+    )

@@ -65,6 +65,11 @@ class Options:
         ]
         needs = NO_NEEDS._replace(conditions=fields.parse_conditions(";".join(texts)))
         needs = option_parser.with_options(needs, self._given)
+        if needs.race and "--retries" in self and not needs.retries:
+            raise UsageError(
+                "--race may run a task twice, and --retries 0 forbids that. "
+                "Give only one"
+            )
         resolved = [
             enqueue.resolve_condition(call.core, condition, {})
             for condition in needs.conditions

@@ -80,7 +80,8 @@ def _ready(backlog: Backlog) -> Iterator[tuple[Record, int]]:
     for key in set(islice(chain.from_iterable(backlog.wanted.values()), SCAN_MAX)):
         record = backlog.queue.records.live[key]
         on_queue = record.needs.queue_conditions
-        if record.line is None and all(backlog.is_met(c, record) for c in on_queue):
+        is_held = record.state is State.WAITING and record.line is None
+        if is_held and all(backlog.is_met(c, record) for c in on_queue):
             yield record, 1
 
 

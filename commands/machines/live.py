@@ -44,7 +44,8 @@ async def task_memory(call: Call) -> dict[str, int]:
     for writer, runs in call.core.scheduler.runs.items():
         if runs and writer in members.present and writer not in members.missed:
             busy.append(members.present[writer])
-            ids.update({run_key: record.shown for run_key, record in runs.items()})
+            # A task is listed with the node of its original, not of a second copy.
+            ids.update({k: r.shown for k, r in runs.items() if k == r.telling_run()})
     return {
         ids[run_key]: size
         for answer in (await ask_nodes(call, busy, Service.MEMORY)).values()

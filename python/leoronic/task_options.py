@@ -159,6 +159,10 @@ TASK_OPTIONS = (
         ALL, OTHER, V1_0, field="priority", value=Integer(-1_000_000, 1_000_000),
     ),
     TaskOption(
+        "--race", "let an idle core run a second copy of a slow task",
+        SHELL, START, V1_3, field="race",
+    ),
+    TaskOption(
         "--programs WHOSE", "mine: use only this machine's programs; node: any node's",
         SHELL, START, V1_3, value=OneOf(("mine", "node")),
     ),

@@ -14,11 +14,12 @@ from tests.support.updates import Ghost, edit
 # a release, raise PROTOCOL and FORMAT in node/version.py, and here.
 PROTOCOL_AND_FORMAT = 11, 4
 FIELDS = {
-    "Record": "k o by at id label re home c n del gu up got fail val runs",
-    "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge",
+    "Record": "k o by at id label re home c n del gu up got fail lost won val runs",
+    "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
+    "race",
     "Submitter": "id os use one req far size exe ln var rep view site at nested",
-    "Detail": "node at why exit cause end took out err left large borrowed cpu "
-    "peak way caller trace traced cold lack void missed beyond sign blame",
+    "Detail": "node at why original exit cause end took out err left large borrowed "
+    "cpu peak way caller trace traced cold lack void missed beyond sign blame",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "Layer": "manifest only",

@@ -11,7 +11,7 @@ Most seeds have no ghosts. A seed is one of three kinds:
 In all three, owners may *claim* their machines, by leoronic_pause or by using the
 processor. In some seeds the machines are *unalike*: old ones lack a program and fail
 some jobs. In others a caller serves *views*, and runs are void in every way that
-views.py describes.
+views.py describes. In some, one machine is slow and all tasks have --race.
 
 Then a random set of machines, the survivors, is healed permanently. The others are
 either healed too, or each stays broken in its own way. A machine with only a bad disk
@@ -24,6 +24,7 @@ import re
 from unittest import mock
 
 from cluster.replication import replication
+from cluster.scheduling.racing import COPIES_MAX
 from cluster.scheduling.scheduler import DOUBT_S
 from cluster.working import pausing
 from cluster.working.pausing import SensorReading
@@ -172,6 +173,8 @@ PICKY = [
     ("0", {"programs": "mine"}),
     ("1", {}),
 ]
+RACE_SEEDS = (6, 8, 10)  # modulo 11
+SLOW_PACES = [1.0, 4.0, 5.0]  # A picky task must still fail within verdicts.QUICK_S.
 VIEW_SEEDS = (2, 5)  # modulo 7
 OTHER_MACHINES = ["old", "old", "foreign", "viewless"]  # see views.equip
 VIEWING = [  # as PICKY
@@ -222,6 +225,11 @@ class Faulty(World):
         self.software_rng = random.Random(f"software {seed}")
         self.has_views = seed % 7 in VIEW_SEEDS
         self.claimed = set()
+        self.has_races = seed % 11 in RACE_SEEDS
+        self.races_rng = random.Random(f"races {seed}")
+
+    def add(self, *args, **needs):
+        return super().add(*args, race=self.has_races, **needs)
 
     def inject(self, fault):
         """Play a fault on randomly chosen nodes."""
@@ -302,6 +310,18 @@ class Faulty(World):
             self.plan_views()
         else:
             self.plan_software()
+        if self.has_races:
+            self.plan_races()
+
+    def plan_races(self):
+        """Slow one machine down, and add jobs that fail on one machine, or on all."""
+        rng, names = self.races_rng, sorted(self.machines)
+        self.machines[rng.choice(names)].pace = rng.choice(SLOW_PACES)
+        for number in range(rng.randint(1, 3)):
+            ending = rng.choice(["0", "0", "0 " + rng.choice(names), "1"])
+            command = "%.1f %s" % (rng.uniform(0.3, 1), ending)
+            needs = {"label": f"race{number}", "retries": rng.choice([0, 0, 1])}
+            self.after(rng.uniform(1, FAULTS_S - 3), self.add_any, 6, command, needs)
 
     def plan_software(self):
         """Make some machines old, and let the others add jobs that may fail there."""
@@ -485,9 +505,14 @@ def orphans(world):
 
 
 def duplicates(world):
-    """Return the tasks that run more than once among the survivors, unless given up."""
+    """Return the tasks that run more than once among the survivors, unless given up.
+
+    A second copy and its original count as one.
+    """
     here = [*world.survivors(), *world.judge.surviving_ghosts()]
-    keys = [life.key for life in world.judge.alive(here)]
+    lives = {life.run: life for life in world.judge.alive(here)}
+    copied = {life.original for life in lives.values()}
+    keys = [life.key for run, life in lives.items() if run not in copied]
     given_up = {r.key for r in records(world) if r.given_up}
     return sorted({key for key in keys if keys.count(key) > 1} - given_up)
 
@@ -567,7 +592,8 @@ def finish(world):
     """
     tasks, since = {r.key: r for r in unfinished(world)}.values(), {}
     tries = [(float(r.command.split()[0]), runs_at_most(world, r)) for r in tasks]
-    left = {False: DONE_S + sum(seconds * count for seconds, count in tries)}
+    pace = max(host.pace for host in world.machines.values())
+    left = {False: DONE_S + pace * sum(seconds * count for seconds, count in tries)}
     left[True] = DOUBT_S * sum(count for _, count in tries)
     while may_finish(world) or not world.is_equal():
         schedulers = [process.node.scheduler for process in world.survivors()]
@@ -587,7 +613,7 @@ def finish(world):
 
 def runs_at_most(world, record):
     repeats = len(world.machines) if record.needs.submitter else 0
-    return 1 + record.needs.retries + repeats
+    return 1 + record.needs.retries + repeats + COPIES_MAX * record.needs.race
 
 
 def is_simple(record):

@@ -24,6 +24,8 @@ Broken at once, with the name of the rule:
              only if that could not be checked; no task is void twice on one machine
     VOID     a void run is no attempt, and no grant repeats one in the way that failed
     VIEW     a view is granted only where it can work; a borrowed node gets no trace
+    RACE     a copy joins one run on another machine; all nodes take the same outcome,
+             unless a run was lost
     OWNER    a paused node starts nothing, and gives up a task only after RELEASE_S
     ORDER    a new task is younger than all that its node added; a new term is higher
 """
@@ -33,7 +35,7 @@ import json
 from cluster.replication.membership import GONE_EOF_S, GONE_SILENT_S
 from cluster.replication.replication import WINDOW
 from cluster.working import pausing
-from cluster.working.worker import DUPLICATE
+from cluster.working.worker import DUPLICATE, OUTRUN
 from net import DEAD_S
 from records.ended import Lack
 from records.keys import run_order, split_key
@@ -69,6 +71,7 @@ class Life:
     def __init__(self, run, record, process, t):
         self.run, self.key, self.cores = run, record.key, record.needs.cores
         self.process, self.host = process, process.host
+        self.original = record.runs[run].original
         self.begun, self.ended = t, None  # None: it still runs
         self.fate = ""  # "0", "1", why it was killed, or "died"
 
@@ -109,6 +112,9 @@ class Judge:
         self.is_prompt = True  # no process was paused, no clock jumped
         self.lives, self.of_task = {}, {}  # by run; by task
         self.last_death = -COPY_S
+        self.outcomes = {}  # task with --race -> the first state and run that ended it
+        self.interrupted = set()  # tasks of which a run was lost or undone anywhere
+        self.originals = {}  # second copy -> its original
         self.voids, self.traces = {}, set()  # run -> the kind of its lack; digests
         # Copies of records.
         self.copies = {}  # writer, key -> deleted, given_up, runs
@@ -174,6 +180,8 @@ class Judge:
             self.over.add(key)
         if new is State.FAILED and record.needs.submitter is not None:
             self._on_failed(record)
+        if record.needs.race:
+            self._check_outcome(record)
         if name not in self.copies:
             self._on_new(process, record)
         deleted, given_up, runs = self.copies.get(name, (False, "", {}))
@@ -186,6 +194,34 @@ class Judge:
             if runs.get(run) is not value:
                 self._on_run(process, record, run, value)
         self.copies[name] = record.deleted, record.given_up, record.runs
+
+    def _check_outcome(self, record):
+        key, runs = record.key, record.runs.values()
+        is_broken = any(run.phase in (Phase.LOST, Phase.UNDONE) for run in runs)
+        if is_broken or record.lost_attempt:
+            self.interrupted.add(key)
+        if record.state in (State.DONE, State.FAILED) and not record.given_up:
+            outcome = record.state, record.telling_run()
+            first = self.outcomes.setdefault(key, outcome)
+            # The sides of a partition may each have granted the task.
+            firsts = [run for run in self.of_task.get(key, ()) if not run.original]
+            is_split = not self.is_healthy and len(firsts) > 1
+            is_same = first == outcome or key in self.interrupted or is_split
+            self.check(is_same, "RACE", "%s ends as %s and as %s", key, first, outcome)
+
+    def _check_copy(self, record, run):
+        """Check the grant of a second copy."""
+        original = self.originals[run] = record.runs[run].original
+        is_second = set(record.living()) == {original, run}
+        self.check(record.needs.race and is_second, "RACE", "%s is no second", run)
+        is_apart = record.runs[original].worker != record.runs[run].worker
+        self.check(is_apart, "RACE", "%s is beside its original", run)
+        submitter = record.needs.submitter
+        self.check(not submitter or submitter.may_repeat, "RACE", "%s repeats", run)
+
+    def are_rivals(self, one, other):
+        """Return whether one of two runs is a second copy of the other."""
+        return self.originals.get(one) == other or self.originals.get(other) == one
 
     def _on_failed(self, record):
         is_sound = (
@@ -221,6 +257,8 @@ class Judge:
             self.granted[run] = value.worker, self.world.t, component
             self._on_grant(process, record)
             self._check_grant_after_voids(process, record, run)
+            if value.original:
+                self._check_copy(record, run)
         self.terms[process.writer] = max(term, highest)
         self.check(self.granted[run][0] == value.worker, "S11", "%s moves", run)
         if value.phase is Phase.LOST:
@@ -304,6 +342,7 @@ class Judge:
         self.check(is_room, "D2", "no core for %s", run)
         for other in self.of_task.get(key, ()) if self.is_healthy else ():
             is_over = not other.is_alive(t) and other.fate != "0"
+            is_over = is_over or self.are_rivals(run, other.run)
             self.check(is_over, "D2", "%s runs as %s too", run, other.run)
         self.lives[run] = life
         self.of_task.setdefault(key, []).append(life)
@@ -362,6 +401,10 @@ class Judge:
             self.check(was_frozen, "OWNER", "%s works", effect.run)
             is_due = t - life.begun >= pausing.RELEASE_S * CLOCKS or not self.is_prompt
             self.check(is_due, "OWNER", "%s is given up early", effect.run)
+        if effect.cause == OUTRUN:
+            rivals = [r for r, of in self.originals.items() if of == effect.run]
+            has_lost = any(self.said.get((run, Phase.ENDED)) for run in rivals)
+            self.check(has_lost, "RACE", "%s was not outrun", effect.run)
         if effect.cause == DUPLICATE and life.ended is None:
             lives = self.of_task[life.key]
             recent = [one.run for one in lives if t - (one.ended or t) < STALE_S]
@@ -457,6 +500,7 @@ class Judge:
                 Lack.HOME: way is Way.PLAIN if before == caller else is_home,
                 Lack.NO_VIEW: way is Way.PLAIN,
                 Lack.SERVER: True,  # A new server starts.
+                Lack.VERSION: True,  # It left the failure to its rival.
             }[self.voids[key]]
             self.check(is_different, "VOID", "%s repeats %s", run, key)
 

@@ -9,6 +9,7 @@ from functools import partial
 from cluster import ghostcore
 from cluster.attachment import Attachment
 from cluster.clairvoyance import Clairvoyance
+from cluster.contents.due_results import DueResults
 from cluster.core import Core
 from cluster.ghostcore import GhostCore
 from cluster.replication import membership, persistence, replication
@@ -23,7 +24,7 @@ from cluster.scheduling.way_choice import WayChoice
 from cluster.working import worker
 from cluster.working.worker import RunKeeper
 from records.purged import Purged
-from records.record import Phase, Standing
+from records.record import Phase, Record, Standing
 from records.ways import Way
 from taskqueue import Queue
 from tests.cluster.replication import test_membership as ballots
@@ -31,6 +32,7 @@ from tests.cluster.scheduling import test_scheduler as grants
 from tests.sim import machines
 from tests.sim import test_ghost_histories as ghosts
 from tests.sim import test_histories as histories
+from tests.sim import test_racing as racing
 from tests.sim import test_stored_tasks as stored
 from tests.sim import test_ways as ways
 from tests.sim.faults import simulate
@@ -392,6 +394,26 @@ rule(
     (DeadEnds, "_uphold", nothing),
     random_seeds,
     4,
+)
+
+# --- races ----------------------------------------------------------------------------
+
+rule(
+    "the original's worker decides a race",
+    (Record, "is_reserve", no),
+    racing.test_ends_at_nearly_the_same_time_have_one_winner_from_the_first_moment,
+)
+rule(
+    "a failure leaves the outcome to a rival",
+    (worker, "_defers", no),
+    racing.test_an_original_that_fails_leaves_the_copy_alone,
+)
+rule(
+    "a task's home keeps the success that it has taken",
+    (DueResults, "_record_winners", nothing),
+    racing.test_after_a_partition_the_run_that_the_home_has_taken_counts,
+    "c",
+    "c",
 )
 
 # --- views ----------------------------------------------------------------------------
