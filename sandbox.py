@@ -272,6 +272,10 @@ class Sandbox:
                 await self.disks.refresh()
                 await self.disks.make_room(run.record.needs.disk)
             task = await run.workspace.prepare()
+            server = task.view.server if task.view else 0
+            if not slot.suits(server):
+                unsuited, slot = slot, self.supervisor.reserve(server)
+                self.supervisor.release(unsuited)
             run.watch.parent_pid = slot.pid
             task = await self.sentry.equip(run.watch, run.record.needs, task)
             await slot.ready

@@ -35,7 +35,10 @@ import time
 
 TYPE_CHECKING = False  # typing would slow the start
 if TYPE_CHECKING:
-    from typing import Callable
+    from node.view.entering import Guest
+
+if sys.version_info < (3, 8):
+    import subprocess
 
 LENGTH = struct.Struct("I")
 DESCRIPTORS = struct.Struct("2i")  # stdout and stderr
@@ -43,6 +46,7 @@ DESCRIPTORS = struct.Struct("2i")  # stdout and stderr
 ARGUMENT_BYTES_MAX = (128 << 10) - 1  # Linux's limit for one argument
 PR_SET_CHILD_SUBREAPER = 36
 RLIMIT_LOCKS = 10  # carries the mark; see processes.py
+UNMOUNTED_STATUS = 126 << 8  # as if bash had found a command that it cannot execute
 OOM_SCORE = "500"  # of 1000: the kernel kills tasks before their node
 RESERVED_PROCESSES = 256  # of the user's limit, for the node and for logins
 
@@ -54,7 +58,6 @@ HARMLESS = {signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH}
 FAULTS = {signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGILL}
 UNCATCHABLE = {signal.SIGKILL, signal.SIGSTOP}
 SIGNALS = [*range(1, 32), *range(signal.SIGRTMIN, signal.SIGRTMAX + 1)]
-CAUGHT = set(SIGNALS) - UNCATCHABLE - FAULTS
 
 
 def become_reaper() -> bool:
@@ -134,8 +137,6 @@ def spawn(
         how = os.posix_spawn  # novm
         return how(path, argv, environ, file_actions=copies, setpgroup=0)
     else:
-        import subprocess
-
         process = subprocess.Popen(
             argv,
             executable=path,
@@ -147,44 +148,6 @@ def spawn(
         )
         process.returncode = 0  # Otherwise subprocess would reap it.
         return process.pid
-
-
-def spawn_in_view(
-    path: str,
-    argv: list[bytes],
-    environ: dict[bytes, bytes],
-    fds: list[int],
-    enter: Callable[[], None],
-) -> tuple[int, int]:
-    """Like `spawn`, after `enter`. Also return a pipe that says why that has failed."""
-    errors, report = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, CAUGHT)
-    try:
-        pid = os.fork()
-        if not pid:
-            try:
-                os.setpgrp()
-                for number in CAUGHT:
-                    signal.signal(number, signal.SIG_DFL)
-                signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-                for target, fd in enumerate(fds):
-                    os.dup2(fd, target)
-                environ[b"LEORONIC_VIEW_ROOT"] = b"/proc/%d/root" % os.getpid()
-                enter()
-                os.execve(path if os.path.exists(path) else "/bin/bash", argv, environ)
-            except Exception as error:
-                os.write(
-                    report, " ".join(str(error).split()).encode("utf-8", "replace")
-                )
-            finally:
-                os._exit(126)
-    except OSError:
-        os.close(errors)
-        raise
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-        os.close(report)
-    return pid, errors
 
 
 def _arguments(command: bytes) -> list[bytes]:
@@ -220,8 +183,7 @@ class Parent:
         self._is_reaper = become_reaper()
         self._signals = catch_signals()
         self._shell = 0  # the pid of the task's bash, until that has ended
-        self._mount_errors = -1  # the pipe of a task in a view
-        self._entering: dict[str, Callable[..., None]] = {}  # node/view/entering.py
+        self._guest: Guest | None = None  # from its first task in a view on
         self._cpu_s, self._peak_bytes = 0.0, 0
 
     def serve(self) -> None:
@@ -272,12 +234,11 @@ class Parent:
             environ = {**self._environ, **variables}
             for name in [name for name in variables if variables[name] is None]:
                 del environ[name]
-            what = self._bash, _arguments(command), environ, fds
+            argv = _arguments(command)
             if view:
-                enter = self._entry_to(directory, *view)
-                self._shell, self._mount_errors = spawn_in_view(*what, enter)
+                self._start_in_view(argv, environ, fds, directory, view)
             else:
-                self._shell = spawn(*what)
+                self._shell = spawn(self._bash, argv, environ, fds)
         except (OSError, ValueError) as error:
             self._reply(["refused " + " ".join(str(error).splitlines())])
         finally:
@@ -287,20 +248,35 @@ class Parent:
                 os.close(fd)
         return self._shell != 0
 
-    def _entry_to(
-        self, directory: str, source: str, server: int, scratch: str, steps: object
-    ) -> Callable[[], None]:
-        if not self._entering:
-            exec(source, self._entering)
-        return lambda: self._entering["enter"](server, scratch, steps, directory)
+    def _start_in_view(
+        self,
+        argv: list[bytes],
+        environ: dict[bytes, bytes],
+        fds: list[int],
+        directory: str,
+        view: tuple[str, int, str, list[list[str]]],
+    ) -> None:
+        """Start bash in a view, or report that the view cannot be entered."""
+        source, server, scratch, steps = view
 
-    def _mount_error(self) -> list[str]:
-        fd, self._mount_errors = self._mount_errors, -1
-        if fd < 0:
-            return []
-        with open(fd, "rb", 0) as pipe:
-            said = pipe.read(1000)
-        return ["unmounted " + said.decode("utf-8", "replace")] if said else []
+        def spawn_bash(root: str) -> int:
+            environ[b"LEORONIC_VIEW_ROOT"] = root.encode()
+            try:
+                return spawn(self._bash, argv, environ, fds)
+            except (FileNotFoundError, NotADirectoryError):  # on the caller's machine
+                return spawn("/bin/bash", argv, environ, fds)
+
+        try:
+            if self._guest is None:
+                entering: dict[str, type[Guest]] = {}
+                exec(source, entering)
+                self._guest = entering["Guest"](server)
+            self._shell = self._guest.start(scratch, steps, directory, spawn_bash)
+        except BlockingIOError:  # The user's processes are used up.
+            raise
+        except OSError as error:
+            why = "unmounted " + " ".join(str(error).split())
+            self._reply([why, "exited %d 0 0" % UNMOUNTED_STATUS, "gone 0 0"])
 
     def _supervise(self) -> None:
         """Report on the task until this process has no child left."""
@@ -315,10 +291,12 @@ class Parent:
             if status is not None:  # It may have sent one just before it ended.
                 signals += self._received_signals()
                 has_children = self._reap()[1]  # That read may have taken a SIGCHLD.
+            if self._guest is not None and not has_children:
+                self._guest.leave()
             lines = ["signal %d" % n for n in signals if n not in HARMLESS][:1]
             usage = "%.3f %d" % (self._cpu_s, self._peak_bytes)
             if status is not None:
-                lines += [*self._mount_error(), "exited %d %s" % (status, usage)]
+                lines.append("exited %d %s" % (status, usage))
             if self._is_reaper and not has_children:
                 lines.append("gone " + usage)
             self._reply(lines)

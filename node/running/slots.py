@@ -45,6 +45,7 @@ class Slot:
         self.mark = mark
         self.ready: LoopFuture[None] = LoopFuture()
         self.is_reaper = False  # it reports when a task's last process is gone
+        self.server = 0  # the pid of the view's server that it is bound to, if any
         self.is_open = True
         self.is_killed = False  # It may die at any moment, so it gets no more tasks.
         self.on_reply: Callable[[str, str], None] | None = None
@@ -65,6 +66,10 @@ class Slot:
         self._socket.setblocking(False)
         loop.watch(self._socket.fileno(), self.receive)
 
+    def suits(self, server: int) -> bool:
+        """Return whether it can start a task in this server's view; 0: in none."""
+        return self.server in (0, server)
+
     def launch(self, task: Prepared, outputs: Sequence[int]) -> None:
         """Ask for a task to be started, with these descriptors as stdout and stderr."""
         variables = {
@@ -72,7 +77,9 @@ class Slot:
             for name, text in task.variables.items()
         }
         fields = os.fsencode(task.command), task.directory, task.stdin, variables
-        view = None if task.view is None else task.view[:4]
+        view = None
+        if task.view is not None:
+            view, self.server = task.view[:4], task.view.server
         request = marshal.dumps((*fields, task.umask, view), MARSHAL_VERSION)
         request = LENGTH.pack(len(request)) + request
         rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, DESCRIPTORS.pack(*outputs)

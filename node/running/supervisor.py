@@ -85,12 +85,16 @@ class Supervisor:
 
     # --- slots ------------------------------------------------------------------------
 
-    def reserve(self) -> Slot:
-        """Return an unused slot, which may not be ready yet. May raise OSError."""
-        while self._idle:
-            slot, _ = self._idle.popitem()
+    def reserve(self, server: int | None = None) -> Slot:
+        """Return an unused slot, which may not be ready yet. May raise OSError.
+
+        If `server` is given, the slot `suits` it.
+        """
+        for slot in reversed(list(self._idle)):
             if slot.is_open and not slot.is_killed:
-                return slot
+                if server is None or slot.suits(server):
+                    del self._idle[slot]
+                    return slot
         taken = {slot.mark for slot in (*self._slots.values(), *self._executions)}
         mark = next(m for m in map(processes.mark_number, count()) if m not in taken)
         slot = Slot(self._loop, self._inherited, mark)

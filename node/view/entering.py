@@ -1,22 +1,30 @@
 """Entering namespaces, and mounting a view in them.
 
-The parent process of tasks runs `enter` between fork and exec. It gets this source from
-its node, so this module must not import anything of Leoronic's. After a pivot, nothing
-can be imported at all.
+The parent process of tasks starts each bash from a thread that has entered the view,
+since a fork of Python costs twice as much as a short task. It gets this source from its
+node, so this module must not import anything of Leoronic's. In a view, nothing may be
+imported at all.
 
 A *step* is a verb and its paths; mount_plan.py makes them.
 """
 
 from __future__ import annotations
 
+import _thread
 import ctypes
 import os
+import time
 
-CLONE_NEWNS, CLONE_NEWUSER = 0x20000, 0x10000000
+TYPE_CHECKING = False  # typing would slow the start
+if TYPE_CHECKING:
+    from typing import Callable
+
+CLONE_FS, CLONE_NEWNS, CLONE_NEWUSER = 0x200, 0x20000, 0x10000000
 MS_RDONLY, MS_NOSUID, MS_NODEV = 1, 2, 4
 MS_BIND, MS_REC, MS_SLAVE = 0x1000, 0x4000, 0x80000
 MNT_DETACH = 2
 O_PATH = 0o10000000
+LEAVING_S = 0.0001  # between two looks at a thread that is ending
 # Without `volatile`, each unmount would sync the worker's whole disk.
 OVERLAY = "lowerdir={},upperdir={},workdir={},userxattr,volatile"
 
@@ -57,6 +65,15 @@ def overlay(lower: str, upper: str, work: str, point: str) -> None:
             os.close(fd)
 
 
+def _empty(folder: str) -> None:
+    for each in list(os.scandir(folder)):
+        if each.is_dir(follow_symlinks=False):
+            _empty(each.path)
+            os.rmdir(each.path)
+        else:
+            os.unlink(each.path)
+
+
 def _bind(source: str, point: str) -> None:
     call("mount", source, point, None, MS_BIND | MS_REC, None)
 
@@ -79,24 +96,94 @@ def _detach(point: str) -> None:
     call("umount2", point, MNT_DETACH)
 
 
-def enter(server: int, scratch: str, steps: list[list[str]], directory: str) -> None:
-    """Copy the mounts of the view's server with this pid, and add a run's own."""
-    fds = [
-        os.open(f"/proc/{server}/ns/{name}", os.O_RDONLY) for name in ("user", "mnt")
-    ]
-    if not os.path.samestat(os.fstat(fds[0]), os.stat("/proc/self/ns/user")):
-        call("setns", fds[0], CLONE_NEWUSER)
-    call("setns", fds[1], CLONE_NEWNS)
-    call("unshare", CLONE_NEWNS)
-    os.chdir(scratch)
+def _take_steps(steps: list[list[str]]) -> None:
     for verb, *paths in steps:
         if verb == "overlay":
+            _empty(paths[2])  # A volatile overlay leaves a mark against another mount.
             overlay(*paths)
         elif verb == "detach":
             _detach(*paths)
         else:
             _WITH_TWO_PATHS[verb](*paths)
-    os.chdir(directory)
+
+
+class Guest:
+    """This process as a user of the view's server with some pid, from now on.
+
+    It must have no other thread yet, and can never leave the server's user namespace.
+    """
+
+    def __init__(self, server: int) -> None:
+        self._server = server
+        self._is_visiting = False
+        self._root = ""  # of the thread that is in a view
+        self._entered, self._left = _thread.allocate_lock(), _thread.allocate_lock()
+        self._entered.acquire()  # Each is released to wake the other thread.
+        self._left.acquire()
+        try:  # Before Python 3.9, the end of a thread would load it from the view.
+            ctypes.CDLL("libgcc_s.so.1")
+        except OSError:
+            pass
+        if os.readlink(f"/proc/{server}/ns/user") != os.readlink("/proc/self/ns/user"):
+            self._join("user", CLONE_NEWUSER)
+
+    def _join(self, name: str, kind: int) -> None:
+        fd = os.open(f"/proc/{self._server}/ns/{name}", os.O_RDONLY)
+        try:
+            call("setns", fd, kind)
+        finally:
+            os.close(fd)
+
+    def start(
+        self,
+        scratch: str,
+        steps: list[list[str]],
+        directory: str,
+        spawn: Callable[[str], int],
+    ) -> int:
+        """Add a run's mounts to a copy of the server's, and return `spawn(root)` there.
+
+        `root` is a path that leads into the view until `leave`, and never into another.
+        """
+        outcome: list[int | Exception] = []
+
+        def visit() -> None:
+            try:
+                thread = os.readlink("/proc/thread-self").rpartition("/")[2]
+                self._root = f"/proc/{thread}/root"
+                call("unshare", CLONE_FS)
+                self._join("mnt", CLONE_NEWNS)
+                call("unshare", CLONE_NEWNS)
+                os.chdir(scratch)
+                _take_steps(steps)
+                os.chdir(directory)
+                outcome.append(spawn(self._root))
+            except Exception as error:  # It is raised again below.
+                outcome.append(error)
+            self._entered.release()
+            self._left.acquire()
+
+        try:
+            _thread.start_new_thread(visit, ())
+        except RuntimeError:
+            raise BlockingIOError("no thread can be started") from None
+        self._is_visiting = True
+        self._entered.acquire()
+        if isinstance(outcome[0], Exception):
+            self.leave()
+            raise outcome[0]
+        return outcome[0]
+
+    def leave(self) -> None:
+        """End the thread in a view, if there is one, and wait until it has unmounted.
+
+        The kernel does that after the point at which a thread can be joined.
+        """
+        if self._is_visiting:
+            self._left.release()
+        while self._is_visiting:
+            time.sleep(LEAVING_S)
+            self._is_visiting = os.path.lexists(self._root)
 
 
 _WITH_TWO_PATHS = {

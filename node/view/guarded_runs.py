@@ -58,6 +58,7 @@ class KnownJob:
         self.missed_often: set[str] = set()
         self.small_files: Sequence[File] | None = None  # once they have been fetched
         self.is_traced = False
+        self.is_local = False  # This node sees the same files as the submitter.
         self.entries: dict[str, Entry] = {}  # for placeholders, made once
 
 

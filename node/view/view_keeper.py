@@ -16,6 +16,7 @@ from node.loop import Loop
 from node.running import processes
 from node.running.interfaces import Witness
 from node.transfer.fetching import Transfers
+from node.view import abilities
 from node.view.caller_link import CallerLink, JobClaim
 from node.view.directory_index import DirectoryIndex, ParentTask, read_index
 from node.view.file_service import HOME, FileService
@@ -23,7 +24,7 @@ from node.view.file_source import SourceSite
 from node.view.guarded_runs import GuardedRun, KnownJob, PlaceholderRun
 from node.view.view_frames import Head
 from node.view.view_process import ENDED, ViewProcess
-from node.view.view_run import ViewRun
+from node.view.view_run import Admission, ViewRun
 from node.view.view_servers import ViewServers
 from node.workspace.runs import RunFiles
 from records.checks import mapping, sequence, string
@@ -53,20 +54,49 @@ class ViewParts(NamedTuple):
 
 
 class CallersView:
-    """The server for one caller, and its runs."""
+    """The server for one caller, and its runs.
+
+    The admission of a run that has ended serves the next run that would ask the same,
+    unless the server has denied anything: a new `begin` may then get a fresh mirror.
+    """
 
     def __init__(
         self, parts: ViewParts, ids: tuple[int, int], on_end: Callable[[], object]
     ) -> None:
         self.runs: set[ViewRun] = set()
         self.jobs: dict[str, KnownJob] = {}  # by key
+        self._spare: list[Admission] = []
+        self._denials = 0
         self._on_end = on_end
         self.process = parts.servers.start(ids, self._on_message)
+
+    def admit(self, request: Head) -> Admission:
+        """Have the server begin a run."""
+        if self._spare and self._spare[-1].request == request:
+            return self._spare.pop()
+        self._return_spare()
+        return Admission(request, self.process.ask(request), self._denials)
+
+    def release(self, admission: Admission) -> None:
+        """Undo `admit`."""
+        if admission.waited_s is not None and admission.denials == self._denials:
+            self._spare.append(admission)
+        else:
+            self._return(admission)
+
+    def _return_spare(self) -> None:
+        while self._spare:
+            self._return(self._spare.pop())
+
+    def _return(self, admission: Admission) -> None:
+        self.process.send({"do": "leave", "job": admission.request["job"]})
 
     def _on_message(self, head: Head) -> None:
         if "request" in head:
             spawn(self._pass_on(head))
         elif head:
+            self._denials += 1
+            self._return_spare()
             runs = [run for run in self.runs if run.belongs_to(head["job"])]
             pids = sequence(head["pids"])
             for run in [run for run in runs if run.witness.parent_pid in pids] or runs:
@@ -122,7 +152,8 @@ class ViewKeeper:
             path = parts.files.contents.path(file.digest)
             index = await self._loop.in_thread(read_index, path)
             claim = JobClaim(file, record.label, since_ns)
-            self._jobs.setdefault(key, self._new_job(record, index, claim))
+            job = self._jobs.setdefault(key, self._new_job(record, index, claim))
+            job.is_local = submitter.site == abilities.site()
         job = self._jobs[key] = self._jobs.pop(key)
         for old in list(self._jobs)[:-JOBS_MAX]:
             del self._jobs[old]
@@ -150,9 +181,9 @@ class ViewKeeper:
 
     def parent_at(self, root: str) -> ParentTask | None:
         """In a thread: return what the run with a `view_root` hands down, if any."""
-        bash = processes.read_process(int(root.split("/")[2]))
+        thread = processes.read_process(int(root.split("/")[2]))
         for run in list(self._view_of):
-            if bash is not None and run.witness.parent_pid == bash.parent:
+            if thread is not None and run.witness.parent_pid == thread.session:
                 return run.as_parent(self._parts.lasting_id)
         return None
 
@@ -184,10 +215,16 @@ class ViewKeeper:
         if obstacle:
             raise OSError(f"it cannot mount a view: {obstacle}")
 
-    def detach(self, run: ViewRun) -> None:
-        """Undo `attach`."""
+    def admit(self, run: ViewRun, request: Head) -> Admission:
+        """Have the server begin an attached run."""
+        return self._view_of[run].admit(request)
+
+    def detach(self, run: ViewRun, admission: Admission | None) -> None:
+        """Undo `attach` and `admit`."""
         view = self._view_of.pop(run, None)
         if view is not None:
             view.runs.remove(run)
+            if admission is not None:
+                view.release(admission)
             if not view.runs:
                 self._loop.timers[view.process.close] = self._loop.clock() + IDLE_S

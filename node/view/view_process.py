@@ -101,6 +101,8 @@ class ViewProcess:
                     self._on_message(head)
                 elif head["id"] in self._answers:
                     self._answers.pop(head["id"]).resolve(head)
+            if len(data) < RECEIVE_BYTES:
+                return
 
     def _ping(self) -> None:
         """A task that waits for a frozen server could not even be killed."""

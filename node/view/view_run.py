@@ -12,7 +12,7 @@ from node.contents.filesystem import remove_tree, status_of
 from node.contents.manifest import OUTSIDE, Entry, Kind
 from node.futures import LoopFuture
 from node.running.interfaces import UNMOUNTED, Prepared, ViewEntry, Witness
-from node.view import abilities, upper_layers
+from node.view import upper_layers
 from node.view.directory_index import Outer, ParentTask
 from node.view.guarded_runs import GuardedRun, KnownJob, RunHost, row_of
 from node.view.upper_layers import DirectoryLayer, OutsideLayer
@@ -22,7 +22,7 @@ from node.workspace.changes import Changes
 from node.workspace.layout import Layout
 from node.workspace.runs import RunFiles, WorkspaceSlot
 from records.checks import mapping, real, sequence, string
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 from records.ended import Lack
 from records.needs import File
 from records.record import Content, Record
@@ -30,13 +30,22 @@ from records.submitter import CATALOG_NAME, DIRECTORY_NAME
 from records.ways import Way, way_of
 
 DIRECTORY_SCRATCH = "directory", "work"
-ROOT_SCRATCH = "root", "root-work", "outside"
+ROOT_SCRATCH = "root", "root-work"
 SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
 OWNER_ERROR = re.compile(r"(?i)(?:owner|chown).*Invalid argument")  # of an unmapped id
 CROSS_DEVICE_ERROR = re.compile(r"(?i)cross-device link|EXDEV")
 
 with open(os.path.join(os.path.dirname(__file__), "entering.py")) as _file:
     ENTERING = _file.read()
+
+
+class Admission(NamedTuple):
+    """A `begin` that was sent to a server. It serves one run after another."""
+
+    request: Head
+    answer: LoopFuture[Head]
+    denials: int  # how many the server had reported before
+    waited_s: float | None = None  # the server's count at the end of its last run
 
 
 class ViewHost(RunHost, Protocol):
@@ -48,8 +57,11 @@ class ViewHost(RunHost, Protocol):
     async def await_ready(self, server: ViewProcess) -> None:
         """Wait until a server has mounted its view. Raises OSError."""
 
-    def detach(self, run: ViewRun) -> None:
-        """Undo `attach`."""
+    def admit(self, run: ViewRun, request: Head) -> Admission:
+        """Have the server begin an attached run."""
+
+    def detach(self, run: ViewRun, admission: Admission | None) -> None:
+        """Undo `attach` and `admit`."""
 
 
 class ViewRun(GuardedRun):
@@ -71,12 +83,11 @@ class ViewRun(GuardedRun):
         self._way = way_of(self._grant)
         self._kind = self._way.value
         self._server: ViewProcess | None = None
-        self._has_begun = False
+        self._admission: Admission | None = None  # while the server knows this run
         self._scratch = self._lower = self._lower_root = ""
         self._has_dropped = False
         self._earlier: dict[str, Entry] = {}  # the results of earlier tasks
         self._staying: set[tuple[str, str, int]] = set()  # from `_looks`
-        self._view_key = ""  # under which the server knows its job
 
     # --- before the run ---------------------------------------------------------------
 
@@ -85,18 +96,17 @@ class ViewRun(GuardedRun):
         job = await self._open_job()
         server = self._server = await self._views.attach(self, job, self._way)
         # The server gets ready meanwhile, unless it must know of earlier results.
-        begun = None if self._record.needs.after else await self._begin(server, job)
+        begun = None if self._record.needs.after else await self._begin(job)
         task = await super().prepare()
         assert self._slot is not None
-        await self._slot.thread.submit(self._make_scratch, self._slot)
-        begun = begun or await self._begin(server, job)
+        begun = begun or await self._begin(job)
         await self._views.await_ready(server)
-        answer = await begun
+        answer = await begun.answer
         if "error" in answer:
-            self._has_begun = False
+            self._admission = None
             self._witness.note(f"{UNMOUNTED}: {answer['error']}", Lack.NO_VIEW)
             return task
-        self.waited_s = -real(answer["waited"])
+        self.waited_s = -(begun.waited_s or real(answer["waited"]))
         staying = mapping(answer["staying"])
         if staying:
             self._staying = await self._slot.thread.submit(_looks, staying.items())
@@ -124,10 +134,9 @@ class ViewRun(GuardedRun):
             workspace=task.directory,
         )
 
-    async def _begin(self, server: ViewProcess, job: KnownJob) -> LoopFuture[Head]:
+    async def _begin(self, job: KnownJob) -> Admission:
         index, contents = self._record.needs.file(DIRECTORY_NAME), self._files.contents
-        submitter = self._record.needs.submitter
-        assert index is not None and submitter is not None
+        assert index is not None
         trace, trace_path = self._grant.get("trace"), ""
         if trace is not None and trace.digest not in contents.held:
             if "caller" not in self._grant:
@@ -135,18 +144,17 @@ class ViewRun(GuardedRun):
                 contents.release([trace.digest])
         if trace is not None and trace.digest in contents.held:
             trace_path = contents.path(trace.digest)
-        self._view_key = f"{job.key} {self._kind} {hash(frozenset(self._earlier))}"
-        self._has_begun = True
         request = {
             "do": "begin",
-            "job": self._view_key,
+            "job": f"{job.key} {self._kind} {hash(frozenset(self._earlier))}",
             "index": contents.path(index.digest),
             "changes": {p: row_of(e) for p, e in self._earlier.items()},
             "trace": trace_path,
             "is_full": self._way is Way.FULL,
-            "is_local": submitter.site == abilities.site(),
+            "is_local": job.is_local,
         }
-        return server.ask(request)
+        self._admission = self._views.admit(self, request)
+        return self._admission
 
     async def _receive_outside(self, keys: set[str]) -> None:
         if self._way is not Way.FULL:
@@ -161,11 +169,17 @@ class ViewRun(GuardedRun):
                 layout.drop(path)
         self._unsent, self._earlier = layout.unsent, layout.earlier
 
-    def _make_scratch(self, slot: WorkspaceSlot) -> None:
-        workspace = slot.workspace
+    def _build(self, slot: WorkspaceSlot, make_layout: Callable[[], Layout]) -> None:
+        workspace, is_new = slot.workspace, not slot.is_noted
         self._scratch = scratch = slot.folder
+        super()._build(slot, make_layout)
         workspace.set_top_mode(self._job.index.mode | 0o700)
-        self._empty_scratch()
+        is_full = self._way is Way.FULL
+        if is_new:
+            for name in DIRECTORY_SCRATCH + ROOT_SCRATCH * is_full:
+                os.mkdir(f"{scratch}/{name}")
+        if is_full:
+            _make_empty(f"{scratch}/outside")
         if OUTSIDE in workspace.placed:
             os.rename(f"{workspace.path}/{OUTSIDE}", f"{scratch}/outside")
             os.chmod(f"{scratch}/outside", 0o755)
@@ -174,26 +188,12 @@ class ViewRun(GuardedRun):
                 workspace.path, workspace.placed, self._job.index
             )
 
-    def _empty_scratch(self) -> None:
-        """In the thread: give the overlays empty directories."""
-        is_full = self._way is Way.FULL
-        for name in DIRECTORY_SCRATCH + ROOT_SCRATCH * is_full:
-            path = f"{self._scratch}/{name}"
-            with suppress(FileExistsError):
-                os.mkdir(path)
-            os.chmod(path, 0o755)
-            for each in os.listdir(path):
-                remove_tree(f"{path}/{each}")
-
-    def _park(self, slot: WorkspaceSlot, job: str) -> None:
-        super()._park(slot, job)
-        slot.thread.submit(self._empty_scratch)  # while the next task is granted
-
     # --- during and after the run -----------------------------------------------------
 
     def belongs_to(self, view_key: object) -> bool:
         """Return whether the server knows this run's job by a key."""
-        return self._has_begun and view_key == self._view_key
+        admission = self._admission
+        return admission is not None and view_key == admission.request["job"]
 
     def as_parent(self, lasting_id: str) -> ParentTask | None:
         """Return what it hands down to the tasks that it adds on this node."""
@@ -213,13 +213,18 @@ class ViewRun(GuardedRun):
     async def settle(self, has_succeeded: bool, errors: str) -> None:
         """Hear the last denials, read the upper layers, and perhaps make a trace."""
         assert self._slot is not None
-        if not self._has_begun:
+        if self._admission is None:
             return self._leave()
         try:
-            self.waited_s += real((await self._end())["waited"])
+            ended, layers = self._end(), None
+            if not self._witness.lack:  # The server answers meanwhile.
+                layers = self._slot.thread.submit(self._read_layers, self._slot)
+            waited_s = real((await ended)["waited"])
+            self.waited_s += waited_s
+            self._admission = self._admission._replace(waited_s=waited_s)
             self._look_for_signs(has_succeeded, errors)
-            if not self._witness.lack:
-                changed = await self._slot.thread.submit(self._read_layers, self._slot)
+            if layers is not None and not self._witness.lack:
+                changed = await layers
                 if changed:
                     why = f"it changes {changed}, which is outside the directory"
                     self._witness.note(why, Lack.HOME)
@@ -232,17 +237,14 @@ class ViewRun(GuardedRun):
         finally:
             self._leave()
 
-    async def _end(self, trace: str = "") -> Head:
-        assert self._server is not None
-        request = {"do": "end", "job": self._view_key, "trace": trace, "is_over": False}
-        return await self._server.ask(request)
+    def _end(self, trace: str = "") -> LoopFuture[Head]:
+        assert self._server is not None and self._admission is not None
+        job = self._admission.request["job"]
+        return self._server.ask({"do": "end", "job": job, "trace": trace})
 
     def _leave(self) -> None:
-        if self._has_begun and self._server is not None:
-            request = {"do": "end", "job": self._view_key, "trace": "", "is_over": True}
-            self._server.ask(request)
-        self._has_begun = False
-        self._views.detach(self)
+        admission, self._admission = self._admission, None
+        self._views.detach(self, admission)
 
     def _look_for_signs(self, has_succeeded: bool, errors: str) -> None:
         sign = ""
@@ -308,6 +310,14 @@ class ViewRun(GuardedRun):
         """Stop building, and remove the workspace."""
         self._leave()
         super().discard()
+
+
+def _make_empty(folder: str) -> None:
+    with suppress(FileExistsError):
+        os.mkdir(folder)
+    os.chmod(folder, 0o755)
+    for name in os.listdir(folder):
+        remove_tree(f"{folder}/{name}")
 
 
 def _looks(paths: Iterable[tuple[str, object]]) -> set[tuple[str, str, int]]:

@@ -5,6 +5,7 @@ with it, however it ends. Standard input is a socket to the node (view_process.p
 
     begin   a run of a job; the answer says how to mount its view
     end     of a run, and perhaps make the job's trace. All denials precede the answer.
+    leave   undo a `begin`, which may have served several runs in a row; no answer
     ping
     answer  from the caller, to a request that the server has sent with `ask`
 
@@ -42,7 +43,7 @@ from records.compat import NamedTuple
 
 PR_SET_PDEATHSIG = 1
 LOOK_S = 0.02
-RECEIVE_BYTES = 1 << 20
+RECEIVE_BYTES = 1 << 18
 IDLE_JOBS_MAX = 4  # whose mirrors are kept
 CHECKED_MAX = 5000  # paths; a new mirror is quicker than a check of more
 
@@ -72,6 +73,7 @@ class ViewServer:
 
     def __init__(self, node: socket.socket, own: NodeFolders) -> None:
         self._node, self._received = node, bytearray()
+        self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         self._cache, stage = ChunkCache(own.state), f"{own.state}/views/stage"
         entering.call("mount", "leoronic", stage, "tmpfs", 0, "mode=755")
         os.mkdir(f"{stage}/trees")
@@ -93,10 +95,10 @@ class ViewServer:
             if self._trees.fd in ready:
                 self._trees.serve()
             if self._node.fileno() in ready:
-                data = self._node.recv(RECEIVE_BYTES)
-                if not data:
+                size = self._node.recv_into(self._buffer)
+                if not size:
                     return
-                self._received += data
+                self._received += self._buffer[:size]
                 for head, body in take_messages(self._received):
                     self._handle(head, body)
             self._trees.look()
@@ -118,6 +120,9 @@ class ViewServer:
                 self._send({"id": head["id"], "error": str(error)})
         elif head["do"] == "end":
             self._end(self._jobs.get(string(head["job"])), head)
+        elif head["do"] == "leave":
+            with suppress(KeyError):  # Its `begin` has failed.
+                self._jobs[string(head["job"])].runs -= 1
         else:
             self._send({"id": head["id"]})
         for tracing in [each for each in self._tracings if each.advance()]:
@@ -173,8 +178,6 @@ class ViewServer:
             self._tracings[tracing] = head["id"]
         else:
             self._send({"id": head["id"], "waited": self._trees.waited_s})
-        if job is not None:
-            job.runs -= flag(head["is_over"])
 
     def _drop(self, job: ViewJob) -> None:
         for mirror in job.mirrors:
