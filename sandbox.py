@@ -28,6 +28,7 @@ from conditions import Condition
 from node.config.node_settings import Settings
 from node.futures import Activity, Event, spawn
 from node.loop import Loop, clock
+from node.running import heap
 from node.running.disks import ANSWER_S, FRESH_S, NO_SPACE, DiskWatch, Evictor, describe
 from node.running.environment import task_environ, which
 from node.running.execution import GRACE_S, LINGER_S, Execution
@@ -52,6 +53,7 @@ CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
 VOID_GRACE_S = 0.2  # for a trap to clean up; a stub waits meanwhile
 PAGE_BYTES = 4096
+TRIM_RUNS, TRIM_S = 1000, 3.0  # after so many runs and such a pause, memory is returned
 
 
 class RunListener(Protocol):
@@ -136,6 +138,7 @@ class Sandbox:
         self._folder = os.path.join(config.home, "runs")
         self._runs: dict[str, LocalRun] = {}
         self._pause_reason = ""
+        self._untrimmed_runs = 0
         self._environ = environ = task_environ(config.home, config.program)
         # Programs are looked up once, because a folder on the PATH may hang later.
         bash, ionice = which("bash", environ) or "/bin/bash", which("ionice", environ)
@@ -402,6 +405,16 @@ class Sandbox:
             if self.disks.is_broken:
                 self._executor.killed.setdefault(run.key, self.disks.trouble)
         self._owner.on_run_ended(ended, small)
+        self._trim_later()
+
+    def _trim_later(self) -> None:
+        self._untrimmed_runs += 1
+        if self._untrimmed_runs >= TRIM_RUNS:
+            self._loop.timers[self._trim] = clock() + TRIM_S
+
+    def _trim(self) -> None:
+        self._untrimmed_runs = 0
+        self._loop.in_thread(heap.trim)
 
     async def _judge(self, run: LocalRun, execution: Execution, ended: Ended) -> Ended:
         """Add what a run lacked, or how this machine differs. A lack is a failure."""

@@ -72,7 +72,7 @@ _ENTRIES = (
     VerbEntry(
         "retry", "commands.submit.retry", RUNNING, tab_states=FINISHED, is_late=True
     ),
-    VerbEntry("jobs", "commands.tasks.jobs", WATCHING),
+    VerbEntry("jobs", "commands.tasks.jobs", WATCHING, is_late=True),
     VerbEntry(
         "get_queue",
         "commands.tasks.get_queue",
@@ -97,7 +97,9 @@ _ENTRIES = (
         synonyms="cancel del delete kill rm scancel",
         tab_states=UNFINISHED,
     ),
-    VerbEntry("clean", "commands.tasks.clean", REMOVING, tab_states=FINISHED),
+    VerbEntry(
+        "clean", "commands.tasks.clean", REMOVING, tab_states=FINISHED, is_late=True
+    ),
     VerbEntry("add_task", "commands.seven_fields.add_task", FIELDS),
     VerbEntry("add_tasks_from_file", "commands.seven_fields.add_task", FIELDS),
     VerbEntry("add_tasks_from_str", "commands.seven_fields.add_task", FIELDS),
@@ -129,14 +131,14 @@ _ENTRIES = (
     VerbEntry("join", "commands.programs.join", MACHINES, is_program=True),
     VerbEntry("update", "commands.programs.update", MACHINES, is_program=True),
     VerbEntry("borrow", "commands.borrow.borrow", MACHINES, is_program=True),
-    VerbEntry("new_cookie", "commands.machines.new_cookie", MACHINES),
+    VerbEntry("new_cookie", "commands.machines.new_cookie", MACHINES, is_late=True),
     VerbEntry(
         "help", "commands.programs.help", OTHER, is_program=True, function="help_"
     ),
     # For the functions, the page, borrow and update.
-    VerbEntry("complete", "commands.completion"),
-    VerbEntry("view", "commands.web.views"),
-    VerbEntry("borrowable", "commands.machines.borrowable"),
+    VerbEntry("complete", "commands.completion", is_late=True),
+    VerbEntry("view", "commands.web.views", is_late=True),
+    VerbEntry("borrowable", "commands.machines.borrowable", is_late=True),
     VerbEntry("update_start", "commands.machines.update_start"),
     VerbEntry("update_status", "commands.machines.update_start"),
     VerbEntry("update_attach", "commands.attaching", is_late=True),
