@@ -36,10 +36,12 @@ from tests.support.updates import Ghost
 
 ADDRESSES = ["127.14.0.%d" % n for n in range(31, 39)]
 MANY = 100000
+WORN_TASKS = 18000  # after which idle memory is measured again
+SETTLE_S = 6.0  # until a node has ended its helpers and returned free memory
 IDLE_S = 20.0  # for which idle nodes are observed
 USUAL = "/usr/bin/python3"  # the interpreter that most users have
 PYTHON = USUAL if os.path.exists(USUAL) else sys.executable
-options = argparse.Namespace(rounds=5, tasks=2000)  # The command line overrides these.
+options = argparse.Namespace(rounds=5, tasks=3000)  # The command line overrides these.
 
 
 def row(what, values, floors=(), floor="", is_cost=False):
@@ -121,9 +123,24 @@ def one_node():
             )
             what = "`%s`" % command + ", each output fetched" * bool(after)
             row(f"one node, {options.tasks} x {what}, tasks/s", *found, "xargs -P2")
-            if command == "true":
-                count = options.tasks * options.rounds
-                row(f"idle comrade after {count:,} tasks, MiB", [pss(*pids_of(node))])
+        if shutil.which("tsp"):
+            found = beside(partial(xargs, node), partial(task_spooler, node))
+            row(f"task-spooler, {options.tasks} x `true`, tasks/s", *found, "xargs -P2")
+
+
+def task_spooler(node):
+    """Return tasks per second of a private task-spooler with two slots."""
+    script = (
+        f"for ((i = 0; i < {options.tasks}; i++)); do tsp bash -c true; done; "
+        "while tsp -l | grep -q -w -e queued -e running; do sleep 0.01; done"
+    )
+    with tempfile.TemporaryDirectory() as folder:
+        private = f"export TS_SOCKET={folder}/socket TS_SLOTS=2 TMPDIR={folder}; "
+        run(node, private + "tsp -S 2 &>/dev/null")
+        try:
+            return options.tasks / timed(node, private + script)
+        finally:
+            run(node, private + "tsp -K")
 
 
 def beside_parallel():
@@ -420,6 +437,15 @@ def idle():
         True,
     )
     row("idle ghost, MiB", ghosts)
+    with ExitStack() as stack:
+        (node,) = cluster(stack, 1, cores=2)
+        batches = max(WORN_TASKS // options.tasks, 1)
+        for _ in range(batches):
+            rate(node)
+        time.sleep(SETTLE_S)
+        what = f"idle comrade after {batches * options.tasks:,} tasks, MiB"
+        row(what, [pss(*pids_of(node))])
+        row("its anonymous memory, MiB", [anonymous(node.pid)])
     with ExitStack() as stack:
         pids = [node.pid for node in cluster(stack, 3, cores=2)]
         time.sleep(3)  # until they have met
