@@ -33,6 +33,7 @@ OUTPUTS_BYTES = 8 << 20  # of the newest small outputs; output_store.py takes ol
 OUTPUTS_BYTES_MAX = 64 << 20  # beyond this they go even if it cannot take them
 MOVED_BYTES = 2 << 20  # of outputs at once, so that changes need not wait long
 UNSAVED_BYTES_MAX = 8 << 20  # of small outputs in memory, while the disk fails
+RECENT_OUTPUTS, RECENT_BYTES_MAX = 64, 2048  # stay in memory, to be printed at once
 ROWS_MAX = 333  # in one statement: older versions of SQLite take 999 values
 RETRY_S = 1.0
 
@@ -105,6 +106,7 @@ class DatabaseWriter:
         self.db = db
         self.thread = loop.thread()
         self.unsaved_outputs: dict[str, bytes] = {}  # by digest; any thread may add
+        self.recent_outputs: dict[str, bytes] = {}  # the newest short ones on the disk
         # Told in the event loop which contents were named by records that are removed.
         self.on_removed: Callable[[set[str]], object] | None = None
         # Called in the event loop when there may be `surplus_outputs`.
@@ -213,9 +215,16 @@ class DatabaseWriter:
             self._is_healthy = False
             return describe(problem, self._home)
         self._saved_facts = facts
+        self._remember_recent(outputs)
         for digest in outputs:
             self.unsaved_outputs.pop(digest, None)
         return ""
+
+    def _remember_recent(self, outputs: Mapping[str, bytes]) -> None:
+        short = [each for each in outputs.items() if len(each[1]) <= RECENT_BYTES_MAX]
+        if short:  # The event loop may be reading the old one.
+            newest = [*self.recent_outputs.items(), *short][-RECENT_OUTPUTS:]
+            self.recent_outputs = dict(newest)
 
     def _adds_a_task(self, change: Change) -> bool:
         keys = (key.encode() for key, row in change.rows.items() if row)

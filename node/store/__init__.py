@@ -231,10 +231,10 @@ class Store:
         if self._lock < 0:  # The relay has no access to the database.
             found.resolve(None)
             return found
-        unsaved = self.printed.get(digest)
-        if unsaved is None:
+        at_hand = self.printed.get(digest, self._journal.recent_outputs.get(digest))
+        if at_hand is None:
             return self._journal.thread.submit(self.find, digest)
-        found.resolve(unsaved)
+        found.resolve(at_hand)
         return found
 
     async def outputs(self, digests: Sequence[str]) -> dict[str, bytes]:
