@@ -35,10 +35,20 @@ import time
 
 TYPE_CHECKING = False  # typing would slow the start
 if TYPE_CHECKING:
-    from node.view.entering import Guest
+    from typing import Callable, Protocol  # novm
 
-if sys.version_info < (3, 8):
-    import subprocess
+    class ViewGuest(Protocol):
+        """The class Guest of node/view/entering.py."""
+
+        def start(
+            self,
+            scratch: str,
+            steps: list[list[str]],
+            directory: str,
+            spawn: Callable[[str], int],
+        ) -> int: ...
+        def leave(self) -> None: ...
+
 
 LENGTH = struct.Struct("I")
 DESCRIPTORS = struct.Struct("2i")  # stdout and stderr
@@ -137,6 +147,8 @@ def spawn(
         how = os.posix_spawn  # novm
         return how(path, argv, environ, file_actions=copies, setpgroup=0)
     else:
+        import subprocess
+
         process = subprocess.Popen(
             argv,
             executable=path,
@@ -183,7 +195,7 @@ class Parent:
         self._is_reaper = become_reaper()
         self._signals = catch_signals()
         self._shell = 0  # the pid of the task's bash, until that has ended
-        self._guest: Guest | None = None  # from its first task in a view on
+        self._guest: ViewGuest | None = None  # from its first task in a view on
         self._cpu_s, self._peak_bytes = 0.0, 0
 
     def serve(self) -> None:
@@ -268,7 +280,9 @@ class Parent:
 
         try:
             if self._guest is None:
-                entering: dict[str, type[Guest]] = {}
+                if sys.version_info < (3, 8):  # for `spawn`, which cannot in a view
+                    import subprocess  # noqa: F401
+                entering: dict[str, Callable[[int], ViewGuest]] = {}
                 exec(source, entering)
                 self._guest = entering["Guest"](server)
             self._shell = self._guest.start(scratch, steps, directory, spawn_bash)

@@ -10,9 +10,9 @@ A *step* is a verb and its paths; mount_plan.py makes them.
 
 from __future__ import annotations
 
-import _thread
 import ctypes
 import os
+import threading
 import time
 
 TYPE_CHECKING = False  # typing would slow the start
@@ -117,7 +117,7 @@ class Guest:
         self._server = server
         self._is_visiting = False
         self._root = ""  # of the thread that is in a view
-        self._entered, self._left = _thread.allocate_lock(), _thread.allocate_lock()
+        self._entered, self._left = threading.Lock(), threading.Lock()
         self._entered.acquire()  # Each is released to wake the other thread.
         self._left.acquire()
         try:  # Before Python 3.9, the end of a thread would load it from the view.
@@ -164,7 +164,7 @@ class Guest:
             self._left.acquire()
 
         try:
-            _thread.start_new_thread(visit, ())
+            threading.Thread(target=visit, daemon=True).start()
         except RuntimeError:
             raise BlockingIOError("no thread can be started") from None
         self._is_visiting = True

@@ -129,3 +129,14 @@ def test_a_run_whose_server_is_killed_does_not_count(cluster, work, tmp_path):
     script = f"leoronic_wait {task} && leoronic_get_output {task}"
     assert cluster.sh(script, work)[:2] == (0, "1\n")
     assert began.read_text() == "\n\n"
+
+
+def test_each_run_has_a_root_of_its_own_that_ends_with_it(cluster, work):
+    """It belongs to a thread of the parent, which forks no copy of itself."""
+    line = (
+        ": {}; thread=${LEORONIC_VIEW_ROOT#/proc/}; thread=${thread%/root}; "
+        "[ -d /proc/$PPID/task/$thread ] && echo $LEORONIC_VIEW_ROOT"
+    )
+    code, out, err = cluster.sh(f"leoronic_map '{line}' -- {{1..8}}", work)
+    assert (code, len(set(out.split()))) == (0, 8), err
+    assert not any(map(os.path.exists, out.split()))
