@@ -58,7 +58,7 @@ class Layout:
         self.placeholders: dict[str, Entry] = {}  # files that are not in `items`
         self.spare_links: list[str] = []  # a disk without links can do without these
         self._present = NO_RESULTS.present  # `earlier` without the removals
-        self._first: tuple[Manifest, dict[str, Item]] = NO_MANIFEST, {}
+        self._first: tuple[Manifest, dict[str, Item]] = (NO_MANIFEST, {})
         self._listing = Listing({}, {})
         if previous is not None:
             self._first, self._listing = previous._first, previous._listing
