@@ -139,8 +139,7 @@ class OutputPrinter:
             self._switch_to(record, current_key)
             return True
         if run is not None and run.phase in LIVING:
-            if self._is_on_probation(record, run):
-                self.poll_at = max(self.poll_at, self._followed_at + QUICK_S)
+            self._hold_back(record, run)
             if now < self.poll_at:
                 return False
         has_ended = run is None or run.phase not in LIVING
@@ -176,8 +175,18 @@ class OutputPrinter:
     @staticmethod
     def _is_discounted(record: Record, run: Run) -> bool:
         """Return whether a run's failure is excused, or another run has outrun it."""
-        is_outrun = record.state is State.DONE and run.phase in LIVING
+        is_outrun = record.state is State.DONE and (
+            run.phase in LIVING
+            or (run.is_good and run is not record.runs[record.telling_run() or ""])
+        )
         return is_outrun or record.is_excused(run)
+
+    def _hold_back(self, record: Record, run: Run) -> None:
+        """Postpone reading a live run that another one is likely to replace."""
+        if record.needs.race and self.may_hold_back:
+            self.poll_at = self._call.core.now + QUICK_S
+        elif self._is_on_probation(record, run):
+            self.poll_at = max(self.poll_at, self._followed_at + QUICK_S)
 
     def _is_on_probation(self, record: Record, run: Run) -> bool:
         """Return whether output is held back, because a quick failure would not count.
@@ -246,7 +255,8 @@ class OutputPrinter:
 
     def _switch_to(self, record: Record, run_key: str) -> None:
         former = record.runs.get(self._run_key)
-        if former and former.phase is Phase.ENDED and not record.is_excused(former):
+        has_failed = former and former.phase is Phase.ENDED and not former.is_good
+        if former and has_failed and not record.is_excused(former):
             # As in a local loop that retries, each attempt's output is printed.
             if any(progress.offset for progress in self._progress.values()):
                 self._call.err(f"{title(record)} runs again; its new output follows")

@@ -90,6 +90,7 @@ def explanation(core: Core, record: Record) -> Iterator[str]:
     if losses:
         yield "lost its node " + counted(losses, "time")
     yield from _repeats(record)
+    yield from _races(record)
     yield from _way(core, record)
     retry = lookup.retry_of(core, record)
     if retry is not None:
@@ -122,6 +123,19 @@ def _repeats(record: Record) -> Iterator[str]:
                 outcome = f"was checked on {record.adder}, where it failed too"
             what = run.detail.get("cause") or f"exit {run.detail.get('exit')}"
             yield f"a failure on {node} ({run.detail['sign']}) {outcome}: {what}"
+
+
+def _races(record: Record) -> Iterator[str]:
+    """Describe the second copies, and the runs that have left a race to another."""
+    if not record.needs.race:
+        return
+    for key in sorted(record.runs, key=run_order):
+        run = record.runs[key]
+        node = run.detail.get("node", "")
+        if run.original and key in record.living():
+            yield f"a second copy runs on {node}"
+        elif "why" in run.detail and record.rivals(key):
+            yield f"the run on {node} does not count: {run.detail['why']}"
 
 
 def _way(core: Core, record: Record) -> Iterator[str]:
@@ -204,6 +218,10 @@ def reason(core: Core, record: Record) -> str:
         return cause(record) or f"exit {detail(record).get('exit')}"
     if record.delivery_error:
         return "not delivered: " + record.delivery_error
+    if record.state is State.RUNNING and record.needs.race:
+        others = (record.runs[key] for key in record.living()[1:])
+        nodes = [run.detail.get("node", "") for run in others if run.original]
+        return f"a second copy runs on {listed(nodes)}" if nodes else ""
     if record.state is not State.WAITING:
         return ""
     for check in _cluster_checks(core, record):

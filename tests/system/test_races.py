@@ -39,7 +39,7 @@ def racing_map(name, slow_node, slowly, rest):
 @pytest.mark.parametrize("slow", ["home", "ghost"])
 def test_the_output_the_files_and_the_next_step_come_from_the_copy(cluster, home, slow):
     node = cluster.nodes[0] if slow == "home" else cluster.ghosts[0]
-    slowly = "echo half >{}.out; echo half >{}.part; sleep 987"
+    slowly = "echo half | tee {}.out; echo half >{}.part; sleep 987"
     first = racing_map(slow, node, slowly, "echo $LEORONIC_RUN | tee {}.out")
     code, out, err = shell(cluster, home, first)
     assert code == 0, err
@@ -52,6 +52,9 @@ def test_the_output_the_files_and_the_next_step_come_from_the_copy(cluster, home
     rows = [row for row in cluster.nodes[0].rows() if row["name"] == slow]
     assert [row["attempt"] for row in rows] == [1] * 6
     assert not [row for row in rows if row["node"].endswith("@" + node.address)]
+    ids = " ".join(row["id"] for row in rows)
+    _, told, _ = shell(cluster, home, f"for id in {ids}; do leoronic_why $id; done")
+    assert f"@{node.address} does not count: a second copy has finished first" in told
 
 
 def test_race_contradicts_retries_0(cluster, home):
