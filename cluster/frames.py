@@ -27,6 +27,7 @@ from records.checks import (
     text_to,
 )
 from records.compat import NamedTuple, TypedDict
+from records.estimates import BASES_MAX, Estimate, Estimates
 
 Fields = Mapping[str, object]  # a frame as it was decoded from JSON
 
@@ -314,11 +315,22 @@ class Holding(NamedTuple):
     number: int
     presence: Presence
     source: str  # the id of the node that sent or sends it; '' if it originated here
+    estimates: Estimates = ()  # by the node on which it originated
 
 
 def _holding(value: object) -> Holding:
-    number, presence, source = sequence(value)
-    return Holding(NUMBER(number), Presence(NUMBER(presence)), _word(source))
+    number, presence, source, estimates = sequence(value)
+    where = NUMBER(number), Presence(NUMBER(presence)), _word(source)
+    return Holding(*where, tuple(map(_estimate, sequence(estimates)[: 1 + BASES_MAX])))
+
+
+def _estimate(value: object) -> Estimate:
+    size, base = sequence(value)
+    return Estimate(NUMBER(size), _base(base))
+
+
+def _base(value: object) -> str:
+    return "" if value == "" else DIGEST(value)
 
 
 def parse_holds(fields: Fields) -> tuple[str, dict[str, Holding]]:
@@ -337,6 +349,7 @@ class Order(NamedTuple):
     spare: bool  # no run waits for it
     direct: bool = False  # from ghost to ghost, not through their clairvoyants
     hops: int = HOPS_MAX  # how often it may still be passed on
+    base: str = ""  # a content that both nodes have, from which it differs little
 
 
 def parse_order(fields: Fields) -> Order:
@@ -349,4 +362,5 @@ def parse_order(fields: Fields) -> Order:
         spare=field(fields, "spare", flag),
         direct=field(fields, "direct", flag),
         hops=field(fields, "hops", number_to(HOPS_MAX)),
+        base=field(fields, "base", _base),
     )

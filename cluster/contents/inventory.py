@@ -14,6 +14,7 @@ from collections import deque
 from typing import Callable, Container, Iterable, Mapping
 
 from cluster.frames import Holding, Presence
+from records.estimates import Estimate
 from records.needs import File
 
 FORGET_S = 600.0  # the holdings of a process that is absent this long are dropped
@@ -82,6 +83,27 @@ class Inventory:
         """Return the writers that have a content completely, present or not."""
         copies = self.copies(digest).items()
         return [w for w, holding in copies if holding.presence is Presence.HERE]
+
+    def estimates(self, digest: str) -> list[Estimate]:
+        """Return the ways in which less than all of a content travels, the best first."""
+        holdings = self.copies(digest).values()
+        return sorted(each for holding in holdings for each in holding.estimates)
+
+    def has(self, writer: str, digest: str) -> bool:
+        """Return whether a process has a content completely."""
+        holding = self.copies(digest).get(writer)
+        return holding is not None and holding.presence is Presence.HERE
+
+    def travel(self, file: File, *writers: str) -> Estimate:
+        """Return the least that travels of a content, with a base that these all have.
+
+        Without writers, that is what travels to a node that has no base.
+        """
+        for estimate in self.estimates(file.digest):
+            has_base = writers and all(self.has(w, estimate.base) for w in writers)
+            if (has_base or not estimate.base) and 0 < estimate.size < file.size:
+                return estimate
+        return Estimate(file.size, "")
 
     def has_all(self, writer: str, files: Iterable[File]) -> bool:
         """Return whether a process has all these contents completely."""

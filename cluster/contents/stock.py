@@ -12,6 +12,7 @@ from cluster.contents.inventory import Inventory
 from cluster.effects import Abandon, Fetch
 from cluster.frames import Holding, Order, Presence
 from cluster.owner import Owner
+from records.estimates import Estimates
 from records.record import SMALL_BYTES
 
 
@@ -24,6 +25,7 @@ class Stock:
         self.sent_listeners: list[Callable[[str, int], None]] = []
         self._writer, self._inventory, self._owner = writer, inventory, owner
         self._reports = 0
+        self._bases: dict[str, str] = {}  # that the leader chose, while a content comes
 
     # --- what the store reports -------------------------------------------------------
 
@@ -41,6 +43,12 @@ class Stock:
         if self._holding(digest).presence is Presence.HERE:
             self._report(digest, Presence.GONE)
 
+    def on_estimated(self, digest: str, estimates: Estimates) -> None:
+        """Learn that less than all of a content that is here will have to travel."""
+        holding = self._holding(digest)
+        if holding.presence is Presence.HERE and estimates != holding.estimates:
+            self._report(digest, Presence.HERE, holding.source, estimates)
+
     def on_fetch_failed(self, digest: str) -> None:
         """Learn that a Fetch has failed, or was refused for lack of room."""
         if self._holding(digest).presence is Presence.COMING:
@@ -51,6 +59,12 @@ class Stock:
         for listener in self.sent_listeners:
             listener(digest, size)
 
+    def base_for(self, digest: str) -> str:
+        """Return the content here from which another differs least, or ''."""
+        bases = [each.base for each in self._inventory.estimates(digest)]
+        ordered = self._bases.get(digest, "")
+        return next((base for base in (ordered, *bases) if base in self.files), "")
+
     # --- what the leader orders -------------------------------------------------------
 
     def obey(self, order: Order) -> None:
@@ -58,7 +72,7 @@ class Stock:
         digest, holding = order.digest, self._holding(order.digest)
         is_coming = holding.presence is Presence.COMING
         if digest in self.files:
-            self._report(digest, Presence.HERE, holding.source)
+            self._report(digest, Presence.HERE, holding.source, holding.estimates)
         elif not order.source:
             self._report(digest, Presence.GONE)
             if is_coming:
@@ -67,6 +81,7 @@ class Stock:
             self._report(digest, Presence.COMING, holding.source)
         else:
             self._report(digest, Presence.COMING, order.source)
+            self._bases[digest] = order.base
             how = order.spare, order.direct
             self._owner.emit(Fetch(digest, order.size, order.source, *how))
 
@@ -74,8 +89,16 @@ class Stock:
         unknown = Holding(0, Presence.GONE, "")
         return self._inventory.copies(digest).get(self._writer, unknown)
 
-    def _report(self, digest: str, presence: Presence, source: str = "") -> None:
+    def _report(
+        self,
+        digest: str,
+        presence: Presence,
+        source: str = "",
+        estimates: Estimates = (),
+    ) -> None:
         self._reports += 1
-        holding = Holding(self._reports, presence, source)
+        if presence is not Presence.COMING:
+            self._bases.pop(digest, None)
+        holding = Holding(self._reports, presence, source, estimates)
         self._inventory.note(self._writer, digest, holding, self._owner.now)
         self._owner.turn_by(self._owner.now)

@@ -15,7 +15,7 @@ from cluster.frames import Fields, Holding, parse_holds, parse_number
 from cluster.owner import Owner
 from cluster.replication.replication import Replication
 
-FRAME_HOLDINGS = 300  # about 30 KB
+FRAME_HOLDINGS = 300  # about 30 KB, and four times as much with bases
 
 
 class Reports:

@@ -9,8 +9,10 @@ where, and whether it can start now.
 2. A link carries one large transfer at a time, so that the first task can start early.
    Small ones overlap, to hide the round trips between them. A transfer does not wait
    for less urgent ones, and no spare copy starts on a link that is feeding a worker.
+   Sizes are those that travel, after compression or as differences.
 3. The node on which a content originated sends it once. Every later copy comes from a
    node that has it or is still receiving it, so a shared file flows down a chain.
+   But a source that can send differences comes first, since it sends far less.
 4. After a failure, that node is not sent that content for a time that doubles, and
    another source is preferred.
 """
@@ -25,6 +27,7 @@ from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.scheduler import Scheduler
 from records.compat import NamedTuple
+from records.estimates import Estimate
 from records.needs import File
 
 # A link takes another transfer while it carries fewer transfers and bytes than these.
@@ -53,11 +56,12 @@ class Transfer(NamedTuple):
     """A copy that is under way."""
 
     source: str  # a writer
-    size: int
+    size: int  # of the content
     urgency: Urgency
     route: tuple[Hop, ...]
     is_direct: bool = False
     is_cancelled: bool = False
+    travel: Estimate = Estimate(UNKNOWN_SIZE, "")
 
 
 class Setback(NamedTuple):
@@ -222,7 +226,10 @@ class CopyOrders:
                 for sender, receiver in route
             ):
                 transfer = Transfer(source.writer, file.size, urgency, route, is_direct)
-                self._order(file.digest, target.writer, transfer)
+                travel = self._inventory.travel(file, source.writer, target.writer)
+                self._order(
+                    file.digest, target.writer, transfer._replace(travel=travel)
+                )
                 return True
         return False
 
@@ -230,14 +237,15 @@ class CopyOrders:
         """Return whether a link that carries these transfers can take another."""
         if urgency > Urgency.FEED and any(t.urgency is Urgency.FEED for t in link):
             return False
-        sizes = [transfer.size for transfer in link if transfer.urgency <= urgency]
+        sizes = [t.travel.size for t in link if t.urgency <= urgency]
         limits = OVERLAPS if self._scheduler.in_line > LAST_TASKS else LAST_OVERLAPS
         return any(len(sizes) < count and sum(sizes) < size for count, size in limits)
 
     def _may_go_directly(self, file: File, source: Worker, target: Worker) -> bool:
         return (
             all(end.clairvoyant and not end.lease for end in (source, target))
-            and file.size >= DIRECT_BYTES_MIN
+            and self._inventory.travel(file, source.writer, target.writer).size
+            >= DIRECT_BYTES_MIN
             and self._indirect.get(target.writer, 0.0) <= self._owner.now
         )
 
@@ -248,7 +256,7 @@ class CopyOrders:
         holders = {w for w in self._inventory.holders(digest) if w in workers}
         origins = {writer for writer in holders if not copies[writer].source}
         failed = self._setbacks.get(digest, {}).get(target.writer, NO_SETBACK).source
-        ranked: dict[tuple[bool, bool, bool, int], list[Worker]] = {}
+        ranked: dict[tuple[bool, bool, bool, bool, int], list[Worker]] = {}
         for writer in sorted(self.keepers(digest)):
             if self._is_supplied(digest, writer, holders):
                 source = workers[writer]
@@ -256,7 +264,8 @@ class CopyOrders:
                 route = _route(source, target, is_direct)
                 is_reluctant = bool(source.lease or source.stuck or source.is_stopping)
                 uses_origin = any(sender in origins for sender, _ in route)
-                cost = writer == failed, is_reluctant, uses_origin, len(route)
+                is_whole = not self._inventory.travel(file, writer, target.writer).base
+                cost = writer == failed, is_reluctant, is_whole, uses_origin, len(route)
                 ranked.setdefault(cost, []).append(source)
         best = ranked[min(ranked)] if ranked else []
         return sorted(best, key=lambda w: len(self._sending.get(w.writer, ())))
@@ -280,7 +289,8 @@ class CopyOrders:
         )
         is_spare = transfer.urgency is not Urgency.FEED
         how = is_spare, transfer.is_direct
-        self._dispatch(Order(target, digest, transfer.size, source, *how))
+        order = Order(target, digest, transfer.size, source, *how)
+        self._dispatch(order._replace(base=transfer.travel.base))
 
 
 def _route(source: Worker, target: Worker, is_direct: bool = False) -> tuple[Hop, ...]:

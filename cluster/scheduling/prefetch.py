@@ -8,8 +8,8 @@ will follow on each worker. In each pass:
 
 1. A worker claims tasks whose inputs it has or is receiving. The node on which the
    inputs originated claims last, since it can run any of the others just as well.
-2. Each unclaimed task goes to the worker with spare appetite that lacks the fewest of
-   its bytes. Tasks that have not been copied anywhere go first.
+2. Each unclaimed task goes to the worker with spare appetite to which the fewest bytes
+   would travel. Tasks that have not been copied anywhere go first.
 """
 
 from __future__ import annotations
@@ -33,18 +33,23 @@ FOR_NOW = (*ROOM, *FOR_LATER)
 
 
 class Candidate:
-    """A waiting task, and how much of its inputs each worker has or is getting."""
+    """A waiting task, and how much of its inputs need not travel to each worker."""
 
-    def __init__(self, record: Record, files: tuple[File, ...], transfers: CopyOrders):
-        self.record, self.files = record, files
-        self.held: dict[str, int] = {}  # by writer
+    def __init__(self, record: Record, scheduler: Scheduler, transfers: CopyOrders):
+        self.record, self.files = record, scheduler.inputs.bulky[record.key]
+        self.held: dict[str, int] = {}  # by writer; `size` if it has or is getting all
         self.size = self.copies = 0
-        for file in files:
-            keepers = transfers.keepers(file.digest)
-            self.size += file.size
+        inventory = scheduler.inventory
+        for file in self.files:
+            keepers, whole = transfers.keepers(file.digest), inventory.travel(file).size
+            self.size += whole
             self.copies += len(keepers) - 1
             for writer in sorted(keepers):
-                self.held[writer] = self.held.get(writer, 0) + file.size
+                self.held[writer] = self.held.get(writer, 0) + whole
+            bases = (each.base for each in inventory.estimates(file.digest))
+            for writer in sorted(set().union(*map(inventory.holders, bases)) - keepers):
+                saved = whole - inventory.travel(file, writer).size
+                self.held[writer] = self.held.get(writer, 0) + saved
 
 
 class Round:
@@ -114,8 +119,9 @@ class Round:
 
     def _examine(self, record: Record) -> Candidate:
         if record.key not in self._examined:
-            files = self._scheduler.inputs.bulky[record.key]
-            self._examined[record.key] = Candidate(record, files, self._transfers)
+            self._examined[record.key] = Candidate(
+                record, self._scheduler, self._transfers
+            )
         return self._examined[record.key]
 
     def _would_run(self, worker: Worker, record: Record) -> bool:

@@ -11,6 +11,7 @@ pilot.
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from typing import Callable, Pattern
 
 from cluster.frames import (
@@ -22,8 +23,9 @@ from cluster.frames import (
 )
 from conditions import Condition, ConditionKind, valid_among
 from net import Fields
-from node.contents.manifest import NOT_INLINE
+from node.contents.manifest import NOT_INLINE, NUMBER_MAX
 from node.links.services import PilotAccess, Service, with_access
+from node.transfer.blocks import NO_BASE, BlockReader
 from records.compat import NamedTuple
 from records.encoding import decode, text_of
 from records.lease import BORROWED, JOB_TAG, session_of
@@ -70,6 +72,7 @@ class Guard:
         # A chain's answer names manifests, and those name large files. The streams that
         # carry either, by number: what to look for, and the last bytes so far.
         self._listings: dict[int, tuple[Pattern[bytes], bytes]] = {}
+        self._readers: dict[int, BlockReader] = {}  # for those that travel as blocks
         self._manifests: set[str] = set()
 
     def from_home(self, kind: str, fields: Fields) -> Verdict:
@@ -87,6 +90,8 @@ class Guard:
         elif kind == "OPEN":
             if fields["verb"] not in SERVED_BY_PILOT:
                 return _refuse(fields, NOT_AVAILABLE)
+            if not self._may_use_base(fields["args"]):
+                return _refuse(fields, NO_BASE)
         elif kind not in UNCHECKED_FROM_HOME:
             return Verdict()
         return Verdict(fields)
@@ -101,6 +106,8 @@ class Guard:
         if kind == "OFFER":
             return Verdict(self._restricted_offer(fields))
         if kind == "OPEN":
+            if not self._may_use_base(fields["args"]):
+                return _refuse(fields, NO_BASE)
             is_allowed = self._may_open(fields["n"], fields["verb"], fields["args"])
             if fields["verb"] == Service.CHAIN:  # Its rights come from the full answer.
                 fields = {**fields, "args": {**fields["args"], "known": []}}
@@ -129,13 +136,20 @@ class Guard:
         if number not in self._listings:
             return
         pattern, text = self._listings.pop(number)
-        text += fields["body"]
+        reader = self._readers.pop(number, None)
+        if reader is None:
+            text += fields["body"]
+        else:
+            with suppress(OSError):  # The pilot cannot read it either.
+                text += b"".join(b.expanded() for b in reader.feed(fields["body"]))
         digests = {digest.decode() for digest in pattern.findall(text)}
         self._readable |= digests
         if pattern is MANIFEST:
             self._manifests |= digests
         if kind == "DATA":
             self._listings[number] = pattern, text[-OVERLAP_BYTES:]
+            if reader is not None:
+                self._readers[number] = reader
 
     def _own_part(self, text: str) -> str:
         """Return the comrade's copy of a task with the pilot's own runs updated."""
@@ -173,6 +187,12 @@ class Guard:
             return claimed
         return "pilot-" + self._writer
 
+    def _may_use_base(self, args: Fields) -> bool:
+        """Differences, in either direction, would reveal what their base contains."""
+        if "base" not in args or not args["base"]:
+            return True
+        return args["base"] in self._readable and args["digest"] not in self._manifests
+
     def _may_open(self, number: int, service: str, args: Fields) -> bool:
         """Allow a service only for the pilot's own tasks and their inputs."""
         if service not in OPENED_BY_PILOT:
@@ -186,6 +206,8 @@ class Guard:
             digests = set(args["digests"]) if is_small else {args["digest"]}
             if digests & self._manifests:
                 self._listings[number] = LARGE_FILE, b""
+                if args.get("is_packed"):
+                    self._readers[number] = BlockReader(NUMBER_MAX)
             return digests <= self._readable
         return True
 

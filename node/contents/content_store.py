@@ -33,6 +33,7 @@ from typing import Callable, Collection, Iterable, Iterator, Sequence
 from node.disk import discard, free_bytes, no_space, start_flushing, sync
 from node.futures import NEVER
 from node.loop import clock
+from records.estimates import Estimates
 
 SMALL_OUTPUT_BYTES = 64 << 10  # outputs up to this size are in the database instead
 PIECE_BYTES = 1 << 20  # of a file, read at once
@@ -120,10 +121,12 @@ class ContentStore:
         self.unread: Callable[[], set[str]] = set  # outputs that a command waits for
         self.make_more_room: Callable[[int, float], None] = lambda size, age_s: None
         self.shed_cache: Callable[[int], None] = lambda size: None  # that of views
+        self.shed_packed: Callable[[], None] = lambda: None  # see packed_copies.py
         self.archived_bytes: Callable[[], int] = int  # what that could free
         self.is_frozen: Callable[[], bool] = lambda: False
         self.on_stored: Callable[[str, int], object] = lambda digest, size: None
         self.on_dropped: Callable[[str], object] = lambda digest: None
+        self.on_estimated: Callable[[str, Estimates], object] = lambda *what: None
         self._lock = threading.RLock()
         self._parts: set[PartialContent] = set()
         self._fresh: dict[str, float] = {}  # when each was stored
@@ -199,6 +202,18 @@ class ContentStore:
         self._give_names([(path, digest)], is_fresh)
         return digest
 
+    def renew(self, digest: str, size: int) -> bool:
+        """Treat a content as just stored, if it is here; return whether it is."""
+        self.mark_used(digest, is_fresh=True)
+        if not self.confirm([digest]) or self._size(digest) != size:
+            return False
+        self.touch(digest)
+        return True
+
+    def touch(self, digest: str) -> None:
+        """Note on the disk that a content was used, so that it is evicted later."""
+        os.utime(self.path(digest))
+
     @contextlib.contextmanager
     def part(self, size: int, is_spare: bool = False) -> Iterator[PartialContent]:
         """Reserve space for a content, or raise ENOSPC. Finish it with `adopt`.
@@ -225,6 +240,10 @@ class ContentStore:
             part.close()
             discard(part.path)
 
+    def has_spare_room(self) -> bool:
+        """Return whether the disk has space for what only saves time."""
+        return self._available() > 2 * FREE_BYTES + PIECE_BYTES
+
     def _spare_reserve(self) -> int:
         status = os.statvfs(self.folder)
         quarter = status.f_blocks * status.f_frsize // 4
@@ -236,7 +255,7 @@ class ContentStore:
         for path, digest in written:
             self.mark_used(digest, is_fresh)
             if self._size(digest) == os.path.getsize(path):
-                os.utime(self.path(digest))
+                self.touch(digest)
             elif digest not in new:
                 sync(path)
                 new[digest] = path
@@ -336,6 +355,7 @@ class ContentStore:
         """
         if self._available() >= size:
             return
+        self.shed_packed()
         self.shed_cache(size)
         if not self.stored_bytes() or self.is_frozen():
             return

@@ -19,6 +19,9 @@ heartbeats between two pieces. The next stream to the same node starts with the 
 that the last one reached. A thread that moves a file waits for the stream as it does
 for its disk, through `pieces` and `send`.
 
+Speed: the time until a burst of bytes has been read shows that the link is at least so
+fast. The best recent figure counts, since a busy node or a shared link only lowers it.
+
 Invariants
 1. A stream holds at most two windows in memory: a slow reader is sent no more.
 2. All bytes arrive once and in order, or both ends learn that the stream broke. It
@@ -46,6 +49,12 @@ AHEAD_BYTES = 1 << 20  # of small pieces, gathered for one trip to the event loo
 WINDOW_BYTES_MAX = 4 << 20  # fills 1 Gbit/s even if a busy node answers after 30 ms
 QUICK_S = 0.2  # a window that was read in less time grows
 WINDOW_MEMORY_S = 10.0  # how long a window that was reached is trusted
+# A smaller and quicker burst may have fitted a buffer, and says nothing about the link.
+BURST_BYTES_MIN, BURST_S_MIN = 256 << 10, 0.05
+USUAL_BYTES_S = 11.9e6  # 100 Mbit/s, for a link that has not been timed
+SPEED_MEMORY_S = 30.0  # how long the best speed is trusted
+SPEEDS_MAX = 1000  # nodes; a ghost has a new id at each start
+TIMING_S = 1.0  # a link that was timed longer ago is worth timing again
 SERVER_WAIT_S = 3600.0  # the opener says when it gives up, if it can
 WATCH_S = 1.0  # how often an open stream checks its link and its patience
 
@@ -76,6 +85,32 @@ class ByteMark(NamedTuple):
     at: float
 
 
+class Burst(NamedTuple):
+    """The bytes between two offsets of a stream, which were sent at one time."""
+
+    start: int
+    end: int
+    at: float
+
+
+class LinkSpeed:
+    """How fast the way to one node is."""
+
+    def __init__(self) -> None:
+        self.bytes_s = USUAL_BYTES_S
+        self.timed_at = self._best_at = -NEVER
+
+    def note(self, size: int, seconds: float) -> None:
+        """Take the time in which a burst was read."""
+        if seconds > 0 and (size >= BURST_BYTES_MIN or seconds >= BURST_S_MIN):
+            now = self.timed_at = clock()
+            if size / seconds > self.bytes_s or now > self._best_at + SPEED_MEMORY_S:
+                self.bytes_s, self._best_at = size / seconds, now
+
+
+UNTIMED = LinkSpeed()
+
+
 class Stream:
     """One end of a stream. `error` is None while more may come, then '' or a reason."""
 
@@ -98,7 +133,19 @@ class Stream:
         self._is_ending = False  # END follows `out`
         self._window = streams.first_window(to)
         self._full: ByteMark | None = None  # what had been sent when the window filled
+        self._burst: Burst | None = None  # the one that is being timed
+        self._awaited = 0  # the writer waits until so many bytes have been read
         self._watch()
+
+    @property
+    def link_bytes_s(self) -> float:
+        """The speed of the way to the other end. Any thread may ask."""
+        return self._streams.speeds.get(self.to, UNTIMED).bytes_s
+
+    @property
+    def needs_timing(self) -> bool:
+        """Whether `link_bytes_s` is not recent. Any thread may ask."""
+        return clock() > self._streams.speeds.get(self.to, UNTIMED).timed_at + TIMING_S
 
     # --- reading ----------------------------------------------------------------------
 
@@ -150,6 +197,11 @@ class Stream:
     def _write_from_thread(self, data: bytes, then: Callable[[None], object]) -> None:
         self.write(data, partial(then, None))
 
+    def wait_until_read(self, total: int) -> None:
+        """In a thread: wait until so many of the bytes that were written are read."""
+        self._awaited = total
+        self._loop.wait(partial(self._write_from_thread, b""))
+
     def end(self, data: bytes = b"") -> None:
         """Send the last bytes."""
         self._is_ending = True
@@ -182,6 +234,9 @@ class Stream:
     def _on_acknowledged(self, total: int) -> None:
         self.on_progress(total - self._acknowledged)
         self._acknowledged = total
+        if self._burst is not None and total >= self._burst.end:
+            (start, end, at), self._burst = self._burst, None
+            self._streams.note_speed(self.to, end - start, clock() - at)
         if self._full is not None and total >= self._full.size:
             if clock() < self._full.at + QUICK_S:
                 self._window = min(2 * self._window, WINDOW_BYTES_MAX)
@@ -215,6 +270,7 @@ class Stream:
         """Send as much of `out` as the window allows."""
         window = min(self._window, self.window_max)
         size = min(max(window // 4, PIECE_BYTES), PIECE_BYTES_MAX)
+        start, began = self._sent, clock()
         while self._is_open and (self.out or self._is_ending):
             if self._sent >= self._acknowledged + window:
                 if self._full is None and window == self._window:
@@ -229,7 +285,10 @@ class Stream:
                 self._send_frame("END", at=self._sent, error="", body=body)
                 if self.n < 0:
                     self._finish("")
-        if self._writer is not None and not (self.out and self._is_open):
+        if self._burst is None and self._sent >= start + PIECE_BYTES:
+            self._burst = Burst(start, self._sent, began)
+        is_held = self.out or self._acknowledged < self._awaited
+        if self._writer is not None and not (is_held and self._is_open):
             writer, self._writer = self._writer, None
             writer()
 
@@ -278,6 +337,7 @@ class Streams:
         self.handlers: dict[ServiceName, Handler] = {}
         self.loop = loop
         self.ends: dict[tuple[str, int], Stream] = {}  # open ones, by node and number
+        self.speeds: dict[str, LinkSpeed] = {}  # by node; the latest timed is last
         self._me, self._links, self._router = me, links, router
         self._windows: dict[str, ByteMark] = {}  # the latest reached, by node
         # Random, because answers to a previous process may still arrive.
@@ -348,6 +408,13 @@ class Streams:
             self._windows.pop(node, None)
             return PIECE_BYTES
         return max(reached.size // 2, PIECE_BYTES)  # the last that was read quickly
+
+    def note_speed(self, node: str, size: int, seconds: float) -> None:
+        """Note how long a node took to read a burst."""
+        speed = self.speeds[node] = self.speeds.pop(node, None) or LinkSpeed()
+        speed.note(size, seconds)
+        if len(self.speeds) > SPEEDS_MAX:
+            del self.speeds[next(iter(self.speeds))]
 
     def remember_window(self, node: str, size: int) -> None:
         """Note that a stream to a node has grown its window to this size."""

@@ -32,6 +32,7 @@ from node.store import migrations
 from node.store.output_store import Outputs
 from node.units import format_size
 from records.compat import Protocol
+from records.estimates import Estimates
 
 if TYPE_CHECKING:
     from taskqueue import Queue
@@ -51,6 +52,9 @@ class StockListener(Protocol):
 
     def on_dropped(self, digest: str) -> None:
         """A content was removed."""
+
+    def on_estimated(self, digest: str, estimates: Estimates) -> None:
+        """Less than all of a content will have to travel."""
 
 
 class StoreListener(Protocol):
@@ -124,6 +128,9 @@ class Store:
         )
         contents.on_dropped = lambda digest: call_soon(
             partial(stock.on_dropped, digest)
+        )
+        contents.on_estimated = lambda *what: call_soon(
+            partial(stock.on_estimated, *what)
         )
         contents.needed = partial(self._in_loop, core.needed_contents)
         contents.is_ghosts, self._queue = is_ghost, core.queue

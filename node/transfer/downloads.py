@@ -7,17 +7,20 @@ from __future__ import annotations
 
 import threading
 import time
-from typing import Callable, Iterator
+from contextlib import ExitStack
+from typing import BinaryIO, Callable, Iterator
 
-from node.contents.content_store import PIECE_BYTES, ContentStore, PartialContent
+from node.contents.content_store import ContentStore, PartialContent
 from node.futures import LoopFuture
 from node.links.streams import Stream, Streams
+from node.transfer.blocks import WRONG_BYTES, Block, BlockReader
+from node.transfer.packed_copies import PackedCopy
 
 YIELD_S = 0.5  # a spare copy's pause after each piece, while other transfers run
 SPARE_WINDOW_BYTES = 256 << 10  # which then leaves it 4% of 100 Mbit/s
 
-WRONG_BYTES = "its bytes do not match their digest"
 ABANDONED = "it is no longer needed"
+FAILED = "its own download failed"
 
 
 def yielding(pieces: Iterator[bytes], is_busy: Callable[[], bool]) -> Iterator[bytes]:
@@ -39,6 +42,8 @@ class Download:
         self.digest, self.size, self.source = digest, size, source
         self.is_spare = is_spare  # no run or user is waiting for it
         self.is_awaited = False  # by a user or a delivery, so it cannot be abandoned
+        self.base = ""  # an earlier version that is here, from which it may differ
+        self.packed = PackedCopy()
         self.streams: Streams | None = None  # a detour's, in place of the node's own
         self.stream: Stream | None = None
         # '' once it is stored, or why it failed
@@ -47,6 +52,7 @@ class Download:
         self.began, self.ended = time.time(), 0.0  # wall clock, for display
         self._part: PartialContent | None = None
         self._has_ended = False
+        self._news = 0  # counts the signs of progress
         self._progress = threading.Condition()
 
     def abandon(self) -> None:
@@ -54,56 +60,82 @@ class Download:
         if self.stream is not None:
             self.stream.close(ABANDONED)
 
+    def start_again(self) -> None:
+        """After a failure with a base: prepare to receive all of it."""
+        self.base, self.packed = "", PackedCopy()
+        self._part, self._has_ended = None, False
+
     def finish(self, error: str) -> None:
         """Tell those who wait for it how it ended."""
         self.stream, self.streams, self.ended = None, None, time.time()
+        self.packed = PackedCopy()  # It is remembered for display only.
         self.outcome.resolve(error)
 
     def receive(self, contents: ContentStore, pieces: Iterator[bytes]) -> None:
-        """In a thread: store these pieces as the content, or raise OSError."""
+        """In a thread: store the blocks in these pieces, or raise OSError."""
+        reader = BlockReader(self.size)
         try:
-            with contents.part(self.size, self.is_spare) as part:
+            with ExitStack() as stack:
+                base = open_base(contents, self.base, stack)
+                part = stack.enter_context(contents.part(self.size, self.is_spare))
                 self._part = part
                 for piece in pieces:
-                    if part.written + len(piece) > self.size:
-                        raise OSError(WRONG_BYTES)
-                    part.write(piece)
-                    with self._progress:
-                        self._progress.notify_all()
+                    for block in reader.feed(piece):
+                        data = block.expanded(base)
+                        self.packed.add(contents, part.written, block)
+                        part.write(data)
+                        self._announce()
+                    self._announce()
                 if part.close() != self.digest:
                     raise OSError(WRONG_BYTES)
                 contents.adopt(part.path, self.digest, is_fresh=False)
         finally:
-            with self._progress:
-                self._has_ended = True
-                self._progress.notify_all()
+            self._has_ended = True
+            self._announce()
 
-    def follow(self, contents: ContentStore) -> Iterator[bytes]:
+    def _announce(self) -> None:
+        with self._progress:
+            self._news += 1
+            self._progress.notify_all()
+
+    def follow(
+        self, contents: ContentStore, packed: PackedCopy, has_base: bool
+    ) -> Iterator[Block]:
         """In a thread: yield the content as it arrives; OSError if the download fails.
 
-        The reader checks the digest itself. An empty piece comes before each wait.
+        The reader checks the digest itself.
         """
-        if not self.size:
-            return
-        part = self._wait_for_more_than(0)
+        with self._progress:
+            self._progress.wait_for(lambda: self._part or self._has_ended)
+        part = self._part
+        if part is None:
+            raise OSError(FAILED)
         try:
             file = open(part.path, "rb", 0)
         except FileNotFoundError:  # It has been completed meanwhile.
             file = open(contents.path(self.digest), "rb", 0)
         with file:
-            while file.tell() < self.size:
-                if part.written <= file.tell():
-                    yield b""
-                    self._wait_for_more_than(file.tell())
-                piece = file.read(PIECE_BYTES)
-                if not piece:
-                    raise OSError(WRONG_BYTES)
-                yield piece
+            yield from packed.blocks(file, self._sizes(part), has_base)
 
-    def _wait_for_more_than(self, offset: int) -> PartialContent:
+    def _sizes(self, part: PartialContent) -> Iterator[int]:
+        """Yield how much has been written, whenever anything has arrived."""
+        while True:
+            news, has_ended, size = self._news, self._has_ended, part.written
+            yield size
+            if size == self.size:
+                return
+            if has_ended or part is not self._part:
+                raise OSError(FAILED)
+            self._wait_for_news(news)
+
+    def _wait_for_news(self, seen: int) -> None:
         with self._progress:
-            while self._part is None or self._part.written <= offset:
-                if self._has_ended:
-                    raise OSError("its own download failed")
-                self._progress.wait()
-            return self._part
+            self._progress.wait_for(lambda: self._news > seen)
+
+
+def open_base(contents: ContentStore, base: str, stack: ExitStack) -> BinaryIO | None:
+    """In a thread: open a base if it is here. It stays whole even if it is evicted."""
+    try:
+        return stack.enter_context(open(contents.path(base), "rb", 0)) if base else None
+    except OSError:
+        return None

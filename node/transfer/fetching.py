@@ -7,7 +7,8 @@
 
 Requests for the same file share one download, and bytes are stored only if they match
 their digest. Small contents travel in batches, so that a thousand outputs do not cost a
-thousand round trips and syncs. The other end is serving.py.
+thousand round trips and syncs. Differences that do not give the content, as from a
+damaged base, are followed at once by a request for all of it. The other end is serving.py.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Awaitable, Iterable, Sequence
 
 from net import Fields
+from node import wire
 from node.contents.content_store import SMALL_OUTPUT_BYTES, digest_of
 from node.errors import words
 from node.futures import spawn
@@ -27,7 +29,9 @@ from node.links.services import Service
 from node.links.streams import Streams
 from node.loop import Loop
 from node.store import Store
+from node.transfer.blocks import NO_BASE, WRONG_BYTES, expand_all
 from node.transfer.downloads import ABANDONED, Download, yielding
+from node.transfer.packed_copies import PackedCopy
 from node.transfer.serving import MISSING, ContentServer, Found
 from records.compat import NamedTuple, Protocol
 
@@ -40,6 +44,7 @@ BATCH_MAX = 100  # small contents in one request
 STALL_S = 20.0  # without a byte, the next node is asked; nine may share 64 kbit/s
 AGAIN_S = 2.0  # until nodes are asked again for what none of them had ...
 AGAIN_EACH_S = 0.003  # ... plus this for each, so 10,000 cost no more than 600
+ANSWER_BYTES = (BATCH_MAX + 1) * SMALL_OUTPUT_BYTES  # the most for a batch, expanded
 RECENT_MAX = 500  # downloads that are remembered for display
 
 
@@ -61,6 +66,9 @@ class TransferListener(Protocol):
 
     def on_sent(self, digest: str, size: int) -> None:
         """Another node has received this many more bytes of a content."""
+
+    def base_for(self, digest: str) -> str:
+        """Return the content here from which another differs least, or ''."""
 
 
 class TransferCore(Protocol):
@@ -113,6 +121,7 @@ class Transfers:
     ) -> None:
         self.server = ContentServer(loop, streams, store)
         self.server.on_sent = core.stock.on_sent
+        store.contents.shed_packed = self.server.drop_packed
         self.recent: deque[Download] = deque(maxlen=RECENT_MAX)
         self._loop, self._streams = loop, streams
         self._store, self._owner, self._core = store, owner, core
@@ -267,6 +276,8 @@ class Transfers:
             return ""
         if digest in self._downloads:  # Another began while the disk was asked.
             return await self._download(download, is_coming)
+        download.base = self._core.stock.base_for(digest)
+        download.packed = PackedCopy(download.base)
         self._downloads[digest] = download
         self.recent.append(download)
         self.server.download_began.set()
@@ -275,7 +286,12 @@ class Transfers:
 
     async def _complete(self, download: Download, is_coming: bool) -> None:
         digest, error = download.digest, await self._receive(download, is_coming)
+        if download.base and error in (WRONG_BYTES, NO_BASE):
+            download.start_again()
+            error = await self._receive(download, is_coming)
         del self._downloads[digest]
+        if not error:
+            self.server.keep_packed(digest, download.packed)
         if error and download in self.recent:
             self.recent.remove(download)
         if error not in ("", MISSING, ABANDONED):
@@ -291,6 +307,8 @@ class Transfers:
             is_file=True,
             is_spare=download.is_spare,
             is_coming=is_coming,
+            is_packed=True,
+            base=download.base,
         )
 
         def must_yield() -> bool:
@@ -315,10 +333,7 @@ class Transfers:
             return missing
         for source in self._sources(missing[0]):
             digests = [wanted.digest for wanted in missing]
-            answer = await self._streams.ask(
-                source, Service.SMALL, STALL_S, digests=digests
-            )
-            found = _split(digests, answer)
+            found = _split(digests, await self._ask_for_small(source, digests))
             try:
                 await self._keep_small(missing, found)
             except OSError as problem:
@@ -328,6 +343,14 @@ class Transfers:
             if not missing:
                 break
         return missing
+
+    async def _ask_for_small(self, source: str, digests: list[str]) -> Fields:
+        args = {"digests": digests, "is_packed": True}
+        stream = self._streams.open(source, Service.SMALL, STALL_S, **args)
+        try:
+            return wire.decode(expand_all(await stream.read_all(), ANSWER_BYTES))
+        except (OSError, wire.Closed):
+            return {}
 
     async def _not_here(self, batch: Sequence[Wanted]) -> list[Wanted]:
         outputs = await self._store.outputs([w.digest for w in batch if not w.is_file])

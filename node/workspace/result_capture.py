@@ -81,6 +81,10 @@ class ResultCapture:
             for entry in entries
             if entry.path in large
         ]
+        for entry in [entry for entry in entries if entry.path in large]:
+            from node.transfer.estimating import introduce
+
+            introduce(self._contents, large[entry.path], entry.path, given=entry.base)
 
         def pieces() -> Iterator[bytes]:
             writer = ManifestWriter(is_confined)

@@ -23,7 +23,7 @@ from typing import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
 from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
-from node.contents.content_store import ContentStore
+from node.contents.content_store import ContentStore, digest_of_all
 from node.contents.filesystem import PART_PREFIX, unchanging_pieces
 from node.contents.manifest import (
     LARGE_BYTES,
@@ -88,24 +88,47 @@ def store_whole_files(
     contents: ContentStore, files: Sequence[tuple[str, str]]
 ) -> list[File]:
     """Like `store_file` for paths and their names, which share their syncs."""
-    stored: list[File] = []
+    from node.transfer.estimating import introduce
 
-    def pieces(path: str, name: str, mode: int) -> Iterator[bytes]:
-        size = 0
-        for piece in _read(contents, path, name):
-            size += len(piece)
-            yield piece
-        stored.append(File(name, "", size, mode))
+    statuses = [_status(path, name) for path, name in files]
+    found = [_stored_before(contents, *f, status) for f, status in zip(files, statuses)]
+    new = (each for each, digest in zip(zip(files, statuses), found) if not digest)
+    sources = ((_read(contents, *file), status.st_size) for file, status in new)
+    try:
+        digests = iter(contents.keep_many(sources))
+    except OSError:
+        contents.release(found)
+        raise
+    stored = []
+    for (_, name), status, digest in zip(files, statuses, found):
+        digest = digest or next(digests)
+        introduce(contents, digest, name, status)
+        size = os.path.getsize(contents.path(digest))
+        stored.append(File(name, digest, size, status.st_mode & 0o777))
+    return stored
 
-    def source(path: str, name: str) -> tuple[Iterator[bytes], int]:
-        try:
-            status = os.stat(path)
-        except OSError as error:
-            raise _input_error(name, error) from None
-        return pieces(path, name, status.st_mode & 0o777), status.st_size
 
-    digests = contents.keep_many(source(path, name) for path, name in files)
-    return [file._replace(digest=digest) for file, digest in zip(stored, digests)]
+def _status(path: str, name: str) -> os.stat_result:
+    try:
+        return os.stat(path)
+    except OSError as error:
+        raise _input_error(name, error) from None
+
+
+def _stored_before(
+    contents: ContentStore, path: str, name: str, status: os.stat_result
+) -> str:
+    """Return a file's digest if the store has it from an earlier add, and else ''.
+
+    The file is read all the same, but it need not be written again.
+    """
+    from node.contents.versions import stamp_of, versions_of
+
+    known = versions_of(contents, name) if status.st_size >= LARGE_BYTES else []
+    digest = next((each.digest for each in known if each.stamp == stamp_of(status)), "")
+    if not digest or digest != digest_of_all(_read(contents, path, name)):
+        return ""
+    return digest if contents.renew(digest, status.st_size) else ""
 
 
 def stored_versions(contents: ContentStore, needs: Needs) -> dict[str, str]:
@@ -334,6 +357,10 @@ class Snapshot:
         estimate = inline + ENTRY_BYTES * len(paths)
         digest = self._contents.keep(self._pieces(writer, paths, large), estimate)
         self.stored.append(digest)
+        if writer.size >= LARGE_BYTES:
+            from node.transfer.estimating import introduce
+
+            introduce(self._contents, digest, f"{MANIFEST_NAME} {min(paths)}")
         for entry in writer.entries:
             if entry.kind is not Kind.DIRECTORY:
                 self.versions[entry.path] = entry.version

@@ -304,7 +304,7 @@ def copy_content(
 ) -> None:
     """Copy a stored file to an open one: by reflink where the file system has them."""
     source = contents.path(file.digest)
-    os.utime(source)  # The store drops first what was used least recently.
+    contents.touch(file.digest)
     with open(source, "rb", 0) as stored:
         if os.fstat(stored.fileno()).st_size != file.size:
             raise ValueError(f"the stored copy of {file.name} is damaged")

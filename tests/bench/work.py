@@ -104,7 +104,7 @@ class Work(NamedTuple):
 
 
 class Tables(Work):
-    """The inputs are CSV files of sensor readings, which zlib shrinks to a quarter."""
+    """The inputs are CSV files of sensor readings, which zlib shrinks to a sixth."""
 
     def prepare(self, folder):
         choice = random.Random(1).choice

@@ -25,10 +25,14 @@ class NodeWithStore(Node):
         self.store.open()
         self.contents = self.store.contents
         self.stock, self.failed, self.sent = self, [], []
+        self.base = ""
         self.transfers = Transfers(net, self.streams, self.store, self, self)
 
     def on_fetch_failed(self, digest):
         self.failed.append(digest)
+
+    def base_for(self, digest):
+        return self.base
 
     def on_sent(self, digest, size):
         self.sent.append(size)

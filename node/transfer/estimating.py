@@ -1,0 +1,63 @@
+"""Estimating how many bytes of a new content will travel, on the node where it is made.
+
+The estimates reach the leader with the node's holdings. They decide where tasks go, how
+many transfers share a link, and from which base a receiver asks for differences.
+
+Everything here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from functools import partial
+from typing import BinaryIO, Iterator, Sequence
+
+from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore
+from node.contents.versions import Version, note_version, stamp_of, versions_of
+from node.transfer.differences import PROBES, Differ
+from node.transfer.packing import packed_share, sample_of
+from records.estimates import BASES_MAX, Estimate
+
+
+def introduce(
+    contents: ContentStore,
+    digest: str,
+    name: str,
+    status: os.stat_result | None = None,
+    given: str = "",
+) -> None:
+    """Note a stored content as the newest version of a name, and report its estimates.
+
+    `status` is that of the file that was read. `given` is the digest of a task's input
+    at that name, if the content is its result.
+    """
+    if contents.held.get(digest, 0) <= SMALL_OUTPUT_BYTES:
+        return
+    version, known = Version(digest, stamp_of(status)), versions_of(contents, name)
+    if [version] != known[:1]:
+        note_version(contents, name, version)
+    earlier = dict.fromkeys([given, *(each.digest for each in known)])
+    bases = [base for base in earlier if base != digest and base in contents.held]
+    with suppress(OSError), open(contents.path(digest), "rb", 0) as file:
+        estimates = tuple(_estimates(contents, file, bases[:BASES_MAX]))
+        if estimates:
+            contents.on_estimated(digest, estimates)
+
+
+def _estimates(
+    contents: ContentStore, file: BinaryIO, bases: Sequence[str]
+) -> Iterator[Estimate]:
+    size = os.fstat(file.fileno()).st_size
+    whole = round(
+        size * packed_share(sample_of(partial(os.pread, file.fileno()), size))
+    )
+    if whole < size:
+        yield Estimate(whole, "")
+    for base in bases:
+        with open(contents.path(base), "rb", 0) as earlier:
+            shared = Differ(earlier).shared_part(file)
+        if not shared:
+            return  # Older versions are even less likely to help.
+        # A change may lie between the samples.
+        yield Estimate(round(whole * max(1 - shared, 0.25 / PROBES)) + 1, base)

@@ -1,0 +1,90 @@
+"""Compressing blocks where that makes them arrive sooner. All of it is for threads.
+
+A sample of each block shows how much it would shrink, and how fast this processor
+compresses it. The stream knows how fast its link has been.
+"""
+
+from __future__ import annotations
+
+import time
+import zlib
+from typing import Callable, Iterator
+
+from node.links.streams import Stream
+from node.transfer.blocks import BLOCK_BYTES, DEFLATED, PLAIN, Block, plain
+
+LEVEL = 1  # on text, level 6 takes four times as long to save another quarter
+SLICES, SLICE_BYTES = 4, 2 << 10  # of a sample
+BYTES_MIN = 1 << 10  # less fits one packet anyway
+SHARE_MAX = 0.9  # of its size; what shrinks less is not worth the receiver's time
+MARGIN = 1.25  # how much faster than the link the processor must be
+FAST_BYTES_S = 30e6  # a link that is faster than this outruns an old disk anyway
+LEAD_BYTES = 8 << 20  # of the content; the receiver stores so much in well under 1 s
+
+
+def sample_of(read: Callable[[int, int], bytes], size: int) -> bytes:
+    """Return slices from all over some bytes. `read` takes a length and an offset."""
+    step = max(size // SLICES, SLICE_BYTES)
+    first = (step - SLICE_BYTES) // 2
+    return b"".join(read(SLICE_BYTES, at) for at in range(first, size, step))
+
+
+def packed_share(sample: bytes) -> float:
+    """Return the share of its size that data like a sample would travel as."""
+    share = len(zlib.compress(sample, LEVEL)) / max(len(sample), 1)
+    return share if share <= SHARE_MAX else 1.0
+
+
+def packed(block: Block, link_bytes_s: float) -> Block:
+    """Return a block, compressed if it is plain and will then arrive sooner."""
+    data = block.data
+    if block.kind != PLAIN or block.size < BYTES_MIN or link_bytes_s > FAST_BYTES_S:
+        return block
+    sample = sample_of(lambda length, at: data[at : at + length], len(data))
+    began = time.thread_time()
+    share = packed_share(sample)
+    if share == 1 or MARGIN * (time.thread_time() - began) > len(sample) / link_bytes_s:
+        return block
+    data = zlib.compress(data, LEVEL)
+    return Block(DEFLATED, block.size, data) if len(data) < block.size else block
+
+
+def pack_all(data: bytes, link_bytes_s: float) -> bytes:
+    """Return some bytes as they travel."""
+    parts = (data[at : at + BLOCK_BYTES] for at in range(0, len(data), BLOCK_BYTES))
+    return b"".join(packed(plain(part), link_bytes_s).encoded() for part in parts)
+
+
+class Upload:
+    """Turns the blocks of one content into the pieces for a stream."""
+
+    def __init__(self, stream: Stream) -> None:
+        self._stream = stream
+        self._content_bytes = self._wire_bytes = 0  # so far
+
+    def content_bytes(self, wire_bytes: int) -> int:
+        """Return about how much of the content some bytes of the stream stand for."""
+        return round(wire_bytes * self._content_bytes / max(self._wire_bytes, 1))
+
+    def pieces(self, blocks: Iterator[Block]) -> Iterator[bytes]:
+        """Yield the pieces for `Stream.send`.
+
+        A few bytes can stand for gigabytes, so the stream's window does not keep the
+        sender near the receiver. Without the waits here, the transfer would seem to
+        have stopped while the receiver is still writing.
+        """
+        stream, marked_content, marked_wire = self._stream, 0, 0
+        for block in blocks:
+            piece = packed(block, stream.link_bytes_s).encoded()
+            self._content_bytes += block.size
+            self._wire_bytes += len(piece)
+            yield piece
+            if not block.size:
+                yield b""
+            if self._content_bytes >= marked_content + LEAD_BYTES:
+                yield b""
+                stream.wait_until_read(marked_wire)
+                marked_content, marked_wire = self._content_bytes, self._wire_bytes
+        if self._wire_bytes < self._content_bytes and stream.needs_timing:
+            yield b""
+            stream.wait_until_read(self._wire_bytes)  # After its end, nothing is heard.
