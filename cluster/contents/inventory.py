@@ -85,7 +85,7 @@ class Inventory:
         return [w for w, holding in copies if holding.presence is Presence.HERE]
 
     def estimates(self, digest: str) -> list[Estimate]:
-        """Return the ways in which less than all of a content travels, the best first."""
+        """Return the ways in which less than a whole content travels, best first."""
         holdings = self.copies(digest).values()
         return sorted(each for holding in holdings for each in holding.estimates)
 

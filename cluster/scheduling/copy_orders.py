@@ -218,18 +218,17 @@ class CopyOrders:
         if not self._has_room(self._receiving.get(target.writer, []), urgency):
             return False
         for source in self._best_sources(file, target):
-            is_direct = self._may_go_directly(file, source, target)
+            travel = self._inventory.travel(file, source.writer, target.writer)
+            is_direct = self._may_go_directly(travel.size, source, target)
             route = _route(source, target, is_direct)
             if all(
                 self._has_room(self._sending.get(sender, []), urgency)
                 and self._has_room(self._receiving.get(receiver, []), urgency)
                 for sender, receiver in route
             ):
-                transfer = Transfer(source.writer, file.size, urgency, route, is_direct)
-                travel = self._inventory.travel(file, source.writer, target.writer)
-                self._order(
-                    file.digest, target.writer, transfer._replace(travel=travel)
-                )
+                how = urgency, route, is_direct
+                transfer = Transfer(source.writer, file.size, *how, travel=travel)
+                self._order(file.digest, target.writer, transfer)
                 return True
         return False
 
@@ -241,11 +240,10 @@ class CopyOrders:
         limits = OVERLAPS if self._scheduler.in_line > LAST_TASKS else LAST_OVERLAPS
         return any(len(sizes) < count and sum(sizes) < size for count, size in limits)
 
-    def _may_go_directly(self, file: File, source: Worker, target: Worker) -> bool:
+    def _may_go_directly(self, size: int, source: Worker, target: Worker) -> bool:
         return (
             all(end.clairvoyant and not end.lease for end in (source, target))
-            and self._inventory.travel(file, source.writer, target.writer).size
-            >= DIRECT_BYTES_MIN
+            and size >= DIRECT_BYTES_MIN
             and self._indirect.get(target.writer, 0.0) <= self._owner.now
         )
 
@@ -260,11 +258,12 @@ class CopyOrders:
         for writer in sorted(self.keepers(digest)):
             if self._is_supplied(digest, writer, holders):
                 source = workers[writer]
-                is_direct = self._may_go_directly(file, source, target)
+                travel = self._inventory.travel(file, writer, target.writer)
+                is_direct = self._may_go_directly(travel.size, source, target)
                 route = _route(source, target, is_direct)
                 is_reluctant = bool(source.lease or source.stuck or source.is_stopping)
                 uses_origin = any(sender in origins for sender, _ in route)
-                is_whole = not self._inventory.travel(file, writer, target.writer).base
+                is_whole = not travel.base
                 cost = writer == failed, is_reluctant, is_whole, uses_origin, len(route)
                 ranked.setdefault(cost, []).append(source)
         best = ranked[min(ranked)] if ranked else []

@@ -411,7 +411,7 @@ class Streams:
 
     def note_speed(self, node: str, size: int, seconds: float) -> None:
         """Note how long a node took to read a burst."""
-        speed = self.speeds[node] = self.speeds.pop(node, None) or LinkSpeed()
+        speed = self.speeds[node] = self.speeds.pop(node, LinkSpeed())
         speed.note(size, seconds)
         if len(self.speeds) > SPEEDS_MAX:
             del self.speeds[next(iter(self.speeds))]

@@ -77,7 +77,7 @@ class Differ:
             yield plain(data[done:])
 
     def _find(self, wanted: bytes, places: tuple[int, int], radius: int) -> int:
-        """Return an offset near some places at which the base has these bytes, or -1."""
+        """Return an offset near some places where the base has these bytes, or -1."""
         for place in places:
             if self._read(place, len(wanted)) == wanted:
                 return place
@@ -95,7 +95,7 @@ class Differ:
         return -1
 
     def _agreeing_after(self, data: bytes, at: int, offset: int) -> int:
-        """Return how many bytes agree from `at` in some data and `offset` in the base."""
+        """Return how many bytes agree from `at` in data and `offset` in the base."""
         count = 0
         while True:
             ours = data[at + count : at + count + STEP_BYTES_MAX]

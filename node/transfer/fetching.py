@@ -8,7 +8,8 @@
 Requests for the same file share one download, and bytes are stored only if they match
 their digest. Small contents travel in batches, so that a thousand outputs do not cost a
 thousand round trips and syncs. Differences that do not give the content, as from a
-damaged base, are followed at once by a request for all of it. The other end is serving.py.
+damaged base, are followed at once by a request for all of it. The other end is
+serving.py.
 """
 
 from __future__ import annotations

@@ -64,7 +64,7 @@ class Upload:
 
     def content_bytes(self, wire_bytes: int) -> int:
         """Return about how much of the content some bytes of the stream stand for."""
-        return round(wire_bytes * self._content_bytes / max(self._wire_bytes, 1))
+        return wire_bytes * self._content_bytes // max(self._wire_bytes, 1)
 
     def pieces(self, blocks: Iterator[Block]) -> Iterator[bytes]:
         """Yield the pieces for `Stream.send`.

@@ -131,10 +131,8 @@ class ContentServer:
                 packed = self._packed.get(digest, packed)
                 self.keep_packed(digest, packed)
                 return self._read(request, packed, None)
-            if (
-                not request.is_coming
-            ):  # Two nodes that ask each other must not both wait.
-                return None
+            if not request.is_coming:
+                return None  # Two nodes that ask each other must not both wait.
             download = self.downloads.get(digest, download)
             if download is not None:
                 return self._read(request, download.packed, download)
@@ -145,7 +143,7 @@ class ContentServer:
     def _read(
         self, request: ContentRequest, packed: PackedCopy, download: Download | None
     ) -> Iterator[Block]:
-        """In a thread: yield the blocks as they arrived here, if they suit the reader."""
+        """In a thread: yield the blocks as they arrived, if they suit the reader."""
         contents, has_same_base = self._store.contents, request.base == packed.base
         with ExitStack() as stack:
             is_compared = request.is_packed and not has_same_base

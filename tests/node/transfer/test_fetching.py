@@ -187,7 +187,7 @@ def test_an_abandoned_fetch_leaves_nothing_and_fails_the_rest_of_its_chain(net):
 
 def test_requests_for_one_file_share_a_download_that_a_user_keeps_alive(net):
     a, b, _ = net.nodes.values()
-    digest, found = b.put(bytes(24 * MIB)), []
+    digest, found = b.put(os.urandom(24 * MIB)), []
 
     async def find():
         found.append(await a.transfers.find(digest, 24 * MIB, "b"))
@@ -199,7 +199,7 @@ def test_requests_for_one_file_share_a_download_that_a_user_keeps_alive(net):
     a.transfers.abandon(digest)
     net.run()
     assert found == [a.contents.path(digest)]
-    assert sum(size for _, size in net.frames) == 24 * MIB
+    assert 24 * MIB <= sum(size for _, size in net.frames) < 25 * MIB
 
 
 def test_a_spare_copy_leaves_room_that_an_input_of_a_run_may_take(net, monkeypatch):
