@@ -9,7 +9,7 @@ from node.contents import content_store
 from node.contents.content_store import DIGEST, SMALL_OUTPUT_BYTES, digest_of
 from node.futures import spawn
 from node.store import Store
-from node.transfer import serving
+from node.transfer import packing, serving
 from node.transfer.fetching import AGAIN_S, BATCH_MAX, Transfers
 from tests.support.stream_network import Net, Node
 
@@ -230,3 +230,34 @@ def test_a_download_is_completed_even_if_its_user_has_left(net):
     user.cancel()
     found = result_of(net, a.transfers.find(digest, 24 * MIB, "b"))
     assert found == a.contents.path(digest) and not a.transfers.server.downloads
+
+
+def test_a_node_passes_compressed_blocks_on_as_they_arrived(net, monkeypatch):
+    a, b, c = net.nodes.values()
+    data = bytes(3 * MIB)
+    digest = a.put(data)
+    monkeypatch.setattr(packing, "MARGIN", 0)
+    b.transfers.fetch(digest, len(data), "a", is_spare=False)
+    net.run()
+    monkeypatch.setattr(packing, "FAST_BYTES_S", 0)  # Nothing is compressed any more.
+    c.transfers.fetch(digest, len(data), "b", is_spare=False)
+    net.run()
+    assert c.files() == {digest: data}
+    assert sum(size for _, size in net.frames) < len(data) // 10
+
+
+@pytest.mark.parametrize("base", ["sound", "damaged here", "damaged there", "gone"])
+def test_differences_travel_and_a_bad_base_only_costs_time(net, base):
+    a, b, _ = net.nodes.values()
+    old = os.urandom(3 * MIB)
+    new = old[:MIB] + b"inserted" + old[MIB:]
+    a.base, _, digest = a.put(old), b.put(old), b.put(new)
+    if base == "gone":
+        os.unlink(a.contents.path(a.base))
+    elif base != "sound":
+        damaged = a if base == "damaged here" else b
+        Path(damaged.contents.path(a.base)).write_bytes(old[1:] + b"x")
+    a.transfers.fetch(digest, len(new), "b", is_spare=False)
+    net.run()
+    assert a.files()[digest] == new and not a.failed
+    assert (sum(size for _, size in net.frames) < MIB // 10) == (base == "sound")
