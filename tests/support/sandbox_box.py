@@ -44,6 +44,7 @@ class Box(Told):
         facts = SimpleNamespace(**{**facts, **more})
         files = SimpleNamespace(path=lambda digest: str(self.store / digest))
         files.adopt, self.contents = self.adopt, files
+        files.touch = lambda digest: os.utime(files.path(digest))
         files.make_room = lambda size, age_s: None
         files.reclaimable_bytes = lambda directory: 0
         runs = facts.home + "/runs"
