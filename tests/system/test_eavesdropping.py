@@ -37,7 +37,9 @@ def test_a_map_with_files_on_comrades_ghosts_and_a_pilot_cannot_be_read():
         cluster = GhostCluster(2, 3, env={**settings, "LEORONIC_RELAY_CORE": "off"})
         first = cluster.nodes[0]
         line = b"SECRET-content\n"
-        (first.directory / "SECRET-name.all").write_bytes(line * (SHARED_BYTES // 15))
+        # Amid noise, because compression would shrink the file and hide its lines.
+        noise = (line + os.urandom(4096) for _ in range(SHARED_BYTES // 4096))
+        (first.directory / "SECRET-name.all").write_bytes(line * 7000 + b"".join(noise))
         for number in range(1, 17):
             (first.directory / f"SECRET-name.{number}").write_bytes(line * number)
         # Processes that start here belong to the home machine's network.
