@@ -205,10 +205,14 @@ class ContentStore:
     def renew(self, digest: str, size: int) -> bool:
         """Treat a content as just stored, if it is here; return whether it is."""
         self.mark_used(digest, is_fresh=True)
-        if not self.confirm([digest]) or self._size(digest) != size:
+        if not self.confirm([digest]) or not self.is_whole(digest, size):
             return False
         self.touch(digest)
         return True
+
+    def is_whole(self, digest: str, size: int) -> bool:
+        """Return whether a content is on the disk, and has this size."""
+        return self._size(digest) == size
 
     def touch(self, digest: str) -> None:
         """Note on the disk that a content was used, so that it is evicted later."""
@@ -254,7 +258,7 @@ class ContentStore:
         new = {}
         for path, digest in written:
             self.mark_used(digest, is_fresh)
-            if self._size(digest) == os.path.getsize(path):
+            if self.is_whole(digest, os.path.getsize(path)):
                 self.touch(digest)
             elif digest not in new:
                 sync(path)

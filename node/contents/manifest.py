@@ -88,6 +88,11 @@ class Entry(NamedTuple):
         return self.kind is Kind.FILE and self.offset == NOT_INLINE
 
     @property
+    def is_program(self) -> bool:
+        """Whether this is an executable file or seems to be a shared library."""
+        return self.kind is Kind.FILE and bool(self.mode & 0o100 or ".so" in self.path)
+
+    @property
     def version(self) -> str:
         """A text that is equal for equal contents, whatever the mode and time."""
         if self.kind is Kind.LINK:

@@ -56,6 +56,7 @@ class KnownJob:
         self.ask = caller.ask if home is caller else NestedLink(home, caller, index).ask
         self.missed_once: set[str] = set()  # by its tasks here
         self.missed_often: set[str] = set()
+        self.written: set[str] = set()  # lent inputs that its tasks here have touched
         self.small_files: Sequence[File] | None = None  # once they have been fetched
         self.is_traced = False
         self.is_local = False  # This node sees the same files as the submitter.

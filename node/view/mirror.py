@@ -59,6 +59,7 @@ class Mirror:
         self.listed: dict[str, list[tuple[str, FileRow]]] = {}  # ... and listed
         self.read_files: dict[str, FileRow] = {}
         self.own_files: dict[str, bytes] = {}  # the node's, in place of the caller's
+        self.lent: dict[str, str] = {}  # where the node's store has some of the files
         self._cache, self._points = cache, points
         self._invented: set[str] = set()  # the points that the caller does not have
         self._asked: set[str] = set()  # paths of directories, and names of chunks
@@ -158,6 +159,12 @@ class Mirror:
         end = min(offset + size, row.size)
         if path in self.own_files or offset >= end:
             return self.own_files.get(path, b"")[offset:end]
+        if path in self.lent:
+            # It may have been evicted since, if this task is not one that was sent it.
+            with suppress(OSError), open(self.lent[path], "rb", 0) as file:
+                data = os.pread(file.fileno(), end - offset, offset)
+                if len(data) == end - offset:
+                    return data
         data = (
             self._read_directly(path, row, offset, end) if self.supply.is_local else b""
         )

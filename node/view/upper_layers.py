@@ -23,6 +23,18 @@ OPAQUE = "user.overlay.opaque"  # on a directory that hides the one below it
 NO_INODE = -1
 
 
+def complete_folders(paths: Mapping[str, object], index: DirectoryIndex) -> set[str]:
+    """Return the directories among some paths that have all their entries there too."""
+    complete: set[str] = set()
+    for path in sorted(index.folders.keys() & paths.keys(), reverse=True):
+        children = (
+            (f"{path}/{name}", row) for name, row in index.folders[path].items()
+        )
+        if all(p in (complete if row.is_directory else paths) for p, row in children):
+            complete.add(path)
+    return complete
+
+
 def seal_complete(
     top: str, placed: Mapping[str, Placed], index: DirectoryIndex
 ) -> None:
@@ -30,15 +42,9 @@ def seal_complete(
 
     An overlay can rename only such directories.
     """
-    sealed: set[str] = set()
-    for path in sorted(index.folders.keys() & placed.keys(), reverse=True):
-        children = (
-            (f"{path}/{name}", row) for name, row in index.folders[path].items()
-        )
-        if all(p in (sealed if row.is_directory else placed) for p, row in children):
-            sealed.add(path)
-            with suppress(OSError):  # It is read-only, or no directory.
-                os.setxattr(f"{top}/{path}", OPAQUE, b"y", follow_symlinks=False)
+    for path in complete_folders(placed, index):
+        with suppress(OSError):  # It is read-only, or no directory.
+            os.setxattr(f"{top}/{path}", OPAQUE, b"y", follow_symlinks=False)
 
 
 def _is_whiteout(status: os.stat_result) -> bool:
@@ -68,9 +74,12 @@ class DirectoryLayer:
     baseline with which it is compared.
     """
 
-    def __init__(self, upper: str, lower: str, placed: Container[str]) -> None:
+    def __init__(
+        self, upper: str, lower: str, placed: Container[str], lent: Mapping[str, Entry]
+    ) -> None:
         self.beneath: dict[str, Placed] = {}
         self._upper, self._lower, self._placed = upper, lower, placed
+        self._lent = lent
         self._visit("", hides_lower=False, has_lower=True)
 
     def _visit(self, prefix: str, hides_lower: bool, has_lower: bool) -> None:
@@ -115,7 +124,10 @@ class DirectoryLayer:
     ) -> None:
         kind, lower = KINDS[stat.S_IFMT(before.st_mode)], f"{self._lower}/{path}"
         entry = Entry(path, kind, before.st_mode & 0o777, before.st_mtime_ns)
-        if kind is Kind.LINK:
+        inode = NO_INODE if now is None else now.st_ino
+        if path in self._lent:  # A copy cannot be told from a new file in its place.
+            entry, inode = self._lent[path], NO_INODE
+        elif kind is Kind.LINK:
             entry = entry._replace(target=os.readlink(lower))
         elif kind is Kind.FILE:
             # Opening for writing copies a file up. Any other need not be fetched.
@@ -123,7 +135,6 @@ class DirectoryLayer:
             if now and digest == stat_version(now.st_size, now.st_mtime_ns):
                 digest = digest_of_all(pieces_of(lower))
             entry = entry._replace(size=before.st_size, digest=digest)
-        inode = NO_INODE if now is None else now.st_ino
         look = Signature(before.st_mode, inode, before.st_size, before.st_mtime_ns, 0)
         self.beneath[path] = Placed(entry, look)
 

@@ -12,7 +12,7 @@ from node.contents.filesystem import remove_tree, status_of
 from node.contents.manifest import OUTSIDE, Entry, Kind
 from node.futures import LoopFuture
 from node.running.interfaces import UNMOUNTED, Prepared, ViewEntry, Witness
-from node.view import upper_layers
+from node.view import lending, upper_layers
 from node.view.directory_index import Outer, ParentTask
 from node.view.guarded_runs import GuardedRun, KnownJob, RunHost, row_of
 from node.view.upper_layers import DirectoryLayer, OutsideLayer
@@ -106,6 +106,7 @@ class ViewRun(GuardedRun):
             self._admission = None
             self._witness.note(f"{UNMOUNTED}: {answer['error']}", Lack.NO_VIEW)
             return task
+        await self._announce_lent(server, begun, self._slot.workspace.lent)
         self.waited_s = -(begun.waited_s or real(answer["waited"]))
         staying = mapping(answer["staying"])
         if staying:
@@ -156,6 +157,15 @@ class ViewRun(GuardedRun):
         self._admission = self._views.admit(self, request)
         return self._admission
 
+    async def _announce_lent(
+        self, server: ViewProcess, begun: Admission, lent: dict[str, Entry]
+    ) -> None:
+        if not lent:
+            return
+        files = {path: self._files.contents.path(e.digest) for path, e in lent.items()}
+        with suppress(OSError):  # The server has ended, which voids the run.
+            await server.ask({"do": "lend", "job": begun.request["job"], "at": files})
+
     async def _receive_outside(self, keys: set[str]) -> None:
         if self._way is not Way.FULL:
             await super()._receive_outside(keys)
@@ -168,6 +178,9 @@ class ViewRun(GuardedRun):
             for path, _ in submitter.links:  # The environment itself is there.
                 layout.drop(path)
         self._unsent, self._earlier = layout.unsent, layout.earlier
+        if any(f.size >= lending.LENT_BYTES_MIN for f in self._record.needs.files):
+            job = self._job
+            lending.lend(layout, job.index, self._files.contents, job.written)
 
     def _build(self, slot: WorkspaceSlot, make_layout: Callable[[], Layout]) -> None:
         workspace, is_new = slot.workspace, not slot.is_noted
@@ -262,8 +275,10 @@ class ViewRun(GuardedRun):
     def _read_layers(self, slot: WorkspaceSlot) -> str:
         """In the thread: return a path outside that the run has changed, or ''."""
         workspace, scope = slot.workspace, self._job.index.scope
-        placed = workspace.placed
-        workspace.beneath = DirectoryLayer(workspace.path, self._lower, placed).beneath
+        placed, lent = workspace.placed, workspace.lent
+        directory = DirectoryLayer(workspace.path, self._lower, placed, lent)
+        workspace.beneath = directory.beneath
+        self._job.written.update(lent.keys() & directory.beneath.keys())
         if self._way is not Way.FULL:
             return ""
         upper = f"{self._scratch}/outside"

@@ -4,6 +4,7 @@ It has namespaces of its own, in which it mounts the files of one caller. Its mo
 with it, however it ends. Standard input is a socket to the node (view_process.py):
 
     begin   a run of a job; the answer says how to mount its view
+    lend    the stored contents from which some of its files are read; see lending.py
     end     of a run, and perhaps make the job's trace. All denials precede the answer.
     leave   undo a `begin`, which may have served several runs in a row; no answer
     ping
@@ -24,7 +25,7 @@ import sys
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from typing import Callable
+from typing import Callable, Mapping
 
 from node.contents.filesystem import remove_tree
 from node.version import VERSION
@@ -66,6 +67,12 @@ class ViewJob:
         self.runs = 0
         self.is_stale = False  # A file has changed, so a next run starts anew.
         self.waiting: list[Callable[[], None]] | None = []  # None once it is ready
+
+    def lend(self, stored: Mapping[str, object]) -> None:
+        """Read some paths of the directory from these files."""
+        for path, file in stored.items():
+            full = places.child_of(self.index.scope.directory, path)
+            self.mirrors[0].lent[full] = string(file)
 
 
 class ViewServer:
@@ -118,6 +125,9 @@ class ViewServer:
                 self._begin(string(head["job"]), head)
             except (OSError, ValueError) as error:
                 self._send({"id": head["id"], "error": str(error)})
+        elif head["do"] == "lend":
+            self._jobs[string(head["job"])].lend(mapping(head["at"]))
+            self._send({"id": head["id"]})
         elif head["do"] == "end":
             self._end(self._jobs.get(string(head["job"])), head)
         elif head["do"] == "leave":

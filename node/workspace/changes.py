@@ -14,7 +14,8 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import suppress
-from typing import Callable, Container, Iterator
+from itertools import chain
+from typing import Callable, Container, Iterable, Iterator
 
 from node.contents import permissions, sqlite_files
 from node.contents.content_store import digest_of_all, pieces_of
@@ -62,6 +63,7 @@ class Baseline(NamedTuple):
     has_modes: bool  # FAT and some file servers do not store them
     stand_ins: StandIns
     placeholders: Container[str] = ()  # unused, or the run would be void
+    lent: Iterable[Entry] = ()  # further inputs, of which results may be copies
 
 
 class Comparison:
@@ -71,7 +73,7 @@ class Comparison:
         self._top, self._now_ns = top, now_ns
         self._group = -1  # of the workspace, and so of new files in it
         self._placed, self._started_ns, self._has_modes, self._stand_ins = start[:4]
-        self._placeholders = start.placeholders
+        self._placeholders, self._lent = start.placeholders, start.lent
         self._untouched: set[str] = set()  # files whose signatures prove that
         self._below_replaced: set[str] = set()  # paths in stand-ins that are gone
 
@@ -81,7 +83,8 @@ class Comparison:
         changes.present.update(self._scan(changes.problems))
         self._fold_logs(changes.present)
         ended_ns = 0
-        audiences = permissions.Audiences(each.entry for each in self._placed.values())
+        inputs = (each.entry for each in self._placed.values())
+        audiences = permissions.Audiences(chain(inputs, self._lent))
         for path, status in sorted(changes.present.items()):
             if stat.S_IFMT(status.st_mode) not in KINDS:
                 changes.special.append(path)

@@ -64,6 +64,7 @@ class WorkspaceDirectory:
         self.path = path
         self.placeholders = PlaceholderFiles(path)
         self.beneath: dict[str, Placed] = {}  # what else a run in a view has changed
+        self.lent: dict[str, Entry] = {}  # the inputs that its view supplies
         self._contents = contents
         self._placed: dict[str, Placed] = {}
         self._started_ns = 0  # by the file system's clock; 0: not created yet
@@ -98,17 +99,14 @@ class WorkspaceDirectory:
 
     def executables(self) -> dict[str, str]:
         """Return the programs and shared libraries in it, each with its digest."""
-        return {
-            path: entry.digest
-            for path, (entry, _) in self._placed.items()
-            if entry.kind is Kind.FILE and (entry.mode & 0o100 or ".so" in path)
-        }
+        entries = (placed.entry for placed in self._placed.values())
+        return {entry.path: entry.digest for entry in entries if entry.is_program}
 
     # --- before a run -----------------------------------------------------------------
 
     def build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:
         """Make the directory equal to a layout. Raises OSError or ValueError."""
-        self.beneath = {}
+        self.beneath, self.lent = {}, layout.lent
         try:
             self.placeholders.remove_others(layout.placeholders)
             self._remove_unwanted(layout)
@@ -245,7 +243,8 @@ class WorkspaceDirectory:
         self.release()
         placed = {**self.beneath, **self._placed} if self.beneath else self._placed
         disk = self._started_ns, self._has_modes
-        start = Baseline(placed, *disk, self._stand_ins, self.placeholders.signatures)
+        others = self.placeholders.signatures, self.lent.values()
+        start = Baseline(placed, *disk, self._stand_ins, *others)
         changes = Comparison(self.path, start, self._now_ns).changes()
         new = sum(path not in self._placed for path in changes.present)
         self._paths_found = len(self._placed) + new

@@ -1,0 +1,86 @@
+"""Large inputs that a view reads from the store behave like local files."""
+
+import os
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from node.view.lending import LENT_BYTES_MIN
+from tests.support.distant_worker import distant_cluster
+
+pytestmark = pytest.mark.slow
+SIZE = LENT_BYTES_MIN + 12345
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with distant_cluster(tmp_path_factory, first=151, views=True) as started:
+        yield started
+
+
+@pytest.fixture
+def work(cluster):
+    top = Path(tempfile.mkdtemp(dir=str(cluster.top)))
+    top.chmod(0o755)
+    (top / "work/part").mkdir(parents=True)
+    (top / "work/whole").mkdir()
+    for name in ("big", "part/big", "part/other", "whole/big"):
+        (top / "work" / name).write_bytes(os.urandom(SIZE))
+    return top / "work"
+
+
+def files_of(top):
+    files = (path for path in top.rglob("*") if path.is_file())
+    return {p.relative_to(top): (p.stat().st_mode, p.read_bytes()) for p in files}
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "sha256sum big part/big; stat -c '%h %a %s %Y' big",
+        "gzip -n big",
+        "echo more >>big",
+        "printf x | dd of=part/big bs=1 seek=9 conv=notrunc status=none",
+        "sed -i 1d big",
+        "exec 3<>big; wc -c <big",
+        "mv big part/moved; mv part/big big",
+        "chmod 600 big",
+        "rm big part/big; ls . part",
+        "perl -e 'rename q(whole), q(renamed) or exit 1'; ls whole/big 2>&1 | wc -l",
+    ],
+)
+def test_a_line_gives_its_local_result(cluster, work, line):
+    local = work.with_name("local")
+    shutil.copytree(str(work), str(local))
+    expected = subprocess.check_output(["bash", "-c", line], cwd=str(local)).decode()
+    (work.parent / "line").write_text(line)
+    code, out, err = cluster.sh('leoronic_run --mirror "$(<../line)"', work)
+    assert (code, out) == (0, expected), err
+    assert files_of(work) == files_of(local)
+
+
+def test_tasks_see_the_version_of_the_add_and_not_each_others_writes(cluster, work):
+    before = subprocess.check_output(["cksum", "big"], cwd=str(work)).decode()
+    script = (
+        f"leoronic_drain {cluster.worker.address}\n"
+        "leoronic_map --no-wait --name later --results none "
+        "'cksum big; echo {} >>big' -- 1 2 3 4 5 >&2; echo new >big\n"
+        f"leoronic_undrain {cluster.worker.address}; leoronic_wait later >&2\n"
+        "leoronic_get_output later"
+    )
+    code, out, err = cluster.sh(script, work)
+    assert (code, out) == (0, before * 5), err
+
+
+def test_only_an_input_that_is_written_gets_a_copy(cluster, work):
+    size = SIZE + 1  # The workspaces of other tests may still be there.
+    for name in ("big", "part/big"):
+        os.truncate(str(work / name), size)
+    find = f"find '{cluster.worker.directory}' -path '*/upper/*' -size {size}c"
+    (work / "count").write_text(find)
+    line = "cat big part/big | wc -c; sh count | wc -l; exec 3<>big; sh count | wc -l"
+    code, out, err = cluster.sh(f"leoronic_run '{line}'", work)
+    assert (code, out.split()) == (0, [str(2 * size), "0", "1"]), err
