@@ -51,6 +51,7 @@ from node.links import beacons
 from node.software import probing
 from node.text import TextError
 from node.tls.cookie_keys import CookieKey
+from node.transfer import blocks
 from node.view import file_service, fuse, indexing
 from node.view.file_source import FileSource, SourceSite
 from node.view.kept_versions import FetchNotes, KeptVersions
@@ -540,7 +541,24 @@ def file_request(dice):
         assert zlib.decompressobj().decompress(body) == b"open"
 
 
+def content_blocks(dice):
+    """A content in blocks never expands to more than its receiver expects."""
+    text = b"a line of text\n" * dice.choice((10, 60000))
+    deflated = blocks.Block(blocks.DEFLATED, len(text), zlib.compress(text, 1))
+    good = blocks.plain(text[:99]), deflated, blocks.copied(5, 100), blocks.plain(b"")
+    data = mangled(b"".join(dice.choice(good).encoded() for _ in range(3)), dice)
+    most, total = dice.choice((0, 200, 3 << 20)), 0
+    reader = blocks.BlockReader(most)
+    with open(__file__, "rb") as base:
+        while data:
+            size = dice.choice((1, 5, 100, 100000))
+            total += sum(len(each.expanded(base)) for each in reader.feed(data[:size]))
+            assert total <= most
+            data = data[size:]
+
+
 READERS = [
+    Reader("blocks of a content", content_blocks, (OSError,)),
     Reader("FUSE", kernel_request, (ValueError,)),
     Reader(
         "requests for files", file_request, (KeyError, OSError, ValueError), limit_s=2.0

@@ -7,6 +7,7 @@ import hashlib
 
 import pytest
 
+from records.estimates import Estimate
 from records.needs import File, Needs, Workspace
 from records.record import NewTask, Phase, State
 from tests.sim.contents import RATE
@@ -358,3 +359,20 @@ def test_a_lost_result_that_a_task_waits_for_is_made_again():
         Phase.UNDONE,
     ]
     assert (first.state, second.state) == (State.DONE, State.DONE)
+
+
+# --- what really travels --------------------------------------------------------------
+
+
+@pytest.mark.parametrize("holder", "bcd")
+def test_a_task_goes_to_the_node_that_has_an_earlier_version_of_its_input(holder):
+    world, tasks = healthy(4), job(1, 1, own=20 * MB)
+    (new,), old = tasks[0].needs.files, file("old", 20 * MB)
+    origin = world.hosts["a"].process
+    origin.node.executor.offer["draining"] = True
+    for name, one in (("a", old), (holder, old), ("a", new)):
+        world.hosts[name].process.store(one.digest, one.size)
+    origin.tell(origin.node.stock.on_estimated, new.digest, (Estimate(MB, old.digest),))
+    world.run(2)
+    duration(world, tasks)
+    assert begun(world) == [holder]

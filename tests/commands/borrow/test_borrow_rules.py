@@ -1,6 +1,7 @@
 """What a pilot's credential allows, and when borrow asks for pilots."""
 
 import json
+import zlib
 
 import pytest
 
@@ -11,6 +12,7 @@ from commands.borrow.policy import BorrowStep, Demand, Pilots, Sightings
 from commands.port.errors import UsageError
 from node.contents.manifest import Entry, Kind, ManifestWriter
 from node.links.services import Service
+from node.transfer.blocks import DEFLATED, NO_BASE, Block
 from records.encoding import decode, text_of
 from records.lease import parse_time_left
 from records.needs import File, Needs
@@ -129,6 +131,31 @@ def test_a_pilot_reads_an_earlier_result_but_not_the_digests_in_its_files(guard)
     assert may_read(large)
     answer(mention)
     assert not may_read(SECRET)
+
+
+def test_a_pilot_reads_the_large_files_of_a_manifest_that_came_compressed(guard):
+    manifest, large = "3" * 64, "4" * 64
+    writer = ManifestWriter()
+    writer.add(Entry("large " * 50, Kind.FILE, size=1 << 20, digest=large))
+    text = writer.end()
+    guard.from_pilot("OPEN", request("chain", key=KEY))
+    chain = json.dumps([[KEY, RUN, COMRADE, 500, manifest, 0, 0]]).encode()
+    guard.from_home("END", {"n": -7, "body": chain})
+    asked = request("content", digest=large, is_file=True)
+    assert guard.from_pilot("OPEN", asked).refusal["error"] == NOT_ALLOWED
+    packed = request("content", digest=manifest, is_file=True, is_packed=True)
+    assert guard.from_pilot("OPEN", packed).refusal is None
+    for byte in Block(DEFLATED, len(text), zlib.compress(text)).encoded():
+        guard.from_home("DATA", {"n": -7, "body": bytes([byte])})
+    assert guard.from_pilot("OPEN", asked) == Verdict(asked)
+
+
+def test_differences_refer_only_to_a_base_that_the_pilot_may_read(guard):
+    for check in (guard.from_pilot, guard.from_home):
+        asked = request("content", digest=INPUT, is_file=True, base=SECRET)
+        assert check("OPEN", asked).refusal["error"] == NO_BASE
+        asked = request("content", digest=INPUT, is_file=True, base=INPUT)
+        assert check("OPEN", asked) == Verdict(asked)
 
 
 def test_a_pilot_cannot_claim_the_tags_of_other_nodes(guard):
