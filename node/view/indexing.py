@@ -9,15 +9,15 @@ from __future__ import annotations
 import glob
 import os
 import stat
+import threading
 from collections import deque
-from contextlib import suppress
 from functools import lru_cache
 from typing import Collection, Iterable, Iterator, Mapping
 
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import TRANSIENT, Tree, join, real_path, view_root
 from node.contents import sqlite_files
-from node.contents.filesystem import create_private
+from node.contents.filesystem import write_all
 from node.view import abilities, places
 from node.view.directory_index import DirectoryIndex, Outer, Scope
 from node.view.entries import SIGNED_MAX, FileRow, Folder
@@ -27,6 +27,7 @@ from records.compat import NamedTuple
 ENTRIES_MAX = 5000  # beyond these, folders are listed when a view uses them
 NAMED_MAX = 20_000  # paths outside the directory; further ones must be public
 KEY_BYTES = 32
+_key_lock = threading.Lock()  # A node's first adds may come at the same time.
 MODULE_VARIABLES = (
     "PYTHONPATH PERL5LIB R_LIBS R_LIBS_USER RUBYLIB NODE_PATH LD_LIBRARY_PATH "
     "VIRTUAL_ENV CONDA_PREFIX".split()
@@ -46,16 +47,15 @@ class Claims(NamedTuple):
 @lru_cache(maxsize=1)
 def signing_key(state: str) -> bytes:
     """Return the secret with which the node of a state directory signs scopes."""
-    path = f"{state}/view.key"
-    with suppress(FileNotFoundError), open(path, "rb") as file:
+    fd = os.open(f"{state}/view.key", os.O_RDWR | os.O_CREAT, 0o600)
+    with _key_lock, open(fd, "r+b", 0) as file:
         key = file.read()
-        if len(key) == KEY_BYTES:
-            return key
-        os.unlink(path)
-    key = os.urandom(KEY_BYTES)
-    with create_private(path) as new:
-        new.write(key)
-        os.fsync(new.fileno())
+        if len(key) != KEY_BYTES:
+            key = os.urandom(KEY_BYTES)
+            file.seek(0)
+            write_all(fd, key)
+            file.truncate()
+            os.fsync(fd)
     return key
 
 
