@@ -33,7 +33,7 @@ from cluster.base import PAUSE_S, Node
 from cluster.clairvoyance import Clairvoyance
 from cluster.contents.demand import is_large
 from cluster.contents.due_results import Delivery, DueResults
-from cluster.contents.inheritance import InheritedResult, parents_of
+from cluster.contents.inheritance import Inheritance, parents_of
 from cluster.contents.traces import Trace
 from cluster.effects import Abandon, Acked, OnAcked, Want
 from cluster.frames import Fields, Order, first_facts, parse_order
@@ -184,7 +184,7 @@ class Core(Node):
         self.placement.plan(members.version)
         if self._races is not None:
             for key in self._races.decide(members.facts["ballot"]):
-                self.replicas.living[key] = self.now  # A new grant needs a witness.
+                self.replicas.on_second_grant(key)
         if self.now >= self._forget_at:
             self._purge_excess()
 
@@ -373,20 +373,21 @@ class Core(Node):
         needed = {*self.inputs.users, *self.scheduler.traces.needed()}
         if self._races is not None:
             needed.update(self._races.undecided_results())
-        inherited = [
-            result.key for result in self.chains.ancestors().values() if result
-        ]
-        for key in {*self.deliveries.away, *inherited}:
+        ancestors = self.chains.ancestors()
+        for result in filter(None, ancestors.values()):
+            needed.add(result.left.digest)
+            needed.update(file.digest for file in (*result.large, *result.inputs))
+        for key in self.deliveries.away:
             record = self.queue.records[key]
             run = record.runs[record.telling_run() or ""]
             needed.update(content.digest for content in run.results)
-            if not record.delivery_error or record.root in self.chains.ancestors():
+            if not record.delivery_error or record.root in ancestors:
                 needed.update(file.digest for file in record.needs.files)
         return needed
 
-    def handed_on(self, record: Record) -> list[InheritedResult]:
-        """Return the results of all tasks that a task runs after, oldest first."""
-        return list(self.chains.inheritance(parents_of(record)).results)
+    def handed_on(self, record: Record) -> Inheritance:
+        """Return the results of all tasks that a task runs after."""
+        return self.chains.inheritance(parents_of(record))
 
     def is_coming(self, record: Record) -> bool:
         """Return whether this comrade is going to deliver a finished task's results."""

@@ -128,7 +128,7 @@ class ResultDeliveries:
             task=record.root,
             task_order=record.order,
             job=record.label,
-            after=[result.root for result in self._core().handed_on(record)],
+            after=self._core().handed_on(record).roots,
             added_ns=int(record.added * 1e9),
             succeeded=run.is_good,
             had_everything=is_in_view or workspace is None or not workspace.withheld,

@@ -12,9 +12,10 @@ from node.futures import spawn
 from node.links.services import Service
 from node.links.streams import Stream
 from node.view.view_servers import ViewServers
-from node.workspace.earlier_results import ChainQueue, EarlierResults, ResultLocation
+from node.workspace.earlier_results import ChainQueue, EarlierResults
 from node.workspace.runs import RunFiles
 from records.record import Record, State
+from roles.result_locations import ResultLocator
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -37,8 +38,6 @@ class TaskFiles:
         self._protected = Protected(config.program, config.home, cookie_places(config))
         self.folder = Folder(loop, streams, config.directory, self._protected)
         self._chains = EarlierResults(streams, owner.files)
-        self._last_question: object = None
-        self._last_links: list[ResultLocation] = []
         notes, contents = os.path.join(config.home, "runs"), owner.store.contents
         self.runs = RunFiles(loop, config.directory, notes, contents, self._chains)
         self._deliveries: ResultDeliveries | None = None
@@ -55,7 +54,7 @@ class TaskFiles:
     def attach(self, core: Core) -> None:
         """On a comrade: supply the core, which has the queue."""
         self._core = core
-        self._chains.serve(ChainQueue(self._links, core.on_result_lost))
+        self._chains.serve(ChainQueue(ResultLocator(core).locate, core.on_result_lost))
         self.runs.expects_more = lambda record: core.queue.counts[State.WAITING] > 0
 
     # --- views ------------------------------------------------------------------------
@@ -128,53 +127,3 @@ class TaskFiles:
 
     async def _on_deliver(self, stream: Stream) -> None:
         await self.deliveries().serve(stream)
-
-    # --- chains -----------------------------------------------------------------------
-
-    def _links(self, key: str) -> list[ResultLocation]:
-        """Return the results that a task receives. Raises OSError if it is unknown."""
-        records = self._core.queue.records
-        if key not in records:
-            raise OSError("the task has been forgotten")
-        heir = records[key]
-        results = self._core.handed_on(heir)
-        earlier = (records[result.key] for result in results)
-        due = {each.key for each in earlier if each.is_away and not each.undelivered}
-        question = results, due, heir.home, heir.added
-        if question != self._last_question:  # All tasks of a map ask the same.
-            self._last_links = [
-                ResultLocation(
-                    *(result.key, result.run_key, result.worker),
-                    *result.left,
-                    *_newer_span(records[result.key], result.run_key, heir),
-                    _subdirectory(records[result.key], heir),
-                    _subdirectory(heir, records[result.key]),
-                    records[result.key].runs[result.run_key].is_borrowed,
-                    result.key in due,
-                )
-                for result in results
-            ]
-            self._last_question = question
-        return self._last_links
-
-
-def _subdirectory(inner: Record, outer: Record) -> str:
-    """Return where one task was added within the directory of another, or ""."""
-    above = outer.home.rstrip("/") + "/"
-    return inner.home[len(above) :] if inner.home.startswith(above) else ""
-
-
-def _newer_span(earlier: Record, run_key: str, heir: Record) -> tuple[int, int]:
-    """Return between which times an input was modified if it is newer than a result.
-
-    The run's end is by another machine's clock, so it may only narrow that span.
-    """
-    is_nested = _subdirectory(earlier, heir) or _subdirectory(heir, earlier)
-    if earlier.home.directory != heir.home.directory and not is_nested:
-        return 0, 0
-    ended = earlier.runs[run_key].detail.get("end", heir.added)
-    return _nanoseconds(max(earlier.added, ended)), _nanoseconds(heir.added)
-
-
-def _nanoseconds(seconds: float) -> int:
-    return int(seconds * 1e9)

@@ -111,6 +111,11 @@ class DueResults:
         lines = (self._due.get(home, {}), *self._held.values())
         return any(key in line for line in lines)
 
+    def due_among(self, keys: set[str]) -> set[str]:
+        """Return those of some tasks whose results have yet to be delivered."""
+        lines = (*self._due.values(), *self._held.values())
+        return set().union(*map(keys.intersection, lines))
+
     def on_ghost_attached(self) -> None:
         """Look at all homes again, since one of them may be the new ghost."""
         self._changed.update(dict.fromkeys(self._due))
@@ -150,8 +155,8 @@ class DueResults:
             if room <= 0:
                 break
             if parents not in must_wait:
-                earlier = self._chains.inheritance(parents).results
-                must_wait[parents] = any(self._is_due(r.key, home) for r in earlier)
+                earlier = self.due_among(self._chains.inheritance(parents).keys)
+                must_wait[parents] = any(self._is_due(each, home) for each in earlier)
             if key not in self._under_way and not must_wait[parents]:
                 record = self._queue.records[key]
                 self._under_way[key] = home

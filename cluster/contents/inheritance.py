@@ -16,11 +16,11 @@ from bisect import bisect_left
 from collections import Counter
 from fnmatch import fnmatchcase
 from itertools import takewhile
-from typing import Iterable, Iterator, Tuple
+from typing import Iterable, Iterator, Sequence, Tuple
 
 from records.compat import NamedTuple
 from records.needs import File
-from records.record import SMALL_BYTES, UNFINISHED, Content, Record, State
+from records.record import SMALL_BYTES, UNFINISHED, Content, Home, Record, State
 from taskqueue import Queue
 
 CACHED_MAX = 64  # sets of conditions whose results are remembered
@@ -37,6 +37,11 @@ class InheritedResult(NamedTuple):
     worker: str  # the writer of the process that ran it
     left: Content  # its manifest
     large: tuple[File, ...]  # the contents that the manifest refers to, by path
+    inputs: Sequence[File]  # from which it could be made again
+    home: Home
+    added: float
+    ended: float | None
+    is_borrowed: bool
 
 
 def parents_of(record: Record) -> Parents:
@@ -67,6 +72,8 @@ class Inheritance:
     def __init__(self, ancestry: Ancestry) -> None:
         self.ancestry = ancestry
         self.results = results = list(filter(None, ancestry.tasks.values()))
+        self.keys = {result.key for result in results}
+        self.roots = [result.root for result in results]
         self._manifests = [
             File("results of " + result.key, result.left.digest, result.left.size, 0)
             for result in results
@@ -211,5 +218,16 @@ def _result_of(record: Record) -> InheritedResult | None:
     if not run_key or not left.digest:
         return None
     run = record.runs[run_key]
-    large = run.detail.get("large", ())
-    return InheritedResult(record.root, record.key, run_key, run.worker, left, large)
+    return InheritedResult(
+        root=record.root,
+        key=record.key,
+        run_key=run_key,
+        worker=run.worker,
+        left=left,
+        large=run.detail.get("large", ()),
+        inputs=record.needs.files,
+        home=record.home,
+        added=record.added,
+        ended=run.detail.get("end"),
+        is_borrowed=run.is_borrowed,
+    )

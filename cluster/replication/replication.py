@@ -148,6 +148,10 @@ class Replication:
             box.first.update(dict.fromkeys(self.living))
             box.rest[COMPARE] = None
 
+    def on_second_grant(self, key: str) -> None:
+        """Wait for a witness again, because a running task has got another run."""
+        self.living[key] = self._owner.now
+
     def is_shared(self, key: str) -> bool:
         """Return whether a grant is known elsewhere, or need not be (D2)."""
         since = self.living.get(key, 0.0)

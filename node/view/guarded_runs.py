@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import stat
-from typing import Sequence
+from typing import Callable, Mapping, Sequence
 
 from node.contents.manifest import OUTSIDE, Entry, Kind
 from node.running.interfaces import Prepared, Witness
@@ -42,6 +42,15 @@ MODE_BITS = {
 }
 
 
+class Amendment:
+    """The results of earlier tasks, as changes to the index of a job's directory."""
+
+    def __init__(self, earlier: Mapping[str, Entry]) -> None:
+        self.earlier = earlier
+        self.rows = {path: _row_of(entry) for path, entry in earlier.items()}
+        self.key = hash(frozenset(self.rows.items()))
+
+
 class KnownJob:
     """What this node remembers about a job while it runs its tasks.
 
@@ -61,6 +70,7 @@ class KnownJob:
         self.is_traced = False
         self.is_local = False  # This node sees the same files as the submitter.
         self.entries: dict[str, Entry] = {}  # for placeholders, made once
+        self.amendment = Amendment({})  # for views; that of the latest run
 
 
 class RunHost(Protocol):
@@ -80,7 +90,7 @@ def misses_of(record: Record) -> list[str]:
     ]
 
 
-def row_of(entry: Entry) -> FileRow | None:
+def _row_of(entry: Entry) -> FileRow | None:
     """Describe an earlier task's result as the caller would."""
     if entry.kind is Kind.REMOVED:
         return None
@@ -102,7 +112,7 @@ class GuardedRun(PrivateRun):
         super().__init__(files, run_key, record)
         self.caller = record.needs.submitter and record.needs.submitter.node
         self._host, self._key, self._witness = host, run_key, witness
-        self._unsent: dict[str, Entry] = {}  # earlier results that it does not get
+        self._is_unsent_result: Callable[[str], bool] = lambda path: False
         self._takes_all_results = EARLIER_RESULTS in misses_of(record)
 
     async def _open_job(self) -> KnownJob:
@@ -120,9 +130,6 @@ class GuardedRun(PrivateRun):
             if not any(link.is_due and link.key in keys for link in links):
                 break
             await files.loop.sleep(DELIVERY_LOOK_S)
-
-    def _is_unsent_result(self, path: str) -> bool:
-        return path in self._unsent
 
     def on_denied(self, why: str, path: str) -> None:
         """Void the run, because the caller has not supplied a path."""
@@ -213,7 +220,7 @@ class PlaceholderRun(GuardedRun):
         """In the thread: add what was fetched, and placeholders for all the rest."""
         files, job = self._files, self._job
         layout.drop(OUTSIDE)
-        self._unsent = layout.unsent
+        self._is_unsent_result = layout.is_unsent
         if not job.index.is_complete:
             return
         for file in self._supplied:

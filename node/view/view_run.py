@@ -14,7 +14,7 @@ from node.futures import LoopFuture
 from node.running.interfaces import UNMOUNTED, Prepared, ViewEntry, Witness
 from node.view import lending, upper_layers
 from node.view.directory_index import Outer, ParentTask
-from node.view.guarded_runs import GuardedRun, KnownJob, RunHost, row_of
+from node.view.guarded_runs import Amendment, GuardedRun, KnownJob, RunHost
 from node.view.upper_layers import DirectoryLayer, OutsideLayer
 from node.view.view_frames import Head
 from node.view.view_process import ENDED, ViewProcess
@@ -145,11 +145,13 @@ class ViewRun(GuardedRun):
                 contents.release([trace.digest])
         if trace is not None and trace.digest in contents.held:
             trace_path = contents.path(trace.digest)
+        if job.amendment.earlier is not self._earlier:
+            job.amendment = Amendment(self._earlier)
         request = {
             "do": "begin",
-            "job": f"{job.key} {self._kind} {hash(frozenset(self._earlier))}",
+            "job": f"{job.key} {self._kind} {job.amendment.key}",
             "index": contents.path(index.digest),
-            "changes": {p: row_of(e) for p, e in self._earlier.items()},
+            "changes": job.amendment.rows,
             "trace": trace_path,
             "is_full": self._way is Way.FULL,
             "is_local": job.is_local,
@@ -177,7 +179,7 @@ class ViewRun(GuardedRun):
         if self._way.has_callers_programs and submitter is not None:
             for path, _ in submitter.links:  # The environment itself is there.
                 layout.drop(path)
-        self._unsent, self._earlier = layout.unsent, layout.earlier
+        self._is_unsent_result, self._earlier = layout.is_unsent, layout.earlier
         if any(f.size >= lending.LENT_BYTES_MIN for f in self._record.needs.files):
             job = self._job
             lending.lend(layout, job.index, self._files.contents, job.written)

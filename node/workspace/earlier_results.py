@@ -110,10 +110,9 @@ class EarlierResults:
         Raises OSError or BadManifest. If a manifest is lost, its task runs again.
         """
         links = await self.links(record)
-        others = list(self._received)
-        for each in others:
-            if each.links is links or each.links == links:
-                return each
+        kept, others = self._kept(links), list(self._received)
+        if kept is not None:
+            return kept
         known: dict[str, Manifest] = {}
         for each in others:
             known.update(each.manifests)
@@ -123,8 +122,14 @@ class EarlierResults:
             if link.digest not in known
         }
         received = await thread.submit(_read, links, sources, known, others, is_pilot)
-        self._received.append(received)
-        return received
+        kept = self._kept(links)  # Another run may have read the same meanwhile.
+        if kept is None:
+            self._received.append(received)
+        return kept or received
+
+    def _kept(self, links: Sequence[ResultLocation]) -> ReceivedResults | None:
+        same = (r for r in self._received if r.links is links or r.links == links)
+        return next(same, None)
 
     def forget(self) -> None:
         """Let go of the lists that were kept."""

@@ -64,10 +64,9 @@ class Layout:
         if previous is not None:
             self._first, self._listing = previous._first, previous._listing
 
-    @property
-    def unsent(self) -> dict[str, Entry]:
-        """The earlier results that the task does not receive."""
-        return _without(self._present, self.items)
+    def is_unsent(self, path: str) -> bool:
+        """Return whether a path is an earlier result that the task does not receive."""
+        return path in self._present and path not in self.items
 
     def drop(self, path: str) -> None:
         """Take out whatever is at or below a path."""

@@ -33,7 +33,8 @@ class DrainedComrade:
         return run
 
     def handed_on(self, key):
-        return [one.key for one in self.core.handed_on(self.core.queue.records[key])]
+        earlier = self.core.handed_on(self.core.queue.records[key])
+        return [one.key for one in earlier.results]
 
     def brought(self):
         effects, _ = self.core.tick(self.core.now)

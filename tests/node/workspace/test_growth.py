@@ -45,7 +45,7 @@ def test_a_layout_costs_the_same_after_any_number_of_tasks(name):
         def lay_out():
             layout.add_results(results, [name])
             layout.add_placeholders(listed)
-            assert layout.unsent == layout.placeholders
+            assert layout.is_unsent("out/8.a") and not layout.is_unsent("out/7.a")
 
         made = calls_of(lay_out)
         assert list(layout.items) == ["out", "out/7.a"]
