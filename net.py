@@ -22,7 +22,7 @@ from contextlib import suppress
 from itertools import count
 from typing import Callable, Iterable
 
-from node.loop import Loop
+from node.loop import NO_NEWS, Loop
 from node.tls.cookie_keys import SessionKeys
 from node.version import PROTOCOL
 from node.wire import Closed, Codec, End, Fields, Frame, PeerHello, Why, encode
@@ -194,17 +194,21 @@ class Link:
         else:
             self.watch()
 
+    def _on_writable(self) -> object:
+        self.flush()
+        return NO_NEWS if self._wire and self.ended is None else None
+
     def watch(self) -> None:
         """Have the loop watch the socket, also for writing if something is waiting."""
         pieces = self._early or self.bulk
         has_more = self._wire or self._waiting or self.codec.out or pieces
-        on_write = self.flush if has_more else None
+        on_write = self._on_writable if has_more else None
         self._loop.watch(self._sock.fileno(), self.on_readable, on_write)
 
     # --- receiving --------------------------------------------------------------------
 
-    def on_readable(self) -> None:
-        """Handle the bytes that have arrived."""
+    def on_readable(self) -> object:
+        """Handle the bytes that have arrived. Most are only a part of a long frame."""
         was_proved = self.codec.peer is not None
         try:
             data = self._sock.recv(READ_BYTES if was_proved else self.codec.needs)
@@ -212,7 +216,7 @@ class Link:
                 raise Closed(End.EOF)
             frames = self.codec.feed(data)
         except BlockingIOError:
-            return
+            return NO_NEWS
         except OSError as error:
             self.close(ENDS.get(error.errno or 0, End.SILENT))
         except Closed as closed:
@@ -222,7 +226,10 @@ class Link:
         else:
             if not self.node:
                 self._continue_handshake(was_proved)
+            elif not frames:
+                return NO_NEWS
             self._deliver(frames)
+        return None
 
     def _continue_handshake(self, was_proved: bool) -> None:
         self.flush()

@@ -36,6 +36,10 @@ STOP_S = 1.9  # a node exits within 2 s of a signal
 CLOSE_S = 0.5  # a hanging disk delays the exit by no more than this
 CLOCK_BOOTTIME = 7  # Pythons built for old systems, such as conda's, lack the name
 
+# A descriptor's function returns this if it has changed nothing that `tick` looks at,
+# and has set no timer. The loop then goes on waiting.
+NO_NEWS = object()
+
 T = TypeVar("T")
 OnReady = Callable[[], object]
 Then = Callable[..., object]  # is called with a result and None, or None and an error
@@ -129,16 +133,24 @@ class Loop:
         deadline = min(until, now + SELECT_S_MAX, *self.timers.values())
         if next_tick is not None:
             deadline = min(deadline, next_tick)
-        ready = self._selector.select(max(deadline - now, 0))
+        while not self._select(max(deadline - now, 0)):
+            now = self.clock()
+            if now >= deadline:
+                break
+
+    def _select(self, wait_s: float) -> bool:
+        """Wait for descriptors, call their functions, and return if any had news."""
+        ready, has_news = self._selector.select(wait_s), False
         self.on_wake()
         for key, events in ready:
             if key.fd not in self._watched:
                 continue  # An earlier handler has unwatched it.
             on_read, on_write = self._watched[key.fd]
             if events & selectors.EVENT_READ:
-                self._call(on_read)
+                has_news |= self._call(on_read) is not NO_NEWS
             if events & selectors.EVENT_WRITE and on_write is not None:
-                self._call(on_write)
+                has_news |= self._call(on_write) is not NO_NEWS
+        return has_news or not ready
 
     def _call_timers(self) -> None:
         now = self.clock()
@@ -148,15 +160,16 @@ class Loop:
                 del self.timers[function]
                 self._call(function)
 
-    def _call(self, function: OnReady) -> None:
+    def _call(self, function: OnReady) -> object:
         """Call a function. If it fails, close the connection that it belongs to."""
         try:
-            function()
+            return function()
         except Exception:
             self.log(traced())
             owner = getattr(function, "__self__", None)
             if owner is not None and getattr(owner, "is_expendable", False):
                 owner.close()
+            return None
 
     def watch(self, fd: int, on_read: OnReady, on_write: OnReady | None = None) -> None:
         """Call functions when a descriptor is ready. Watching again replaces them."""

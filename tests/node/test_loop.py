@@ -1,8 +1,9 @@
 """The event loop's threads and timers."""
 
+import socket
 import threading
 
-from node.loop import Loop, clock
+from node.loop import NO_NEWS, Loop, clock
 
 
 def test_a_thread_runs_jobs_in_order_and_returns_results_in_the_loop():
@@ -40,3 +41,20 @@ def test_a_timer_fires_once_and_can_be_moved_and_cancelled():
     assert calls == [1] and list(loop.timers) == [late]
     loop.turn(), loop.turn(0.0)
     assert calls == [1, 2] and not loop.timers
+
+
+def test_only_news_or_the_deadline_ends_a_turn():
+    loop, taken = Loop(lambda: None, print), []
+    ours, theirs = socket.socketpair()
+
+    def on_readable():
+        taken.append(ours.recv(1))
+        return None if taken[-1] == b"!" else NO_NEWS
+
+    with ours, theirs:
+        loop.watch(ours.fileno(), on_readable)
+        theirs.send(b"abc!def")
+        loop.turn()
+        assert b"".join(taken) == b"abc!"
+        loop.turn(0.0)
+        assert b"".join(taken) == b"abc!d"
