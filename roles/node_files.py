@@ -11,11 +11,11 @@ from node.delivery.working_directory import Folder
 from node.futures import spawn
 from node.links.services import Service
 from node.links.streams import Stream
+from node.running.interfaces import RunWorkspace, Witness
 from node.view.view_servers import ViewServers
-from node.workspace.earlier_results import ChainQueue, EarlierResults
 from node.workspace.runs import RunFiles
 from records.record import Record, State
-from roles.result_locations import ResultLocator
+from records.submitter import DIRECTORY_NAME
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from node.delivery.delivery import DeliveryOutcome
     from node.view.directory_index import ParentTask
     from node.view.view_keeper import ViewKeeper
+    from node.workspace.workspace_slots import WorkspaceSlots
     from roles.deliveries import FilesHost, ResultDeliveries
 
 
@@ -37,14 +38,16 @@ class TaskFiles:
         self._owner, self._node_id = owner, node_id
         self._protected = Protected(config.program, config.home, cookie_places(config))
         self.folder = Folder(loop, streams, config.directory, self._protected)
-        self._chains = EarlierResults(streams, owner.files)
+        self._slots: WorkspaceSlots | None = None
+        self._has_queue = False
         notes, contents = os.path.join(config.home, "runs"), owner.store.contents
-        self.runs = RunFiles(loop, config.directory, notes, contents, self._chains)
+        self.runs = RunFiles(
+            loop, config.directory, notes, contents, self._open_private
+        )
         self._deliveries: ResultDeliveries | None = None
         streams.handlers[Service.DELIVER] = self._on_deliver
         self._offer, self._views = offer, None
         self._servers = ViewServers(loop, config, self._on_viewless)
-        self.runs.open_guarded = lambda *run: self.views().open(*run)
         streams.handlers[Service.VIEW] = lambda stream: self.views().service.serve(
             stream
         )
@@ -53,9 +56,38 @@ class TaskFiles:
 
     def attach(self, core: Core) -> None:
         """On a comrade: supply the core, which has the queue."""
-        self._core = core
-        self._chains.serve(ChainQueue(ResultLocator(core).locate, core.on_result_lost))
+        self._core, self._has_queue = core, True
+        handlers = self._owner.streams.handlers
+        handlers[Service.CHAIN] = lambda stream, key, known: (
+            self._workspaces().chains.serve_links(stream, key, known)
+        )
+        handlers[Service.CHAIN_LOST] = lambda stream, key, run: (
+            self._workspaces().chains.serve_lost(stream, key, run)
+        )
         self.runs.expects_more = lambda record: core.queue.counts[State.WAITING] > 0
+
+    # --- workspaces -------------------------------------------------------------------
+
+    def _workspaces(self) -> WorkspaceSlots:
+        if self._slots is None:
+            from node.workspace.earlier_results import ChainQueue, EarlierResults
+            from node.workspace.workspace_slots import WorkspaceSlots
+            from roles.result_locations import ResultLocator
+
+            queue = None
+            if self._has_queue:
+                locator = ResultLocator(self._core)
+                queue = ChainQueue(locator.locate, self._core.on_result_lost)
+            chains = EarlierResults(self._owner.streams, self._owner.files, queue)
+            self._slots = WorkspaceSlots(self.runs, chains)
+        return self._slots
+
+    def _open_private(self, key: str, record: Record, witness: Witness) -> RunWorkspace:
+        if record.needs.file(DIRECTORY_NAME):
+            return self.views().open(key, record, witness)
+        from node.workspace.private_run import PrivateRun
+
+        return PrivateRun(self._workspaces(), key, record)
 
     # --- views ------------------------------------------------------------------------
 
@@ -87,7 +119,8 @@ class TaskFiles:
                     self._deliveries.delivered_at(path) if self._deliveries else 0
                 ),
             )
-            parts = config, owner.loop, owner.streams, owner.files, self.runs, site
+            slots = self._workspaces()
+            parts = config, owner.loop, owner.streams, owner.files, slots, site
             self._views = ViewKeeper(
                 ViewParts(*parts, self._offer["lasting_id"], self._servers)
             )

@@ -11,6 +11,7 @@ from node.contents.content_store import PIECE_BYTES
 from records.compat import NamedTuple
 
 PART_PREFIX = ".leoronic_part_"  # of a file that is still being written
+OVERFLOW_PREFIX = ".leoronic_result_"  # of a content that did not fit the state disk
 CHANGED = "it changed while it was read"
 COARSE_NS = 10**7  # exFAT counts time in hundredths of a second, others in seconds
 COARSEST_NS = 2 * 10**9  # FAT

@@ -19,8 +19,9 @@ from node.view.entries import AWAY, CHANGED, FORBIDDEN, SET_ID, FileRow
 from node.view.places import is_within
 from node.workspace.layout import Layout
 from node.workspace.placeholder_files import EVERYTHING
-from node.workspace.runs import PrivateRun, RunFiles
+from node.workspace.private_run import PrivateRun
 from node.workspace.snapshot import MANIFEST_NAME
+from node.workspace.workspace_slots import WorkspaceSlots
 from records.checks import sequence, string
 from records.compat import Protocol
 from records.ended import Lack
@@ -103,13 +104,13 @@ class GuardedRun(PrivateRun):
 
     def __init__(
         self,
-        files: RunFiles,
+        slots: WorkspaceSlots,
         host: RunHost,
         run_key: str,
         record: Record,
         witness: Witness,
     ) -> None:
-        super().__init__(files, run_key, record)
+        super().__init__(slots, run_key, record)
         self.caller = record.needs.submitter and record.needs.submitter.node
         self._host, self._key, self._witness = host, run_key, witness
         self._is_unsent_result: Callable[[str], bool] = lambda path: False
@@ -126,7 +127,7 @@ class GuardedRun(PrivateRun):
             self._notes = [*self._notes, NOT_RECEIVED]
             return
         while keys and not self._is_cancelled():
-            links = await files.chains.links(self._record)
+            links = await self._slots.chains.links(self._record)
             if not any(link.is_due and link.key in keys for link in links):
                 break
             await files.loop.sleep(DELIVERY_LOOK_S)
@@ -218,15 +219,14 @@ class PlaceholderRun(GuardedRun):
 
     def _complete(self, layout: Layout) -> None:
         """In the thread: add what was fetched, and placeholders for all the rest."""
-        files, job = self._files, self._job
+        job = self._job
         layout.drop(OUTSIDE)
         self._is_unsent_result = layout.is_unsent
         if not job.index.is_complete:
             return
         for file in self._supplied:
             if file.name == MANIFEST_NAME:
-                path = files.contents.path(file.digest)
-                layout.add_beneath(files.read_manifest(file.digest, path))
+                layout.add_beneath(self._slots.read_manifest(file.digest))
         if not job.entries:
             job.entries = {path: _entry_of(path, row) for path, row in job.index.rows()}
         layout.add_placeholders(job.entries)

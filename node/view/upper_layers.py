@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import contextmanager, suppress
-from typing import Container, Iterator, Mapping
+from typing import Collection, Container, Iterator, Mapping
 
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import Signature, remove_tree, status_of
@@ -18,6 +18,7 @@ from node.contents.manifest import Entry, Kind, stat_version
 from node.view import git_index, places
 from node.view.directory_index import DirectoryIndex, Scope
 from node.workspace.changes import KINDS, Placed
+from node.workspace.turns import in_turn
 
 OPAQUE = "user.overlay.opaque"  # on a directory that hides the one below it
 NO_INODE = -1
@@ -75,24 +76,27 @@ class DirectoryLayer:
     """
 
     def __init__(
-        self, upper: str, lower: str, placed: Container[str], lent: Mapping[str, Entry]
+        self, upper: str, lower: str, placed: Collection[str], lent: Mapping[str, Entry]
     ) -> None:
         self.beneath: dict[str, Placed] = {}
         self._upper, self._lower, self._placed = upper, lower, placed
         self._lent = lent
-        self._visit("", hides_lower=False, has_lower=True)
+        with in_turn(len(placed)):
+            self._visit("", hides_lower=False, has_lower=True)
 
     def _visit(self, prefix: str, hides_lower: bool, has_lower: bool) -> None:
         with _opened_up(f"{self._upper}/{prefix}") as is_opaque:
             hides_lower |= is_opaque
-            names = os.listdir(f"{self._upper}/{prefix}")
+            children = list(os.scandir(f"{self._upper}/{prefix}"))
             if hides_lower and has_lower:
-                for name in set(os.listdir(f"{self._lower}/{prefix}")).difference(
-                    names
-                ):
+                hidden = set(os.listdir(f"{self._lower}/{prefix}"))
+                for name in hidden.difference(child.name for child in children):
                     self._note_gone(prefix + name)
-            for name in names:
-                self._examine(prefix + name, hides_lower, has_lower)
+            for child in children:
+                path = prefix + child.name
+                # The workspace compares its own files, so they need no look here.
+                if not (path in self._placed and child.is_file(follow_symlinks=False)):
+                    self._examine(path, hides_lower, has_lower)
 
     def _examine(self, path: str, hides_lower: bool, has_lower: bool) -> None:
         now = os.lstat(f"{self._upper}/{path}")

@@ -26,7 +26,7 @@ from node.view.view_frames import Head
 from node.view.view_process import ENDED, ViewProcess
 from node.view.view_run import Admission, ViewRun
 from node.view.view_servers import ViewServers
-from node.workspace.runs import RunFiles
+from node.workspace.workspace_slots import WorkspaceSlots
 from records.checks import mapping, sequence, string
 from records.compat import NamedTuple
 from records.ended import Lack
@@ -47,7 +47,7 @@ class ViewParts(NamedTuple):
     loop: Loop
     streams: Streams
     transfers: Transfers
-    files: RunFiles
+    slots: WorkspaceSlots
     site: SourceSite
     lasting_id: str
     servers: ViewServers
@@ -127,8 +127,8 @@ class ViewKeeper:
     def open(self, run_key: str, record: Record, witness: Witness) -> GuardedRun:
         """Return the files of a new run, without touching a disk."""
         if way_of(record.runs[run_key].detail) is Way.PLAIN:
-            return PlaceholderRun(self._parts.files, self, run_key, record, witness)
-        return ViewRun(self._parts.files, self, run_key, record, witness)
+            return PlaceholderRun(self._parts.slots, self, run_key, record, witness)
+        return ViewRun(self._parts.slots, self, run_key, record, witness)
 
     async def find(self, file: File, node: str) -> bool:
         """Get a content into the store, as fresh; return whether that worked."""
@@ -136,9 +136,9 @@ class ViewKeeper:
         return found is not None
 
     async def _find_index(self, digest: str, size: int) -> None:
-        if digest not in self._parts.files.contents.held:
+        if digest not in self._parts.site.contents.held:
             await self._parts.transfers.find(digest, size, "", True)
-            self._parts.files.contents.release([digest])
+            self._parts.site.contents.release([digest])
 
     async def job_of(self, record: Record, run_key: str) -> KnownJob:
         """Return a task's job. Raises OSError or ValueError."""
@@ -149,7 +149,7 @@ class ViewKeeper:
         since_ns = 0 if needs.queue_conditions else submitter.listed_us * 1000
         key = file.digest, record.label, submitter.listed_us, since_ns
         if key not in self._jobs:
-            path = parts.files.contents.path(file.digest)
+            path = parts.site.contents.path(file.digest)
             index = await self._loop.in_thread(read_index, path)
             claim = JobClaim(file, record.label, since_ns)
             job = self._jobs.setdefault(key, self._new_job(record, index, claim))

@@ -20,7 +20,7 @@ from node.view.view_frames import Head
 from node.view.view_process import ENDED, ViewProcess
 from node.workspace.changes import Changes
 from node.workspace.layout import Layout
-from node.workspace.runs import RunFiles, WorkspaceSlot
+from node.workspace.workspace_slots import WorkspaceSlot, WorkspaceSlots
 from records.checks import mapping, real, sequence, string
 from records.compat import NamedTuple, Protocol
 from records.ended import Lack
@@ -71,13 +71,13 @@ class ViewRun(GuardedRun):
 
     def __init__(
         self,
-        files: RunFiles,
+        slots: WorkspaceSlots,
         host: ViewHost,
         run_key: str,
         record: Record,
         witness: Witness,
     ) -> None:
-        super().__init__(files, host, run_key, record, witness)
+        super().__init__(slots, host, run_key, record, witness)
         self.witness, self._views = witness, host
         self._grant = record.runs[run_key].detail
         self._way = way_of(self._grant)

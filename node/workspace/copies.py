@@ -32,8 +32,8 @@ from node.contents.filesystem import (
     signature,
 )
 from node.workspace.copy_names import kept_name, unique_name
+from node.workspace.copying import copy_content
 from node.workspace.reuse import Reuse, is_worth_keeping
-from node.workspace.workspace import copy_content
 from records.needs import File, Needs
 
 RUN_PREFIX = "leoronic-"  # of a run's name, which its notes and its copies begin with

@@ -74,19 +74,14 @@ class _Answer(NamedTuple):
 
 
 class EarlierResults:
-    """The earlier results of this node's runs."""
+    """The earlier results of this node's runs. Only a comrade has a `queue`."""
 
-    def __init__(self, streams: Streams, transfers: Transfers) -> None:
-        self._streams, self._transfers = streams, transfers
-        self._queue: ChainQueue | None = None
+    def __init__(
+        self, streams: Streams, transfers: Transfers, queue: ChainQueue | None = None
+    ) -> None:
+        self._streams, self._transfers, self._queue = streams, transfers, queue
         self._received: deque[ReceivedResults] = deque(maxlen=KEPT_MAX)
         self._answers: deque[_Answer] = deque(maxlen=KEPT_MAX)  # given or got
-
-    def serve(self, queue: ChainQueue) -> None:
-        """On a comrade: use its own queue, and answer its ghosts."""
-        self._queue = queue
-        self._streams.handlers[Service.CHAIN] = self._serve_links
-        self._streams.handlers[Service.CHAIN_LOST] = self._serve_lost
 
     async def links(self, record: Record) -> Sequence[ResultLocation]:
         """Return the results that a task receives, oldest first. Raises OSError."""
@@ -158,7 +153,8 @@ class EarlierResults:
             names = {"key": link.key, "run": link.run}
             await self._streams.ask(CLAIRVOYANT, Service.CHAIN_LOST, ANSWER_S, **names)
 
-    async def _serve_links(self, stream: Stream, key: str, known: list[str]) -> None:
+    async def serve_links(self, stream: Stream, key: str, known: list[str]) -> None:
+        """On a comrade: serve Service.CHAIN."""
         assert self._queue is not None
         links = self._queue.links(key)
         name = next((each.name for each in self._answers if each.links is links), "")
@@ -167,7 +163,8 @@ class EarlierResults:
             self._answers.append(_Answer(name, links))
         stream.end(json.dumps([name, [] if name in known else links]).encode("ascii"))
 
-    async def _serve_lost(self, stream: Stream, key: str, run: str) -> Fields:
+    async def serve_lost(self, stream: Stream, key: str, run: str) -> Fields:
+        """On a comrade: serve Service.CHAIN_LOST."""
         assert self._queue is not None
         self._queue.report_lost(key, run)
         return {"ok": True}

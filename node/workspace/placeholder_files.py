@@ -25,6 +25,7 @@ from node.contents.filesystem import (
     status_of,
 )
 from node.contents.manifest import Entry
+from node.workspace.turns import in_turn
 
 # MODIFY, ATTRIB, OPEN, MOVED_FROM, MOVED_TO and DELETE
 EVENTS = 0x2 | 0x4 | 0x20 | 0x40 | 0x80 | 0x200
@@ -109,7 +110,11 @@ class PlaceholderFiles:
 
     def used(self) -> str:
         """Like `tripped`, and also by their status. The task must be gone."""
-        for path, before in self.signatures.items() if not self.tripped() else ():
+        with in_turn(len(self.signatures)):
+            return self.tripped() or self._first_changed()
+
+    def _first_changed(self) -> str:
+        for path, before in self.signatures.items():
             try:
                 status = status_of(f"{self._top}/{path}")
             except OSError:

@@ -22,7 +22,7 @@ from node.contents.content_store import (
     pieces_of,
 )
 from node.contents.delivery_notes import listed
-from node.contents.filesystem import set_mode
+from node.contents.filesystem import OVERFLOW_PREFIX, set_mode
 from node.contents.manifest import (
     MAGIC,
     Entry,
@@ -38,7 +38,6 @@ from records.compat import NamedTuple
 from records.needs import File
 
 EVERYTHING = ["*"]  # the patterns of a task that has no --results
-OVERFLOW_PREFIX = ".leoronic_result_"  # of a content that did not fit the state disk
 ENTRY_BYTES = 200  # roughly, in a manifest's index
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 

@@ -11,14 +11,11 @@ Everything here may block, so it runs in a thread.
 
 from __future__ import annotations
 
-import errno
-import fcntl
 import os
 import time
 from contextlib import suppress
-from functools import partial
 from itertools import groupby
-from typing import BinaryIO, Callable, Iterable, Mapping
+from typing import BinaryIO, Callable, Mapping
 
 from node.contents import permissions
 from node.contents.content_store import ContentStore
@@ -31,7 +28,6 @@ from node.contents.filesystem import (
     set_time,
     signature,
     status_of,
-    write_all,
 )
 from node.contents.manifest import (
     NUMBER_MAX,
@@ -42,14 +38,13 @@ from node.contents.manifest import (
     read_inline,
 )
 from node.workspace.changes import Baseline, Changes, Comparison, Placed
+from node.workspace.copying import copy_content, write_pieces
 from node.workspace.layout import Layout
 from node.workspace.placeholder_files import PlaceholderFiles
 from node.workspace.stand_ins import StandIns
+from node.workspace.turns import MANY_PATHS, in_turn
 from records.needs import File
 
-FICLONE = 0x40049409  # the ioctl that makes a reflink; fcntl names it since 3.12
-COPY_BYTES = 4 << 20  # between two looks at whether the run was stopped
-CANNOT_SENDFILE = (errno.EINVAL, errno.ENOSYS)  # on some FUSE file systems
 TICK_S = 0.002  # between two looks at whether the kernel's clock has ticked
 TICK_LOOKS = 6  # it ticks at least every 10 ms
 WORTH_WAITING_BYTES = 2 << 20  # hashing this much takes longer than a tick
@@ -87,8 +82,10 @@ class WorkspaceDirectory:
         )
 
     @property
-    def has_large_files(self) -> bool:
-        """Whether it would take long to build again."""
+    def is_slow_to_build(self) -> bool:
+        """Whether it has many files, or a large one."""
+        if len(self._placed) + len(self.placeholders.signatures) >= MANY_PATHS:
+            return True
         return any(placed.entry.is_large for placed in self._placed.values())
 
     @property
@@ -106,6 +103,10 @@ class WorkspaceDirectory:
 
     def build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:
         """Make the directory equal to a layout. Raises OSError or ValueError."""
+        with in_turn(len(layout.items) + len(layout.placeholders)):
+            self._build(layout, is_cancelled)
+
+    def _build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:
         self.beneath, self.lent = {}, layout.lent
         try:
             self.placeholders.remove_others(layout.placeholders)
@@ -203,7 +204,7 @@ class WorkspaceDirectory:
                 stored = File(entry.path, entry.digest, entry.size, entry.mode)
                 copy_content(self._contents, stored, fd, is_cancelled)
             else:
-                _write(read_inline(manifest, entry), fd, is_cancelled)
+                write_pieces(read_inline(manifest, entry), fd, is_cancelled)
         finally:
             os.close(fd)
 
@@ -245,7 +246,8 @@ class WorkspaceDirectory:
         disk = self._started_ns, self._has_modes
         others = self.placeholders.signatures, self.lent.values()
         start = Baseline(placed, *disk, self._stand_ins, *others)
-        changes = Comparison(self.path, start, self._now_ns).changes()
+        with in_turn(len(placed) + len(self.placeholders.signatures)):
+            changes = Comparison(self.path, start, self._now_ns).changes()
         new = sum(path not in self._placed for path in changes.present)
         self._paths_found = len(self._placed) + new
         self._compared_at = time.monotonic()
@@ -296,32 +298,3 @@ class WorkspaceDirectory:
 
     def _full(self, path: str) -> str:
         return f"{self.path}/{path}"
-
-
-def copy_content(
-    contents: ContentStore, file: File, fd: int, is_cancelled: Callable[[], bool]
-) -> None:
-    """Copy a stored file to an open one: by reflink where the file system has them."""
-    source = contents.path(file.digest)
-    contents.touch(file.digest)
-    with open(source, "rb", 0) as stored:
-        if os.fstat(stored.fileno()).st_size != file.size:
-            raise ValueError(f"the stored copy of {file.name} is damaged")
-        with suppress(OSError):
-            fcntl.ioctl(fd, FICLONE, stored.fileno())
-            return
-        try:
-            while not is_cancelled():
-                if not os.sendfile(fd, stored.fileno(), None, COPY_BYTES):
-                    return
-        except OSError as error:
-            if error.errno not in CANNOT_SENDFILE:
-                raise
-        _write(iter(partial(stored.read, COPY_BYTES), b""), fd, is_cancelled)
-
-
-def _write(pieces: Iterable[bytes], fd: int, is_cancelled: Callable[[], bool]) -> None:
-    for piece in pieces:
-        if is_cancelled():
-            raise ValueError("the run was stopped")
-        write_all(fd, piece)

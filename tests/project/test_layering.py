@@ -55,7 +55,7 @@ LAYERS = {
         programs
         borrow""",
     "roles": """deliveries node_files output_readers machine_sharing shared_inputs
-        starting updating node_requests
+        result_locations starting updating node_requests
         machine
         pilot""",
     "python": """leoronic snakemake_executor_plugin_leoronic""",
@@ -104,11 +104,12 @@ SHORT_LIVED = re.compile(  # modules that no lasting node loads
     r"commands\.(borrow|programs|web)\..*|roles\.(pilot|shared_inputs)|"
     r"node\.update\.(?!receiving).*|python\..*"
 )
-# What only a comrade has: 0.6 MiB that others don't load.
+# What these do not load at their start, to save memory.
 NOT_LOADED = {
     "ghost": {
         *("cluster.core", "cluster.scheduling.eligibility"),
         *("commands.adding.enqueue", "comrade"),
+        *("node.workspace.workspace", "node.workspace.earlier_results"),
     },
     "node.relay": {"cluster.core", "cluster.ghostcore", "taskqueue", "comrade"},
 }

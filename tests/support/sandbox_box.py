@@ -15,7 +15,9 @@ from node import futures
 from node.loop import Loop, clock
 from node.running import disks
 from node.workspace.earlier_results import EarlierResults
+from node.workspace.private_run import PrivateRun
 from node.workspace.runs import RunFiles
+from node.workspace.workspace_slots import WorkspaceSlots
 from records.needs import File, Needs
 from records.record import Record
 from tests.support.helpers import CHECKOUT, Told, is_alive
@@ -48,9 +50,12 @@ class Box(Told):
         files.make_room = lambda size, age_s: None
         files.reclaimable_bytes = lambda directory: 0
         runs = facts.home + "/runs"
-        workspaces = RunFiles(
-            self.loop, facts.directory, runs, files, EarlierResults(None, None)
-        )
+
+        def open_private(run_key, record, witness):
+            return PrivateRun(slots, run_key, record)
+
+        workspaces = RunFiles(self.loop, facts.directory, runs, files, open_private)
+        slots = WorkspaceSlots(workspaces, EarlierResults(None, None))
         self.sandbox = sandbox.Sandbox(self.loop, facts, self, files, workspaces, self)
 
     def close(self):

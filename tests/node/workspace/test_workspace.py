@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from node.contents import filesystem
+from node.contents.filesystem import OVERFLOW_PREFIX
 from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind
 from node.workspace import snapshot as snapshots
 from node.workspace import workspace as workspaces
-from node.workspace.result_capture import OVERFLOW_PREFIX
 from node.workspace.result_index import EarlierResult, ResultIndex
 from node.workspace.snapshot import InputError, Snapshot, store_file, stored_versions
 from records.needs import Needs, Workspace

@@ -1,0 +1,102 @@
+"""This node's workspaces, and the manifests that their runs have read.
+
+Each workspace has a thread of its own, so a large copy holds up no other run. While
+more tasks are waiting, the workspace and its thread are kept for a moment, because the
+job's next task usually follows at once and needs the same files.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from functools import lru_cache, partial
+from typing import Sequence
+
+from node.contents.manifest import Manifest
+from node.legacy.format2 import load_manifest
+from node.workspace.earlier_results import EarlierResults
+from node.workspace.layout import Layout
+from node.workspace.runs import LINGER_LARGE_S, RunFiles
+from node.workspace.workspace import WorkspaceDirectory
+
+LINGER_S = 0.3  # a small idle workspace waits this long for the next task
+MANIFESTS_MAX = 256  # of inputs, kept parsed; neighbours in a job share theirs
+MANIFESTS_S = 5.0  # after the last workspace has gone, parsed manifests go too
+
+
+class WorkspaceSlot:
+    """A workspace, with the thread that works on it.
+
+    The workspace is the slot's private folder itself, or `inner` within that.
+    """
+
+    def __init__(self, slots: WorkspaceSlots, name: str, inner: str) -> None:
+        files = slots.files
+        self.name, self.job = name, ""
+        self.folder = os.path.join(files.directory, name)
+        self.workspace = WorkspaceDirectory(self.folder + inner, files.contents)
+        self.thread = files.loop.thread()
+        self.layout: Layout | None = None  # of the latest run
+        self.is_noted = False  # so that it is removed after a crash
+        self._slots = slots
+
+    def retire(self) -> None:
+        """Remove it, once its thread has finished what it is doing."""
+        self._slots.forget(self)
+        self.thread.do(self.workspace.release)
+        self.thread.do(self.workspace.placeholders.close)
+        self.thread.do(partial(self._slots.files.copies.remove, self.name))
+        self.thread.close(0)
+
+
+class WorkspaceSlots:
+    """The workspaces among some `files`."""
+
+    def __init__(self, files: RunFiles, chains: EarlierResults) -> None:
+        self.files, self.chains, self._loop = files, chains, files.loop
+        self._idle: list[WorkspaceSlot] = []
+        self._load_manifest = lru_cache(MANIFESTS_MAX)(load_manifest)
+        self._loading = threading.Lock()  # A job's first runs all want the same one.
+
+    def take(self, name: str, jobs: Sequence[str], inner: str) -> WorkspaceSlot:
+        """Return an idle workspace of one of these jobs, best first, or a new one."""
+        self._loop.timers.pop(self.forget_manifests, None)
+        idle = {slot.job: slot for slot in self._idle}
+        for slot in filter(None, map(idle.get, jobs)):
+            self._idle.remove(slot)
+            del self._loop.timers[slot.retire]
+            return slot
+        slot = WorkspaceSlot(self, name, inner)
+        self.files.threads.add(slot.thread)
+        return slot
+
+    def park(self, slot: WorkspaceSlot, job: str) -> None:
+        """Keep a workspace for the next task of a job."""
+        slot.job = job
+        self._idle.append(slot)
+        linger_s = LINGER_LARGE_S if slot.workspace.is_slow_to_build else LINGER_S
+        self._loop.timers[slot.retire] = self._loop.clock() + linger_s
+
+    def retire_idle(self) -> None:
+        """Remove all idle workspaces: they may be in the user's way."""
+        for slot in list(self._idle):
+            slot.retire()
+
+    def forget(self, slot: WorkspaceSlot) -> None:
+        """Forget a workspace that is being removed."""
+        self.files.threads.discard(slot.thread)
+        if slot in self._idle:
+            self._idle.remove(slot)
+            self._loop.timers.pop(slot.retire, None)
+        if not self.files.threads:
+            self._loop.timers[self.forget_manifests] = self._loop.clock() + MANIFESTS_S
+
+    def forget_manifests(self) -> None:
+        """Let go of all manifests that have been read."""
+        self._load_manifest.cache_clear()
+        self.chains.forget()
+
+    def read_manifest(self, digest: str) -> Manifest:
+        """In a thread: return a stored manifest, which is read only once."""
+        with self._loading:
+            return self._load_manifest(self.files.contents.path(digest))
