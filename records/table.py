@@ -15,21 +15,24 @@ T = TypeVar("T")
 _HEAD = Struct("!QB")  # of a packed record: its order and its state
 _STATES = list(State)
 _WINDOW = -10  # 1 KiB, no header: setting up zlib's usual 256 KiB is the main cost
+RECENT_MAX = 32  # The disk, the peers and a delivery all ask for a task that just ended.
 
 
 class Records(Mapping[str, Record]):
-    """The records by key. Each look-up of a packed one decodes a new object."""
+    """The records by key. Each look-up of a packed one returns a new object."""
 
     def __init__(self, names: Mapping[str, list[str]]) -> None:
         self.names = names  # a user's own id -> keys
         self.live: dict[str, Record] = {}  # tasks that wait or run
         self.packed: dict[str, bytes] = {}  # the others, in the order they finished
         self._models: dict[int, bytes] = {}  # a zlib dictionary for each state
+        self._recent: dict[bytes, tuple[Record, str]] = {}  # by their packed form
 
     def __getitem__(self, key: str) -> Record:
         record = self.live.get(key)
         if record is None:
-            record = decode(self.text(key))
+            recent = self._recent.get(self.packed[key])
+            record = recent[0].copy() if recent else decode(self.text(key))
             record.state, record.same = derive(record), self.names.get(record.name, ())
         return record
 
@@ -56,6 +59,8 @@ class Records(Mapping[str, Record]):
         """Return a record as its JSON text."""
         if key in self.live:
             return self.live[key].text or text_of(self.live[key])
+        if self.packed[key] in self._recent:
+            return self._recent[self.packed[key]][1]
         _, state = _HEAD.unpack_from(self.packed[key])
         unpacker = zlib.decompressobj(_WINDOW, self._models[state])
         return unpacker.decompress(self.packed[key][_HEAD.size :]).decode("ascii")
@@ -68,6 +73,9 @@ class Records(Mapping[str, Record]):
         packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW, 2, zlib.Z_FIXED, model)
         head = _HEAD.pack(record.order, state)
         self.packed[key] = head + packer.compress(data) + packer.flush()
+        self._recent[self.packed[key]] = record, text
+        if len(self._recent) > RECENT_MAX:
+            del self._recent[next(iter(self._recent))]
 
     def heads(self) -> Iterator[tuple[int, str, State]]:
         """Yield the order, key and state of each record, without unpacking any."""
