@@ -78,10 +78,11 @@ class FileSource:
     def packed_listing(self, asker: Asker, path: str) -> bytes:
         """Return a listing as it travels.
 
-        A job's workers all ask for the same large system folders at once. Many threads
+        A job's workers all ask for the same large folders at once. Many threads
         that list would starve the event loop, so they take turns and share the result.
         """
-        if not (asker.since_ns and places.is_system(path)):
+        is_common = places.is_system(path) or places.is_within(path, self._scope.directory)
+        if not (asker.since_ns and is_common):
             return entries.pack(self.listing(asker, path))
         with self._turn:
             if time.monotonic() > self._shared_until:
