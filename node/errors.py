@@ -27,6 +27,10 @@ def traced() -> str:
     return format_exc()
 
 
+class InputError(OSError):
+    """One of the user's files cannot be sent: `filename` and `strerror` say why."""
+
+
 def words(error: Exception) -> str:
     """Return an error's message for a user, without the errno prefix."""
     return getattr(error, "strerror", None) or str(error) or repr(error)

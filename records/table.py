@@ -15,7 +15,7 @@ T = TypeVar("T")
 _HEAD = Struct("!QB")  # of a packed record: its order and its state
 _STATES = list(State)
 _WINDOW = -10  # 1 KiB, no header: setting up zlib's usual 256 KiB is the main cost
-RECENT_MAX = 32  # The disk, the peers and a delivery all ask for a task that just ended.
+RECENT_MAX = 32  # stay unpacked too: the disk, the peers and deliveries ask for them
 
 
 class Records(Mapping[str, Record]):

@@ -12,8 +12,8 @@ from commands.port.errors import UsageError
 from commands.port.remote_work import Json, WorkSite
 from commands.port.wording import quoted
 from conditions import ConditionKind
+from node.errors import InputError
 from node.workspace.copy_names import kept_name, renames
-from node.workspace.snapshot import InputError, store_whole_files
 from records.needs import FILES_MAX, File, Needs
 from records.record import NewTask
 
@@ -30,6 +30,8 @@ class BadFile(UsageError):
 
 def store_files(site: WorkSite, paths: Json) -> Json:
     """A remote function: store whole files. All are checked before any is copied."""
+    from node.workspace.snapshot import store_whole_files
+
     try:
         for path in paths:
             _check_readable(path)

@@ -21,10 +21,10 @@ from commands.port.errors import Refused, UsageError
 from commands.port.wording import amount, quoted
 from node.config.cookie import cookie_places
 from node.contents.protected import Protected
+from node.errors import InputError
 from node.futures import NEVER, LoopFuture, spawn
 from node.links.services import Service
 from node.running.environment import task_environ
-from node.workspace.snapshot import InputError
 from records.compat import NamedTuple
 from records.needs import File
 

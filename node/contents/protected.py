@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from typing import Sequence
 
-from node.contents.manifest import parents
 from node.program import SUBFOLDERS, TOP_FILES
 from records.compat import NamedTuple
 
@@ -22,7 +21,7 @@ class Protected:
 
     def covers(self, path: str) -> bool:
         """Return whether a path without links must not be written to."""
-        return not self._paths().files.isdisjoint((path, *parents(path)))
+        return (path + "/").startswith(self._paths().prefixes)
 
     def is_private(self, directory: str, name: str) -> bool:
         """Return whether a name in a directory without links must not be collected."""
@@ -42,7 +41,9 @@ class Protected:
             files = {os.path.join(program, name) for name in PROGRAM_NAMES}
             files.update(map(os.path.realpath, cookies))
             homes = {os.path.realpath(os.path.expanduser("~")), "/root"}
-            self._resolved = _Paths(program, os.path.realpath(state), files, homes)
+            prefixes = tuple(file + "/" for file in files)
+            state = os.path.realpath(state)
+            self._resolved = _Paths(program, state, files, prefixes, homes)
         return self._resolved
 
 
@@ -50,4 +51,5 @@ class _Paths(NamedTuple):
     program: str
     state: str
     files: set[str]
+    prefixes: tuple[str, ...]  # the same, each with a slash
     homes: set[str]

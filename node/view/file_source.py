@@ -21,6 +21,7 @@ from leoronic.inputs.ignore import IgnoreRules
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, real_path
 from node.contents.content_store import ContentStore
+from node.errors import InputError
 from node.view import entries, indexing, places
 from node.view.directory_index import DirectoryIndex
 from node.view.entries import (
@@ -34,7 +35,7 @@ from node.view.entries import (
 )
 from node.view.exposure import Exposure
 from node.view.kept_versions import FetchNotes, KeptVersions
-from node.workspace.snapshot import InputError, Inputs, Snapshot
+from node.workspace.snapshot import Inputs, Snapshot
 from records.compat import NamedTuple
 
 SAMPLE_BYTES = 4096  # of a chunk, to see whether compressing it is worth the time
@@ -81,7 +82,9 @@ class FileSource:
         A job's workers all ask for the same large folders at once. Many threads
         that list would starve the event loop, so they take turns and share the result.
         """
-        is_common = places.is_system(path) or places.is_within(path, self._scope.directory)
+        is_common = places.is_system(path) or places.is_within(
+            path, self._scope.directory
+        )
         if not (asker.since_ns and is_common):
             return entries.pack(self.listing(asker, path))
         with self._turn:

@@ -38,6 +38,7 @@ from node.contents.manifest import (
     parents,
 )
 from node.contents.permissions import with_audience
+from node.errors import InputError
 from node.legacy.format2 import load_manifest
 from records.compat import NamedTuple
 from records.needs import File, Layer, Needs
@@ -50,10 +51,6 @@ ENTRY_BYTES = 200  # roughly, in a manifest's index
 BATCH_BYTES_MIN, BATCH_BYTES_MAX = 16 << 20, 64 << 20  # a batch grows with the total
 BATCHED_BYTES_MIN = 32 << 20  # less is read in a moment
 READ_ATTEMPTS = 3  # for a small file that is being written, such as a log
-
-
-class InputError(OSError):
-    """One of the user's files cannot be sent: `filename` and `strerror` say why."""
 
 
 class Inputs(NamedTuple):

@@ -54,8 +54,9 @@ LAYERS = {
         verbs old_shells attaching completion control
         programs
         borrow""",
-    "roles": """deliveries node_files output_readers machine_sharing shared_inputs
-        result_locations starting updating node_requests
+    "roles": """result_locations
+        deliveries node_files output_readers machine_sharing shared_inputs
+        starting updating node_requests
         machine
         pilot""",
     "python": """leoronic snakemake_executor_plugin_leoronic""",
@@ -109,8 +110,9 @@ NOT_LOADED = {
     "ghost": {
         *("cluster.core", "cluster.scheduling.eligibility"),
         *("commands.adding.enqueue", "comrade"),
-        *("node.workspace.workspace", "node.workspace.earlier_results"),
+        *("node.contents.manifest", "node.workspace.workspace"),
     },
+    "comrade": {"node.contents.manifest", "node.workspace.workspace"},
     "node.relay": {"cluster.core", "cluster.ghostcore", "taskqueue", "comrade"},
 }
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
@@ -266,7 +268,7 @@ def test_a_long_lived_process_imports_no_heavy_module_at_its_start():
 
 
 @pytest.mark.parametrize("role", sorted(NOT_LOADED))
-def test_a_light_process_loads_nothing_of_a_comrade(role):
+def test_a_process_starts_without_the_modules_that_it_may_never_need(role):
     ways, left = {role: role}, [role]
     for by in left:
         new = imported(by, at_start=True) & set(SOURCES) - set(ways)
