@@ -316,6 +316,19 @@ def large_file():
     row("1 GiB of FILES to three comrades, MiB/s", values, floors, "`cat` over TCP")
 
 
+def large_input():
+    """A task's first read of a large input, in a view and in a plain workspace."""
+
+    def mib_s(view):
+        with Member(ADDRESSES[0], python=PYTHON, env={"LEORONIC_VIEW": view}) as node:
+            run(node, "head -c 256M /dev/urandom >large")
+            line = "TIMEFORMAT=%R; { time cat large >/dev/null; } 2>&1"
+            return 256 / float(run(node, f"leoronic_run '{line}'"))
+
+    found = beside(partial(mib_s, "off"), partial(mib_s, "on"))
+    row("reading an input of 256 MiB in a view, MiB/s", *found, "from a copy")
+
+
 def first_task():
     """From `bash leoronic` to the end of the first task."""
 
@@ -513,7 +526,7 @@ def encryption():
 # first_task comes first: the first start in a folder compiles, and uses 2 MiB more.
 QUICK = (first_task, one_node, one_node_full, three_nodes, one_at_a_time, many, idle)
 QUICK += (large_file, beside_parallel, many_values, beside_release, short_tasks)
-QUICK += (encryption,)
+QUICK += (encryption, large_input)
 BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
 
 

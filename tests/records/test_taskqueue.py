@@ -18,6 +18,7 @@ from records.keys import NUMBER_MAX, format_1_mark, is_name
 from records.merging import absorb, birth
 from records.needs import Needs
 from records.record import FINAL, NewTask, Phase, State
+from taskqueue import Queue
 from tests.support.helpers import CHECKOUT
 from tests.support.sample_records import GOOD, KEY, MALFORMED, RUN_KEY, V, W, add, make
 from tests.support.seed_tiers import seed_tiers
@@ -389,3 +390,14 @@ def test_cover_drops_the_covered_tasks_and_refuses_invalid_intervals_d9():
     queue.cover({W: [[3, 4]]})
     assert queue.purged.intervals == {W: [[1, 1 << 50]]}
     assert list(queue.records) == ["2-" + V]
+
+
+def test_a_task_that_just_ended_needs_no_unpacking_and_is_not_shared(monkeypatch):
+    queue = Queue(lambda *change: None)
+    queue.join(queue.new(KEY, NewTask("true", Needs()), "me", 0.0))
+    finish(queue, KEY)
+    monkeypatch.setattr(table, "decode", None)
+    before = queue.records[KEY]
+    queue.change(KEY, "brought", "home")
+    assert (before.brought, queue.records[KEY].brought) == ("", "home")
+    assert decode(queue.records.text(KEY)).digest == queue.records[KEY].digest

@@ -150,3 +150,14 @@ def memory_of(pid, what="VmHWM"):
     """Return a process's peak memory in MiB, or with VmRSS its current memory."""
     rows = Path("/proc", str(pid), "status").read_text().splitlines()
     return next(int(r.split()[1]) / 1024 for r in rows if r.startswith(what + ":"))
+
+
+def calls_of(work):
+    """Return how many functions some work calls, including built-in ones."""
+    events = []
+    sys.setprofile(lambda frame, event, argument: events.append(event))
+    try:
+        work()
+    finally:
+        sys.setprofile(None)
+    return events.count("call") + events.count("c_call")

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from node.contents.content_store import digest_of
 from node.view.lending import LENT_BYTES_MIN
 from tests.support.distant_worker import distant_cluster
 
@@ -84,3 +85,10 @@ def test_only_an_input_that_is_written_gets_a_copy(cluster, work):
     line = "cat big part/big | wc -c; sh count | wc -l; exec 3<>big; sh count | wc -l"
     code, out, err = cluster.sh(f"leoronic_run '{line}'", work)
     assert (code, out.split()) == (0, [str(2 * size), "0", "1"]), err
+
+
+def test_an_input_that_leaves_the_store_during_a_run_is_fetched(cluster, work):
+    digest = digest_of((work / "big").read_bytes())
+    (work / "evict").write_text(f'rm "$LEORONIC_HOME/files/{digest}"')
+    code, out, err = cluster.sh("leoronic_run 'sh evict && sha256sum big'", work)
+    assert (code, out.split()) == (0, [digest, "big"]), err

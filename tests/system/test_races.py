@@ -57,6 +57,15 @@ def test_the_output_the_files_and_the_next_step_come_from_the_copy(cluster, home
     assert f"@{node.address} does not count: a second copy has finished first" in told
 
 
+def test_a_task_that_hangs_everywhere_fails_once_by_its_timeout(cluster, home):
+    line = "leoronic_map --race --name late --timeout 5 'sleep {}; echo {}'"
+    code, out, err = shell(cluster, home, line + " -- 0.3 0.4 0.5 987")
+    assert (code, out.split()) == (1, ["0.3", "0.4", "0.5"]) and "time-out" in err
+    row = [row for row in cluster.nodes[0].rows() if row["name"] == "late"][-1]
+    assert (row["state"], row["attempt"]) == ("failed", 1)
+    assert "while another copy ran" in cluster.nodes[0].call("leoronic_why", row["id"])
+
+
 def test_race_contradicts_retries_0(cluster, home):
     code, _, err = shell(cluster, home, "leoronic_run --race --retries 0 true")
     assert code == 2 and "--retries 0 forbids" in err

@@ -5,7 +5,9 @@ from cluster.effects import Bring
 from records import table
 from records.needs import File, Needs, Workspace
 from records.record import NewTask, Phase, State
+from roles.result_locations import ResultLocator
 from tests.support.core_network import Lan
+from tests.support.helpers import calls_of
 from tests.support.sample_members import A, process
 from tests.support.sample_records import V, W
 
@@ -117,6 +119,7 @@ def test_a_chain_is_delivered_in_order_and_one_home_holds_up_no_other():
 
 
 def test_each_step_of_a_chain_unpacks_only_the_step_before(monkeypatch):
+    monkeypatch.setattr(table, "RECENT_MAX", 0)
     comrade, unpacked, decode = DrainedComrade(), [], table.decode
     keys = [comrade.add()]
     for _ in range(60):
@@ -140,3 +143,36 @@ def test_a_lost_result_is_no_longer_handed_on_by_any_later_step():
     assert comrade.handed_on(last) == [first, second]
     comrade.core.on_result_lost(first, run)
     assert comrade.handed_on(last) == [second]
+
+
+def test_a_task_costs_the_same_after_a_map_of_any_size():
+    def calls(count):
+        comrade, label = DrainedComrade(), f"first/1-{W}"
+        core, locator = comrade.core, ResultLocator(comrade.core)
+        for key in [comrade.add(label=label) for _ in range(count)]:
+            core.on_delivery(key, comrade.end(key), Delivery.DELIVERED)
+        first, second = comrade.add(label), comrade.add(label)
+        comrade.brought()
+        known = locator.locate(first)
+        assert len(known) == count
+
+        def run_second():
+            assert locator.locate(second) is known
+            comrade.end(second)
+            assert comrade.brought() == [second]
+
+        return calls_of(run_second)
+
+    assert calls(400) < 1.1 * calls(40)
+
+
+def test_a_location_says_whether_the_result_is_still_to_be_delivered():
+    comrade = DrainedComrade()
+    keys = [comrade.add(), comrade.add()]
+    heir, runs = comrade.add(*keys), list(map(comrade.end, keys))
+    locate = ResultLocator(comrade.core).locate
+    assert [each.is_due for each in locate(heir)] == [True, True]
+    comrade.core.on_delivery(keys[0], runs[0], Delivery.DELIVERED)
+    assert [each.is_due for each in locate(heir)] == [False, True]
+    comrade.core.on_delivery(keys[1], runs[1], Delivery.FAILED)
+    assert [each.is_due for each in locate(heir)] == [False, False]

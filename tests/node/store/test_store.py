@@ -146,6 +146,16 @@ def test_outputs_are_found_by_their_digests_after_a_restart(home):
     node.close()
 
 
+def test_only_the_newest_short_outputs_are_answered_without_the_disk(node):
+    outputs = [b"%d" % n for n in range(writer.RECENT_OUTPUTS + 1)]
+    outputs.append(bytes(writer.RECENT_BYTES_MAX + 1))
+    digests = list(map(node.store.keep_output, outputs))
+    node.write({})
+    at_once = [each for each in digests if node.store.output(each).is_done]
+    assert at_once == digests[1:-1]
+    assert list(map(node.output, digests)) == outputs
+
+
 def archive_some(node):
     """Keep more small outputs than the queue's database holds; return them."""
     outputs = [os.urandom(60_000) for _ in range(200)]

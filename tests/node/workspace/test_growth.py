@@ -2,26 +2,17 @@
 
 import os
 import subprocess
-import sys
 
 import pytest
 
 from node.contents.manifest import Entry, Kind, Manifest
+from node.view.upper_layers import DirectoryLayer
+from node.workspace import turns
 from node.workspace import workspace as workspaces
 from node.workspace.layout import Layout
 from node.workspace.result_index import EarlierResult, ResultIndex
+from tests.support.helpers import calls_of
 from tests.support.round_trips import RoundTrips, next_tick, tree, write
-
-
-def calls_of(work):
-    """Return how many functions some work calls, including built-in ones."""
-    events = []
-    sys.setprofile(lambda frame, event, argument: events.append(event))
-    try:
-        work()
-    finally:
-        sys.setprofile(None)
-    return events.count("call") + events.count("c_call")
 
 
 def results_of_a_map(count):
@@ -86,9 +77,11 @@ def test_an_untouched_input_costs_a_further_task_one_look(machine, monkeypatch):
     assert workspace.tidy(workspace.changes())
     monkeypatch.setattr(os, "lstat", lambda path: looks.append(path) or lstat(path))
     workspace.build(layout, bool)
+    layer = DirectoryLayer(workspace.path, str(machine.directory), workspace.placed, {})
+    assert not layer.beneath
     changes = run(workspace, "cat d/* >all")
     assert workspace.tidy(changes) and sorted(changes.present) == ["all", "d"]
-    assert len([path for path in looks if "/d/" in path]) == 200
+    assert len([path for path in looks if "/d/" in path[:-1]]) == 200
 
 
 @pytest.mark.parametrize(
@@ -132,3 +125,13 @@ def test_earlier_results_keep_their_order_in_a_reused_workspace(machine):
         next_tick(machine.work)
         assert workspace.tidy(workspace.changes())
     assert not run(workspace, "test b -nt a").entries
+
+
+def test_a_workspace_is_built_although_another_thread_hangs(machine, monkeypatch):
+    monkeypatch.setattr(turns, "PATIENCE_S", 0.01)
+    write(machine.directory, **{f"d__{n}": "x" for n in range(turns.MANY_PATHS)})
+    layout = machine.layout(machine.add(*tree(machine.directory)).layers)
+    workspace = machine.workspace()
+    with turns.in_turn(turns.MANY_PATHS):
+        workspace.build(layout, bool)
+    assert tree(workspace.path) == tree(machine.directory)

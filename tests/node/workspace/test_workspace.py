@@ -10,10 +10,11 @@ import pytest
 from node.contents import filesystem
 from node.contents.filesystem import OVERFLOW_PREFIX
 from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind
+from node.errors import InputError
 from node.workspace import snapshot as snapshots
 from node.workspace import workspace as workspaces
 from node.workspace.result_index import EarlierResult, ResultIndex
-from node.workspace.snapshot import InputError, Snapshot, store_file, stored_versions
+from node.workspace.snapshot import Snapshot, store_file, stored_versions
 from records.needs import Needs, Workspace
 from tests.support.round_trips import RoundTrips, tree, write
 
