@@ -166,7 +166,8 @@ def test_a_home_that_hangs_delays_no_other_delivery(tmp_path):
         assert shell_of(node, tmp_path / "quick")("leoronic_run 'echo >r'")[0] == 0
         assert "r" in tree(tmp_path / "quick") and len(tree(tmp_path / "slow")) == 1
         (tmp_path / "slow/hang").unlink()
-        until("they arrive", lambda: len(tree(tmp_path / "slow")) == 40)
+        # Temporary files come and go meanwhile, so none is read or counted.
+        until("they arrive", lambda: len(list(tmp_path.glob("slow/[0-9]*"))) == 40)
 
 
 @pytest.fixture
