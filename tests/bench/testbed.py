@@ -96,6 +96,8 @@ class Testbed:
         self.lan.prove_closed()
         remote = self.keys / "work"
         remote.mkdir(parents=True)
+        # With `--workdir .`, all machines would share one folder in root's real home.
+        (self.keys / "job").symlink_to(self.folder)
         os.makedirs("/run/sshd", exist_ok=True)
         for name in ("host", "user"):
             netlab.run(
@@ -111,10 +113,8 @@ class Testbed:
             until("ssh works", lambda line=connect: self.submitter.sh(line)[0] == 0)
         logins = ["%d/:" % SLOTS]
         logins += ["%d/%s" % (SLOTS, machine.address) for machine in self.machines[1:]]
-        return "parallel --will-cite --ssh '%s' -S %s --workdir ." % (
-            ssh,
-            ",".join(logins),
-        )
+        places = "-S %s --workdir %s/job" % (",".join(logins), self.keys)
+        return "parallel --will-cite --ssh '%s' %s" % (ssh, places)
 
     def _start_server(self, machine, remote):
         config = machine.top / "sshd_config"

@@ -8,10 +8,12 @@ view. They and the local time are the best of several rounds, taken side by side
 """
 
 import shlex
+import shutil
 import time
 
 from tests.support import netlab
 from tests.support.bare_lan import Setup, bare_lan
+from tests.support.debian_roots import base_system
 
 MB = 1_000_000
 SHORT_TASKS = 200
@@ -36,6 +38,12 @@ WORKS = {
     "make": (SOURCES, "make -sB"),
     "import numpy": (":", "python3 -c 'import numpy'"),
 }
+
+
+def fetch_system():
+    """Install the worker's Debian in the tests' cache, unless it is there."""
+    if shutil.which("debootstrap"):
+        base_system(*Setup().system, "python3")
 
 
 def called_s(caller, folder, command):

@@ -257,6 +257,8 @@ def with_parallel(name, shrink, machines):
             seconds = bed.run(work.for_parallel(parallel))
             sent = bed.sent_bytes() - sent
             work.check(bed.folder)
+            for machine in bed.machines[1:] if work.shared else ():
+                assert (machine.directory / "scene").exists(), "it has no own copy"
             if remark is not None:
                 _row(name, "GNU parallel", seconds, limit, "", _megabytes(sent))
                 break
