@@ -12,9 +12,14 @@ from records.record import Record, State, derive
 
 T = TypeVar("T")
 
-_HEAD = Struct("!QB")  # of a packed record: its order and its state
+_HEAD = Struct("!QBB")  # of a packed record: its order, its state and its model
 _STATES = list(State)
-_WINDOW = -10  # 1 KiB, no header: setting up zlib's usual 256 KiB is the main cost
+# 4 KiB, no header. Setting up zlib's usual 256 KiB would be the main cost, but a record
+# that is longer than the window finds nothing in its model.
+_WINDOW, _MODEL_BYTES = -12, 3800
+MODELS_MAX = 256  # They are never freed, and their number must fit a byte.
+# A packed record above POOR_BYTES is unlike its model, probably that of another job.
+POOR_BYTES, WASTE_BYTES_MAX = 150, 1 << 20
 RECENT_MAX = 32  # stay unpacked too: the disk, the peers and deliveries ask for them
 
 
@@ -25,7 +30,8 @@ class Records(Mapping[str, Record]):
         self.names = names  # a user's own id -> keys
         self.live: dict[str, Record] = {}  # tasks that wait or run
         self.packed: dict[str, bytes] = {}  # the others, in the order they finished
-        self._models: dict[int, bytes] = {}  # a zlib dictionary for each state
+        self._models: list[bytes] = []  # zlib dictionaries; new records use the last
+        self._waste = WASTE_BYTES_MAX  # bytes of poorly packed records since that one
         self._recent: dict[bytes, tuple[Record, str]] = {}  # by their packed form
 
     def __getitem__(self, key: str) -> Record:
@@ -61,18 +67,23 @@ class Records(Mapping[str, Record]):
             return self.live[key].text or text_of(self.live[key])
         if self.packed[key] in self._recent:
             return self._recent[self.packed[key]][1]
-        _, state = _HEAD.unpack_from(self.packed[key])
-        unpacker = zlib.decompressobj(_WINDOW, self._models[state])
+        _, _, model = _HEAD.unpack_from(self.packed[key])
+        unpacker = zlib.decompressobj(_WINDOW, self._models[model])
         return unpacker.decompress(self.packed[key][_HEAD.size :]).decode("ascii")
 
     def pack(self, key: str, text: str) -> None:
         """Keep a record as compressed text: 100,000 of them take about 25 MiB."""
         record, data = self.live.pop(key), text.encode("ascii")
         state = _STATES.index(record.state)
-        model = self._models.setdefault(state, data[-1000:])
-        packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW, 2, zlib.Z_FIXED, model)
-        head = _HEAD.pack(record.order, state)
+        if self._waste >= WASTE_BYTES_MAX and len(self._models) < MODELS_MAX:
+            self._models.append(data[-_MODEL_BYTES:])
+            self._waste = 0
+        model = self._models[-1]
+        packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW, 4, zlib.Z_FIXED, model)
+        head = _HEAD.pack(record.order, state, len(self._models) - 1)
         self.packed[key] = head + packer.compress(data) + packer.flush()
+        if len(self.packed[key]) > POOR_BYTES:
+            self._waste += len(self.packed[key])
         self._recent[self.packed[key]] = record, text
         if len(self._recent) > RECENT_MAX:
             del self._recent[next(iter(self._recent))]
@@ -80,7 +91,7 @@ class Records(Mapping[str, Record]):
     def heads(self) -> Iterator[tuple[int, str, State]]:
         """Yield the order, key and state of each record, without unpacking any."""
         for key, packed in self.packed.items():
-            order, state = _HEAD.unpack_from(packed)
+            order, state, _ = _HEAD.unpack_from(packed)
             yield order, key, _STATES[state]
         for key, record in self.live.items():
             yield record.order, key, record.state
