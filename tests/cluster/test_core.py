@@ -19,8 +19,8 @@ from records.hashtree import FAN
 from records.needs import File, Needs, encode_needs
 from records.record import NewTask, Phase
 from tests.support.core_network import SOUND, Lan, M
+from tests.support.helpers import calls_of
 from tests.support.sample_members import GHOST, A, B, facts, process
-from tests.support.scheduler_bench import calls_of
 from tests.support.seed_tiers import slow
 
 

@@ -1,7 +1,6 @@
 """A scheduler with a queue and workers, without a core."""
 
 import re
-import sys
 
 from cluster.contents.inventory import Inventory
 from cluster.frames import Ballot
@@ -74,14 +73,3 @@ class Bench:
 
     def end(self, record, code=0):
         self.step(record, Phase.ENDED, exit=code)
-
-
-def calls_of(work):
-    """Return the number of Python and C function calls that `work` makes."""
-    events = []
-    sys.setprofile(lambda frame, event, argument: events.append(event))
-    try:
-        work()
-    finally:
-        sys.setprofile(None)
-    return events.count("call") + events.count("c_call")

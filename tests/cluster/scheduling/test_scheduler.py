@@ -13,7 +13,8 @@ from records.checks import canonical
 from records.encoding import text_of
 from records.needs import File
 from records.record import UNFINISHED, Phase, State
-from tests.support.scheduler_bench import Bench, W, calls_of, matches
+from tests.support.helpers import calls_of
+from tests.support.scheduler_bench import Bench, W, matches
 from tests.support.seed_tiers import seed_tiers, slow
 
 MIB = 1 << 20
