@@ -143,7 +143,9 @@ class OutputPrinter:
             if now < self.poll_at:
                 return False
         has_ended = run is None or run.phase not in LIVING
-        has_printed = await self._print_pieces(record, has_ended)
+        # Between two runs there is no output, which is not the same as an empty one.
+        is_whole = has_ended and run is not None
+        has_printed = await self._print_pieces(record, is_whole)
         if has_printed:
             self._poll_s, self.poll_at = POLL_FIRST_S, now
         elif now >= self.poll_at:
@@ -206,7 +208,7 @@ class OutputPrinter:
         if not ("err" in self._progress and self._progress["err"].offset):
             self._streams = [stream for stream in self._streams if stream[1] != "R"]
 
-    async def _print_pieces(self, record: Record, has_ended: bool) -> bool:
+    async def _print_pieces(self, record: Record, is_whole: bool) -> bool:
         has_printed, self.is_caught_up = False, True
         for which, kind in self._streams:
             progress = self._progress[which]
@@ -216,7 +218,7 @@ class OutputPrinter:
             data, size = piece
             new = progress.take(data)
             is_all_read = progress.offset == size
-            if new is None or (has_ended and is_all_read and progress.is_behind):
+            if new is None or (is_whole and is_all_read and progress.is_behind):
                 self._begin_again(record, which, kind)
                 has_printed, self.is_caught_up = True, False
                 continue
@@ -280,7 +282,7 @@ def continued(
     call: Call, remaining: TaskList, streams: Streams, place: WaitPosition
 ) -> OutputPrinter | None:
     """Return a printer for the last of these tasks, if an earlier call has begun it."""
-    if not place.run:
+    if not (place.run or place.marks or place.is_spoiled):
         return None
     printer = OutputPrinter(call, remaining[-1], streams)
     printer.continue_from(place)

@@ -28,7 +28,7 @@ class WaitPosition(NamedTuple):
     failures: Sequence[str] = ()
     flaws: Sequence[str] = ()  # messages about what is wrong with the output so far
     # What has been printed of the first remaining task:
-    run: str = ""
+    run: str = ""  # '' while the task waits for another
     marks: Marks = {}
     is_spoiled: bool = False
 
