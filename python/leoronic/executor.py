@@ -49,6 +49,9 @@ class Cluster(futures.Executor):
                   finds by itself. Files that calls write come back here.
     max_workers   At most this many calls run at once. By default, one for each core.
     initializer   Is called with `initargs` in each process, before its first call.
+    max_tasks_per_child
+                  A process is replaced after this many calls.
+    mp_context    Is ignored, since nodes start the processes.
     requirements  Arguments for pip. Each node builds a virtual environment from them.
     python        The interpreter on the nodes. By default the script's, or python3.
     progress      Show a progress bar on stderr.
@@ -65,6 +68,8 @@ class Cluster(futures.Executor):
         max_workers: int | None = None,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
+        max_tasks_per_child: int | None = None,
+        mp_context: object = None,
         requirements: PathLike | Iterable[PathLike] = (),
         python: PathLike = "",
         progress: bool = False,
@@ -79,7 +84,7 @@ class Cluster(futures.Executor):
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
         self._options = pool_options.parse(
-            name or "", send, max_workers, python, requirements, run_options
+            name or "", send, max_workers, max_tasks_per_child, python, requirements, run_options
         )
         self._initializer, self._initargs = initializer, tuple(initargs)
         self._backlog = OpenCalls(ProgressBar() if progress else None)
@@ -208,9 +213,7 @@ class Cluster(futures.Executor):
         self._session.shut()
         if cancel_futures:
             running = {row["id"] for row in self.queue() if row["state"] == "running"}
-            for call in self._backlog.open_calls():
-                if call.task not in running:
-                    call.cancel()
+            self._session.cancel_waiting(running, self._max_workers)
         if wait:
             self._session.join()
 

@@ -86,7 +86,7 @@ class Runner:
         except ImportError as problem:
             raise UnfitError(str(problem)) from problem
         except BaseException as problem:
-            raise InitializerError(traceback.format_exc()) from problem
+            raise InitializerError(_traceback()) from problem
         self._is_initialized = True
         if self._watch is not None:
             self._watch.forgive_writes()
@@ -174,7 +174,9 @@ class Runner:
         except BaseException as problem:  # Even SystemExit belongs to the caller.
             if isinstance(problem, (ImportError, SyntaxError)) and not is_loaded:
                 raise UnfitError(str(problem)) from problem
-            trace = traceback.format_exc()
+            trace = _traceback()
+            if isinstance(problem, SystemExit) and not is_loaded:
+                problem = pickle.UnpicklingError(f"loading the call raised {problem!r}")
             data = self._dump_error(problem)
         importing = self._importer.take_seconds()  # The next call will not need this.
         self.setup_seconds += importing
@@ -217,6 +219,11 @@ class Runner:
             setup_seconds=self.setup_seconds,
             logged=tuple(self._logged.popleft() for _ in range(len(self._logged))),
         )
+
+
+def _traceback() -> str:
+    """Describe the current exception, and the node on which it was raised."""
+    return f"On {os.environ.get('LEORONIC_NODE', 'a node')}:\n{traceback.format_exc()}"
 
 
 def _own_seconds() -> float:

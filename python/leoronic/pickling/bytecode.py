@@ -13,6 +13,8 @@ from ..source import nested_code
 LOADS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS")
 STORES = ("STORE_GLOBAL", "DELETE_GLOBAL")
 ATTRIBUTES = ("LOAD_ATTR", "LOAD_METHOD")
+CALLS = ("CALL", "CALL_FUNCTION", "CALL_METHOD")
+FILLERS = ("EXTENDED_ARG", "PRECALL", "PUSH_NULL")
 
 
 class Import(NamedTuple):
@@ -41,6 +43,7 @@ class CodeUsage(NamedTuple):
     imports: tuple[Import, ...]
     names: frozenset[str]  # of all globals and attributes
     strings: frozenset[str]
+    attributes: frozenset[str]  # except methods that it calls without arguments
 
 
 @lru_cache(maxsize=4096)
@@ -51,12 +54,16 @@ def usage_of(code: CodeType) -> CodeUsage:
     imports: list[Import] = []
     names: set[str] = set()
     strings: set[str] = set()
+    attributes: set[str] = set()
     for unit in nested_code(code):
-        steps = [s for s in dis.get_instructions(unit) if s.opname != "EXTENDED_ARG"]
+        steps = [s for s in dis.get_instructions(unit) if s.opname not in FILLERS]
         names.update(unit.co_names)
         for index, step in enumerate(steps):
             if step.opname in LOADS:
                 chains.add((step.argval, *_attributes(steps, index + 1)))
+            elif step.opname in (*ATTRIBUTES, "IMPORT_FROM"):
+                if steps[index + 1].opname not in CALLS or steps[index + 1].arg:
+                    attributes.add(step.argval)
             elif step.opname in STORES:
                 stored.add(step.argval)
             elif step.opname == "IMPORT_NAME":
@@ -70,6 +77,7 @@ def usage_of(code: CodeType) -> CodeUsage:
         tuple(imports),
         frozenset(names),
         frozenset(strings),
+        frozenset(attributes),
     )
 
 

@@ -27,6 +27,7 @@ from ..messages import LARGE_BYTES, PROTOCOL
 from ..source import export_code
 from .bytecode import usage_of
 from .descriptors import replace_descriptor
+from .mapped_arrays import MappedArrays, is_mapped
 from .uses import Blob, Reduction, Uses
 
 if typing.TYPE_CHECKING:
@@ -56,6 +57,10 @@ SINGLETON_TYPES = frozenset(
     "Random RandomState MPContext _Environ TextIOWrapper OutStream "
     "_MISSING_TYPE".split()
 )
+LOCAL_HANDLES = (
+    "multiprocessing.managers.BaseProxy",
+    "multiprocessing.connection.Connection",
+)
 Reducers = Dict[type, Callable[[object], "tuple[object, ...]"]]
 
 _sentinels: dict[object, str] = {}  # bare objects in globals, with their tokens
@@ -77,6 +82,12 @@ def comes_from_source(cls: type) -> bool:
         script = getattr(sys.modules["__main__"], "__file__", None) or ""
         return classes.has_foreign_metaclass(cls) and os.path.isfile(script)
     return modules.is_unedited(cls.__module__)
+
+
+@functools.lru_cache(maxsize=256)
+def is_local_handle(cls: type) -> bool:
+    """Return whether instances can be pickled, but lead nowhere on a node."""
+    return any(f"{c.__module__}.{c.__name__}" in LOCAL_HANDLES for c in cls.__mro__)
 
 
 def is_under(path: str, directories: Iterable[str]) -> bool:
@@ -171,6 +182,11 @@ class Packer(pickle.Pickler):
         kind = type(item)
         if kind.__module__.startswith("pathlib") and kind.__name__ in PATHS:
             return Reduction(restore.make_path, kind.__name__, str(item))
+        if is_local_handle(kind):
+            raise pickle.PicklingError(
+                f"a {kind.__name__} of multiprocessing (from a Manager or a Pipe) works "
+                "only in children of the script, so calls must return their values"
+            )
         if kind.__name__ in SINGLETON_TYPES:
             for module, name in SINGLETONS:
                 if module in sys.modules and restore.find(module, name) is item:
@@ -199,10 +215,10 @@ class Packer(pickle.Pickler):
         if kind is itertools.count and re.fullmatch(r"count\([-\d, ]+\)", repr(item)):
             self.uses.mutable[id(item)] = item  # Python 3.14 cannot pickle it.
             return Reduction(kind, *map(int, re.findall(r"-?\d+", repr(item))))
-        if kind.__name__ == "memmap" and getattr(item, "mode", "") in ("r+", "w+"):
+        if is_mapped(item) and getattr(item, "flags").writeable:  # noqa: B009
             self.uses.mutable[id(item)] = item
-            array = getattr(item, "view")(kind.__base__)  # noqa: B009
-            return Reduction(restore.make_read_only, array)
+            copy = getattr(item, "copy")("K")  # noqa: B009
+            return Reduction(restore.make_read_only, copy)
         if modules.is_own(kind.__module__) and classes.has_own_constructor_only(item):
             self.uses.mutable[id(item)] = item  # It may be a singleton.
             empty = self._once(item, restore.make_instance, kind)
@@ -361,6 +377,13 @@ class GlobalsPacker(Packer):
 
 def pack(kind: PackerType, item: object, uses: Uses, roots: Iterable[str]) -> bytes:
     """Pickle an object, with cloudpickle's help for types that pickle refuses."""
+    data = _pack(kind, item, uses, roots)
+    if isinstance(item, MappedArrays) and item.collect(uses.mutable.values()):
+        return _pack(kind, item, uses, roots)  # Now it lists them too.
+    return data
+
+
+def _pack(kind: PackerType, item: object, uses: Uses, roots: Iterable[str]) -> bytes:
     try:
         return kind(uses, roots).pack(item)
     except (TypeError, pickle.PicklingError):

@@ -11,6 +11,7 @@ same in every run of the script. Named pools use it to recognise calls.
 
 from __future__ import annotations
 
+import builtins
 import enum
 import os
 import pickle
@@ -31,8 +32,8 @@ from .process_state import variables_in
 from .remaking import can_be_made_again
 from .uses import Uses
 
-# Code with these names can reach any global of its module, or any module beside it.
-ANY_GLOBAL = frozenset(["globals", "eval", "exec", "modules", "__globals__"])
+# Code that uses these can reach any global of its module, or any module beside it.
+ANY_GLOBAL = (globals, eval, exec, sys.modules)
 ANY_MODULE = frozenset(["import_module", "__import__"])
 READS_ARGUMENTS = frozenset(["argv", "parse_args", "parse_known_args"])
 READS_VARIABLES = frozenset(["environ", "getenv", "expandvars"])
@@ -142,7 +143,7 @@ class Reachable:
             for text in sorted(usage.strings):
                 for name in re.findall(r"@(\w+)", text):  # as in pandas
                     self._bind_global(module, name, is_required=False)
-        if usage.names & ANY_GLOBAL:
+        if _reaches_any_global(module, usage):
             self._bind_module(module)
 
     def _follow_chain(self, module: str, chain: tuple[str, ...]) -> None:
@@ -366,6 +367,26 @@ class Reachable:
         """Return a key that is equal for snapshots which the same nodes can load."""
         own = {module for module, _ in self.uses.code} | self.uses.imported
         return digest_of(self.python, *self.packages, *sorted(own))
+
+
+def _reaches_any_global(module: str, usage: CodeUsage) -> bool:
+    """Tell eval and sys.modules from their namesakes, such as model.eval()."""
+    if "__globals__" in usage.attributes:
+        return True
+    if "eval" in usage.attributes and "pandas" in sys.modules:
+        return True  # Its expressions name the caller's variables.
+    namespace = vars(sys.modules[module])
+    found = []
+    for first, *rest in usage.chains:
+        value = namespace.get(first, vars(builtins).get(first))
+        for name in rest:
+            if type(value) is types.ModuleType:
+                value = vars(value).get(name)
+        found.append(value)
+    for statement in usage.imports:
+        if statement.module in ("sys", "builtins"):
+            found += map(vars(sys.modules[statement.module]).get, usage.names)
+    return not set(map(id, ANY_GLOBAL)).isdisjoint(map(id, found))
 
 
 def _label(owner: object) -> str:

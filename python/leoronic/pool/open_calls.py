@@ -105,12 +105,14 @@ class OpenCalls:
         error: BaseException | None = None
         try:
             value = restore.loads(result.data)
-        except Exception as problem:  # such as a class that only the node has
+        except BaseException as problem:  # Loading runs code, which may even exit.
+            cause = f"{type(problem).__name__}: {problem}"
             if is_stored:
-                cause = f"{type(problem).__name__}: {problem}"
                 self.tell_of_recomputing(f"they no longer load ({cause})")
                 return False
-            value, error = None, problem
+            text = f"{call.name} has run, but its result can't be unpickled: {cause}"
+            value, error = None, TaskDied(text)
+            error.__cause__ = problem
         if result.traceback and isinstance(value, BaseException):
             error = explain(value, result.traceback)
         if self._close(call, error is not None):

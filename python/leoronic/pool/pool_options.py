@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import sys
 from typing import Iterable, Mapping, NamedTuple, Sequence, Union
 
 from ..control import ask
@@ -39,6 +40,7 @@ class PoolOptions(NamedTuple):
     wheels: dict[str, bytes]  # the files that they name, by path in the program folder
     given: dict[str, list[str]]  # options of leoronic_run, by name
     timeout_s: float  # 0 for none
+    calls_per_process: int  # at most
 
     def words(self, without: Sequence[str] = ()) -> list[str]:
         """Return the options as leoronic_run takes them."""
@@ -94,6 +96,7 @@ def parse(
     name: str,
     send: PathLike | Iterable[PathLike],
     max_workers: int | None,
+    max_tasks_per_child: int | None,
     python: PathLike,
     requirements: PathLike | Iterable[PathLike],
     others: Mapping[str, object],
@@ -102,10 +105,8 @@ def parse(
     if not re.fullmatch(r"([A-Za-z0-9][\w.-]{0,29})?", name, re.ASCII):
         remedy = "Use up to 30 letters, digits, dots, dashes and underscores"
         raise ValueError(f"name can't be {name!r}. {remedy}")
-    if max_workers is not None and not isinstance(max_workers, int):
-        raise TypeError("max_workers must be an integer")
-    if max_workers is not None and max_workers <= 0:
-        raise ValueError("max_workers must be greater than 0")
+    _check_count("max_workers", max_workers)
+    _check_count("max_tasks_per_child", max_tasks_per_child)
     given = _run_options(others)
     # Tasks named by `after` may not exist yet. With no values, nothing is added.
     checked = _words({key: values for key, values in given.items() if key != "after"})
@@ -115,8 +116,15 @@ def parse(
     timeout = given.get("timeout")
     seconds = float(ask("pool_seconds", timeout[-1])) if timeout else 0.0
     return PoolOptions(
-        name, max_workers, paths, os.fspath(python), arguments, wheels, given, seconds
+        name, max_workers, paths, os.fspath(python), arguments, wheels, given, seconds, max_tasks_per_child or sys.maxsize
     )
+
+
+def _check_count(option: str, count: int | None) -> None:
+    if count is not None and not isinstance(count, int):
+        raise TypeError(f"{option} must be an integer")
+    if count is not None and count <= 0:
+        raise ValueError(f"{option} must be greater than 0")
 
 
 def _run_options(others: Mapping[str, object]) -> dict[str, list[str]]:

@@ -48,6 +48,7 @@ class Queued:
         self._stored: dict[str, Stored] = {}  # for calls that may yet be submitted
         self._to_follow: list[str] = []
         self._lanes: list[str] = []  # for max_workers: the latest task of each
+        self._calls_max = min(CALLS_MAX, link.options.calls_per_process)  # of a task
         self._peak = 0  # the most calls pending since there were none
         link.on_new_task = self._on_new_task
 
@@ -215,7 +216,7 @@ class Queued:
         else:  # Every core gets some, in case the later calls are slower.
             count = min(int(seconds / estimate), math.ceil(self._peak / (2 * slots)))
         group, blobs, size = [backlog.pending.popleft()], set(head.blobs), 0
-        while len(group) < min(count, CALLS_MAX) and size < TASK_BYTES:
+        while len(group) < min(count, self._calls_max) and size < TASK_BYTES:
             call = backlog.head()
             if (
                 call is None
@@ -239,7 +240,7 @@ class Queued:
         """Divide calls into few groups that can each be a task."""
         groups: list[list[Future]] = []
         for call in calls:
-            roomy = (group for group in groups if len(group) < CALLS_MAX)
+            roomy = (group for group in groups if len(group) < self._calls_max)
             group = next((g for g in roomy if self._goes_with(g[0], call)), [])
             if not group:
                 groups.append(group)

@@ -11,18 +11,21 @@ import os
 import sys
 import threading
 import time
-from typing import Callable
+from typing import Callable, Collection
 
-from ..calls import Captured, Future
+from ..calls import Captured, Future, TaskDied
 from ..messages import IN_CALL, Setup
 from .link import NodeLink
 from .open_calls import OpenCalls
 from .pool_options import PoolOptions
+from .queued import UNSTARTED
 from .router import Router, Script
+from .status import PoolStatus
 from .warm import IDLE_S
 
 TICK_S = 0.05  # how soon timers, and the end of the main thread, are noticed
 RECONNECT_S, RECONNECTS = 0.5, 120  # a node that was stopped may come back
+START_S = 5.0  # a call that has not started by then had no free core
 
 
 class Session:
@@ -34,6 +37,8 @@ class Session:
         self.slots = 0  # while the thread is connected
         self._options, self._backlog = options, backlog
         self._thread: threading.Thread | None = None
+        self._pid = 0  # of the process that has the thread
+        self._starting: list[Future] = []  # are cancelled unless they start in time
         self._wake: Callable[[], object] | None = None
         self._has_cancelled = False
         backlog.on_withdrawn = self._on_withdrawn
@@ -57,8 +62,9 @@ class Session:
             self._backlog.add(calls)
             if self._thread is None and calls:
                 arguments = setup, initializer
-                self._thread = threading.Thread(target=self._run, args=arguments)
-                self._thread.start()
+                thread = threading.Thread(target=self._run, args=arguments)
+                thread.start()
+                self._pid, self._thread = os.getpid(), thread
         if not is_awake:
             self.wake()
         return calls
@@ -69,6 +75,26 @@ class Session:
             raise self._backlog.broken_error()
         if self.is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
+        main = threading.main_thread()
+        if threading.get_ident() == main.ident and not main.is_alive():  # in atexit
+            raise RuntimeError("cannot schedule new futures after interpreter shutdown")
+        if self._thread is not None and self._pid != os.getpid():
+            remedy = "Create a new Cluster in this process"
+            raise RuntimeError(f"this pool was in use before a fork. {remedy}")
+
+    def cancel_waiting(self, running_tasks: Collection[str], slots: int) -> None:
+        """Cancel the calls that wait for a core.
+
+        A process pool starts its first calls at once. Here their workers take a moment
+        to start, so those calls are spared for that long.
+        """
+        calls = self._backlog.open_calls()
+        busy = {call.task for call in calls if call.task in running_tasks}
+        waiting = [call for call in calls if call.task not in busy]
+        free = max(0, slots - len(busy))
+        for call in waiting[free:]:
+            call.cancel()
+        self._starting = waiting[:free]
 
     def shut(self) -> None:
         """Take no more calls."""
@@ -115,6 +141,9 @@ class Session:
                 with backlog.lock:  # The next link starts from the beginning.
                     backlog.pending.clear()
                     backlog.incoming = list(backlog.open.values())
+            except BaseException as problem:  # such as sys.exit() in a callback
+                error = TaskDied(f"the pool's thread was stopped by {problem!r}")
+                backlog.fail(backlog.open_calls(), error)
             self.slots = 0
             with backlog.lock:
                 if not backlog.incoming:
@@ -134,6 +163,7 @@ class Session:
             while link.error is None:
                 link.changed.clear()
                 self.slots = link.status.slots
+                self._cancel_unstarted(link.status)
                 if self._backlog.open:
                     busy_at = time.monotonic()
                 if self._step(router, time.monotonic() > busy_at + IDLE_S):
@@ -145,6 +175,12 @@ class Session:
         finally:
             self._wake = None
             await link.close()
+
+    def _cancel_unstarted(self, status: PoolStatus) -> None:
+        for call in self._starting:
+            is_late = time.monotonic() > call.submitted_at + START_S
+            if (is_late or not status.nodes) and status.state(call.task) in UNSTARTED:
+                call.cancel()
 
     def _notice_interrupt(self) -> bool:
         """Return whether there was a Ctrl-C, which cancels unnamed calls."""

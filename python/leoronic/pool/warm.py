@@ -98,6 +98,8 @@ class Warm:
 
     def _must_go(self, worker: WorkerRecord) -> bool:
         """Return whether an idle worker must end even if calls are pending."""
+        if worker.calls_given >= self._link.options.calls_per_process:
+            return True
         now = time.monotonic()
         turn = max(TURN_S, SETUP_FACTOR * self._backlog.setup_seconds)
         if worker.held and now > worker.held_at + turn:
@@ -141,6 +143,7 @@ class Warm:
             return
         backlog.pending.remove(first)
         most = min(BATCH_CALLS, math.ceil((len(backlog.pending) + 1) / slots))
+        most = min(most, self._link.options.calls_per_process - worker.calls_given)
         calls, blobs = [first], dict(first.blobs)
         seconds, size = backlog.estimate(first) or BATCH_S, 0
         while len(calls) < most and size < BATCH_BYTES and not first.runs_alone:
@@ -159,6 +162,7 @@ class Warm:
                 blobs.update(call.blobs)
         for call in calls:
             worker.calls[call.id], call.task = call, worker.task
+        worker.calls_given += len(calls)
         worker.blobs = {**self._link.setup_blobs, **blobs}
         worker.busy_at, worker.unanswered_s = time.monotonic(), 0.0
         worker.send(Batch([call.request for call in calls], small_blobs(blobs)))

@@ -22,6 +22,7 @@ class WorkerRecord:
         self.is_leaving = False  # it gets no more calls
         self.is_stopped = False  # the pool has ended it in the middle of a call
         self.calls: dict[str, Future] = {}  # that it is running
+        self.calls_given = 0  # in its whole life
         self.blobs: dict[str, Blob] = {}  # that those may ask for
         self.held: list[tuple[Report, list[Future]]] = []  # until its files are home
         self.files_read: dict[str, str] = {}
