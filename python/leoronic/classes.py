@@ -21,6 +21,8 @@ import weakref
 from collections import namedtuple
 from typing import Callable, Iterator, Tuple, cast
 
+from . import modules
+
 Pairs = Tuple[Tuple[str, object], ...]
 # Calls to repeat: an object, the name of its method, and arguments.
 Registrations = Tuple[Tuple[object, str, Tuple[object, ...]], ...]
@@ -40,6 +42,17 @@ PICKLE_HOOKS = frozenset(
     "__reduce__ __reduce_ex__ __getstate__ __setstate__ __getnewargs__ "
     "__getnewargs_ex__ __slots__".split()
 )
+# What ctypes needs to lay out a structure, or an array or number of the user's own.
+LAYOUT = (
+    "_pack_",
+    "_align_",
+    "_layout_",
+    "_anonymous_",
+    "_fields_",
+    "_type_",
+    "_length_",
+)
+TEXT_METHODS = "__str__", "__repr__", "__format__"
 DATACLASS_OPTIONS = "init", "repr", "eq", "order", "unsafe_hash", "frozen"
 FIELD_OPTIONS = "default", "default_factory", "init", "repr", "hash", "compare"
 
@@ -78,9 +91,23 @@ def rebuild(token: str, module: str, qualname: str, recipe: Recipe) -> type:
     return cls
 
 
-def has_foreign_metaclass(cls: type) -> bool:
-    """Return whether a library builds this class, so that only its source is safe."""
-    return type(cls).__module__ not in ("builtins", "abc", "enum", "typing", "__main__")
+def foreign_metaclasses(cls: type) -> list[type]:
+    """Return the metaclasses by which libraries have built a class."""
+    metaclass: type = type(cls)
+    return [
+        one
+        for one in metaclass.__mro__
+        if one.__module__ not in ("builtins", "abc", "enum", "typing")
+        and not modules.is_own(one.__module__)
+    ]
+
+
+def is_structure(cls: type) -> bool:
+    """Return whether this is a type of ctypes that LAYOUT describes completely."""
+    ctypes = sys.modules.get("ctypes")
+    return ctypes is not None and issubclass(
+        cls, (ctypes.Structure, ctypes.Union, ctypes.Array, ctypes._SimpleCData)
+    )
 
 
 def _is_named_tuple(cls: type) -> bool:
@@ -111,9 +138,10 @@ def recipe_of(cls: type) -> Recipe:
     """Return a function that makes an empty class like this one, and its arguments."""
     own = vars(cls)
     if isinstance(cls, enum.EnumMeta):
-        members = cast("dict[str, enum.Enum]", cls.__members__)
-        values = tuple((name, member.value) for name, member in members.items())
-        return make_enum, (cls.__bases__, values)
+        return _enum_recipe(cast("type[enum.Enum]", cls))
+    if is_structure(cls):
+        layout = tuple((name, own[name]) for name in LAYOUT if name in own)
+        return make_structure, (cls.__bases__, layout)
     if _is_named_tuple(cls):
         defaults = own["__new__"].__func__.__defaults__
         return make_named_tuple, (own["_fields"], defaults)
@@ -124,6 +152,48 @@ def recipe_of(cls: type) -> Recipe:
     options = tuple((name, getattr(parameters, name)) for name in DATACLASS_OPTIONS)
     fields = tuple(_fields_of(cls))
     return make_dataclass, (type(cls), cls.__bases__, body, options, fields)
+
+
+def _enum_recipe(cls: type[enum.Enum]) -> Recipe:
+    own, members = vars(cls), cls.__members__
+    values = tuple((name, member._value_) for name, member in members.items())
+    has_constructor = any(
+        _is_function(vars(base).get(name))
+        for base in cls.__mro__
+        for name in ("__new_member__", "__init__")
+        if base.__module__ != "enum"
+    )
+    boundary = getattr(cls, "_boundary_", None)
+    if boundary is getattr(cls.__bases__[-1], "_boundary_", None):
+        boundary = None
+    kind = own["_member_type_"]
+    if kind in (object, int, float, str) and not (has_constructor or boundary):
+        return make_enum, (cls.__bases__, values)
+    # Members are made by the first class that is written in C, from their contents.
+    makers = (base for base in kind.__mro__ if "__new__" in vars(base))
+    maker = next(base for base in makers if not _is_function(vars(base)["__new__"]))
+    parts = tuple((n, v, _contents_of(members[n], maker)) for n, v in values)
+    aliases = tuple(
+        (value, member._name_)
+        for value, member in own["_value2member_map_"].items()
+        if member._name_ in members and not isinstance(member, enum.Flag)
+    )
+    return make_custom_enum, (cls.__bases__, maker, parts, aliases, boundary)
+
+
+def _contents_of(member: enum.Enum, maker: type) -> object:
+    """Return the arguments with which a built-in type makes an object like a member."""
+    own = vars(maker)
+    if maker is object:
+        return ()
+    if "__getnewargs__" in own:
+        return own["__getnewargs__"](member)
+    if "__reduce__" in own and maker is not set:
+        return own["__reduce__"](member)[1]
+    name = type(member).__name__
+    raise TypeError(
+        f"{name} is an enumeration of {maker.__name__}, so it needs a module"
+    )
 
 
 def _fields_of(cls: type) -> Iterator[tuple[str, bool, Pairs]]:
@@ -151,6 +221,10 @@ def attributes_of(cls: type) -> Iterator[tuple[str, object]]:
     provided = set(AUTOMATIC)
     if is_enum:
         provided.update(getattr(cls, "__members__", ()), ["__new__", "__new_member__"])
+    elif is_structure(cls):
+        provided.update(LAYOUT, ["__ctype_be__", "__ctype_le__"])
+        in_c = "CField", "getset_descriptor"
+        provided.update(name for name in own if type(own[name]).__name__ in in_c)
     elif _is_named_tuple(cls):
         provided.update(own["_fields"], ["_fields", "_field_types", "__new__"])
         provided.update(["_field_defaults", "_fields_defaults"])
@@ -160,12 +234,21 @@ def attributes_of(cls: type) -> Iterator[tuple[str, object]]:
             continue
         is_special = name.startswith("_") and name.endswith("_")
         if is_enum and is_special and not _is_users_method(value, cls):
+            if name in TEXT_METHODS and _is_borrowed(cls, name):
+                yield name, value
             continue
         if has_generated and _is_function(value) and not _is_users_method(value, cls):
             if name in SLOTS_STATE:
                 yield name, SLOTS_STATE[name]
             continue
         yield name, value
+
+
+def _is_borrowed(cls: type, name: str) -> bool:
+    """Return whether an enumeration has a line such as `__str__ = str.__str__`."""
+    method = vars(cls)[name]
+    is_built_in = isinstance(method, (type(str.__str__), type(str.__format__)))
+    return is_built_in and method is not getattr(cls.__bases__[-1], name)
 
 
 def _get_fields(self: object) -> list[object]:
@@ -279,6 +362,60 @@ def make_enum(name: str, module: str, bases: tuple[type, ...], members: Pairs) -
             namespace[member] = value
 
     return types.new_class(name, bases, exec_body=fill)
+
+
+def make_custom_enum(
+    name: str,
+    module: str,
+    bases: tuple[type, ...],
+    maker: type,
+    members: tuple[tuple[str, object, tuple[object, ...]], ...],
+    aliases: tuple[tuple[object, str], ...],
+    boundary: object,
+) -> type:
+    """Make an enumeration without its constructors, whose arguments are long gone."""
+    remaining = iter(members)
+
+    def make_member(cls: type, *_: object) -> object:
+        _name, value, contents = next(remaining)
+        member = vars(maker)["__new__"](cls, *contents)
+        vars(member)["_value_"] = value
+        return member
+
+    def fill(namespace: dict[str, object]) -> None:
+        namespace["__module__"] = module
+        if members:
+            namespace["__new__"], namespace["__init__"] = make_member, _do_nothing
+        for member, value, _ in members:
+            namespace[member] = value if isinstance(value, int) else None
+
+    cls = types.new_class(name, bases, {"boundary": boundary} if boundary else {}, fill)
+    own = vars(cls)
+    own["_value2member_map_"].update((v, own["_member_map_"][n]) for v, n in aliases)
+    return cls
+
+
+def make_structure(
+    name: str, module: str, bases: tuple[type, ...], layout: Pairs
+) -> type:
+    """Make a type of ctypes."""
+    body = dict(layout, __module__=module)
+    return types.new_class(name, bases, exec_body=lambda names: names.update(body))
+
+
+def make_pointer(target: type) -> object:
+    """Return ctypes's type of pointers to a type."""
+    import ctypes
+
+    return ctypes.POINTER(target)
+
+
+def set_attribute(cls: type, name: str, value: object) -> None:
+    """Set an attribute of a class, past its metaclass unless that is compiled."""
+    try:
+        type.__setattr__(cls, name, value)
+    except TypeError:
+        setattr(cls, name, value)
 
 
 def make_named_tuple(

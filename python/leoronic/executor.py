@@ -84,7 +84,13 @@ class Cluster(futures.Executor):
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
         self._options = pool_options.parse(
-            name or "", send, max_workers, max_tasks_per_child, python, requirements, run_options
+            name or "",
+            send,
+            max_workers,
+            max_tasks_per_child,
+            python,
+            requirements,
+            run_options,
         )
         self._initializer, self._initargs = initializer, tuple(initargs)
         self._backlog = OpenCalls(ProgressBar() if progress else None)
@@ -212,7 +218,9 @@ class Cluster(futures.Executor):
         """Take no more calls, and wait until the open ones have finished."""
         self._session.shut()
         if cancel_futures:
-            running = {row["id"] for row in self.queue() if row["state"] == "running"}
+            running = {
+                str(row["id"]) for row in self.queue() if row["state"] == "running"
+            }
             self._session.cancel_waiting(running, self._max_workers)
         if wait:
             self._session.join()

@@ -16,11 +16,10 @@ from typing import Callable, Mapping, Sequence, Tuple, cast
 
 import joblib  # type: ignore[import-not-found]
 
-from . import settings
 from .calls import BaseFuture
 from .executor import Cluster
 from .messages import digest_of
-from .pickling import logs, pickler, process_state
+from .pickling import library_changes, logs, pickler, process_state
 from .pickling.fingerprints import GlobalsFingerprinter
 from .pickling.mapped_arrays import Change, MappedArrays
 from .pickling.reachable import Reachable
@@ -47,7 +46,7 @@ def _pool_for(options: Mapping[str, object]) -> Cluster:
         process_state.warning_filters(),
         logs.loggers(),
     )
-    values = *sorted(options.items()), *settings.current()
+    values = *sorted(options.items()), *library_changes.all_settings()
     key = digest_of(repr(process), *map(_fingerprint, values))
     pool = _pools.pop(key, None)
     if pool is None or pool._backlog.broken:
@@ -120,7 +119,7 @@ class Backend(
         """Prepare for a Parallel call, and return how many of its calls run at once."""
         self.parallel = parallel
         limit = n_jobs if n_jobs is not None and n_jobs > 0 else None
-        own = {key: given[key] for key in ("initializer", "initargs") if key in given}
+        own = {key: given[key] for key in given.keys() & {"initializer", "initargs"}}
         self._loop_options = {"max_workers": limit, **self._options, **own}
         return self.effective_n_jobs(n_jobs)
 

@@ -82,7 +82,6 @@ class Definitions(NamedTuple):
     variables: dict[str, str]  # environment variables that the code names
     roots: tuple[Root, ...]
     runs_script: bool  # something can only be made by running the script's top level
-    unsent: tuple[tuple[str, str, str], ...]  # module, name, type: made by an import
     absent: tuple[
         tuple[str, str], ...
     ]  # globals that the code names and the script lacks

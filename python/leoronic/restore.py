@@ -276,6 +276,6 @@ def bind(key: bytes, version: bytes, owner: object, name: str, value: object) ->
     elif name == classes.REGISTRATIONS:
         classes.register(cast("classes.Registrations", value))
     else:
-        type.__setattr__(owner, name, value)
+        classes.set_attribute(owner, name, value)
     if isinstance(owner, type):
         classes.refresh_protocol(owner)

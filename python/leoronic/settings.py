@@ -1,8 +1,7 @@
 """Carries what a script has set in libraries to its workers, as a fork would.
 
-Some settings are made by functions, such as decimal's precision: LIBRARIES lists those
-that are known. Others are made by assignment, as in `mp.dps = 50`: those are found in
-the user's source, and their current values are sent.
+LIBRARIES lists the few whose settings are read through their own functions, such as
+decimal's precision. pickling/library_changes.py finds all others in the user's source.
 
 Only settings that differ from the default are taken, so that a named pool's key is the
 same in every version of Python. A node applies a library's settings when it has
@@ -11,25 +10,25 @@ imported that library, so they never make it import one.
 
 from __future__ import annotations
 
+import os
 import re
 import sys
-import types
 import warnings
-from typing import Callable, Dict, Iterator, Mapping, NamedTuple, Sequence, cast
+from typing import Callable, Dict, Iterator, Mapping, NamedTuple, Sequence, Tuple, cast
 
 from . import modules, restore
 from .classes import Pairs
+from .messages import IN_CALL
 
 Function = Callable[..., object]
 Keywords = Dict[str, object]
+Arguments = Tuple[Tuple[object, ...], Pairs]
 
-# A statement such as `a.b = ` or `a.b["key"] = `.
-ASSIGNMENT = re.compile(
-    r"""(?:^|;)[ \t]*(?!self\.)([^\W\d]\w*)((?:\.\w+)*)(?:\[["']([^"'\n]+)["']\])?"""
-    r"[ \t]*[-+*/|]?=(?!=)",
-    re.MULTILINE,
+# The functions whose effect LIBRARIES reads.
+READ_BACK = (
+    *(("numpy", "seterr"), ("numpy", "set_printoptions"), ("sklearn", "set_config")),
+    *(("pandas", "set_option"), ("pandas", "reset_option")),
 )
-OF_THE_PROCESS = ("sys", "os", "leoronic")  # Assignments to these do not travel.
 USUAL_UMASK, USUAL_CSV_FIELD_CHARS, USUAL_INT_DIGITS = 0o022, 131072, 4300
 
 
@@ -40,16 +39,26 @@ class Setting(NamedTuple):
     function: Function
     arguments: tuple[object, ...]
 
+    @property
+    def only_warns(self) -> bool:
+        """Whether it leaves the results of calls as they are."""
+        return self.function is repeat and self.arguments[2] is None
+
+    @property
+    def name(self) -> str:
+        """What it sets or calls, for messages."""
+        module, path = (*self.arguments, ())[:2]
+        return label(str(module), path if isinstance(path, tuple) else [path])
+
 
 def current() -> list[Setting]:
-    """Return the settings of this process."""
-    found = [
+    """Return the settings of the imported LIBRARIES."""
+    return [
         setting
         for module, read in LIBRARIES.items()
         if module in sys.modules
         for setting in read()
     ]
-    return found + list(_assigned())
 
 
 def _call(
@@ -121,7 +130,9 @@ def _of_numpy() -> Iterator[Setting]:
     errors = _changed(_call("numpy", "geterr"), usual)
     if errors:
         yield _setter("numpy", "seterr", **errors)
-    layout = {"precision": 8, "threshold": 1000, "linewidth": 75, "suppress": False}
+    layout: Keywords = {"precision": 8, "threshold": 1000, "linewidth": 75}
+    layout.update(suppress=False, edgeitems=3, nanstr="nan", infstr="inf", sign="-")
+    layout.update(floatmode="maxprec", legacy=False, formatter=None)
     printing = _changed(_call("numpy", "get_printoptions"), layout)
     if printing:
         yield _setter("numpy", "set_printoptions", **printing)
@@ -145,6 +156,10 @@ def _of_sklearn() -> Iterator[Setting]:
         "assume_finite": False,
         "enable_metadata_routing": False,
         "transform_output": "default",
+        "array_api_dispatch": False,
+        "print_changed_only": True,
+        "skip_parameter_validation": False,
+        "working_memory": 1024,
     }
     config = _changed(_call("sklearn", "get_config"), usual)
     if config:
@@ -162,52 +177,117 @@ LIBRARIES: Mapping[str, Callable[[], Iterator[Setting]]] = {
 }
 
 
-# --- settings that assignments make ---------------------------------------------------
+# --- settings that are found in the source --------------------------------------------
 
 
-def _assigned() -> Iterator[Setting]:
-    places: dict[tuple[str, str, str], None] = {}
-    for name in ["__main__", *sorted(modules.loaded_own_modules())]:
-        namespace, source = vars(sys.modules[name]), modules.source_of(name)
-        cells = namespace.get("In") if name == "__main__" else None
-        texts = [source.text if source else "", *(cells if type(cells) is list else ())]
-        for root, path, key in ASSIGNMENT.findall("\n".join(map(str, texts))):
-            if path or key:
-                module, start = _home_of(
-                    root, namespace.get(root, sys.modules.get(root))
-                )
-                if module and modules.top_level(module) not in OF_THE_PROCESS:
-                    places[module, (start + path).lstrip("."), key] = None
-    for module, path, key in sorted(places):
-        try:
-            value = restore.find(module, path)
-            value = cast("Keywords", value)[key] if key else value
-        except Exception:
-            continue  # The statement has not run, or its name meant something else.
-        yield Setting(_package_of(module), _assign, (module, path, key, value))
+def follow(module: str, path: Sequence[object]) -> object:
+    """Return what a path leads to. Its steps are "attribute", (key,) and () to call."""
+    found = restore.find(module)
+    for step in path:
+        if isinstance(step, tuple):
+            found = (
+                cast("Keywords", found)[step[0]] if step else cast("Function", found)()
+            )
+        elif hasattr(found, str(step)) or not hasattr(found, "__path__"):
+            found = getattr(found, str(step))
+        else:
+            found = _submodule(f"{vars(found)['__name__']}.{step}")
+    return found
 
 
-def _home_of(name: str, item: object) -> tuple[str, str]:
-    """Return the installed module that has an object, and its name there, or ""."""
-    if isinstance(item, types.ModuleType):
-        return ("", "") if modules.is_own(item.__name__) else (item.__name__, "")
-    module = (item if isinstance(item, type) else type(item)).__module__
-    for home in modules.top_level(module), module:
-        if item is not None and not modules.is_own(home):
-            if getattr(sys.modules.get(home), "__dict__", {}).get(name) is item:
-                return home, name
-    return "", ""
+def _submodule(name: str) -> object:
+    """Import a submodule on a node; the script has those that it has used."""
+    return restore.find(name) if IN_CALL in os.environ else sys.modules[name]
 
 
-def _assign(module: str, path: str, key: str, value: object) -> None:
-    if key:
-        cast("Keywords", restore.find(module, path))[key] = value
-    else:
-        owner, _, name = path.rpartition(".")
-        setattr(restore.find(module, owner), name, value)
+def label(module: str, path: Sequence[object]) -> str:
+    """Return a path as the user would write it."""
+    for step in path:
+        if isinstance(step, tuple):
+            module += f"[{step[0]!r}]" if step else "()"
+        else:
+            module += "[...]" if step is ... else f".{step}"
+    return module
+
+
+def assignment(module: str, path: tuple[object, ...], value: object) -> Setting:
+    """Return the setting that puts a value there. A last step of ... fills a table."""
+    last = path[-1]
+    has_key = isinstance(last, tuple) and isinstance(last[0], str) and last[0]
+    names, key = (path[:-1], has_key) if has_key else (path, "")
+    if all(isinstance(name, str) for name in names):
+        # The keys of stored results rest on this form.
+        arguments = module, ".".join(map(str, names)), key, value
+        return Setting(_package_of(module), _assign, arguments)
+    return Setting(_package_of(module), _put, (module, path, value))
 
 
 # --- on a node ------------------------------------------------------------------------
+
+_repeated: set[object] = set()  # A call may be waiting for several packages.
+
+
+def _assign(module: str, path: str, key: str, value: object) -> None:
+    names = path.split(".") if path else []
+    _put(module, [*names, (key,)] if key else names, value)
+
+
+def _put(module: str, path: Sequence[object], value: object) -> None:
+    owner, last = follow(module, path[:-1]), path[-1]
+    if isinstance(last, str):
+        setattr(owner, last, value)
+    elif isinstance(last, tuple):
+        cast("Keywords", owner)[last[0]] = value
+    elif isinstance(owner, list):
+        owner[:] = cast("list[object]", value)
+    elif isinstance(owner, set):
+        owner ^= owner ^ cast("set[object]", value)
+    else:
+        table, items = cast("Keywords", owner), cast("Keywords", value)
+        for key in set(table) - set(items):
+            del table[key]
+        # A bare object stands for "not set", and the library knows only its own.
+        table.update({k: v for k, v in items.items() if type(v) is not object})
+
+
+def repeat(
+    module: str,
+    path: Sequence[object],
+    arguments: Arguments | None,
+    origin: str,
+    number: int,
+) -> None:
+    """Repeat a call that importing `origin` made; without arguments, warn of it."""
+    # Even so, a plain setter is called again: an earlier one may have overridden it.
+    is_made = origin != "__main__" and origin in sys.modules
+    is_plain = arguments and str(path[-1]).startswith(("set", "use", "rc", "update"))
+    if number in _repeated or (is_made and not is_plain):
+        return
+    _repeated.add(number)
+    what = f"the script's call of {label(module, path)}"
+    if arguments is None:
+        _warn(f"{what} is not repeated in workers")
+        return
+    try:
+        cast("Function", follow(module, path))(*arguments[0], **dict(arguments[1]))
+    except Exception as problem:  # It may concern the script's screen, for example.
+        _warn(f"{what} failed in a worker: {problem!r}")
+
+
+def repeat_import(module: str) -> None:
+    """Import a module for what that does to another library."""
+    try:
+        restore.find(module)
+    except Exception as problem:
+        _warn(f"the script's import of {module} failed in a worker: {problem!r}")
+
+
+def _warn(text: str) -> None:
+    """Write past the warning filters, which would hide this or fail a call for it."""
+    if text not in _repeated:
+        _repeated.add(text)
+        remedy = "If calls depend on it, move it to the pool's initializer"
+        print(f"leoronic: {text}. {remedy}", file=sys.stderr)
 
 
 def apply_then_call(

@@ -31,7 +31,10 @@ class Box:
     def double(self):
         return 2 * self.size * self.factor
 """
-PACKAGES = "cloudpickle", "joblib", "scikit-learn", "scipy", "dask", "ipykernel"
+PACKAGES = (
+    *("cloudpickle", "joblib", "scikit-learn", "scipy", "dask", "ipykernel"),
+    *("pydantic", "matplotlib", "attrs"),
+)
 FAR = "127.0.0.102"
 
 

@@ -5,7 +5,6 @@ Nodes must have the same Python, because the functions are those of its tests.
 """
 
 import sys
-import time
 import unittest
 
 from leoronic import Cluster
@@ -33,22 +32,13 @@ if sys.version_info < (3, 9):
     LEFT_OUT.append("submit_keyword")  # submit(fn=...) was removed in 3.9
 
 
-class PatientCluster(Cluster):
-    def shutdown(self, wait=True, cancel_futures=False):
-        while cancel_futures and not any(
-            c.running() for c in self._backlog.open_calls()
-        ):
-            time.sleep(0.01)  # The test expects some calls to have started.
-        super().shutdown(wait, cancel_futures=cancel_futures)
-
-
 class Mixin:
     worker_count = 5
-    executor_type = staticmethod(lambda max_workers: PatientCluster())
+    executor_type = staticmethod(lambda max_workers: Cluster())
 
     def setUp(self):
         super().setUp()
-        self.executor = PatientCluster()
+        self.executor = Cluster()
 
     def tearDown(self):
         self.executor.shutdown()

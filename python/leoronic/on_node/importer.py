@@ -25,7 +25,7 @@ class Importer:
     """
 
     def __init__(self, workspace: str) -> None:
-        self.failures: list[str] = []  # of imports that the script had completed
+        self._failures: list[str] = []  # of imports that the script had completed
         self._seconds = 0.0  # spent on imports; for installed modules, an estimate
         self._import_began, self._module_count = 0.0, 0
         self._workspace = workspace
@@ -104,13 +104,24 @@ class Importer:
         if not source.is_loaded:
             _execute(source, module)
             return
+        self._repeat(source, module)
+
+    def _repeat(self, source: Source, module: types.ModuleType) -> None:
+        """Run a module that the script has run to its end, or raise ImportError.
+
+        It also fails if it has caught the failure of another such module, because it
+        has then taken a different course than in the script.
+        """
+        count = len(self._failures)
         try:
             with _without_side_effects():
                 _execute(source, module)
         except (Exception, SystemExit) as problem:
-            # The script's values are about to be copied in, and they may be enough.
-            text = f"importing {module.__name__} raised {type(problem).__name__}"
-            self.failures.append(f"{text}: {problem}")
+            name = module.__name__.replace("__mp_main__", "the script")
+            kind = type(problem).__name__
+            self._failures.append(f"importing {name} raised {kind}: {problem}")
+        if self._failures[count:]:
+            raise ImportError(self._failures[count])
 
     def run_script(self) -> None:
         """Run the script's top level once, as multiprocessing's spawn method does."""
@@ -120,8 +131,7 @@ class Importer:
         current = dict(vars(main))
         vars(main).update(__name__="__mp_main__", _is_starting=True)
         try:
-            with _without_side_effects():
-                _execute(self._sources["__main__"], main)
+            self._repeat(self._sources["__main__"], main)
             self._has_run_script = True
         finally:
             del vars(main)["_is_starting"]

@@ -102,13 +102,13 @@ class Runner:
         self._current = ""
         self._set_variables(definitions.variables)
         self._importer.update(definitions.sources)
+        self._ambience.defer_settings()
         try:
             if definitions.bindings:
                 self._load(definitions)
             self._ambience.apply_settings()
         except (Exception, SystemExit) as problem:
-            reasons = self._importer.failures[:1] or [str(problem) or repr(problem)]
-            raise UnfitError(reasons[0]) from problem
+            raise UnfitError(str(problem) or repr(problem)) from problem
         for module, name in definitions.absent:
             restore.unbind(module, name)
         if self._setup.loggers and not self._definitions:
@@ -134,10 +134,6 @@ class Runner:
         if definitions.runs_script:
             self._importer.run_script()
         restore.loads(definitions.bindings)
-        for module, name, kind in definitions.unsent:
-            if type(getattr(restore.find(module), name, None)).__name__ != kind:
-                remedy = "Create it in the pool's initializer"
-                raise ValueError(f"{name} can't be sent or made by an import. {remedy}")
 
     def _set_variables(self, variables: dict[str, str]) -> None:
         for name in self._node_variables.keys() - variables.keys():

@@ -21,6 +21,8 @@ def replace_descriptor(item: object) -> Reduction | None:
         return Reduction(kind, getattr(item, "__func__"))  # noqa: B009
     if isinstance(item, property) and kind is property:
         return Reduction(property, item.fget, item.fset, item.fdel)
+    if isinstance(item, types.DynamicClassAttribute):  # such as enum.property
+        return Reduction(types.DynamicClassAttribute, item.fget, item.fset, item.fdel)
     if isinstance(item, types.MappingProxyType):
         return Reduction(restore.make_mapping_proxy, tuple(item.items()))
     if kind.__module__ == "functools" and kind.__name__ == "cached_property":

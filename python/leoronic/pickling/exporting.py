@@ -11,7 +11,7 @@ from typing import Iterable, Mapping
 
 from .. import modules, restore
 from ..messages import PROTOCOL, Definitions, Source
-from . import pickler
+from . import pickler, remaking
 from .process_state import variables_in
 from .reachable import READS_VARIABLES, Binding, Reachable, is_code
 from .uses import Blob, Reduction, Uses
@@ -77,7 +77,6 @@ def export(snapshot: Reachable) -> dict[str, Blob]:
         variables=variables,
         roots=snapshot.roots,
         runs_script=not snapshot.uses.imported.isdisjoint(modules.MAIN_NAMES),
-        unsent=tuple(snapshot.unsent),
         absent=tuple(snapshot.absent),
         versions=versions,
         bindings=pickler.pack(packer, _steps(snapshot, versions), uses, paths),
@@ -91,18 +90,24 @@ def _steps(snapshot: Reachable, versions: Mapping[str, str]) -> tuple[Reduction,
     bindings = reversed(list(snapshot.bindings.values()))
     ordered = sorted(bindings, key=lambda binding: not is_code(binding.value))
     # Imports go before that, so that their side effects cannot alter a binding.
-    own = {binding.owner for binding in ordered if isinstance(binding.owner, str)}
+    own = {binding.owner for binding in ordered if type(binding.owner) is str}
     own |= snapshot.uses.imported | {
         module for module, _ in snapshot.uses.code if module
     }
     imports = [Reduction(restore.find, module) for module in sorted(own)]
-    return (*imports, *(_step(b, versions[b.identity]) for b in ordered))
+    checks = [
+        Reduction(remaking.check, _owner(one.owner), *one[1:])
+        for one in snapshot.unsent.values()
+    ]
+    return (*imports, *(_step(b, versions[b.identity]) for b in ordered), *checks)
+
+
+def _owner(owner: object) -> object:
+    return Reduction(restore.find, owner) if type(owner) is str else owner
 
 
 def _step(binding: Binding, version: str) -> Reduction:
-    owner = binding.owner
-    if isinstance(owner, str):
-        owner = Reduction(restore.find, owner)
+    owner = _owner(binding.owner)
     names = binding.identity.encode(), version.encode()
     return Reduction(restore.bind, *names, owner, binding.name, binding.value)
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 import types
 from typing import Collection, Iterable
 
 from ..source import export_code
-from .pickler import Packer
+from .pickler import Packer, class_addresses
 from .uses import Reduction, Uses
 
 
@@ -19,6 +20,10 @@ class Fingerprinter(Packer):
 
     def replace_string(self, text: str) -> object:
         """Make equal strings one object, since pickle records which objects repeat."""
+        if class_addresses and ":" in text:  # as in pydantic's "module.Model:ADDRESS"
+            text = re.sub(
+                r"\d+", lambda m: "" if m[0] in class_addresses else m[0], text
+            )
         return super().replace_string(text) or self._strings.setdefault(text, text)
 
     def replace_collection(self, items: Collection[object]) -> object:

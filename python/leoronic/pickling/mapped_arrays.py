@@ -34,7 +34,7 @@ class MappedArrays:
 
     def collect(self, pickled: Iterable[object]) -> bool:
         """In the script: keep the mapped arrays among these; say if there are any."""
-        arrays = cast("list[Array]", list(filter(is_mapped, pickled)))
+        arrays = [cast("Array", item) for item in pickled if is_mapped(item)]
         if arrays:
             self._writable = [array for array in arrays if array.flags.writeable]
             self._read_only = [array for array in arrays if not array.flags.writeable]

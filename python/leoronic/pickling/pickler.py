@@ -20,11 +20,13 @@ import sys
 import threading
 import types
 import typing
+import weakref
 from typing import Callable, Collection, Dict, Iterable, cast
 
 from .. import classes, modules, restore
 from ..messages import LARGE_BYTES, PROTOCOL
 from ..source import export_code
+from . import library_classes
 from .bytecode import usage_of
 from .descriptors import replace_descriptor
 from .mapped_arrays import MappedArrays, is_mapped
@@ -64,6 +66,8 @@ LOCAL_HANDLES = (
 Reducers = Dict[type, Callable[[object], "tuple[object, ...]"]]
 
 _sentinels: dict[object, str] = {}  # bare objects in globals, with their tokens
+_obstacles: weakref.WeakKeyDictionary[type, str] = weakref.WeakKeyDictionary()
+class_addresses: set[str] = set()  # of the classes that libraries may name by id()
 
 
 def is_named(item: object) -> bool:
@@ -74,13 +78,31 @@ def is_named(item: object) -> bool:
     return found is item
 
 
+def obstacle_to_copying(cls: type) -> str:
+    """Return why a class that a library has built cannot be sent by value, or ""."""
+    if type(cls) is type or not classes.foreign_metaclasses(cls):
+        return ""
+    if cls not in _obstacles:
+        bases = (base for base in cls.__bases__ if modules.is_own(base.__module__))
+        inherited = next(filter(None, map(obstacle_to_copying, bases)), "")
+        _obstacles[cls] = inherited or library_classes.obstacle_to_copying(cls)
+        if not _obstacles[cls]:
+            uses = Uses()
+            try:
+                pack(GlobalsPacker, (cls, *classes.attributes_of(cls)), uses, ())
+            except Exception as problem:
+                _obstacles[cls] = str(problem)
+            class_addresses.update(str(id(one)) for one in uses.classes)
+    return _obstacles[cls]
+
+
 def comes_from_source(cls: type) -> bool:
     """Return whether a node makes one of the user's classes by running its module."""
     if not is_named(cls):
         return False
     if cls.__module__ in modules.MAIN_NAMES:
         script = getattr(sys.modules["__main__"], "__file__", None) or ""
-        return classes.has_foreign_metaclass(cls) and os.path.isfile(script)
+        return bool(obstacle_to_copying(cls)) and os.path.isfile(script)
     return modules.is_unedited(cls.__module__)
 
 
@@ -179,12 +201,12 @@ class Packer(pickle.Pickler):
         return self._blob(restore.load_part, data)
 
     def _replace_instance(self, item: object) -> object:
-        kind = type(item)
+        kind: type = type(item)
         if kind.__module__.startswith("pathlib") and kind.__name__ in PATHS:
             return Reduction(restore.make_path, kind.__name__, str(item))
         if is_local_handle(kind):
             raise pickle.PicklingError(
-                f"a {kind.__name__} of multiprocessing (from a Manager or a Pipe) works "
+                f"a {kind.__name__} of multiprocessing (Manager, Pipe) works "
                 "only in children of the script, so calls must return their values"
             )
         if kind.__name__ in SINGLETON_TYPES:
@@ -259,8 +281,12 @@ class Packer(pickle.Pickler):
         if not modules.is_own(module) and (module == "builtins" or is_named(cls)):
             self.uses.packages.add(module)
             return None
+        derived = library_classes.replace_derived_type(cls)
+        if derived is not None:
+            return derived
+        replacement = self.replace_own_class(cls)
         self.uses.classes[cls] = None
-        return self.replace_own_class(cls)
+        return replacement
 
     def token(self, item: object) -> str:
         """Return what identifies a class or a sentinel in this pickle."""
@@ -274,6 +300,11 @@ class Packer(pickle.Pickler):
         if comes_from_source(cls):
             self.uses.imported.add(cls.__module__)
             return Reduction(restore.find_class, *identity)
+        obstacle = obstacle_to_copying(cls)
+        if obstacle:
+            raise pickle.PicklingError(
+                f"{cls.__qualname__} can't be copied: {obstacle}"
+            )
         empty = Reduction(classes.rebuild, *identity, classes.recipe_of(cls))
         return Reduction(restore.first, empty, self.documentation(cls, empty))
 

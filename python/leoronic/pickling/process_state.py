@@ -11,7 +11,9 @@ import os
 import re
 import sys
 import time
+import types
 import warnings
+from importlib.machinery import ModuleSpec
 from typing import TYPE_CHECKING, Callable, Iterable, cast
 
 from .. import restore
@@ -96,11 +98,31 @@ class ByName(type):
         return cls.__name__ in map(_name_of, other.__mro__)
 
 
+class AfterImport:
+    """Stands in for a module's loader, to call a function when that has finished."""
+
+    def __init__(self, spec: ModuleSpec, then: Callable[[], None]) -> None:
+        self._spec, self._loader, self._then = spec, spec.loader, then
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: types.ModuleType) -> None:
+        """Run the module with its own loader."""
+        assert self._loader is not None
+        self._spec.loader = module.__loader__ = self._loader
+        self._loader.exec_module(module)
+        self._then()
+
+
 class Ambience:
     """Imitates the script in this process."""
 
     def __init__(self, setup: Setup) -> None:
         self._waiting = list(setup.settings)
+        self._is_deferring = True
+        if self._waiting:
+            sys.meta_path.insert(0, self)
         os.environ.update(setup.variables)
         time.tzset()
         os.environ[IN_CALL] = "1"
@@ -115,10 +137,37 @@ class Ambience:
             category = getattr(builtins, name, None) or ByName(name, (Warning,), {})
             add_filter(action, text, category, module, line)
 
-    def apply_settings(self) -> None:
+    def defer_settings(self) -> None:
+        """Wait for apply_settings, as the user's modules may set older values."""
+        self._is_deferring = True
+
+    def apply_settings(self, only: str = "") -> None:
         """Apply the settings of the libraries that have been imported by now."""
-        for package, data in list(self._waiting):
-            if not package or package in sys.modules:
-                setting = cast("Setting", restore.loads(data))
-                setting.function(*setting.arguments)
-                self._waiting.remove((package, data))
+        self._is_deferring = True
+        while self._waiting:  # A setting may import the library of another.
+            due = [pair for pair in self._waiting if _is_imported(pair[0], only)]
+            if not due:
+                break
+            setting = cast("Setting", restore.loads(due[0][1]))
+            setting.function(*setting.arguments)
+            self._waiting.remove(due[0])
+        self._is_deferring = False
+
+    def find_spec(
+        self, name: str, path: object, target: object = None
+    ) -> ModuleSpec | None:
+        """Have a library that is imported during a call get its settings at once."""
+        if self._is_deferring or all(name != package for package, _ in self._waiting):
+            return None
+        others = (finder for finder in sys.meta_path if finder is not self)
+        specs = (f.find_spec(name, None) for f in others if hasattr(f, "find_spec"))
+        spec = next(filter(None, specs), None)
+        if spec is not None and hasattr(spec.loader, "exec_module"):
+            loader = AfterImport(spec, lambda: self.apply_settings(only=name))
+            spec.loader = loader  # type: ignore[assignment]
+        return spec
+
+
+def _is_imported(package: str, only: str) -> bool:
+    """During an import, other packages in sys.modules may still be incomplete."""
+    return package == only if only else not package or package in sys.modules

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import builtins
 import enum
+import json
 import os
 import pickle
 import pkgutil
@@ -24,12 +25,11 @@ from typing import Mapping, NamedTuple
 from .. import classes, modules
 from ..messages import Root, Source, digest_of
 from ..source import PYTHON
-from . import pickler
+from . import pickler, remaking
 from .aliases import Aliases
 from .bytecode import CodeUsage, usage_of, usage_of_source
 from .fingerprints import GlobalsFingerprinter
 from .process_state import variables_in
-from .remaking import can_be_made_again
 from .uses import Uses
 
 # Code that uses these can reach any global of its module, or any module beside it.
@@ -42,6 +42,7 @@ PREFIX = re.compile(r"([A-Z][A-Z\d_]*_)($|[%{])")
 NOTEBOOK_NAME = re.compile(r"In|Out|exit|quit|get_ipython|open|_+|_i+\d*|_\d+|_[iod]h")
 ABSENT = object()
 BINDING_BYTES = 1000  # following a binding takes as long as pickling this much
+REMAKING_BYTES = 1 << 20  # likewise, reading the source for what has changed a value
 
 
 class Binding(NamedTuple):
@@ -56,10 +57,20 @@ class Binding(NamedTuple):
     @property
     def identity(self) -> str:
         """What tells it from all other bindings in one worker."""
-        if isinstance(self.owner, str):
+        if type(self.owner) is str:
             return f"{self.owner}:{self.name}"
         cls = self.owner if isinstance(self.owner, type) else type(self.owner)
         return f"{classes.token_of(cls)}:{_label(self.owner)}.{self.name}"
+
+
+class Unsent(NamedTuple):
+    """A global or class attribute that cannot be pickled; see remaking.check."""
+
+    owner: object
+    name: str
+    label: str
+    outline: bytes
+    is_used: bool  # False if the code could reach it only by a computed name
 
 
 class Reachable:
@@ -82,7 +93,8 @@ class Reachable:
         self._watched: list[tuple[Mapping[str, object], str, object]] = []
         self._code: list[tuple[types.FunctionType, types.CodeType]] = []
         self.unloaded: dict[str, Source] = {}
-        self.unsent: list[tuple[str, str, str]] = []
+        self.unsent: dict[tuple[object, str], Unsent] = {}
+        self._skipped: list[tuple[object, str, object, Exception]] = []
         self.absent: list[tuple[str, str]] = []
         self._argument_strings = set(start.strings)
         self._aliases = Aliases()
@@ -93,11 +105,14 @@ class Reachable:
                 self._add_subclasses()
             if not self._todo and "get_type_hints" in self.names:
                 self._bind_hinted()
+            if not self._todo and self._skipped:
+                self._settle_skipped()
         self.variables = self._named_variables()
         self.packages = self._required_packages()
         self.python = PYTHON if self.uses.needs_same_python else ""
         self.key = self._make_key()
-        self.version = digest_of(self.key, *sorted(self.versions().values()))
+        outlines = (one.outline for one in self.unsent.values())
+        self.version = digest_of(self.key, *sorted(self.versions().values()), *outlines)
 
     def is_current(self) -> bool:
         """Return whether no global has been assigned since; mutation is not noticed."""
@@ -208,13 +223,20 @@ class Reachable:
         for name, value in classes.attributes_of(cls):
             self._watched.append((vars(cls), name, value))
             if not from_source:
+                was_constant = self.is_constant
                 self._bind(cls, name, value)
-            elif _may_replace(cls, value):
+                if name[:2] == "__" and classes.foreign_metaclasses(cls):
+                    self.is_constant = was_constant  # Only the library changes it.
+            elif _may_replace(cls, name, value):
                 self._bind(cls, name, value, is_required=False)
         registrations = classes.registrations_of(cls)
         if registrations:
             self._bind(cls, classes.REGISTRATIONS, registrations, is_required=False)
         if from_source:
+            if cls.__module__ in modules.MAIN_NAMES:
+                obstacle = pickler.obstacle_to_copying(cls)
+                cause = f"class {cls.__qualname__} can't be copied ({obstacle})"
+                remaking.announce(cause, cls.__module__, "Move it to a module")
             # Its bases and fields come from the source, which is hashed for the key.
             above = *cls.__mro__[1:], type(cls)
             known = (
@@ -229,7 +251,7 @@ class Reachable:
             self._bind_members(cls)
 
     def _bind_members(self, cls: type[enum.Enum]) -> None:
-        for member in list(cls):
+        for member in cls.__members__.values():
             for name, value in vars(member).items():
                 if not (name.startswith("_") and name.endswith("_")):
                     self._bind(member, name, value)
@@ -279,15 +301,47 @@ class Reachable:
             return
         if isinstance(value, types.FunctionType):
             self._code.append((value, value.__code__))
+        self._bind(module, name, value, is_required, is_followed)
+
+    def _settle_skipped(self) -> None:
+        """Keep calls from using, unnoticed, what an import left in place of a value."""
+        for owner, name, value, problem in self._skipped:
+            is_named = name in self.names or name in self.uses.strings
+            if is_named and (owner, name) not in self.stored and owner != "__main__":
+                self._remake(owner, name, value, problem)
+            elif owner != "__main__" and (owner, name) not in self.unsent:
+                self._note_unsent(owner, name, value, is_used=False)
+
+    def _remake(self, owner: object, name: str, value: object, why: Exception) -> None:
+        """Have nodes make a value that cannot be pickled, or raise PicklingError."""
+        if not self._is_new("remade", _label(owner), name):
+            return
+        module = owner if type(owner) is str else owner.__module__
         try:
-            self._bind(module, name, value, is_required, is_followed)
-        except pickle.PicklingError:
-            if (module, name) in self._provided:
-                return
-            if not can_be_made_again(module, name, value):
-                raise
-            self.uses.imported.add(module)
-            self.unsent.append((module, name, type(value).__name__))
+            if not _is_imported(owner):
+                raise remaking.NotRemade
+            outline = self._note_unsent(owner, name, value, is_used=True)
+            makers = remaking.modules_that_make(module, value, outline)
+        except remaking.NotRemade as reason:
+            text = f"the value of {_title(owner, name)} can't be sent: {why}{reason}"
+            raise pickle.PicklingError(f"{text}. {remaking.REMEDY}") from why
+        for maker in sorted(makers):
+            remaking.announce(f"{_title(owner, name)} can't be pickled", maker)
+        self.uses.imported |= makers
+        outline.uses.blobs.clear()
+        self._todo.append(outline.uses)
+        self.is_constant = False
+        self.size += REMAKING_BYTES
+
+    def _note_unsent(
+        self, owner: object, name: str, value: object, is_used: bool
+    ) -> remaking.Outline:
+        outline = remaking.Outline(_title(owner, name), value)
+        data = json.dumps(outline.parts).encode()
+        self.unsent[owner, name] = Unsent(
+            owner, name, _title(owner, name), data, is_used
+        )
+        return outline
 
     def _bind(
         self,
@@ -301,14 +355,14 @@ class Reachable:
         try:
             data = pickler.pack(GlobalsFingerprinter, value, uses, paths)
         except Exception as problem:
-            if not is_required:
-                return
-            self._todo.append(uses)
-            where = "" if isinstance(owner, str) else _label(owner) + "."
-            raise pickle.PicklingError(
-                f"the value of {where}{name} can't be sent: {problem}. "
-                "Create it inside the function, or in the pool's initializer"
-            ) from problem
+            is_provided = type(owner) is str and (owner, name) in self._provided
+            if is_required:
+                self._todo.append(uses)
+                if not is_provided:
+                    self._remake(owner, name, value, problem)
+            elif _is_imported(owner) and not is_provided and name.isidentifier():
+                self._skipped.append((owner, name, value, problem))
+            return
         self.is_constant &= not uses.mutable
         blobs = sum(len(blob.data) for blob in uses.blobs.values())
         self.size += BINDING_BYTES + len(data) + blobs
@@ -316,10 +370,10 @@ class Reachable:
             uses.modules.clear()
         self._todo.append(uses)
         tokens = " ".join(map(classes.token_of, uses.classes))
-        identity = sys.modules[owner] if isinstance(owner, str) else owner
+        identity = sys.modules[owner] if type(owner) is str else owner
         binding = Binding(owner, name, value, digest_of(data), tokens)
         self.bindings[id(identity), name] = binding
-        home = owner if isinstance(owner, str) else getattr(owner, "__module__", "")
+        home = owner if type(owner) is str else getattr(owner, "__module__", "")
         for alias in self._aliases.within(home, uses.mutable):
             self._bind_global(home, alias, is_required=False)
 
@@ -351,6 +405,9 @@ class Reachable:
         for name in self.uses.imported:
             executed[name] = modules.source_of(name) or executed[name]
         parts += [f"{name} {executed[name].text}" for name in sorted(executed)]
+        parts += sorted(
+            one.outline.decode() for one in self.unsent.values() if one.is_used
+        )
         parts += map(repr, sorted(self.variables.items()))
         if self.names & READS_ARGUMENTS:
             parts += sys.argv[1:]
@@ -366,7 +423,8 @@ class Reachable:
     def needs(self) -> str:
         """Return a key that is equal for snapshots which the same nodes can load."""
         own = {module for module, _ in self.uses.code} | self.uses.imported
-        return digest_of(self.python, *self.packages, *sorted(own))
+        outlines = (one.outline for one in self.unsent.values() if one.is_used)
+        return digest_of(self.python, *self.packages, *sorted(own), *outlines)
 
 
 def _reaches_any_global(module: str, usage: CodeUsage) -> bool:
@@ -389,6 +447,16 @@ def _reaches_any_global(module: str, usage: CodeUsage) -> bool:
     return not set(map(id, ANY_GLOBAL)).isdisjoint(map(id, found))
 
 
+def _is_imported(owner: object) -> bool:
+    """Return whether a node can get the owner of a binding by running source."""
+    is_class = isinstance(owner, type) and pickler.comes_from_source(owner)
+    return is_class or type(owner) is str
+
+
+def _title(owner: object, name: str) -> str:
+    return name if type(owner) is str else f"{_label(owner)}.{name}"
+
+
 def _label(owner: object) -> str:
     if isinstance(owner, type):
         return f"{owner.__module__}.{owner.__qualname__}"
@@ -403,13 +471,24 @@ def is_code(value: object) -> bool:
     return isinstance(value, (*kinds, property))
 
 
-def _may_replace(cls: type, value: object) -> bool:
+def _may_replace(cls: type, name: str, value: object) -> bool:
     """Return whether an attribute may be set on a class that its source has made."""
-    if classes.has_foreign_metaclass(cls):
+    if classes.foreign_metaclasses(cls):
+        if name[:1] != "_" and _is_plain(value):
+            return True
         return is_code(value) and modules.is_own(getattr(value, "__module__", None))
     if isinstance(value, types.FunctionType):
         return not value.__code__.co_filename.startswith("<")  # not a generated one
     return True
+
+
+def _is_plain(value: object) -> bool:
+    """Return whether a value is a scalar, or a collection of some."""
+    if type(value) is dict:
+        value = list(value.values())
+    if isinstance(value, (list, tuple, set)):
+        return bool(value) and pickler.SCALARS.issuperset(map(type, value))
+    return type(value) in pickler.SCALARS
 
 
 def _uses_of(*items: type) -> Uses:

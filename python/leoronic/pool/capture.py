@@ -23,7 +23,7 @@ from .. import modules, restore, settings
 from ..calls import Captured
 from ..inputs.call_files import FileReader
 from ..messages import PROTOCOL, Request, Root, digest_of, identity_of
-from ..pickling import fingerprints, pickler
+from ..pickling import fingerprints, library_changes, pickler
 from ..pickling.exporting import export
 from ..pickling.pickler import ATOMS
 from ..pickling.reachable import Reachable
@@ -88,14 +88,14 @@ class Capturer:
         Settings that hold the user's code or large values go with the initializer.
         """
         plain, complete = [], []
-        for setting in settings.current():
+        for setting in library_changes.all_settings():
             uses = Uses()
             try:
                 data = pickler.pack(pickler.GlobalsPacker, setting, uses, ())
                 Reachable(uses, self._roots, set())
             except Exception as problem:
                 remedy = "If calls need it, set it in the pool's initializer"
-                what = ".".join(map(str, setting.arguments[:2]))
+                what = setting.name
                 warnings.warn(
                     f"{what} can't be sent: {problem}. {remedy}", stacklevel=1
                 )
@@ -104,7 +104,8 @@ class Capturer:
                 complete.append(setting)
             else:
                 plain.append((setting.package, data))
-                self.context = digest_of(self.context, data)
+                if not setting.only_warns:
+                    self.context = digest_of(self.context, data)
         if complete:
             initializer, args = settings.apply_then_call, (complete, initializer, args)
         if initializer is None:

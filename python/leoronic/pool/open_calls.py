@@ -161,7 +161,8 @@ class OpenCalls:
         if calls:
             why = "; ".join(f"{', '.join(n)}: {r}" for r, n in nodes_by_reason.items())
             remedy = "Install what is missing there, or use Cluster(requirements=[...])"
-            text = f"no node can run {calls[0].name} ({why}). {remedy}"
+            text = f"no node can run {calls[0].name} ({why})"
+            text += "" if "can't be sent" in why else f". {remedy}"
             self.fail(calls, NoFitNode(text))
 
     # --- estimates --------------------------------------------------------------------

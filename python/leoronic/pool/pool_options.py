@@ -116,7 +116,15 @@ def parse(
     timeout = given.get("timeout")
     seconds = float(ask("pool_seconds", timeout[-1])) if timeout else 0.0
     return PoolOptions(
-        name, max_workers, paths, os.fspath(python), arguments, wheels, given, seconds, max_tasks_per_child or sys.maxsize
+        name,
+        max_workers,
+        paths,
+        os.fspath(python),
+        arguments,
+        wheels,
+        given,
+        seconds,
+        max_tasks_per_child or sys.maxsize,
     )
 
 
