@@ -21,7 +21,7 @@ import errno
 import os
 import time
 from functools import partial
-from typing import Iterable, Mapping, Sequence
+from typing import Callable, Iterable, Mapping, Sequence
 
 import conditions
 from conditions import Condition
@@ -251,14 +251,26 @@ class Sandbox:
         executions = ((key, run.execution) for key, run in self._runs.items())
         return {key: each.memory_bytes for key, each in executions if each is not None}
 
+    def is_void(self, run_key: str) -> bool:
+        """Return whether a run has lacked anything so far. KeyError: it has ended."""
+        run = self._runs[run_key]
+        self.sentry.drain(run.watch)
+        if run.execution is not None:
+            run.workspace.drain()
+        return bool(run.watch.lack)
+
+    def void_test(self, run_key: str) -> Callable[[], bool]:
+        """Return `is_void` for one run, in a form that also works after its end."""
+        watch = self._runs[run_key].watch
+        return lambda: (
+            self.is_void(run_key) if run_key in self._runs else bool(watch.lack)
+        )
+
     def live_output(self, run_key: str, which: str) -> bytes | str:
         """Return a run's "out" or "err" so far, or its file. KeyError: it has ended."""
         run = self._runs[run_key]
         run.changed.set()  # Something may be waiting in its pipes.
-        self.sentry.drain(run.watch)
-        if run.execution is not None:
-            run.workspace.drain()
-        if run.watch.lack:  # What it prints from now on is wrong.
+        if self.is_void(run_key):  # What it prints from now on is wrong.
             raise KeyError(run_key)
         output = run.capture.err if which == "err" else run.capture.out
         return output.path if output.is_large else output.head

@@ -33,6 +33,7 @@ from records.submitter import (
     CATALOG_NAME,
     DIRECTORY_NAME,
     MINE,
+    MISSES_MAX,
     NODE,
     REQUIREMENTS_MAX,
     VARIABLES_NAME,
@@ -314,4 +315,8 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "site": text_to(64),
     "at": NUMBER,
     "nested": flag,
+    "pool": flag,
+    "plain": flag,
+    "missed": many(parse_path, MISSES_MAX),
+    "trace": flag,
 }

@@ -24,6 +24,7 @@ from records.compat import NamedTuple
 PROGRAM, ENVIRONMENT, PATH, LOCALE = "program", "environment", "path", "locale"
 ARCHITECTURE, LIBRARY = "architecture", "library"
 REQUIREMENTS_MAX = 100  # of one task
+MISSES_MAX = 4  # placeholders that a task opens before it gets the whole directory
 
 MINE, NODE = "mine", "node"  # the values of --programs
 # These stand in `Needs.files` where a file's name would. No path has two slashes.
@@ -49,6 +50,10 @@ class Submitter(NamedTuple):
     site: str = ""  # equal for nodes that see the same files; see Offer
     listed_us: int = 0  # when it listed its directory, by its own wall clock
     is_nested: bool = False  # The task was added in the view of one of its tasks.
+    is_pool: bool = False  # A Python pool, which judges its failures itself, added it.
+    is_plain_at_home: bool = False  # On the submitter's machine, it uses no view.
+    missed: tuple[str, ...] = ()  # by the pool's workers that this one replaces
+    wants_trace: bool = True  # False if the task is of no use without the submitter
 
     @property
     def requirements(self) -> tuple[str, ...]:
@@ -66,6 +71,7 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         variables_read=submitter.variables_read and "some",
         may_repeat=True,
         listed_us=0,
+        missed=(),
     )
 
 

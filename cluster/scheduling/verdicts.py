@@ -70,6 +70,11 @@ def verdict_on(
     machine, way = offer["lasting_id"], way_of(grant)
     if end.lack:
         return _verdict_on_void(end, submitter, machine, grant)
+    if submitter.is_pool:  # A warm worker cannot be run again as a check.
+        if end.exit != ILLEGAL_INSTRUCTION or way is not Way.FULL:
+            return Phase.ENDED, {}
+        why = "the script's packages need a newer processor"
+        return Phase.RETURNED, Detail(void=why, why=why, blame=full_view_on(machine))
     is_exempt = submitter.is_for_one_machine or machine == submitter.node
     if not end.exit or is_exempt or not submitter.may_repeat or way is Way.LOCAL:
         return Phase.ENDED, {}
@@ -91,7 +96,9 @@ def _verdict_on_void(
 ) -> tuple[Phase, Detail]:
     kind, why = end.lack_kind, end.lack
     if kind is Lack.VERSION:
-        return Phase.ENDED, {"cause": why}
+        evidence = Detail(void=why) if submitter.is_pool else Detail()
+        evidence["cause"] = why
+        return Phase.ENDED, evidence
     if kind is Lack.PROGRAM:
         evidence = Detail(lack=end.lack, blame=machine)
         if submitter.may_repeat:

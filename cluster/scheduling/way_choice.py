@@ -53,10 +53,16 @@ def _choose_view(
     # A nested task's directory may exist only in its parent's view, and a mount point
     # must not appear among the user's files.
     at_home = IS_NESTED if submitter.is_nested else WayChoice(Way.LOCAL)
+    if submitter.is_plain_at_home:
+        at_home = WayChoice(Way.PLAIN, "its calls need no view on their own machine")
     if worker.lasting_id == submitter.node:
         return at_home
     if submitter.programs != MINE:
-        if submitter.programs == NODE or needs.worker_conditions or submitter.foreign:
+        # A pool's conditions only choose machines.
+        is_chosen = needs.worker_conditions and not submitter.is_pool
+        if submitter.programs == NODE or is_chosen or submitter.foreign:
+            if submitter.is_plain_at_home and worker.site == submitter.site:
+                return at_home
             return WayChoice(Way.DIRECTORY, "the task asks for the node's programs")
     if worker.site == submitter.site:
         return at_home

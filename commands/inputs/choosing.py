@@ -61,6 +61,7 @@ class InputRequest(NamedTuple):
     wants_versions: bool = False
     may_split: bool = False  # whether the inputs may be stored in several batches
     shell: Shell | None = None  # None: the tasks have their nodes' software, as it is
+    staged: str = ""  # the folder in which a pool has put its own choice
 
     def known_variables(self) -> dict[str, str]:
         """Return the variables with which the command's words are expanded."""

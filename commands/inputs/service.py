@@ -38,10 +38,11 @@ def install(role: Role) -> None:
         )
 
     async def serve_long(stream: Stream, job: str) -> None:
-        from commands.inputs import choosing
+        from commands.inputs import choosing, staged_inputs
         from commands.port import remote_work
 
-        function = {each.__name__: each for each in [choosing.choose_in_batches]}[job]
+        generators = choosing.choose_in_batches, staged_inputs.store_staged
+        function = {each.__name__: each for each in generators}[job]
         lines = remote_work.perform_long(function, role, await stream.read_all())
         await role.loop.in_thread(stream.send, lines)
 

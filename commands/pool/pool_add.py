@@ -21,7 +21,7 @@ from conditions import ConditionKind
 from node.futures import NEVER
 from node.terminal import printable
 from records.keys import is_name
-from records.record import NewTask, Phase, Record
+from records.record import NewTask, Phase, Record, State
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -148,8 +148,9 @@ async def results(call: Call) -> None:
     """leoronic_results [NAME]: print the output of a pool's tasks as they finish.
 
     Each output is followed by the line K ID STATE DESCRIPTION, and before that by
-    U REASON if the task's files could not be delivered. The state "lost" means that
-    the task runs again. When the caller leaves, the job NAME is stopped.
+    U REASON if the task's files could not be delivered, or V REASON if its last run was
+    void. The state "lost" means that the task runs again. When the caller leaves, the
+    job NAME is stopped.
     """
     core, name = call.core, "".join(call.parse(0, 1)[1])
     awaited: dict[str, Record] = {}
@@ -187,6 +188,8 @@ async def _report(call: Call, record: Record) -> bool:
     ending = printable(reasons.ending(record))
     if record.delivery_error:
         call.put("U", ending)
+    if record.state is State.FAILED and "void" in reasons.detail(record):
+        call.put("V", ending)
     call.put("K", f"{record.name} {record.state.value} {ending}")
     return True
 

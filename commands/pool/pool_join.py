@@ -10,9 +10,10 @@ end closes or is lost, so is the other.
 from __future__ import annotations
 
 import socket
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Callable
 
 from commands.port.call import Call
+from commands.port.errors import Refused
 from node.futures import NEVER, LoopFuture
 from node.links.services import pool_service
 
@@ -48,11 +49,18 @@ async def pool_accept(call: Call) -> None:
 
 
 async def pool_join(call: Call) -> None:
-    """leoronic_pool_join NODE ID: connect a warm worker to its script at NODE."""
-    _, (node, task) = call.parse(2, 2)
+    """leoronic_pool_join NODE ID [RUN]: connect a warm worker to its script at NODE.
+
+    Once the worker's RUN is void, nothing more that it sends reaches the script.
+    """
+    _, (node, task, *run) = call.parse(2, 3)
+    try:
+        is_void = call.role.sandbox.void_test(run[0]) if run else bool
+    except KeyError:
+        raise Refused(f"{task} is not running here") from None
     sock = call.take_socket()
     stream = call.role.streams.open(node, pool_service(task), NEVER)
-    Splice(call.role.loop, sock, stream)
+    Splice(call.role.loop, sock, stream, is_void)
 
 
 class Splice:
@@ -60,8 +68,15 @@ class Splice:
 
     is_expendable = True  # A bug here costs this connection, not the node.
 
-    def __init__(self, loop: Loop, sock: socket.socket, stream: Stream) -> None:
+    def __init__(
+        self,
+        loop: Loop,
+        sock: socket.socket,
+        stream: Stream,
+        is_void: Callable[[], bool] = bool,
+    ) -> None:
         self._loop, self._socket, self._stream = loop, sock, stream
+        self._is_void = is_void
         self._unsent = memoryview(JOINED)  # to the socket
         self._may_read = True  # the stream has taken all that was read from the socket
         self._is_open = True
@@ -87,7 +102,7 @@ class Splice:
             return
         except OSError:
             data = b""
-        if not data:
+        if not data or self._is_void():
             self.close()
             return
         self._may_read = False

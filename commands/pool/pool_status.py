@@ -33,6 +33,7 @@ class TaskStatusRow(NamedTuple):
     rival: int | None
     must_leave: bool
     is_paused: bool
+    void: tuple[str, str] | None  # why a run was, and the placeholder that it opened
 
 
 async def pool_status(call: Call) -> None:
@@ -48,7 +49,10 @@ async def pool_status(call: Call) -> None:
         versions = core.queue.version, core.members.version
         nodes, tasks = _nodes(core), list(_changes(core, names, told))
         if tasks or nodes != told_nodes:
-            call.put("L", json.dumps({"nodes": nodes, "tasks": tasks}))
+            # Earlier packages accept further keys here, but not in a node or a task.
+            voids = {str(task["id"]): task.pop("void") for task in tasks}
+            voids = {name: void for name, void in voids.items() if void}
+            call.put("L", json.dumps({"nodes": nodes, "tasks": tasks, "voids": voids}))
         if not names:
             return
         told_nodes = nodes
@@ -109,8 +113,17 @@ def _status(
     obstacle = _obstacle(core, record) if explains else ""
     name, state = record.name, record.state.value
     return TaskStatusRow(
-        name, state, "", is_lost, obstacle, rival, must_leave, is_paused
+        name, state, "", is_lost, obstacle, rival, must_leave, is_paused, _void(record)
     )
+
+
+def _void(record: Record) -> tuple[str, str] | None:
+    for run in record.runs.values():
+        detail = run.detail
+        if "void" in detail or "lack" in detail:
+            why = detail.get("void") or f"it lacks {detail['lack']}"
+            return why, detail.get("missed", "")
+    return None
 
 
 def _obstacle(core: Core, record: Record) -> str:

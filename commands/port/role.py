@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from node.transfer.fetching import Transfers
     from node.view.directory_index import ParentTask
     from records.record import Record
+    from sandbox import Sandbox
 
 
 class FileErrands(Protocol):
@@ -41,6 +42,7 @@ class Role(Protocol):
     keyring: Keyring
     log: LogFile
     loop: Loop
+    sandbox: Sandbox
     store: Store
     streams: Streams
 

@@ -70,6 +70,7 @@ def parse_survey(fields: Json) -> Survey:
     submitter = submitter._replace(
         required=tuple(submitter.required),
         foreign=(),
+        missed=tuple(submitter.missed),
         builds=tuple((name, size) for name, size in submitter.builds),
         links=tuple((path, target) for path, target in submitter.links),
     )

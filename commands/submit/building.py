@@ -210,7 +210,9 @@ async def build(
     fields.check_command(values.command)
     await _template(call, values, ())  # refuses a mistake before any file is read
     given, shell = await _stdin(call, options), None
-    if not options.uses_nodes_as_they_are:
+    if "--staged" in options:
+        shell = Shell()  # The pool's folder describes it.
+    elif not options.uses_nodes_as_they_are:
         sends_variables = not machine_check.is_for_borrowed(needs)
         shell = await describe_shell(call, values.command, sends_variables)
     request = _request(call, options, values, needs)._replace(
@@ -273,6 +275,7 @@ def _request(
         no_send="--no-send" in options,
         has_after=bool(needs.after),
         is_dry_run="--dry-run" in options,
+        staged=options.get("--staged"),
     )
 
 

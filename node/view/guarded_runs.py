@@ -27,9 +27,9 @@ from records.compat import Protocol
 from records.ended import Lack
 from records.needs import File, parse_file
 from records.record import Record
+from records.submitter import MISSES_MAX
 
 SMALL_FILE_BYTES, SMALL_BYTES_MAX = 1 << 20, 32 << 20  # fetched after a first miss
-MISSES_MAX = 4  # of one task, which then gets the whole directory
 EARLIER_RESULTS = "a result of an earlier task"  # a miss that is not a path
 DELIVERY_LOOK_S = 0.1
 NOT_RECEIVED = (
@@ -86,9 +86,9 @@ class RunHost(Protocol):
 
 def misses_of(record: Record) -> list[str]:
     """Return what the earlier runs of a task needed, and had not been sent."""
-    return [
-        run.detail["missed"] for run in record.runs.values() if "missed" in run.detail
-    ]
+    submitter, runs = record.needs.submitter, record.runs.values()
+    own = [run.detail["missed"] for run in runs if "missed" in run.detail]
+    return [*(submitter.missed if submitter else ()), *own]
 
 
 def _row_of(entry: Entry) -> FileRow | None:
@@ -112,6 +112,9 @@ class GuardedRun(PrivateRun):
     ) -> None:
         super().__init__(slots, run_key, record)
         self.caller = record.needs.submitter and record.needs.submitter.node
+        self._is_of_pool = bool(
+            record.needs.submitter and record.needs.submitter.is_pool
+        )
         self._host, self._key, self._witness = host, run_key, witness
         self._is_unsent_result: Callable[[str], bool] = lambda path: False
         self._takes_all_results = EARLIER_RESULTS in misses_of(record)
@@ -155,11 +158,11 @@ class GuardedRun(PrivateRun):
         """A new look finds a program that was upgraded, but only once.
 
         Outside the directory, the task may be about to append to the file, which it
-        can do on the caller's machine.
+        can do on the caller's machine. A pool adds a new task instead.
         """
         text = f"{shown} has changed since the task was added"
         scope, runs = self._job.index.scope, self._record.runs.values()
-        if is_within(path, scope.directory):
+        if is_within(path, scope.directory) or self._is_of_pool:
             self._witness.note(text, Lack.VERSION)
         elif scope.is_data(path) or any(run.detail.get("void") == text for run in runs):
             self._witness.note(text, Lack.HOME)

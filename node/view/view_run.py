@@ -7,6 +7,7 @@ import re
 from contextlib import suppress
 from typing import Callable, Iterable
 
+from leoronic.inputs.staging import WAY_VARIABLE
 from node.contents.delivery_notes import listed
 from node.contents.filesystem import remove_tree, status_of
 from node.contents.manifest import OUTSIDE, Entry, Kind
@@ -126,6 +127,8 @@ class ViewRun(GuardedRun):
         variables = {**task.variables, "LEORONIC_WORKSPACE": shown, "PWD": shown}
         if is_callers:  # The directory is a mount, at which git would stop looking.
             variables.setdefault("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1")
+        if self._is_of_pool:
+            variables[WAY_VARIABLE] = self._way.value
         return task._replace(
             directory=scope.directory,
             command=self._record.needs.typed or task.command,
@@ -311,7 +314,9 @@ class ViewRun(GuardedRun):
         is_first = not (self._job.is_traced or "trace" in self._grant)
         is_useful = self._way is not Way.LOCAL and "caller" in self._grant
         has_more = self._record.label and self._files.expects_more(self._record)
-        return is_first and is_useful and bool(has_more)
+        submitter = self._record.needs.submitter
+        is_wanted = submitter is not None and submitter.wants_trace
+        return is_first and is_useful and is_wanted and bool(has_more)
 
     async def _make_trace(self) -> None:
         assert self._slot is not None

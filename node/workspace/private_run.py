@@ -7,7 +7,7 @@ from functools import partial
 from typing import Callable, Sequence
 
 import conditions
-from node.contents.manifest import OUTSIDE, BadManifest
+from node.contents.manifest import OUTSIDE, BadManifest, Kind
 from node.errors import words
 from node.running.interfaces import Collected, Prepared
 from node.workspace.changes import Changes
@@ -20,6 +20,8 @@ from node.workspace.snapshot import layers_of
 from node.workspace.workspace_slots import WorkspaceSlot, WorkspaceSlots
 from records.record import Record
 from records.submitter import DIRECTORY_NAME
+
+POOL_FOLDERS = ".leoronic-"  # begins their names; see python/leoronic/messages.py
 
 
 class PrivateRun(UnguardedRun):
@@ -165,7 +167,9 @@ class PrivateRun(UnguardedRun):
                     capture.lasting = files.directory
                     capture.seeks_own_path = self._is_path_unreal
                     notes, is_confined = self._notes, self._is_confined
-                    result = capture.store(changes, patterns, notes, is_confined)
+                    result = capture.store(
+                        _of_user(changes), patterns, notes, is_confined
+                    )
                 is_reusable = keep and workspace.tidy(changes)
         finally:
             workspace.release()
@@ -176,6 +180,16 @@ class PrivateRun(UnguardedRun):
 
     def _is_cancelled(self) -> bool:
         return self._is_discarded or self._files.is_closed
+
+
+def _of_user(changes: Changes) -> Changes:
+    """Leave out that a pool's task has removed its own folders."""
+    entries = [
+        e
+        for e in changes.entries
+        if e.kind is not Kind.REMOVED or not e.path.startswith(POOL_FOLDERS)
+    ]
+    return changes._replace(entries=entries)
 
 
 def _has_inputs(record: Record) -> bool:

@@ -272,7 +272,7 @@ class Snapshot:
         full = self._full(check_path(path))
         status = os.lstat(full)
         is_followed = path in self._parents or path in self._follow
-        stands_in = is_followed and stat.S_ISLNK(status.st_mode)
+        stands_in = is_followed and os.path.islink(os.path.join(self._top, path))
         if stands_in:
             full = real_path(full)
             status = os.stat(full)

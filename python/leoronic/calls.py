@@ -9,8 +9,8 @@ from concurrent import futures
 from concurrent.futures.process import BrokenProcessPool
 from typing import TYPE_CHECKING, Callable, Iterable, NamedTuple, TextIO
 
-from .inputs.call_files import Interest
-from .messages import Request
+from .inputs.call_files import Interest, Manners
+from .messages import Request, Result
 from .pickling.uses import Blob
 
 if TYPE_CHECKING:
@@ -55,6 +55,8 @@ class Future(BaseFuture):
         self.losses = 0  # how often a node was lost while running it
         self.failures = 0  # on warm workers, for the option `retries`
         self.avoids: tuple[str, ...] = ()  # the nodes of those failures
+        self.manners: Manners = frozenset()  # that its earlier runs have called for
+        self.first_failure: Result | None = None  # counts if no node does better
         self._withdraw = withdraw
 
     def own_bytes(self, below: int) -> int:
@@ -81,7 +83,7 @@ def explain(error: BaseException, traceback: str) -> BaseException:
     """Attach the node's traceback to a call's exception, with a hint if one applies."""
     path = getattr(error, "filename", None)
     if isinstance(error, FileNotFoundError) and isinstance(path, str):
-        if os.path.exists(path):
+        if os.path.exists(path) and not os.path.relpath(path).startswith("../"):
             remedy = f"Cluster(send=[{os.path.relpath(path)!r}])"
             traceback += f"{path} exists here but was not sent. Use {remedy}\n"
     error.__cause__ = RemoteTraceback(f'\n"""\n{traceback}"""')

@@ -56,11 +56,16 @@ def connect(*words: str, shell: str = "python", cwd: str = "/") -> socket.socket
         except (OSError, ValueError):
             continue
         node.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        cwd = os.environ.get("LEORONIC_VIEW_ROOT", "") + cwd  # inside a task
+        cwd = view_root() + cwd
         fields = [token, str(len(words)), cwd, "80", f" {shell} 24", *words]
         node.sendall(os.fsencode("".join(field + "\0" for field in fields)))
         return node
     raise ConnectionError(NO_NODE)
+
+
+def view_root() -> str:
+    """Return how the node's path to a file of this process begins, inside a task."""
+    return os.environ.get("LEORONIC_VIEW_ROOT", "")
 
 
 def read_parts(node: socket.socket) -> Iterator[Part]:

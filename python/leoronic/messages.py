@@ -11,7 +11,8 @@ import hashlib
 import os
 import pickle
 import struct
-from typing import NamedTuple
+from enum import Enum
+from typing import NamedTuple, Sequence
 
 PROTOCOL = 4  # the newest that Python 3.7 reads
 LENGTH = struct.Struct("!Q")  # precedes each message
@@ -141,6 +142,80 @@ class Result(NamedTuple):
     seconds: float
 
 
+class Sight(Enum):
+    """What a process sees of the script's machine."""
+
+    FULL = "a full view"
+    DIRECTORY = "a directory view"
+    PLAIN = "a plain workspace"
+    VIEW_AT_HOME = "a directory view on that machine"
+    PLAIN_AT_HOME = "a plain workspace on that machine"
+    IN_PLACE = "the script's directory itself"
+
+    @property
+    def is_view(self) -> bool:
+        """Whether the directory is a view."""
+        return self in (Sight.FULL, Sight.DIRECTORY, Sight.VIEW_AT_HOME)
+
+    @property
+    def has_scripts_machine(self) -> bool:
+        """Whether absolute paths lead to the script's files and programs."""
+        return self not in (Sight.DIRECTORY, Sight.PLAIN)
+
+    @property
+    def has_real_paths(self) -> bool:
+        """Whether relative paths do so too."""
+        return self in (Sight.FULL, Sight.VIEW_AT_HOME, Sight.IN_PLACE)
+
+
+class Use(Enum):
+    """What a call has done with a path."""
+
+    STAT = "stat"
+    READ = "read"
+    LIST = "list"
+    CHANGE = "change"
+    LEFT = "left"  # The state is that after a change.
+    UNKNOWN = "unknown"  # Not all uses are known. The state says why.
+    HINDERED = "hindered"  # A program, named in the state, cannot run under a tracer.
+
+
+class Whose(Enum):
+    """What a path has led a call to."""
+
+    COPY = "copy"  # the script's file as it was when the task was added
+    SCRIPT = "script"  # that file itself, or an installed program's
+    NODE = "node"  # whatever the node has at that path
+    MISPLACED = "misplaced"  # something beside the workspace, in place of that path
+    DOUBTFUL = "doubtful"  # likewise, but the call may have meant just that
+
+    @property
+    def is_scripts(self) -> bool:
+        """Whether a change there reaches the script."""
+        return self is Whose.COPY or self is Whose.SCRIPT
+
+
+class Look(NamedTuple):
+    """What a process has found at a path, when it first used it in some way."""
+
+    use: Use
+    whose: Whose
+    path: str  # on the script's machine; relative in the copy of its directory
+    state: str  # see inputs/states.py
+    digest: str = ""  # if the file was sent ahead
+    inode: int = 0
+    since_ns: int = 0  # see Origin
+
+
+class Seen(NamedTuple):
+    """What a process has used since it last reported on that."""
+
+    node: str
+    sight: Sight
+    looks: list[Look]
+    versions: dict[str, str]  # of imported packages, unless they are the script's own
+
+
 class Report(NamedTuple):
     """What has happened in a process since its previous report."""
 
@@ -148,11 +223,12 @@ class Report(NamedTuple):
     stdout: bytes
     stderr: bytes
     files_read: dict[str, str]  # path in the workspace -> digest when it was sent
-    originals_read: dict[str, str]  # likewise, for Plan.originals
+    originals_read: dict[str, str]  # likewise, by absolute paths; only of version 1.2
     has_written: bool  # files have changed; they go home when the task ends
     setup_seconds: float  # spent on starting, imports and the initializer so far
     returned: tuple[str, ...] = ()  # calls that were handed back without being started
     logged: tuple[bytes, ...] = ()  # records; see logs.py
+    seen: Seen | None = None  # in the first report, and whenever there is news
 
 
 class Unfit(NamedTuple):
@@ -170,12 +246,26 @@ class Broken(NamedTuple):
     traceback: str
 
 
+class Origin(NamedTuple):
+    """The script's machine, as a task needs to know it."""
+
+    directory: str
+    identity: str  # of that
+    identity_above: str  # of its parent
+    home: str  # the user's
+    prefix: str  # sys.prefix
+    named: Sequence[str]  # paths outside the directory that the calls name
+    since_ns: int  # when the task was added, by that machine's clock
+    is_in_place: bool  # without a view there, calls run in the directory itself
+    is_observed: bool
+
+
 class Plan(NamedTuple):
     """The input of a task, stored in its program folder."""
 
     setup: Setup
-    files: dict[str, str]  # files whose use is reported: path -> digest
-    originals: dict[str, str]  # those that calls name by an absolute path: that path
+    origin: Origin
+    files: dict[str, str]  # those that were sent ahead: path -> digest
     blobs: dict[str, bytes]  # the small ones; each large one is a file of its own
     calls: dict[str, list[Request]]  # by task id; empty for warm workers
     script_node: str  # for warm workers: the id of the node that the script is at

@@ -91,7 +91,7 @@ def local_path(data: bytes) -> str:
         if path == original or path.startswith(original + "/"):
             mirrored = mirror + path[len(original) :]
             # What was not sent may still be on a file server that this node shares.
-            is_shared = os.path.exists(path) and not os.path.exists(mirrored)
+            is_shared = not os.path.exists(mirrored) and os.path.exists(path)
             return path if is_shared else mirrored
     return path
 

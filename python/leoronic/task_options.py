@@ -164,7 +164,7 @@ TASK_OPTIONS = (
     ),
     TaskOption(
         "--programs WHOSE", "mine: use only this machine's programs; node: any node's",
-        SHELL, START, V1_3, value=OneOf(("mine", "node")),
+        SHELL_AND_POOL, START, V1_3, value=OneOf(("mine", "node")),
     ),
     TaskOption(
         "--send PATH", "also send this file or directory, whatever its size",
@@ -235,8 +235,10 @@ TASK_OPTIONS = (
         "--send", "each value names a file, which is sent along; {} is its copy",
         ("add_sweep",), OTHER, V1_0,
     ),
-    # For clients: where the results go, and that each value is also its task's id.
+    # For clients: where the results go, that each value is also its task's id, and
+    # where a pool has put the inputs.
     TaskOption("--home DIRECTORY", "", SHELL, OTHER, V1_0),
     TaskOption("--ids", "", ("submit",), OTHER, V1_0),
+    TaskOption("--staged FOLDER", "", ("submit",), OTHER, V1_3),
 )
 # fmt: on

@@ -181,8 +181,7 @@ with Cluster(on=FAR) as pool, warnings.catch_warnings(record=True) as warned:
             pool.submit(function)
         except Exception as problem:
             print(*str(problem).split()[3:7])
-    pool.submit(lambda: os.listdir()).result()
-    print(warned[0].message)
+    print("large" in pool.submit(lambda: os.listdir()).result(), warned)
     len = lambda _: "shadowed"
     size = lambda: len("abc")
     print(pool.submit(size).result())
@@ -191,9 +190,9 @@ with Cluster(on=FAR) as pool, warnings.catch_warnings(record=True) as warned:
 """
     (folder / "large").write_bytes(bytes(2 << 20))
     printed = run(near, folder, text, FAR=FAR)
-    *refused, warning, shadowed, restored = printed.splitlines()
+    *refused, listed, shadowed, restored = printed.splitlines()
     assert refused == [n + " can't be sent:" for n in ("COUNTER", "LOG", "ROWS")]
-    assert "will not see large" in warning and "send=" in warning
+    assert listed == "True []"
     assert (shadowed, restored) == ("shadowed", "3")
 
 
@@ -295,9 +294,9 @@ def where(_):
     time.sleep(0.2)
     return os.environ["LEORONIC_NODE"].partition("@")[2], rare.VALUE
 
-with Cluster(NAME) as pool:
+with Cluster(NAME, programs="node") as pool:
     print(set(pool.map(where, range(6))))
-error = Cluster(NAME, on=FAR).submit(where, None).exception()
+error = Cluster(NAME, on=FAR, programs="node").submit(where, None).exception()
 print(isinstance(error, ImportError), error)
 """
     python = str(folder / "venv" / "bin" / "python")

@@ -1,12 +1,11 @@
 """Chooses the files that go with a call, and keeps them as they were at submit.
 
-A call gets the paths in `send`, the paths that its strings name, and, if its code looks
-as if it used files, the small files of the directory tree. Together they are a `View`.
-The node stores and transfers a view once it has been written out for a task.
+A call is sent the paths in `send`, the paths that its strings name, and, if its code
+looks as if it used files, the small files of the directory tree. Together they are a
+`View`. That is only a prefetch: the task gets any other file as a command would.
 
-A running worker has the view that it was started with. `Interest.accepts` decides
-whether that is still good enough for a later call. As a second line of defence, tasks
-report which files they read, and a result that rests on another version is discarded.
+A running worker has the view that it was started with. `Interest.accepts` guesses
+whether that is still good enough for a later call, and pool/checks.py makes sure.
 """
 
 from __future__ import annotations
@@ -16,21 +15,25 @@ import os
 import re
 import stat
 import time
-import warnings
-from typing import Iterable, Iterator, NamedTuple, Sequence
+from contextlib import suppress
+from enum import Enum
+from typing import FrozenSet, Iterable, Iterator, NamedTuple, Sequence
 
 from ..messages import Root, digest_of
 from ..modules import place_of
 from ..pickling.pickler import is_under
 from . import named_paths
-from .named_paths import CHEAP_ENTRIES, SmallFiles, named_entries, walk
+from .ignore import IgnoreRules
+from .named_paths import CHEAP_ENTRIES, named_entries, walk
+from .small_files import ignore_rules
+from .states import status_at
+from .tree import Tree
 
 HELD_BYTES = 128 << 20  # of a view are copied at submit; the rest must not change
 TICK_S = 0.05  # a file changed this recently may change again without a new time stamp
 RESCAN_FACTOR = 10  # in a burst of submits, scanning takes a tenth of the time
 GLOBS = frozenset(["glob", "iglob", "rglob"])
 LISTS_FILES = GLOBS | {"listdir", "scandir", "walk", "iterdir"}
-LOOKS_FOR_FILES = LISTS_FILES | {"exists", "isfile", "is_file"}
 USES_FILES = re.compile(
     r".*(open|[Ff]ile|[Pp]ath|load|read|save|write|dir|glob).*|to_.*|walk|stat|connect"
     r"|exists|getsize|genfromtxt|parse|subprocess|system|shutil"
@@ -38,11 +41,24 @@ USES_FILES = re.compile(
 )
 
 
+class Manner(str, Enum):
+    """A departure from the usual way of running a call; see pool/remedies.py."""
+
+    PLAIN_AT_HOME = "plain at home"  # On the script's machine, it uses no view.
+    IN_PLACE = "in place"  # Without a view there, it runs in the directory itself.
+    WITHOUT_VIEW = "without a view"
+    UNOBSERVED = "unobserved"
+    NODES_PROGRAMS = "the node's programs"
+
+
+Manners = FrozenSet[Manner]
+
+
 class FileAtSubmit(NamedTuple):
     """One file as it was at submit."""
 
     digest: str
-    data: bytes | None  # None if it is too large to hold
+    data: bytes | None  # None if it is too large to hold, or is a database with a log
     path: str  # of the original
     mode: int
     modified_ns: int
@@ -65,12 +81,32 @@ class View:
         self.digests = dict.fromkeys(directories, "directory")
         self.digests.update((place, file.digest) for place, file in files.items())
         self.sent_digest = digest_of(*(p + self.digests[p] for p in sorted(sent)))
+        self.unignored: list[str] = []  # the directories that calls name
+        self._rules: IgnoreRules | None = None
         self._compared: tuple[dict[str, str], set[str]] = (self.digests, set())
 
     def equals(self, other: View) -> bool:
         """Return whether another view would make the same workspace."""
-        ours = self.home, self.sent, self.digests
-        return ours == (other.home, other.sent, other.digests)
+        return self._essence() == other._essence()
+
+    def _essence(self) -> object:
+        times = [file.modified_ns for file in self.files.values()]
+        return self.home, self.sent, self.digests, self.unignored, times
+
+    def hides(self, place: str) -> bool:
+        """Return whether a path of the directory is meant to be absent for calls."""
+        if place.endswith(("-wal", "-shm", "-journal")):
+            database = self.files.get(place.rpartition("-")[0])
+            if database is not None and database.data is None:
+                return True  # The node folds the log in.
+        if place in self.digests or place == "." or is_under(place, self.unignored):
+            return False
+        if self._rules is None:
+            self._rules = IgnoreRules()
+            with suppress(OSError):
+                self._rules = ignore_rules(Tree(self.home, lambda path: False))
+        path = os.path.join(self.home, place)
+        return bool(self._rules) and self._rules.matches(place, os.path.isdir(path))
 
     def differences(self, other: View) -> set[str]:
         """Return the paths that are not the same in both views."""
@@ -99,7 +135,8 @@ class View:
     def check_unchanged(self) -> None:
         """Raise OSError if a file that was too large to copy has changed."""
         for file in self.files.values():
-            if file.data is None and _signature(os.stat(file.path)) != file.signature:
+            is_large = file.data is None and file.signature
+            if is_large and _signature(os.stat(file.path)) != file.signature:
                 problem = "changed after submit, and was too large to copy"
                 raise OSError(errno.ESTALE, problem, file.path)
 
@@ -133,6 +170,9 @@ class Interest:
         self._strings = strings
         self._named = named  # path in the workspace -> the string that names it
         self._words: set[str] | None = None
+        self.outside: list[str] = []  # the paths beyond the directory that they name
+        self.roots: list[str] = []  # the directories of the script and its modules
+        self.manners: Manners = frozenset()
 
     def key(self) -> str:
         """Return what a named pool knows of the files before the call has run."""
@@ -161,18 +201,6 @@ class Interest:
             self._words = _words(" ".join(s for s in self._strings if s[:1] != "/"))
         return self.lists_files or not self._words.isdisjoint(_words(place))
 
-    def originals(self) -> dict[str, str]:
-        """Return the files that calls may read by their absolute paths."""
-        named = {place for place, text in self._named.items() if text[:1] == "/"}
-        if not named:
-            return {}
-        return {
-            place: file.path
-            for place, file in self.view.files.items()
-            if place in named
-            or (("." in named or is_under(place, named)) and self.resembles(place))
-        }
-
     def agrees_with(self, files_read: dict[str, str]) -> bool:
         """Return whether files that a task has read were as these calls expect them."""
         expected = self.view.digests
@@ -182,11 +210,12 @@ class Interest:
 
 
 def check_sendable(path: str) -> str:
-    """Return a path of `send` relative to this directory, which must contain it."""
-    relative = os.path.relpath(path) if path else ".."
-    if relative == ".." or relative.startswith("../"):
-        raise ValueError(f"send can't be {path!r}. Name a path inside this directory")
-    return relative
+    """Return a path of `send`: relative in this directory, and otherwise absolute."""
+    if path and is_under(os.path.abspath(path), [os.getcwd()]):
+        return os.path.relpath(path)
+    if not os.path.exists(path):
+        raise ValueError(f"send can't be {path!r}. Name a file or a directory")
+    return os.path.abspath(path)
 
 
 class FileReader:
@@ -194,8 +223,7 @@ class FileReader:
 
     def __init__(self) -> None:
         self._contents: dict[str, FileAtSubmit] = {}
-        self._trees: dict[str, tuple[SmallFiles, float]] = {}  # with when it expires
-        self._has_warned = False
+        self._trees: dict[str, tuple[list[str], float]] = {}  # with when it expires
         self._latest: dict[bool, tuple[object, View]] = {}  # by whether it has a tree
 
     def read(
@@ -214,15 +242,17 @@ class FileReader:
         named = named_paths.named_paths(
             strings | matches, roots, with_directories=is_likely
         )
+        outside = named_paths.outside_paths([*send, *strings])
         uses_files = is_likely or bool(named)
-        sent = [entry for path in send for entry in walk(os.path.abspath(path))]
+        inside = (os.path.abspath(path) for path in send if path[0] != "/")
+        sent = [entry for path in inside for entry in walk(path)]
         others = [entry for text in named.values() for entry in named_entries(text)]
         is_fresh = False
         if uses_files:
             for index, root in enumerate(roots):
                 if index == 0 or "__file__" in names or is_under_any(strings, root):
                     is_fresh |= self._scan_tree(root.path, is_burst)
-                    others += self._trees[root.path][0].entries
+                    others += self._trees[root.path][0]
         # A large tree that was not scanned again is not looked at again either.
         asked = os.getcwd(), sent, others
         latest = self._latest.get(uses_files)
@@ -230,30 +260,16 @@ class FileReader:
             view = latest[1]
         else:
             view = self._read_view(sent, others)
+            view.unignored = sorted(view.directories.intersection(named) - {"."})
             if latest and view.equals(latest[1]):
                 view = latest[1]
             self._latest[uses_files] = asked, view
         lists_files = uses_files and not names.isdisjoint(LISTS_FILES)
         interest = Interest(view, uses_files, lists_files, strings, named)
-        if uses_files and not (self._has_warned or names.isdisjoint(LOOKS_FOR_FILES)):
-            self._warn_of_gaps(interest)
+        interest.outside = sorted(set(outside.values()))
+        interest.roots = [root.path for root in roots]
+        interest.manners = _manners(uses_files, strings, outside)
         return interest
-
-    def _warn_of_gaps(self, interest: Interest) -> None:
-        """Name files whose absence would give a wrong answer instead of an error."""
-        view = interest.view
-        if view.home not in self._trees:
-            return
-        (found, _), start = self._trees[view.home], len(os.path.join(view.home, ""))
-        reasons = {path[start:]: reason for path, reason in found.over_limit.items()}
-        missing = [p for p in reasons if p not in view.files and interest.resembles(p)]
-        if missing:
-            self._has_warned = True
-            what = missing[0] + (f" and {len(missing) - 1} more" if missing[1:] else "")
-            reason = reasons[missing[0]].value
-            text = f"calls look for files, but will not see {what} ({reason})"
-            remedy = "Name what they need in send=, or the rest in .leoronicignore"
-            warnings.warn(f"{text}. {remedy}", stacklevel=1)
 
     def _scan_tree(self, top: str, is_burst: bool) -> bool:
         """List the small files of a tree, unless that was just done; say if it was."""
@@ -262,7 +278,7 @@ class FileReader:
             return False
         found = named_paths.small_files_in(top)
         pause = RESCAN_FACTOR * (time.monotonic() - began)
-        is_cheap = len(found.entries) <= CHEAP_ENTRIES
+        is_cheap = len(found) <= CHEAP_ENTRIES
         self._trees[top] = found, 0.0 if is_cheap else began + pause
         return True
 
@@ -294,6 +310,11 @@ class FileReader:
 
     def _content(self, path: str, status: os.stat_result, room: int) -> FileAtSubmit:
         signature, known = _signature(status), self._contents.get(path)
+        mode = stat.S_IMODE(status.st_mode) | stat.S_IRUSR
+        log = _log_of(path)
+        if log is not None:  # Only the node can copy it together with its log.
+            digest = digest_of(repr(signature), f"{log.st_size} {log.st_mtime_ns}")
+            return FileAtSubmit(digest, None, path, mode, status.st_mtime_ns, ())
         if known is not None and known.signature == signature:
             return known
         data: bytes | None = None
@@ -305,8 +326,29 @@ class FileReader:
             with open(path, "rb") as file:
                 data = file.read()
             digest = digest_of(data)
-        mode = stat.S_IMODE(status.st_mode) | stat.S_IRUSR
         return FileAtSubmit(digest, data, path, mode, status.st_mtime_ns, signature)
+
+
+def _log_of(path: str) -> os.stat_result | None:
+    """Return the status of the log of a SQLite database that is in use."""
+    for log in path + "-wal", path + "-journal":
+        if os.access(log, os.F_OK):  # much faster than a failing stat
+            return status_at(log)
+    return None
+
+
+def _manners(uses_files: bool, strings: set[str], outside: Iterable[str]) -> Manners:
+    """Choose how calls begin on the script's own machine.
+
+    A view takes time to start. It would also make an absolute path into the directory
+    private, although calls may share that file with the script and with each other.
+    """
+    manners = set()
+    if not uses_files or is_under_any(strings, Root(os.getcwd(), "", "")):
+        manners.add(Manner.PLAIN_AT_HOME)
+    if any(text.startswith("../") for text in outside):
+        manners.add(Manner.IN_PLACE)
+    return frozenset(manners)
 
 
 def is_under_any(strings: Iterable[str], root: Root) -> bool:

@@ -1,7 +1,7 @@
 """Finds the paths that go with a call: those it names, and a tree's small files.
 
-small_files.py chooses the small files, as it does for leoronic_run. A call's workspace
-has copies where a command's has symbolic links.
+small_files.py chooses the small files, as it does for leoronic_run. Files are listed
+under all their names, and the node restores the links.
 """
 
 from __future__ import annotations
@@ -9,10 +9,11 @@ from __future__ import annotations
 import glob
 import itertools
 import os
+import re
 import stat
 import warnings
 from collections import defaultdict, deque
-from typing import Collection, Iterator, NamedTuple, Sequence
+from typing import Collection, Iterable, Iterator, Sequence
 
 from ..messages import Root
 from ..modules import place_of
@@ -23,6 +24,7 @@ from .tree import Tree, directories_above, join
 
 NAMED_BYTES, NAMED_ENTRIES = 100 << 20, 10_000  # of a path that a string names
 CHEAP_ENTRIES = 200  # a smaller tree is scanned at every submit
+_VARYING = re.compile(r"[*?%{]")  # begins the rest of a pattern or a format
 
 
 def named_paths(
@@ -50,6 +52,25 @@ def named_paths(
             if first != "..":  # A workspace has nothing above it.
                 named[place_of(text)] = text
     return named
+
+
+def outside_paths(strings: Iterable[str]) -> dict[str, str]:
+    """Return the strings that name something outside this directory, with its path."""
+    found: dict[str, str] = {}
+    here = os.getcwd()
+    for text in strings:
+        if (
+            text.startswith(("/", "~/", "../"))
+            and text.strip("./~")
+            and "\0" not in text
+        ):
+            start, *rest = _VARYING.split(os.path.expanduser(text), 1)
+            path = os.path.abspath(os.path.dirname(start) if rest else start)
+            if is_under(path, [here]) or len(found) >= NAMED_ENTRIES:
+                continue
+            if path.strip("/") and (_exists(path) or _exists(path.rpartition("/")[0])):
+                found[text] = path
+    return found
 
 
 def matches_of(strings: set[str]) -> set[str]:
@@ -100,8 +121,6 @@ def named_entries(text: str) -> list[str]:
         entries.append(entry)
         size += os.path.getsize(entry) if os.path.isfile(entry) else 0
         if size > NAMED_BYTES or len(entries) > NAMED_ENTRIES:
-            remedy = f"If calls read it, add send=[{os.path.relpath(path)!r}]"
-            warnings.warn(f"{text} is too large to go along. {remedy}", stacklevel=1)
             return [path]
     return entries
 
@@ -123,29 +142,21 @@ def walk(top: str, skips_hidden: bool = False) -> Iterator[str]:
                 yield path
 
 
-class SmallFiles(NamedTuple):
-    """What the search of one tree has found. All paths are absolute."""
+def small_files_in(top: str) -> list[str]:
+    """Return the absolute paths to send from a tree, nearest the top first.
 
-    entries: list[str]  # the directories and files to send, nearest the top first
-    over_limit: dict[str, Reason]  # the entries that a limit has left out
-
-
-def small_files_in(top: str) -> SmallFiles:
-    """Search a tree. Raises OSError if its .leoronicignore cannot be read."""
+    Raises OSError if its .leoronicignore cannot be read.
+    """
     try:
         tree = Tree(top, is_protected=lambda path: False)
     except OSError:  # It has been removed.
-        return SmallFiles([], {})
+        return []
     choice, prefix = FileChoice(), os.path.join(top, "")
     add_small_files(tree, choice)
-    over_limit: dict[str, Reason] = {}
     for path, reason, _ in choice.omitted:
         if reason is Reason.UNEXAMINED:
             _status(prefix + path)  # for its warning
-        elif reason in (Reason.LARGE_FILE, Reason.MANY_FILES):
-            over_limit[prefix + path] = reason
-    entries = _with_copies(tree, choice.paths)
-    return SmallFiles([prefix + path for path in entries], over_limit)
+    return [prefix + path for path in _with_copies(tree, choice.paths)]
 
 
 def _with_copies(tree: Tree, chosen: Collection[str]) -> list[str]:

@@ -1,17 +1,12 @@
-"""On a node: notices what calls print, and which files they read and write."""
+"""On a node: notices what calls print."""
 
 from __future__ import annotations
 
 import os
 import sys
-from typing import Iterator
-
-from ..messages import PROGRAM, Plan
 
 CHUNK_BYTES = 1 << 20
 KEPT_BYTES = 16 << 20  # of output that has been reported; then the file is emptied
-LONG_AGO_NS = 10**18  # in 2001; some file systems cannot store times before 1980
-NEVER_READ_NS = LONG_AGO_NS + 10**17
 
 
 def open_scratch(folder: str) -> int:
@@ -52,90 +47,3 @@ def flush_streams() -> None:
             stream.flush()
         except (AttributeError, OSError, ValueError):
             continue
-
-
-def _signature(path: str) -> tuple[int, ...]:
-    try:
-        status = os.lstat(path)
-    except OSError:
-        return ()
-    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
-
-
-class FileWatch:
-    """Watches a workspace.
-
-    Reads are detected by access times, which also catches libraries written in C. On a
-    file system that does not record them, every file counts as read.
-    """
-
-    def __init__(self, workspace: str, plan: Plan) -> None:
-        self._workspace, self._plan = workspace, plan
-        self._unread = dict(plan.files)
-        self._records_reads = not plan.files or self._probe()
-        if self._records_reads:
-            for place in plan.files:
-                _mark_unread(os.path.join(workspace, place))
-        self._originals = {path: _signature(path) for path in plan.originals.values()}
-        self._baseline = self._list()
-        self._has_written = False
-
-    def _probe(self) -> bool:
-        path = os.path.join(self._workspace, PROGRAM, "start")
-        _mark_unread(path)
-        with open(path, "rb") as file:
-            file.read(1)
-        return os.stat(path).st_atime_ns > NEVER_READ_NS
-
-    def _entries(self, folder: str) -> Iterator[tuple[str, tuple[int, ...]]]:
-        try:
-            entries = list(os.scandir(folder))
-        except OSError:
-            return
-        for entry in entries:
-            if not entry.is_dir(follow_symlinks=False):
-                yield entry.path, _signature(entry.path)
-            elif entry.name not in (PROGRAM, "__pycache__"):
-                yield entry.path, ()
-                yield from self._entries(entry.path)
-
-    def _list(self) -> dict[str, tuple[int, ...]]:
-        return dict(self._entries(self._workspace))
-
-    def forgive_writes(self) -> None:
-        """Accept what the initializer has written, so that it delays no result."""
-        self._baseline = self._list()
-
-    def has_written(self) -> bool:
-        """Return whether anything has been created, changed or removed."""
-        self._has_written = self._has_written or self._list() != self._baseline
-        return self._has_written
-
-    def newly_read(self) -> dict[str, str]:
-        """Return the files read since the last look, with their digests."""
-        read = [place for place in self._unread if self._was_read(place)]
-        return {place: self._unread.pop(place) for place in read}
-
-    def _was_read(self, place: str) -> bool:
-        try:
-            accessed = os.stat(os.path.join(self._workspace, place)).st_atime_ns
-        except OSError:
-            return True  # It was moved or removed, which depends on it too.
-        return accessed > NEVER_READ_NS or not self._records_reads
-
-    def originals_read(self) -> dict[str, str]:
-        """Return the files that calls could read directly, and that they left alone."""
-        return {
-            place: self._plan.files[place]
-            for place, path in self._plan.originals.items()
-            if place in self._plan.files
-            and self._originals[path]
-            and self._originals[path] == _signature(path)
-        }
-
-
-def _mark_unread(path: str) -> None:
-    try:
-        os.utime(path, ns=(LONG_AGO_NS, os.stat(path).st_mtime_ns))
-    except OSError:
-        pass  # It keeps a recent access time, and counts as read.

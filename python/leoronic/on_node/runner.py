@@ -14,19 +14,25 @@ from typing import Callable, Mapping, Sequence, Tuple, cast
 
 from .. import restore
 from ..messages import (
-    PROGRAM,
+    OUTSIDE,
     PROTOCOL,
     Definitions,
     Plan,
     Report,
     Request,
     Result,
+    Root,
+    Seen,
+    Source,
+    Use,
     identity_of,
 )
 from ..pickling.process_state import Ambience
 from ..source import PYTHON
+from .file_watch import FileWatch, unobserved
 from .importer import Importer
-from .observers import DescriptorCapture, FileWatch, flush_streams
+from .observers import DescriptorCapture, flush_streams, open_scratch
+from .surroundings import Surroundings
 
 Call = Tuple[Callable[..., object], Sequence[object], Mapping[str, object]]
 DEFINITIONS_MAX = 100  # that are remembered, so that switching between them is quick
@@ -43,28 +49,36 @@ class InitializerError(Exception):
 class Runner:
     """Runs the calls of one process.
 
-    `workspace` is "" in a child of the script, which shares the script's directory.
     `problem` says why this process can run nothing at all.
     """
 
     def __init__(
         self,
         plan: Plan,
-        workspace: str,
+        here: Surroundings,
         read_blob: Callable[[str], bytes],
         problem: str = "",
     ) -> None:
         self.setup_seconds = time.process_time()  # Python's own start
-        self._setup, self._workspace, self._problem = plan.setup, workspace, problem
-        scratch = os.path.join(workspace, PROGRAM) if workspace else _temporary_folder()
-        self.scratch = scratch
+        self._setup, self._here, self._problem = plan.setup, here, problem
+        # "" if the script's paths need no translation.
+        self._workspace = "" if here.sight.has_real_paths else here.top
+        self._sent, scratch = plan.files, here.scratch
         self.stdout, self.stderr = (
             DescriptorCapture(1, scratch),
             DescriptorCapture(2, scratch),
         )
         faulthandler.enable(self.stderr.original)
-        self._watch = FileWatch(workspace, plan) if workspace else None
-        self._importer = Importer(workspace)
+        self._ambience = Ambience(plan.setup)
+        if not here.sight.has_scripts_machine:  # Or each would count as a missing file.
+            sys.path[:] = filter(os.path.exists, sys.path)
+        self._watch = FileWatch(here, plan.files, open_scratch(scratch))
+        self._has_reported = False
+        self._compares_packages = not (
+            here.has_scripts_packages or plan.setup.requirements
+        )
+        self._modules = set(sys.modules)  # whose packages have been considered
+        self._importer = Importer(self._workspace)
         sys.meta_path.insert(0, self._importer)
         restore.context.read_blob = read_blob
         self._definitions: dict[str, Definitions] = {}  # without their bulky parts
@@ -72,7 +86,6 @@ class Runner:
         self._node_variables: dict[str, str | None] = {}  # that the script's replace
         self._originals: dict[str, str] = {}  # mirror -> the script's directory
         self._is_initialized = plan.setup.initializer is None
-        self._ambience = Ambience(plan.setup)
         self._logged: deque[bytes] = deque()
 
     # --- before a call ----------------------------------------------------------------
@@ -88,8 +101,7 @@ class Runner:
         except BaseException as problem:
             raise InitializerError(_traceback()) from problem
         self._is_initialized = True
-        if self._watch is not None:
-            self._watch.forgive_writes()
+        self._watch.forgive_writes()
         self.setup_seconds += _own_seconds() - began
 
     def _apply(self, digest: str) -> None:
@@ -101,7 +113,9 @@ class Runner:
             assert definitions is not None
         self._current = ""
         self._set_variables(definitions.variables)
-        self._importer.update(definitions.sources)
+        self._importer.update(
+            {n: self._placed(s) for n, s in definitions.sources.items()}
+        )
         self._ambience.defer_settings()
         try:
             if definitions.bindings:
@@ -120,20 +134,32 @@ class Runner:
         self._definitions[digest] = definitions._replace(bindings=b"")
         self._current = digest
 
+    def _placed(self, source: Source) -> Source:
+        """The script's own machine needs no mirror of other directories."""
+        if self._here.sight.has_scripts_machine and source.place.startswith(OUTSIDE):
+            return source._replace(place=source.path)
+        return source
+
     def _load(self, definitions: Definitions) -> None:
         if definitions.python not in ("", PYTHON):
             raise ImportError(f"it needs Python {definitions.python}, not {PYTHON}")
         if self._workspace:
-            for root in definitions.roots:
-                mirror = os.path.normpath(os.path.join(self._workspace, root.place))
-                self._originals[mirror] = root.path.rstrip("/")
-                if identity_of(root.path) != root.identity:
-                    restore.context.moved[root.path] = mirror
+            self._map(definitions.roots)
         for package in definitions.packages:
             importlib.import_module(package)
         if definitions.runs_script:
             self._importer.run_script()
         restore.loads(definitions.bindings)
+
+    @unobserved()
+    def _map(self, roots: Sequence[Root]) -> None:
+        """Note where the script's directories are in the workspace."""
+        for root in roots:
+            mirror = os.path.normpath(os.path.join(self._workspace, root.place))
+            if mirror != root.path:  # unlike in a directory view
+                self._originals[mirror] = root.path.rstrip("/")
+                if identity_of(root.path) != root.identity:
+                    restore.context.moved[root.path] = mirror
 
     def _set_variables(self, variables: dict[str, str]) -> None:
         for name in self._node_variables.keys() - variables.keys():
@@ -183,7 +209,7 @@ class Runner:
         try:
             data = pickle.dumps(value, PROTOCOL)
             marker = os.fsencode(os.path.basename(self._workspace))
-            if not marker or marker not in data:
+            if not self._originals or marker not in data:
                 return data
         except (AttributeError, TypeError, pickle.PicklingError):
             pass  # It may be a lambda, or an instance of a local class.
@@ -199,22 +225,44 @@ class Runner:
         except Exception:
             return self._dump(RuntimeError(f"{type(error).__name__}: {error}"))
 
-    def report(
-        self, results: list[Result], is_quiet: bool, checks_files: bool = True
-    ) -> Report:
+    def report(self, results: list[Result], is_quiet: bool) -> Report:
         """Describe what is new. `is_quiet` means that no call is running."""
         flush_streams()
-        watch = self._watch if checks_files else None
+        looks = self._watch.take_looks(bool(results))
+        versions = self._new_versions() if self._compares_packages and results else {}
+        node, seen = os.environ.get("LEORONIC_NODE", ""), None
+        if looks or versions or not self._has_reported:
+            seen, self._has_reported = (
+                Seen(node, self._here.sight, looks, versions),
+                True,
+            )
+        used = (x for x in looks if x.digest and x.use in (Use.STAT, Use.READ))
+        files_read = {OUTSIDE * (x.path[0] == "/") + x.path: x.digest for x in used}
+        if any(look.use is Use.UNKNOWN for look in looks):
+            files_read = self._sent
         return Report(
             results=results,
             stdout=self.stdout.take(is_quiet),
             stderr=self.stderr.take(is_quiet),
-            files_read=watch.newly_read() if watch else {},
-            originals_read=watch.originals_read() if watch and is_quiet else {},
-            has_written=watch.has_written() if watch else False,
+            files_read=files_read,
+            originals_read={},
+            has_written=bool(results) and self._watch.has_written(),
             setup_seconds=self.setup_seconds,
             logged=tuple(self._logged.popleft() for _ in range(len(self._logged))),
+            seen=seen,
         )
+
+    def _new_versions(self) -> dict[str, str]:
+        """Return the versions of the packages imported since the last time."""
+        if len(sys.modules) == len(self._modules):
+            return {}
+        with unobserved():
+            from ..inputs.package_versions import version_of
+
+            known, self._modules = self._modules, set(sys.modules)
+            tops = (name for name in self._modules - known if "." not in name)
+            versions = {name: version_of(name) for name in tops}
+        return {name: version for name, version in versions.items() if version}
 
 
 def _traceback() -> str:
@@ -229,9 +277,3 @@ def _own_seconds() -> float:
             return time.perf_counter() - int(file.read().split()[1]) / 1e9
     except (OSError, IndexError):
         return time.perf_counter()
-
-
-def _temporary_folder() -> str:
-    import tempfile
-
-    return tempfile.gettempdir()

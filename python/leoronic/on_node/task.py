@@ -14,10 +14,12 @@ import pickle
 import sys
 import threading
 import time
+from contextlib import suppress
 from typing import BinaryIO
 
 from ..messages import (
     CALL_RAISED,
+    OUTSIDE,
     PROGRAM,
     Broken,
     Plan,
@@ -28,9 +30,9 @@ from ..messages import (
     encode,
 )
 from .runner import InitializerError, Runner, UnfitError
+from .surroundings import Surroundings
 
 OUTPUT_S = 0.5  # how often a long call's output is copied to the task's stderr
-FILE_CHECK_S = 0.2  # looking at the files after every short call would be too slow
 
 
 class ReportWriter:
@@ -40,15 +42,14 @@ class ReportWriter:
         self._runner, self._lock = runner, threading.Lock()
         self._stdout: BinaryIO = open(runner.stdout.original, "wb", closefd=False)
         self._stderr: BinaryIO = open(runner.stderr.original, "wb", closefd=False)
-        self._next_file_check = 0.0
         threading.Thread(target=self._follow_output, daemon=True).start()
 
     def _follow_output(self) -> None:
         while True:
             time.sleep(OUTPUT_S)
             with self._lock:
-                report = self._runner.report([], is_quiet=False, checks_files=False)
-                if report.stdout or report.stderr or report.logged:
+                report = self._runner.report([], is_quiet=False)
+                if report.stdout or report.stderr or report.logged or report.seen:
                     self._write(report, report.stdout + report.stderr)
 
     def _write(self, message: object, printed: bytes) -> None:
@@ -58,18 +59,17 @@ class ReportWriter:
             self._stderr.write(printed)
             self._stderr.flush()
 
-    def add_result(self, result: Result, is_last: bool) -> None:
+    def add_result(self, result: Result) -> None:
         """Record a result at once, so that it survives a crash of the next call."""
         with self._lock:
-            checks_files = is_last or time.monotonic() >= self._next_file_check
-            if checks_files:
-                self._next_file_check = time.monotonic() + FILE_CHECK_S
-            report = self._runner.report([result], True, checks_files)
+            report = self._runner.report([result], is_quiet=True)
             self._write(report, report.stdout + report.stderr + _text(result.traceback))
 
     def add_failure(self, message: Unfit | Broken, text: str) -> None:
         """Record why the remaining calls were not run."""
         with self._lock:
+            report = self._runner.report([], is_quiet=True)
+            self._write(report, report.stdout + report.stderr)
             self._write(message, _text(text + "\n"))
 
 
@@ -93,7 +93,7 @@ def run_calls(runner: Runner, requests: list[Request]) -> int:
         except InitializerError as problem:
             journal.add_failure(Broken(str(problem)), str(problem))
             return CALL_RAISED
-        journal.add_result(result, is_last=request is requests[-1])
+        journal.add_result(result)
         if result.traceback:
             code = CALL_RAISED
     return code
@@ -123,24 +123,42 @@ def _enter_environment(setup: Setup) -> str:
     return ""
 
 
+def _remove(folder: str) -> None:
+    """Do as shutil.rmtree, whose import is slow. On NFS, open files stay."""
+    for top, _, names in os.walk(folder, topdown=False):
+        with suppress(OSError):
+            for name in names:
+                os.unlink(os.path.join(top, name))
+            os.rmdir(top)
+
+
+def _open_blobs(folder: str) -> dict[str, int]:
+    names = os.listdir(folder) if os.path.isdir(folder) else ()
+    return {name: os.open(f"{folder}/{name}", os.O_RDONLY) for name in names}
+
+
 def main() -> int:
     """Run the task that the command line names."""
-    workspace = os.getcwd()
-    # The path is absolute, because calls may change directory.
-    sys.path[0] = folder = os.path.join(workspace, PROGRAM)
-    name = sys.argv[2].partition(":")[0]
-    with open(os.path.join(folder, "plan"), "rb") as file:
+    name, folder = sys.argv[2].partition(":")[0], os.path.abspath(PROGRAM)
+    with open(f"{folder}/plan", "rb") as file:
         plan: Plan = pickle.load(file)
     problem = _enter_environment(plan.setup)
+    here, blobs = Surroundings(plan.origin), _open_blobs(f"{folder}/blobs")
+    _remove(folder)
+    if os.path.isdir(folder):
+        here.scratch = folder
+    if here.sight.has_scripts_machine:
+        _remove(f"{here.workspace}/{OUTSIDE}")
     if plan.script_node:
         from . import warm_worker
 
-        return warm_worker.serve_from_node(plan, workspace, problem)
+        return warm_worker.serve_from_node(plan, here, problem)
 
     def read_blob(digest: str) -> bytes:
         if digest in plan.blobs:
             return plan.blobs[digest]
-        with open(os.path.join(folder, "blobs", digest), "rb") as blob:
+        with open(blobs[digest], "rb", closefd=False) as blob:
+            blob.seek(0)
             return blob.read()
 
-    return run_calls(Runner(plan, workspace, read_blob, problem), plan.calls[name])
+    return run_calls(Runner(plan, here, read_blob, problem), plan.calls[name])

@@ -33,8 +33,10 @@ from ..messages import (
     digest_of,
     encode,
 )
+from .file_watch import unobserved
 from .observers import open_scratch
 from .runner import InitializerError, Runner, UnfitError
+from .surroundings import Surroundings
 
 REPORT_MS = 150  # how often a batch that is still running is reported on
 HAND_BACK_S = 0.25  # a batch is meant to take less; then others may be idle
@@ -110,7 +112,8 @@ class Blobs:
         assert isinstance(answer, bytes)
         path = ""
         try:
-            descriptor = open_scratch(self.folder)
+            with unobserved():
+                descriptor = open_scratch(self.folder)
             with open(descriptor, "wb") as file:
                 file.write(answer)
                 file.flush()
@@ -153,13 +156,13 @@ class WarmWorker:
         self,
         connection: ScriptConnection,
         plan: Plan,
-        workspace: str,
+        here: Surroundings,
         problem: str = "",
     ) -> None:
         self._connection, self._plan = connection, plan
         self._blobs = Blobs(connection)
-        self._runner = Runner(plan, workspace, self._blobs.read, problem)
-        self._blobs.folder = self._runner.scratch
+        self._runner = Runner(plan, here, self._blobs.read, problem)
+        self._blobs.folder = here.scratch
         self._lock = threading.Lock()  # for the next three, and the order of reports
         self._waiting: deque[Request] = deque()
         self._results: list[Result] = []
@@ -210,8 +213,9 @@ class WarmWorker:
         returned = tuple(request.id for request in self._waiting) if hands_back else ()
         if hands_back:
             self._waiting.clear()
-        report = self._runner.report(results, self._began is None, bool(results))
-        if results or returned or report.stdout or report.stderr or report.logged:
+        report = self._runner.report(results, self._began is None)
+        has_printed = report.stdout or report.stderr or report.logged
+        if results or returned or has_printed or report.seen:
             self._connection.send(report._replace(returned=returned))
 
     def _supervise(self) -> None:
@@ -228,17 +232,17 @@ class WarmWorker:
                 time.sleep(REPORT_MS / 1000)
 
 
-def serve_from_node(plan: Plan, workspace: str, problem: str) -> int:
+def serve_from_node(plan: Plan, here: Surroundings, problem: str) -> int:
     """Reach the script through this node, and work for it."""
     if "LEORONIC_BORROWED" in os.environ:  # It has joined since this task was added.
         os.write(1, ON_BORROWED)
         return 0
-    task = os.environ["LEORONIC_TASK_ID"]
-    sock = control.connect("pool_join", plan.script_node, task)
+    task, run = os.environ["LEORONIC_TASK_ID"], os.environ["LEORONIC_RUN"]
+    sock = control.connect("pool_join", plan.script_node, task, run)
     control.await_joined(sock)
     connection = ScriptConnection(sock)
-    connection.send(Hello(os.environ["LEORONIC_RUN"], os.environ["LEORONIC_NODE"]))
-    return WarmWorker(connection, plan, workspace, problem).serve()
+    connection.send(Hello(run, os.environ["LEORONIC_NODE"]))
+    return WarmWorker(connection, plan, here, problem).serve()
 
 
 def serve_locally(descriptor: int) -> int:
@@ -249,4 +253,8 @@ def serve_locally(descriptor: int) -> int:
     connection = ScriptConnection(sock)
     plan = connection.receive()
     assert isinstance(plan, Plan)
-    return WarmWorker(connection, plan, "").serve()
+    import tempfile
+
+    here = Surroundings(plan.origin)
+    here.scratch = tempfile.gettempdir()
+    return WarmWorker(connection, plan, here).serve()

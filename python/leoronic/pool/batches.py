@@ -7,8 +7,9 @@ import re
 from typing import Iterator, NamedTuple, Sequence
 
 from ..calls import Future
-from ..messages import LARGE_BYTES, LENGTH, Result, digest_of
+from ..messages import LARGE_BYTES, LENGTH, Report, Result, Seen, digest_of
 from ..pickling.uses import Blob
+from .checks import Basis
 
 HINT_CHARS = 8  # of a call's id, in a task's command
 CALLS_MAX = 2000  # of one task
@@ -22,6 +23,9 @@ class Stored(NamedTuple):
     stdout: bytes
     stderr: bytes
     files_read: dict[str, str]
+    seen: Seen | None  # without the looks; None if version 1.2 stored the result
+    basis: Basis
+    looks: int  # how many of its looks precede the result
 
 
 class BatchTask:
@@ -30,6 +34,7 @@ class BatchTask:
     def __init__(self, name: str, hints: str, is_own: bool, had_finished: bool) -> None:
         self.id, self.hints = name, hints
         self.is_own = is_own  # added by this pool, not joined
+        self.is_fresh = is_own  # its copies of files are no older than its calls
         self.had_finished = had_finished  # when it was joined
         self.calls: dict[str, Future] = {}
         self.is_dropped = False  # the pool has deleted it
@@ -83,6 +88,33 @@ def read_messages(output: bytes) -> Iterator[object]:
         position = start + LENGTH.unpack_from(view, position)[0]
         if position <= len(view):
             yield pickle.loads(view[start:position])
+
+
+def stored_in(reports: Sequence[Report], files_read: dict[str, str]) -> list[Stored]:
+    """Return the results of a task, each with what was printed and used up to it."""
+    found, basis, seen = [], Basis(), None
+    versions: dict[str, str] = {}
+    stdout = stderr = b""
+    for report in reports:
+        stdout, stderr = stdout + report.stdout, stderr + report.stderr
+        if report.seen is not None:
+            basis.extend(report.seen.looks)
+            versions.update(report.seen.versions)
+            seen = report.seen._replace(looks=[], versions=versions)
+        for result in report.results:
+            count = len(basis.looks)
+            found.append(Stored(result, stdout, stderr, files_read, seen, basis, count))
+            stdout = stderr = b""
+    return found
+
+
+def last_words(reports: Sequence[Report]) -> tuple[bytes, bytes]:
+    """Return what a task has printed after its last result, as before a crash."""
+    start = max(
+        (n + 1 for n, report in enumerate(reports) if report.results), default=0
+    )
+    rest = reports[start:]
+    return b"".join(r.stdout for r in rest), b"".join(r.stderr for r in rest)
 
 
 def large_blobs(calls: Sequence[Future]) -> dict[str, Blob]:

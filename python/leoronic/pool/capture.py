@@ -184,7 +184,7 @@ class Capturer:
             call_id = self._next_id(context, one.snapshot.key, digest)
             request = Request(call_id, next(iter(one.blobs)), data)
             blobs = {**one.blobs, **blobs} if blobs else one.blobs
-            captured.append(Captured(request, name, blobs, one.needs, files))
+            captured.append(Captured(request, name, blobs, one.needs + name, files))
         return captured, snapshots, strings
 
     def _next_id(self, *digests: str) -> str:

@@ -8,30 +8,22 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shlex
-import sys
 import tempfile
 from typing import AsyncIterator, Callable, Coroutine, Mapping, NamedTuple, Sequence
 
 from .. import control
 from ..calls import Captured, show_notes
 from ..control import Part
-from ..inputs.call_files import Interest, View
-from ..messages import LARGE_BYTES, PROGRAM, Plan, Request, Setup, dumps
+from ..inputs.call_files import Manner
+from ..inputs.staging import FILES
+from ..messages import LARGE_BYTES, PROGRAM, Plan, Request, Setup
 from ..pickling.uses import Blob
-from .package import package_files
+from . import task_folder
 from .pool_options import PER_CALL, PoolOptions
 from .status import PoolStatus, TaskStatus
+from .task_folder import Errand
 
 LINE_BYTES_MAX = 1 << 28  # the first status lists every task of a named pool
-FIXED_TIME = 1_500_000_000  # of the program's files, so that equal ones are stored once
-HASH_SEED = 1  # Like forked processes, all workers agree on the hash of a string.
-ENTRY_POINT = b"import sys\nfrom leoronic.on_node.task import main\nsys.exit(main())\n"
-START = """python={python}
-command -v "$python" >/dev/null || python=python3
-export PYTHONHASHSEED={hash_seed} PYTHONOPTIMIZE={optimize}
-exec "$python" -B {program} "$@"
-"""
 
 
 def small_blobs(blobs: Mapping[str, Blob]) -> dict[str, bytes]:
@@ -47,6 +39,7 @@ class Ending(NamedTuple):
     output: bytes = b""
     notes: Sequence[str] = ()  # about the files that it wrote
     undelivered: str = ""  # why those files did not arrive
+    is_void: bool = False  # nothing that it has printed counts
 
 
 class PortChannel:
@@ -223,10 +216,11 @@ class NodeLink:
                 output = b"".join(one.output for one in parts)
                 notes = [one.message for one in parts if one.kind == b"E"]
                 undelivered = "".join(one.message for one in parts if one.kind == b"U")
-                parts = []
+                is_void, parts = any(one.kind == b"V" for one in parts), []
                 if state != "lost":  # Otherwise its output is gone, and it runs again.
                     self.end(
-                        task, Ending(state, description, output, notes, undelivered)
+                        task,
+                        Ending(state, description, output, notes, undelivered, is_void),
                     )
             raise ConnectionError(control.BROKE_OFF)  # A ghost has lost its comrade.
         finally:
@@ -236,42 +230,29 @@ class NodeLink:
 
     def plan(
         self,
-        files: Interest,
+        errand: Errand,
         blobs: Mapping[str, Blob],
         calls: dict[str, list[Request]],
         script_node: str = "",
     ) -> Plan:
         """Return the plan of some tasks."""
-        view = files.view
-        watched = {p: f.digest for p, f in view.files.items() if p not in view.sent}
-        small = small_blobs(blobs)
-        return Plan(self.setup, watched, files.originals(), small, calls, script_node)
+        view = errand.files.view
+        origin = task_folder.origin_of(view.home, errand.files.outside, errand.manners)
+        if not self.options.may_run_in_place:
+            origin = origin._replace(is_in_place=False)
+        sent = {place: file.digest for place, file in view.files.items()}
+        return Plan(self.setup, origin, sent, small_blobs(blobs), calls, script_node)
 
-    def program(self, plan: Plan, large_blobs: Sequence[Blob] = ()) -> dict[str, bytes]:
-        """Return the files of a task's program folder."""
-        python = self.options.interpreter or sys.executable or "python3"
-        seed = os.environ.get("PYTHONHASHSEED", "")
-        start = START.format(
-            python=shlex.quote(python),
-            hash_seed=seed if seed.isdigit() else HASH_SEED,
-            optimize=sys.flags.optimize or "",
-            program=PROGRAM,
-        )
-        files = {"start": os.fsencode(start), "__main__.py": ENTRY_POINT}
-        files.update(plan=dumps(plan), **self.options.wheels)
-        files.update(("blobs/" + blob.digest, blob.data) for blob in large_blobs)
-        return {**files, **package_files()}
-
-    def run_options(
-        self, excluded: Sequence[str], is_for_worker: bool = False
-    ) -> list[str]:
-        """Return the options of a task that runs calls anywhere but on some nodes."""
-        words = self.options.words(without=PER_CALL if is_for_worker else ())
-        if "/" not in self.options.interpreter:
-            command = self.options.interpreter or "python3"
-            words += ["--if", f"worker:has_command {command}"]
-        for node in excluded:
+    def _run_options(self, errand: Errand) -> list[str]:
+        options = self.options
+        words = options.words(without=PER_CALL if errand.is_for_workers else ())
+        if "/" not in options.interpreter:
+            words += ["--if", f"worker:has_command {options.interpreter or 'python3'}"]
+        for node in errand.excluded:
             words += ["--if", f"worker:is_not {node}"]
+        if options.asks_for_nodes_programs or Manner.NODES_PROGRAMS in errand.manners:
+            if options.given.keys().isdisjoint(["programs", "no-send"]):
+                words += ["--programs", "node"]
         return words
 
     async def add(
@@ -281,7 +262,7 @@ class NodeLink:
         values: Sequence[str],
         options: Sequence[str],
         program: Mapping[str, bytes],
-        view: View | None,
+        errand: Errand | None,
     ) -> None:
         """Add one task for each value, which is ID or ID:CALLS.
 
@@ -289,16 +270,22 @@ class NodeLink:
         """
         async with self._adding:
             with tempfile.TemporaryDirectory(prefix="leoronic-") as folder:
-                for name, data in program.items():
-                    path = os.path.join(folder, PROGRAM, name)
-                    os.makedirs(os.path.dirname(path), exist_ok=True)
-                    with open(path, "wb") as file:
-                        file.write(data)
-                    os.utime(path, (FIXED_TIME, FIXED_TIME))
-                sent = view.write(folder) if view else [PROGRAM]
-                words = ["--name", job, "--home", view.home if view else "/", *options]
-                words += ["--no-send", *(w for path in sent for w in ("--send", path))]
+                task_folder.write_program(os.path.join(folder, FILES), program)
+                words, cwd = self._stage(folder, errand)
+                words += ["--name", job, *options, "--no-send"]
                 words += ["sh", PROGRAM + "/start", function, "{}", "--", *values]
-                if view:
-                    view.check_unchanged()
-                await self.ask("pool_add", *words, cwd=folder)
+                await self.ask("pool_add", *words, cwd=cwd)
+
+    def _stage(self, folder: str, errand: Errand | None) -> tuple[list[str], str]:
+        """Write the calls' files. Return options, and the directory to add from."""
+        copies, root = os.path.join(folder, FILES), control.view_root()
+        if errand is None:
+            return ["--home", "/", "--send", PROGRAM], copies
+        view, words = errand.files.view, self._run_options(errand)
+        paths = view.write(copies)
+        view.check_unchanged()
+        if "no-send" in self.options.given:
+            words += (word for path in paths for word in ("--send", path))
+            return [*words, "--home", root + view.home], copies
+        task_folder.write_description(folder, errand, self.options)
+        return [*words, "--send", PROGRAM, "--staged", root + folder], view.home

@@ -13,6 +13,7 @@ from typing import Callable, Iterable, Sequence
 
 from .. import restore
 from ..calls import Future, NoFitNode, TaskDied, explain, show_notes
+from ..inputs.call_files import Manner, Manners
 from ..messages import Report, Result, Unfit
 from .progress_bar import ProgressBar
 from .status import PoolStatus
@@ -21,6 +22,8 @@ BYTES_PER_S = 100e6  # of a LAN: large results count as long calls
 OVERHEAD_S = 20e-6  # of handling one call
 SAMPLE_CALLS = 100
 LOSSES_MAX = 5  # as for a task: the call may be what brings its nodes down
+VOIDS_MAX = 20  # Most rule a node out, but a file may keep changing.
+FOR_FILES = frozenset([Manner.PLAIN_AT_HOME, Manner.IN_PLACE])
 
 
 class OpenCalls:
@@ -36,6 +39,10 @@ class OpenCalls:
         self.setup_seconds = 0.0  # what a new process needs before its first call
         self.known_inputs: set[str] = set()  # files that calls have read
         self.unfit: dict[str, dict[str, str]] = {}  # needs -> node -> reason
+        self.advice: dict[str, str] = {}  # by needs, if installing would not help
+        self.manners: dict[str, Manners] = {}  # that have worked, by function name
+        self.missed: list[str] = []  # the placeholders that workers have opened
+        self.told: set[tuple[str, str]] = set()  # the subjects of messages
         self._seconds: dict[str, float] = {}  # per call, by function name
         self._progress = progress
         self._has_told_of_recomputing = False
@@ -70,15 +77,28 @@ class OpenCalls:
             call.task = ""
             self.pending.appendleft(call)
 
-    def requeue_lost(self, calls: Sequence[Future]) -> None:
-        """Put back calls whose node or connection was lost while it ran them."""
+    def requeue_lost(self, calls: Sequence[Future], why: str = "") -> None:
+        """Put back calls whose node or connection was lost, or whose run was void."""
         for call in calls:
             call.losses += 1
-            if call.losses >= LOSSES_MAX:
-                self.fail(
-                    [call], TaskDied(f"the call lost its node {LOSSES_MAX} times")
-                )
+            if call.losses >= (VOIDS_MAX if why else LOSSES_MAX):
+                lost = f"the call lost its node {LOSSES_MAX} times"
+                void = f"{call.name} was started {VOIDS_MAX} times in vain: {why}"
+                self.fail([call], TaskDied(void if why else lost))
         self.requeue(calls)
+
+    def manners_of(self, call: Future) -> Manners:
+        """Return how a call is to run."""
+        return call.files.manners.union(call.manners, self.manners.get(call.name, ()))
+
+    def fits(self, call: Future, manners: Manners) -> bool:
+        """Return whether a call may run in a process that has these manners."""
+        differing = self.manners_of(call) ^ manners
+        return not differing or (
+            not call.files.uses_files
+            and differing <= FOR_FILES
+            and differing.isdisjoint(call.manners)
+        )
 
     # --- outcomes ---------------------------------------------------------------------
 
@@ -158,11 +178,16 @@ class OpenCalls:
         for node, reason in sorted(self.unfit.pop(needs, {}).items()):
             nodes_by_reason.setdefault(reason, []).append(node)
         calls = [call for call in self.open_calls() if call.needs == needs]
+        for call in calls:
+            if call.first_failure is not None:
+                self.finish(call, call.first_failure)
         if calls:
             why = "; ".join(f"{', '.join(n)}: {r}" for r, n in nodes_by_reason.items())
             remedy = "Install what is missing there, or use Cluster(requirements=[...])"
             text = f"no node can run {calls[0].name} ({why})"
-            text += "" if "can't be sent" in why else f". {remedy}"
+            text += (
+                "" if "can't be sent" in why else f". {self.advice.pop(needs, remedy)}"
+            )
             self.fail(calls, NoFitNode(text))
 
     # --- estimates --------------------------------------------------------------------

@@ -65,7 +65,24 @@ class PoolOptions(NamedTuple):
     def runs_anywhere(self) -> bool:
         """Whether the calls may run in a child of the script."""
         is_placed = any(KNOWN[name].effect in (START, OUTCOME) for name in self.given)
-        return not (is_placed or self.interpreter or self.requirements)
+        return not (is_placed or self.chooses_python)
+
+    @property
+    def chooses_python(self) -> bool:
+        """Whether calls are to have other packages than the script's."""
+        return bool(self.interpreter or self.requirements)
+
+    @property
+    def asks_for_nodes_programs(self) -> bool:
+        """Whether the options speak of what is installed on the nodes."""
+        return self.chooses_python or any(
+            "worker:has_" in text for text in self.given.get("if", ())
+        )
+
+    @property
+    def may_run_in_place(self) -> bool:
+        """Whether nothing asks that calls see only some files, or return only some."""
+        return self.given.keys().isdisjoint(["results", "no-results", "no-send"])
 
     def outcome_words(self) -> list[str]:
         """Return what the results of a named pool depend on, besides its calls."""

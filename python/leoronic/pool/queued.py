@@ -18,7 +18,9 @@ from . import batches
 from .batches import CALLS_MAX, HINT_CHARS, BatchTask, Stored, hints_of, large_blobs
 from .link import Ending, NodeLink
 from .open_calls import OpenCalls
+from .remedies import Remedies
 from .status import BORROWED, TaskStatus
+from .task_folder import Errand, program_files
 
 TASK_S = 1.0  # short calls are put together until a task takes this long
 SETUP_FACTOR = 10  # ... or this many times as long as its imports
@@ -37,6 +39,7 @@ class Queued:
     def __init__(self, link: NodeLink, backlog: OpenCalls) -> None:
         self.adding = 0  # requests in progress
         self._link, self._backlog = link, backlog
+        self._remedies = Remedies(link.options, link.status, backlog)
         self._is_named = bool(link.options.name)
         self._job = link.options.name or link.transient_name
         self._options_hash = digest_of(*link.options.words())[:5]
@@ -85,8 +88,9 @@ class Queued:
         if not self._is_named:
             return False
         stored = self._stored.pop(call.id, None)
-        if stored is not None and self._answer(call, stored, is_stored=True):
-            return True
+        if stored is not None and self._remedies.may_reuse(call, stored):
+            if self._answer(call, stored, is_stored=True):
+                return True
         for name in reversed(self._tasks_with.get(call.id[:HINT_CHARS], ())):
             task = self._tasks.get(name) or self._join(name)
             if task is not None and not task.is_dropped:
@@ -234,7 +238,12 @@ class Queued:
 
     def _goes_with(self, head: Future, call: Future) -> bool:
         known = self._backlog.known_inputs
-        return call.needs == head.needs and call.files.accepts(head.files.view, known)
+        fits = self._backlog.fits(call, self._backlog.manners_of(head))
+        return (
+            call.needs == head.needs
+            and fits
+            and call.files.accepts(head.files.view, known)
+        )
 
     def split(self, calls: Sequence[Future]) -> list[list[Future]]:
         """Divide calls into few groups that can each be a task."""
@@ -308,19 +317,19 @@ class Queued:
         for call in calls:
             blobs.update(call.blobs)
         requests = {n: [call.request for call in group] for n, group in groups.items()}
-        plan = link.plan(calls[0].files, blobs, requests)
+        excluded = list(self._backlog.unfit.get(calls[0].needs, ()))
+        errand = Errand(calls[0].files, self._backlog.manners_of(calls[0]), excluded)
+        plan = link.plan(errand, blobs, requests)
         large = [blob for digest, blob in blobs.items() if digest not in plan.blobs]
-        options = link.run_options(list(self._backlog.unfit.get(calls[0].needs, ())))
-        options += more
         values = [
             f"{name}:{hints_of([call.id for call in group])}"
             if self._is_named
             else name
             for name, group in groups.items()
         ]
-        program, view = link.program(plan, large), calls[0].files.view
+        program = program_files(link.options, plan, large)
         try:
-            await link.add(self._job, calls[0].name, values, options, program, view)
+            await link.add(self._job, calls[0].name, values, more, program, errand)
         except (OSError, ValueError) as problem:
             if isinstance(problem, ConnectionError):
                 raise
@@ -337,14 +346,25 @@ class Queued:
         del self._tasks[task.id]
         messages = list(batches.read_messages(ending.output))
         reports = [message for message in messages if isinstance(message, Report)]
+        last = messages[-1] if messages else None
+        if ending.is_void or self._is_rejected(task, reports):
+            if isinstance(last, Unfit) and last.successor:
+                self._link.delete(last.successor, forgets=True)
+            self._backlog.requeue_lost(list(task.calls.values()), ending.description)
+            return
         if not task.had_finished:
             show_notes(ending.notes)
             logs.show(record for report in reports for record in report.logged)
         if ending.undelivered and not task.had_finished:
             self._backlog.fail(task.calls.values(), OSError(ending.undelivered))
         answered = set() if ending.undelivered else self._take_results(task, reports)
+        self._settle(task, ending, last, bool(answered))
+
+    def _settle(
+        self, task: BatchTask, ending: Ending, last: object, has_results: bool
+    ) -> None:
+        """Fail or requeue the calls that a task has left open, by its last message."""
         left = [call for call in task.calls.values() if call.is_open]
-        last = messages[-1] if messages else None
         if task.had_finished or task.is_dropped or ending.state == "gone":
             pass  # Whatever went wrong then may not go wrong again.
         elif isinstance(last, Unfit):
@@ -355,11 +375,17 @@ class Queued:
             pass  # Its own script no longer needed it.
         elif ending.state == "deleted":
             self._backlog.fail(left, TaskDied(ending.description))
-        elif not answered:
+        elif not has_results:
             # If others ran before it, the next call gets a task that starts with it.
             first = [call for call in left if task.begins_with(call)]
             self._backlog.fail(first, TaskDied(ending.description))
         self._backlog.requeue(left)
+
+    def _is_rejected(self, task: BatchTask, reports: list[Report]) -> bool:
+        calls, seen = list(task.calls.values()), (report.seen for report in reports)
+        return task.is_fresh and any(
+            self._remedies.rejects(s, calls) for s in seen if s
+        )
 
     def _take_results(self, task: BatchTask, reports: list[Report]) -> set[str]:
         """Answer the calls whose results are valid; return the ids of all results."""
@@ -367,32 +393,34 @@ class Queued:
         for report in reports:
             files_read.update(report.files_read)
         self._backlog.known_inputs.update(files_read)
-        if not task.is_own:
-            for report in reports:
-                files_read.update(report.originals_read)
+        for report in reports:
+            files_read.update(report.originals_read)
         results = [result for report in reports for result in report.results]
         if results and task.calls:
             call = next(iter(task.calls.values()))
             self._backlog.learn(call.name, results)
             self._backlog.learn_setup(reports[-1])
-        stdout = stderr = b""
-        for report in reports:
-            stdout, stderr = stdout + report.stdout, stderr + report.stderr
-            for result in report.results:
-                stored = Stored(result, stdout, stderr, files_read)
-                stdout = stderr = b""
-                if result.id in task.calls:
-                    self._answer(task.calls[result.id], stored, task.had_finished)
-                elif self._is_named and not result.traceback:
-                    self._stored[result.id] = stored
+        for stored in batches.stored_in(reports, files_read):
+            if stored.result.id in task.calls:
+                self._offer(task, task.calls[stored.result.id], stored)
+            elif self._is_named and not stored.result.traceback:
+                self._stored[stored.result.id] = stored
         if not task.had_finished:
-            show_output(stdout, stderr)  # the last words of a call that crashed
+            show_output(*batches.last_words(reports))
         return {result.id for result in results}
+
+    def _offer(self, task: BatchTask, call: Future, stored: Stored) -> None:
+        if task.is_fresh and stored.seen is not None:
+            is_valid = call.files.agrees_with(
+                stored.files_read
+            ) and not self._remedies.repeats(call, stored.result, stored.seen.sight)
+        else:
+            is_valid = self._remedies.may_reuse(call, stored)
+        if is_valid:
+            self._answer(call, stored, task.had_finished)
 
     def _answer(self, call: Future, stored: Stored, is_stored: bool) -> bool:
         if is_stored and stored.result.traceback:
-            return False
-        if not call.files.agrees_with(stored.files_read):
             return False
         show_output(stored.stdout, stored.stderr)
         return self._backlog.finish(call, stored.result, is_stored)
@@ -413,6 +441,7 @@ class Queued:
                     BatchTask(unfit.successor, task.hints, True, False)
                 )
                 successor.is_overflow = task.is_overflow
+                successor.is_fresh = task.is_fresh
                 self._to_follow.append(successor.id)
             successor.give(left)
         self._backlog.note_unfit(left[0].needs, unfit, self._link.status)

@@ -126,10 +126,16 @@ class Insurance:
             function = self._unsaved[0][0]
             ids: list[str] = []
             pieces = []
+            written: set[int] = set()  # the workers whose looks it has
             while self._unsaved and len(ids) < CALLS_MAX:
                 _, report = self._unsaved.pop(0)
                 ids += [result.id for result in report.results]
-                pieces.append(encode(report))
+                assert report.seen is not None  # with its worker's own, growing list
+                is_known = id(report.seen.looks) in written
+                written.add(id(report.seen.looks))
+                pieces.append(
+                    encode(report._replace(seen=None) if is_known else report)
+                )
             value = f"{self._queued.new_id(ids, RECEIPT)}:{hints_of(ids)}"
             self._saving += 1
             self._link.spawn(self._add_receipt(function, value, b"".join(pieces)))

@@ -51,6 +51,7 @@ class PoolStatus:
         self.slots = 1  # how many calls can run at once
         self.own_slots = 1  # of those, on nodes that are not borrowed
         self.tasks: dict[str, TaskStatus] = {}
+        self.voids: dict[str, list[str]] = {}  # by task: why, and a missed placeholder
         self._options = options
         self._stuck_since: dict[str, float] = {}
 
@@ -70,6 +71,7 @@ class PoolStatus:
         own = [node for node in self.nodes if not node.is_borrowed]
         has_own_only = not borrowed and BORROWED not in options.given.get("on", ())
         self.own_slots = self.slots if has_own_only else self._count_slots(own)
+        self.voids.update(news["voids"])
         changed = [TaskStatus(**fields) for fields in news["tasks"]]
         new = [task for task in changed if task.id not in self.tasks]
         for task in changed:

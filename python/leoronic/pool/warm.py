@@ -21,6 +21,7 @@ from ..calls import Future
 from ..messages import Batch
 from .link import Ending, NodeLink, small_blobs
 from .open_calls import OpenCalls
+from .task_folder import Errand, program_files
 from .worker_links import Crew
 from .worker_record import WorkerRecord
 
@@ -104,6 +105,8 @@ class Warm:
         turn = max(TURN_S, SETUP_FACTOR * self._backlog.setup_seconds)
         if worker.held and now > worker.held_at + turn:
             return True
+        if worker.basis.checking_s > turn:  # A new one starts with nothing to check.
+            return True
         status = self._link.status.tasks.get(worker.task)
         if status is None or status.rival is None:
             return status is not None and status.must_leave
@@ -116,8 +119,11 @@ class Warm:
         node = worker.hello.node
         if node in call.avoids or node in self._backlog.unfit.get(call.needs, ()):
             return False
-        known = self._backlog.known_inputs
-        return worker.view is None or call.files.accepts(worker.view, known)
+        return worker.view is None or (
+            self._backlog.fits(call, worker.manners)
+            and call.files.accepts(worker.view, self._backlog.known_inputs)
+            and worker.has_files_for(call)
+        )
 
     def _on_stuck(self, worker: WorkerRecord, obstacle: str) -> None:
         avoiding = [call for call in self._backlog.pending if call.avoids]
@@ -187,7 +193,8 @@ class Warm:
                 room -= 1
                 model = next((m for m in parcels if self._is_like(m, call)), call)
                 task = f"{self._link.transient_name}-{next(self._numbers)}"
-                worker = WorkerRecord(task, model.files.view, model.needs)
+                manners = self._backlog.manners_of(model)
+                worker = WorkerRecord(task, model.files.view, model.needs, manners)
                 parcels.setdefault(model, []).append(worker)
         for model, workers in parcels.items():
             self._crew.workers += workers
@@ -196,7 +203,8 @@ class Warm:
     def _is_like(self, model: Future, call: Future) -> bool:
         known = self._backlog.known_inputs
         has_same_nodes = (call.needs, call.avoids) == (model.needs, model.avoids)
-        return has_same_nodes and call.files.accepts(model.files.view, known)
+        fits = self._backlog.fits(call, self._backlog.manners_of(model))
+        return has_same_nodes and fits and call.files.accepts(model.files.view, known)
 
     async def _add(self, model: Future, workers: list[WorkerRecord]) -> None:
         link, node = self._link, ""
@@ -204,16 +212,15 @@ class Warm:
             channel = await link.connect("pool_accept", worker.task)
             node = (await channel.read_line()).decode()
             link.spawn(self._crew.attend(worker, channel, link.ending_of(worker.task)))
-        plan = link.plan(model.files, link.setup_blobs, {}, node)
         borrowed = [one.name for one in link.status.nodes if one.is_borrowed]
         excluded = [*self._backlog.unfit.get(model.needs, ()), *model.avoids, *borrowed]
-        options = link.run_options(excluded, is_for_worker=True)
+        missed = list(self._backlog.missed)
+        errand = Errand(model.files, workers[0].manners, excluded, True, missed)
+        plan = link.plan(errand, link.setup_blobs, {}, node)
         tasks = [worker.task for worker in workers if not worker.is_stopped]
-        program, view = link.program(plan), model.files.view
+        program = program_files(link.options, plan)
         try:
-            await link.add(
-                link.transient_name, model.name, tasks, options, program, view
-            )
+            await link.add(link.transient_name, model.name, tasks, (), program, errand)
         except (OSError, ValueError) as problem:
             if isinstance(problem, ConnectionError):
                 raise

@@ -19,6 +19,7 @@ from typing import Callable
 
 from ..calls import Future, TaskDied, show_notes, show_output
 from ..control import JOINED
+from ..inputs.call_files import Manner
 from ..messages import (
     LENGTH,
     LINK_LOST,
@@ -29,6 +30,8 @@ from ..messages import (
     Hello,
     Plan,
     Report,
+    Seen,
+    Sight,
     Unfit,
     WantBlob,
     encode,
@@ -37,9 +40,13 @@ from ..pickling import logs
 from .link import Ending, NodeLink, PortChannel, small_blobs
 from .open_calls import OpenCalls
 from .package import PACKAGE
+from .queued import FINISHED
+from .remedies import Remedies
+from .task_folder import origin_of
 from .worker_record import BlobCopy, WorkerRecord
 
 LOOK_S = 0.2  # how often a worker without a connection is checked for being lost
+STATUS_S = 0.02
 GRACE_S = 5.0  # a worker that has not noticed its closed connection by then is deleted
 FAILED_STARTS_MAX = 3
 LOCAL_ENTRY_POINT = (
@@ -68,6 +75,7 @@ class Crew:
         self._link, self._backlog = link, backlog
         self._copies: dict[tuple[str, str], BlobCopy] = {}  # by node and digest
         self._failed_starts = 0
+        self._remedies = Remedies(link.options, link.status, backlog)
 
     # --- ending workers ---------------------------------------------------------------
 
@@ -84,6 +92,12 @@ class Crew:
         else:
             self._leave(worker)
             self._link.delete(worker.task)
+
+    def _discard(self, worker: WorkerRecord) -> None:
+        """End a worker without its files, and run its unfinished calls again."""
+        self._backlog.requeue(worker.unfinished())
+        worker.calls, worker.held = {}, []
+        self.stop(worker)
 
     def time_out(self, worker: WorkerRecord) -> None:
         """End a worker whose call has run for too long."""
@@ -131,7 +145,20 @@ class Crew:
                 self._link.delete(worker.task)  # The queue would start it again.
                 self._link.end(worker.task, Ending("gone", "its node was lost"))
             await asyncio.wait([ending], timeout=LOOK_S)
-        self._settle(worker, ending.result())
+        self._settle(worker, await self._first_ending(worker, ending.result()))
+
+    async def _first_ending(self, worker: WorkerRecord, ending: Ending) -> Ending:
+        """Return "gone" if the run that had the calls was lost or void."""
+        is_orderly = ending.state == "done" and LINK_LOST not in ending.output
+        if is_orderly or ending.state not in ("done", "failed"):
+            return ending
+        status, deadline = self._link.status, time.monotonic() + GRACE_S
+        while status.state(worker.task) not in FINISHED and time.monotonic() < deadline:
+            await asyncio.sleep(STATUS_S)
+        known = status.tasks.get(worker.task)
+        if ending.is_void or (worker.writer and known is not None and known.is_lost):
+            return Ending("gone", ending.description)
+        return ending
 
     async def attend_locally(self, worker: WorkerRecord) -> None:
         """Start a worker as a child of this process, and serve it until it ends."""
@@ -143,7 +170,11 @@ class Crew:
         channel = PortChannel(*await asyncio.open_connection(sock=ours))
         try:
             small = small_blobs(self._link.setup_blobs)
-            channel.writer.write(encode(Plan(self._link.setup, {}, {}, small, {}, "")))
+            origin = origin_of(os.getcwd(), (), frozenset([Manner.IN_PLACE]))
+            origin = origin._replace(is_observed=bool(self._link.options.name))
+            channel.writer.write(
+                encode(Plan(self._link.setup, origin, {}, small, {}, ""))
+            )
             await self._converse(worker, channel, has_greeting=False)
         finally:
             channel.writer.close()
@@ -180,7 +211,7 @@ class Crew:
         self, worker: WorkerRecord, channel: PortChannel, message: object
     ) -> None:
         if worker.is_stopped and worker.writer is not None and not worker.calls:
-            return  # It has timed out, and its calls have been settled.
+            return  # It has timed out or is discarded, and its calls are settled.
         if isinstance(message, Report):
             self._on_report(worker, message)
         elif isinstance(message, Hello):
@@ -218,26 +249,52 @@ class Crew:
         worker.send(worker.blobs[message.digest].data)
 
     def _on_refusal(self, worker: WorkerRecord, message: Unfit | Broken) -> None:
-        calls, worker.calls = list(worker.calls.values()), {}
+        calls = list(worker.calls.values())
+        if worker.sight is Sight.FULL and calls[0].submitted_at > worker.added_at:
+            return self._discard(worker)  # The package may have been installed since.
+        worker.calls = {}
         if isinstance(message, Broken):
             self._backlog.break_down(message.traceback)
         else:
             self._backlog.requeue(calls)
             self._backlog.note_unfit(calls[0].needs, message, self._link.status)
 
+    def _is_wrong(self, worker: WorkerRecord, seen: Seen, report: Report) -> bool:
+        """Take note of what a worker has used; return whether that spoils its calls."""
+        worker.sight = seen.sight
+        worker.basis.extend(seen.looks)
+        self._backlog.known_inputs.update(report.files_read)
+        calls = [
+            call for call in worker.calls.values() if call.id not in report.returned
+        ]
+        if worker.view is None:
+            return False
+        later = {c.files.view for c in calls if c.submitted_at > worker.added_at}
+        return (
+            not all(
+                files.agrees_with(report.files_read)
+                for files in {c.files for c in calls}
+            )
+            or not all(worker.basis.are_current(seen.looks, view) for view in later)
+            or self._remedies.rejects(seen, calls)
+        )
+
     def _on_report(self, worker: WorkerRecord, report: Report) -> None:
         backlog = self._backlog
+        if report.seen is not None and self._is_wrong(worker, report.seen, report):
+            return self._discard(worker)
+        pairs = ((worker.calls[result.id], result) for result in report.results)
+        if [pair for pair in pairs if self._remedies.repeats(*pair, worker.sight)]:
+            return self._discard(worker)
         show_output(report.stdout, report.stderr)
         logs.show(report.logged)
-        worker.files_read.update(report.files_read)
-        backlog.known_inputs.update(report.files_read)
         backlog.learn_setup(report)
         backlog.requeue([worker.calls.pop(name) for name in report.returned])
         calls = [worker.calls.pop(result.id) for result in report.results]
         if calls:
             worker.unanswered_s = 0.0
-        pairs = zip(calls, report.results)
-        for name, group in itertools.groupby(pairs, key=lambda pair: pair[0].name):
+        ended = zip(calls, report.results)
+        for name, group in itertools.groupby(ended, key=lambda pair: pair[0].name):
             backlog.learn(name, [result for _, result in group])
         if not worker.calls:
             worker.idle_at, worker.blobs = time.monotonic(), {}
@@ -257,16 +314,15 @@ class Crew:
     ) -> None:
         good, again = [], []
         for call, result in zip(calls, report.results):
-            if not call.files.agrees_with(report.files_read):
-                again.append(call)
-            elif result.traceback and self._takes_retry(worker, call):
+            if result.traceback and self._takes_retry(worker, call):
                 again.append(call)
             else:
                 self._backlog.finish(call, result)
                 good += [] if result.traceback else [result]
         self._backlog.requeue(again)
         if good and self._link.options.name:
-            saved = report._replace(results=good, files_read=dict(worker.files_read))
+            seen = Seen(worker.hello.node, worker.sight, worker.basis.looks, {})
+            saved = report._replace(results=good, files_read={}, seen=seen)
             self._on_results(calls[0].name, saved)
 
     def _settle(self, worker: WorkerRecord, ending: Ending) -> None:
@@ -275,23 +331,29 @@ class Crew:
         self.workers.remove(worker)
         self._leave(worker)
         show_notes(ending.notes)
+        why, missed = self._link.status.voids.pop(worker.task, ("", ""))
+        backlog.missed += [missed] if missed else []
         for report, calls in worker.held:
             if ending.undelivered:
                 backlog.fail(calls, OSError(ending.undelivered))
             elif ending.state in ("done", "failed"):
                 self._deliver(worker, report, calls)
+            elif why:
+                backlog.requeue_lost(calls, why)
             else:
                 backlog.requeue(calls)
         running = list(worker.calls.values())
         if worker.is_stopped:
             backlog.requeue(running)
         elif ending.state == "gone" or LINK_LOST in ending.output:
-            backlog.requeue_lost(running)
+            backlog.requeue_lost(running, why)
         elif ending.state == "deleted":
             backlog.fail(running, error)
         else:
             self._blame(worker, running, error)
-        is_blameless = ending.state == "gone" or ON_BORROWED in ending.output
+        is_blameless = (
+            ending.state == "gone" and not why
+        ) or ON_BORROWED in ending.output
         if worker.writer is None and not worker.is_stopped and not is_blameless:
             self._failed_starts += 1
             if self._failed_starts >= FAILED_STARTS_MAX or ending.state == "deleted":

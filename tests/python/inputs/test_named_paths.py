@@ -30,7 +30,7 @@ def make(top, names):
 
 
 def chosen(top):
-    return [os.path.relpath(path, top) for path in small_files_in(str(top)).entries]
+    return [os.path.relpath(path, top) for path in small_files_in(str(top))]
 
 
 def entries_in(workspace):
@@ -153,7 +153,7 @@ def test_links_to_links_make_only_a_bounded_number_of_copies(top):
         (top / str(level)).mkdir()
         for name in "ab":
             (top / str(level) / name).symlink_to(f"../{level + 1}")
-    entries = small_files_in(str(top)).entries
+    entries = small_files_in(str(top))
     assert str(top / "29/a/x") in entries
     assert len(entries) < 2 * small_files.SMALL_LOOKS_MAX
 
@@ -185,17 +185,6 @@ def test_neither_sends_the_home_directory_even_behind_a_link(top, monkeypatch):
     top.with_name("home").symlink_to(top)
     monkeypatch.setenv("HOME", str(top.with_name("home")))
     assert seen_by_both(top) == set()
-
-
-@pytest.mark.parametrize(
-    "limit, reason",
-    [("SMALL_FILE_BYTES_MAX", "over 1 MB"), ("SMALL_FILES_MAX", "beyond the first")],
-)
-def test_a_call_that_lists_files_is_warned_of_a_limit(top, monkeypatch, limit, reason):
-    (top / "data").write_text("x")
-    monkeypatch.setattr(small_files, limit, 0)
-    with pytest.warns(UserWarning, match=rf"will not see data \({reason}"):
-        read_view(top, "listdir")
 
 
 @pytest.mark.parametrize(

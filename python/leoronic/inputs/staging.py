@@ -1,0 +1,28 @@
+"""What a pool leaves in a temporary folder for its node, when it adds tasks.
+
+    FOLDER/staging.json   a Staging
+    FOLDER/files/         the prefetch as it was at submit, and the pool's own files
+
+commands/inputs/staged_inputs.py reads it. A script may have the package of an earlier
+release than its node, so a new field needs a default.
+"""
+
+from __future__ import annotations
+
+from typing import Mapping, NamedTuple, Sequence
+
+DESCRIPTION, FILES = "staging.json", "files"
+WAY_VARIABLE = "LEORONIC_POOL_WAY"  # tells a pool's task which kind of view it has
+
+
+class Staging(NamedTuple):
+    """What a shell's line and variables would tell the node."""
+
+    outside: Sequence[str]  # paths and patterns outside the directory that calls name
+    unignored: Sequence[str]  # the directories inside it that they name
+    prefixes: Sequence[str]  # where the script's interpreter and modules are
+    variables: Mapping[str, str]
+    missed: Sequence[str]  # placeholders that earlier workers have opened
+    uses_views: bool
+    is_plain_at_home: bool  # on the script's own machine, it uses none all the same
+    outlives_script: bool

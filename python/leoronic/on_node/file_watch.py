@@ -1,0 +1,144 @@
+"""On a node: which files the calls of this process have used; see look_log.py."""
+
+from __future__ import annotations
+
+import itertools
+import linecache
+import os
+import pickle
+import sys
+from contextlib import contextmanager
+from importlib.machinery import FileFinder
+from typing import Iterator, Mapping, Sequence
+
+from ..inputs import states
+from ..messages import LENGTH, Look, Sight, Use, Whose
+from .look_log import PAUSE, RESUME, LookLog, Touch, shape_of
+from .surroundings import Surroundings
+
+SCANNED_MAX = 5000  # entries of a workspace; a larger one counts as written
+
+
+@contextmanager
+def unobserved() -> Iterator[None]:
+    """Use files in this thread, without making results depend on them."""
+    os.access(PAUSE, os.F_OK)
+    try:
+        yield
+    finally:
+        os.access(RESUME, os.F_OK)
+
+
+# Python lists each folder of sys.path, and reads the script to show a warning. Results
+# would then depend on every name beside the script, and on every line in it.
+PYTHONS_OWN = (
+    (FileFinder, "_fill_cache"),
+    (linecache, "updatecache"),
+    (linecache, "checkcache"),
+)
+
+
+class FailedImports:
+    """The last finder in sys.meta_path. It shows the tracer what was sought in vain."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None = None, target: object = None
+    ) -> None:
+        """Look where the module would be."""
+        start = name.rpartition(".")[2]
+        for folder in sys.path if path is None else path:
+            for ending in ".py", "/__init__.py":
+                os.access(f"{folder or '.'}/{start}{ending}", os.F_OK)
+
+
+class FileWatch:
+    """Starts a tracer that writes to the file `log`.
+
+    Without a tracer, one look says that nothing is known, and writes are found by
+    scanning the workspace.
+    """
+
+    def __init__(self, here: Surroundings, sent: Mapping[str, str], log: int) -> None:
+        self._here, self._log, self._offset = here, log, 0
+        self._looks: list[Look] = []
+        self._touched: dict[str, Touch] = {}  # since a call last returned
+        self._shapes: dict[str, tuple[int, ...]] = {}  # of what calls may have written
+        self._has_written = False
+        obstacle = self._start_tracer(sent)
+        self._scans = bool(obstacle) and here.sight is not Sight.IN_PLACE
+        if obstacle:
+            self._looks.append(Look(Use.UNKNOWN, Whose.COPY, "", obstacle))
+            self.forgive_writes()
+
+    def _start_tracer(self, sent: Mapping[str, str]) -> str:
+        if not self._here.origin.is_observed:
+            return "a call ran a set-id program or a debugger"
+        try:
+            from . import tracer
+
+            tracer.start(LookLog(self._here, sent, self._log).on_act, self._log)
+        except (AttributeError, ImportError, OSError) as problem:
+            return str(problem)
+        for owner, name in PYTHONS_OWN:
+            if hasattr(owner, name):
+                setattr(owner, name, unobserved()(getattr(owner, name)))
+        sys.meta_path.append(FailedImports())
+        return ""
+
+    def _read(self) -> None:
+        size = os.fstat(self._log).st_size
+        while self._offset + LENGTH.size <= size:
+            start = self._offset + LENGTH.size
+            (length,) = LENGTH.unpack(os.pread(self._log, LENGTH.size, self._offset))
+            if start + length > size:
+                return
+            message = pickle.loads(os.pread(self._log, length, start))
+            self._offset = start + length
+            if isinstance(message, Look):
+                self._looks.append(message)
+                continue
+            if message.looks:
+                self._touched[message.path] = message
+            if message.is_kept and not self._has_written:
+                self._shapes.setdefault(message.path, message.before)
+
+    def take_looks(self, has_results: bool) -> list[Look]:
+        """Return what is new. With results, that includes what calls have left."""
+        self._read()
+        looks, self._looks = self._looks, []
+        if has_results and self._touched:
+            with unobserved():
+                for touch in self._touched.values():
+                    looks += _left_by(touch)
+            self._touched = {}
+        return looks
+
+    def forgive_writes(self) -> None:
+        """Accept what the initializer has written, so that it delays no result."""
+        self._read()
+        self._shapes = self._current_shapes()
+
+    def has_written(self) -> bool:
+        """Return whether anything that goes home was created, changed or removed."""
+        if not self._has_written and (self._shapes or self._scans):
+            shapes = self._current_shapes()
+            self._has_written = shapes != self._shapes or len(shapes) >= SCANNED_MAX
+            self._shapes = {path: shape for path, shape in shapes.items() if shape}
+        return self._has_written
+
+    def _current_shapes(self) -> dict[str, tuple[int, ...]]:
+        paths = _walk(self._here.top) if self._scans else iter(self._shapes)
+        with unobserved():
+            return {p: shape_of(p) for p in itertools.islice(paths, SCANNED_MAX)}
+
+
+def _left_by(touch: Touch) -> list[Look]:
+    status, state = states.status_at(touch.path), states.contents_at(touch.path)
+    inode = status.st_ino if status else 0
+    return [x._replace(use=Use.LEFT, state=state, inode=inode) for x in touch.looks]
+
+
+def _walk(top: str) -> Iterator[str]:
+    for folder, directories, files in os.walk(top):
+        directories[:] = filter(states.is_listed, directories)
+        yield from (os.path.join(folder, name) for name in (*directories, *files))

@@ -1,0 +1,157 @@
+"""In the tracer: turns the paths that calls use into Looks, and writes those to a file.
+
+Each is written before its system call takes place, so the worker finds it there when
+the call returns. A look has the state that the path had before any call changed it.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import suppress
+from typing import Mapping, NamedTuple
+
+from ..inputs import states
+from ..inputs.states import lies_in, status_at
+from ..messages import Look, Use, Whose, encode
+from .surroundings import Surroundings
+from .system_calls import Act
+
+# A thread looks these paths up before and after what is not a call's own doing.
+PAUSE, RESUME = "/proc/leoronic/pause", "/proc/leoronic/resume"
+LOOKS_MAX = 200_000
+USES = {
+    Act.STAT: [Use.STAT],
+    Act.READ: [Use.READ],
+    Act.RUN: [Use.READ],
+    Act.LIST: [Use.LIST],
+    Act.APPEND: [Use.CHANGE],
+    Act.REPLACE: [Use.CHANGE],
+    Act.ALTER: [Use.STAT, Use.CHANGE],
+    Act.UPDATE: [Use.READ, Use.CHANGE],
+}
+
+
+class Touch(NamedTuple):
+    """A call may be about to change a path of this machine."""
+
+    path: str
+    before: tuple[int, ...]  # see `shape_of`
+    is_kept: bool  # A change goes home when the task ends.
+    looks: list[Look]  # to be repeated with what the call has left there
+
+
+def shape_of(path: str) -> tuple[int, ...]:
+    """Return what changes when a path is written, but not when it is only opened."""
+    try:
+        status = os.lstat(path)
+    except OSError:
+        return ()
+    if stat.S_ISDIR(status.st_mode):
+        return (status.st_mode,)
+    return status.st_mode, status.st_size, status.st_mtime_ns
+
+
+class LookLog:
+    """`sent` has the digests of the prefetch, by their paths in the workspace."""
+
+    def __init__(self, here: Surroundings, sent: Mapping[str, str], file: int) -> None:
+        self._here, self._sent, self._file = here, sent, file
+        self._pauses: dict[int, int] = {}  # by thread: how many are open
+        self._noted: set[tuple[Use, str]] = set()
+        self._settled: set[tuple[Act, str]] = set()  # as given, since the last change
+        # By directory and name: the first status of each path that calls have changed.
+        self._before: dict[str, dict[str, os.stat_result | None]] = {}
+        self._replaced: set[str] = set()  # Nothing of their first contents is left.
+
+    def on_act(self, thread: int, act: Act, path: str) -> None:
+        """Take note of what a thread is about to do."""
+        if path == PAUSE or path == RESUME:
+            step = 1 if path == PAUSE else -1
+            self._pauses[thread] = self._pauses.get(thread, 0) + step
+        elif act is Act.TRACE or (act is Act.RUN and _is_privileged(path)):
+            self._remark(Use.HINDERED, path or "a debugger")
+        elif act is Act.HIDE:
+            self._remark(Use.UNKNOWN, "a program hid which files it used")
+        elif not (self._here.is_irrelevant(path) or self._pauses.get(thread)):
+            if (act, path) not in self._settled:
+                self._resolve(act, path)
+
+    def _resolve(self, act: Act, given: str) -> None:
+        here = self._here
+        if Use.CHANGE in USES[act]:
+            self._settled.clear()
+            self._resolve(Act.STAT, os.path.dirname(given.rstrip("/")) or "/")
+        else:
+            self._settled.add((act, given))
+        # A link may be changed as well as its target.
+        start, dots, rest = (given + "/").rpartition("/../")
+        named = os.path.realpath(start + dots) + "/" + rest if dots else given
+        named = "/" + os.path.normpath(named).lstrip("/")
+        has_climbed = bool(dots) and lies_in(start, here.top)
+        for path in dict.fromkeys([named, os.path.realpath(given)]):
+            if path == here.state + "/control":
+                self._remark(Use.UNKNOWN, "a call added tasks", Whose.SCRIPT)
+            is_nodes = lies_in(path, here.state) and not lies_in(here.top, here.state)
+            if not (is_nodes or here.is_irrelevant(path)):
+                for use in USES[act]:
+                    self._note(use, path, has_climbed)
+                if act is Act.REPLACE:
+                    self._replaced.add(path)
+
+    def _note(self, use: Use, path: str, has_climbed: bool) -> None:
+        folder, name = os.path.split(path)
+        changed = self._before.get(folder, {})
+        status = changed[name] if name in changed else status_at(path)
+        if use is Use.READ and (status is None or path in self._replaced):
+            use = Use.STAT
+        is_new = (use, path) not in self._noted
+        if not is_new and use is not Use.CHANGE:
+            return
+        looks = self._looks(use, path, status, has_climbed)
+        if len(self._noted) >= LOOKS_MAX:
+            self._remark(Use.UNKNOWN, f"calls used over {LOOKS_MAX:,} files")
+        elif is_new:
+            self._noted.add((use, path))
+            self._write(*looks)
+        if use is Use.CHANGE or (use is Use.STAT and name in changed):
+            self._before.setdefault(folder, {})[name] = status
+            is_kept = any(self._here.is_kept(path, look.whose) for look in looks)
+            if (Use.STAT, path) not in self._noted:
+                looks = [look for look in looks if not look.whose.is_scripts]
+            self._write(Touch(path, shape_of(path), is_kept, looks))
+
+    def _looks(
+        self, use: Use, path: str, status: os.stat_result | None, has_climbed: bool
+    ) -> list[Look]:
+        here, state = self._here, states.state_of(status)
+        if use is Use.LIST:
+            changed = self._before.get(path, {})
+            names = states.names_at(path).difference(changed)
+            state = states.listing_of(names.union(filter(changed.get, changed)))
+        is_sent = lies_in(path, here.workspace)
+        digest = self._sent.get(path[len(here.workspace) + 1 :], "") if is_sent else ""
+        inode = status.st_ino if status else 0
+        return [
+            Look(use, whose, meant, state, digest, inode, here.origin.since_ns)
+            for meant, whose in here.meanings(path, has_climbed)
+        ]
+
+    def _remark(self, use: Use, text: str, whose: Whose = Whose.COPY) -> None:
+        if (use, text) not in self._noted:
+            self._noted.add((use, text))
+            self._write(Look(use, whose, "", text))
+
+    def _write(self, *messages: object) -> None:
+        data = b"".join(map(encode, messages))
+        while data:
+            data = data[os.write(self._file, data) :]
+
+
+def _is_privileged(program: str) -> bool:
+    """Return whether a program would lack its rights in a process that is traced."""
+    with suppress(OSError):
+        is_set_id = os.stat(program).st_mode & (stat.S_ISUID | stat.S_ISGID)
+        is_special = is_set_id or "security.capability" in os.listxattr(program)
+        return bool(is_special and os.geteuid())
+    return False

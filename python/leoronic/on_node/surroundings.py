@@ -1,0 +1,131 @@
+"""On a node: where this process runs, and what its paths mean to the script."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from typing import Iterator
+
+from ..inputs.staging import WAY_VARIABLE
+from ..inputs.states import lies_in, status_at
+from ..messages import OUTSIDE, Origin, Sight, Whose, identity_of
+
+CALLERS_ROOT = "/.leoronic/caller"  # in a full view; see node/view/mount_plan.py
+# The kernel's files, caches and the insides of libraries. One file of each installed
+# package does count, because an upgrade replaces it.
+IRRELEVANT = (
+    r"/(?:proc|sys|dev(?!/shm/(?!sem\.))|run(?!/media)|var/(?:cache|run))(?:/|$)"
+    r"|/etc/(?:ld\.so\.|hosts$|resolv\.conf$|mtab$)"
+    r"|.*/(?:__pycache__|\.cache/(?:matplotlib|fontconfig|pip)|leoronic-stubs)"
+    r"|.*-packages/[^/]+/(?!__init__\.py$)(?:.*\.(?:py|so[.\d]*)|[^.]*)$"
+    r"|(?:/usr/lib\w*|/lib\w*|%s)/(?!.*-packages/)"
+)
+INSTALLED = "/usr", "/bin", "/sbin", "/etc", "/var/lib/dpkg", "/snap", "/nix"
+
+
+class Surroundings:
+    """Create it in the task's workspace. It may change to the script's directory."""
+
+    def __init__(self, origin: Origin) -> None:
+        self.origin = origin
+        self.sight = _sight(origin, os.environ.pop(WAY_VARIABLE, ""))
+        self.workspace = os.getcwd()
+        self.scratch = self.workspace  # a folder for files without a name
+        if self.sight is Sight.IN_PLACE:
+            os.chdir(origin.directory)
+        self.top = os.getcwd()  # what stands for the script's directory
+        self.state = os.environ.get("LEORONIC_HOME") or os.devnull
+        library = re.escape(os.path.dirname(os.__file__))
+        self.is_irrelevant = re.compile(IRRELEVANT % library, re.DOTALL).match
+        self._home = os.path.expanduser("~")
+        own = sys.prefix, sys.base_prefix, *os.environ.get("PATH", "").split(":")
+        wide = self._home, origin.directory
+        self._installed = [
+            *INSTALLED,
+            *(p for p in own if p[:1] == "/" and not any(lies_in(w, p) for w in wide)),
+        ]
+
+    @property
+    def has_scripts_packages(self) -> bool:
+        """Whether an import finds what it would in the script."""
+        return self.sight.has_scripts_machine and sys.prefix == self.origin.prefix
+
+    def is_kept(self, path: str, whose: Whose) -> bool:
+        """Return whether a change to a path goes home when the task ends."""
+        is_setting = path.startswith(self._home + "/.") and not lies_in(path, self.top)
+        return whose is Whose.COPY and (not is_setting or self._is_named(path))
+
+    def meanings(self, path: str, has_climbed: bool) -> Iterator[tuple[str, Whose]]:
+        """Yield the script's paths that one here stands for, or may stand for.
+
+        `has_climbed`: the call has reached it from the directory, through "..".
+        """
+        is_installed = "-packages/" in path
+        if lies_in(path, self.top) and not is_installed:
+            yield self._inside(path)
+        elif is_installed or lies_in(path, *self._installed):
+            if self.sight.has_scripts_machine:
+                yield path, Whose.SCRIPT
+            elif self._is_named(path):
+                yield path, Whose.NODE
+        elif self.sight is Sight.FULL:
+            whose = Whose.COPY if _is_served(path) else Whose.NODE
+            yield path[len(CALLERS_ROOT) * lies_in(path, CALLERS_ROOT) :] or "/", whose
+        elif self.sight.has_real_paths:
+            yield path, Whose.SCRIPT
+        elif has_climbed:
+            yield self._beside(path), Whose.MISPLACED
+        else:
+            yield from self._outside(path)
+
+    def _inside(self, path: str) -> tuple[str, Whose]:
+        place = path[len(self.top) :].lstrip("/") or "."
+        if lies_in(place, OUTSIDE):
+            return place[len(OUTSIDE) :] or "/", Whose.MISPLACED
+        return place, Whose.SCRIPT if self.sight is Sight.IN_PLACE else Whose.COPY
+
+    def _outside(self, path: str) -> Iterator[tuple[str, Whose]]:
+        is_at_home, origin = self.sight.has_scripts_machine, self.origin
+        yield path, Whose.SCRIPT if is_at_home else Whose.NODE
+        if self._is_named(path) or lies_in(path, origin.directory):
+            return
+        if lies_in(path, self._home) and not is_at_home:
+            at_home = origin.home + path[len(self._home) :]
+            is_setting = path.startswith(self._home + "/.")
+            if lies_in(at_home, *origin.named) or not is_setting:
+                yield at_home, Whose.DOUBTFUL
+        # As in Path(__file__).parent.parent / "data".
+        above = os.path.commonpath([path, self.top])
+        is_hidden = path.startswith(above + "/.")
+        if above not in ("/", "/tmp", path) and not is_hidden:
+            if above == os.path.dirname(self.top) or not os.path.lexists(path):
+                yield self._beside(path), Whose.DOUBTFUL
+
+    def _is_named(self, path: str) -> bool:
+        return lies_in(path, *self.origin.named)
+
+    def _beside(self, path: str) -> str:
+        relative = os.path.relpath(path, self.top)
+        return os.path.normpath(os.path.join(self.origin.directory, relative))
+
+
+def _sight(origin: Origin, way: str) -> Sight:
+    if way == "full":
+        return Sight.FULL
+    if way:  # The view covers the directory itself.
+        above = identity_of(os.path.dirname(origin.directory))
+        is_at_home = way == "local" or above == origin.identity_above
+        return Sight.VIEW_AT_HOME if is_at_home else Sight.DIRECTORY
+    if identity_of(origin.directory) != origin.identity:
+        return Sight.PLAIN
+    return Sight.IN_PLACE if origin.is_in_place else Sight.PLAIN_AT_HOME
+
+
+def _is_served(path: str) -> bool:
+    """Return whether a path of a full view comes from the script's machine."""
+    path = os.path.realpath(path)
+    while not os.path.isdir(path):
+        path = os.path.dirname(path)
+    status = status_at(path)
+    return status is not None and status.st_dev == os.stat("/").st_dev

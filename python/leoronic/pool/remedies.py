@@ -1,0 +1,161 @@
+"""What a pool does when a call has lacked something that it would have had here.
+
+    a file outside its workspace   another node; on the script's machine, in place
+    a package or a program that the script's machine lacks too   the node's programs
+    a rename across the border of a view   a plain workspace
+    the rights of a set-id program         a plain workspace, without a tracer
+
+Each remedy adds to a call's *manner* or rules a node out, so nothing loops. Once a
+manner has worked, the function's other calls begin with it. The node itself deals with
+placeholders, missing programs and withheld files, by voiding the run.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Sequence
+
+from ..calls import Future, show_notes
+from ..inputs.call_files import Manner
+from ..inputs.package_versions import version_of
+from ..inputs.states import is_file, lies_in
+from ..messages import Look, Result, Seen, Sight, Unfit, Use, Whose
+from . import checks
+from .batches import Stored
+from .open_calls import OpenCalls
+from .pool_options import PoolOptions
+from .status import PoolStatus
+
+TEMPORARY = "/tmp", "/var/tmp", "/dev/shm"
+NOT_INSTALLED = re.compile(
+    r"^ModuleNotFoundError: |exit status 127\.$|_execute_child\n.*\nFileNotFoundError",
+    re.MULTILINE,
+)
+NEEDS_FILES = (
+    "Let this machine take calls, or see leoronic_doctor on giving nodes views"
+)
+FROM_VERSION_1_2 = (
+    "some results were stored by Leoronic 1.2, which noted only the files that it had "
+    "sent. If other files have changed, run: leoronic_clean %s"
+)
+
+
+class Remedies:
+    """Judges what the processes of one link report."""
+
+    def __init__(
+        self, options: PoolOptions, status: PoolStatus, backlog: OpenCalls
+    ) -> None:
+        self._options, self._status, self._backlog = options, status, backlog
+
+    def rejects(self, seen: Seen, calls: Sequence[Future]) -> bool:
+        """Return whether the calls that a process has are to run again, all of them."""
+        if any(look.use is Use.HINDERED for look in seen.looks):
+            return self._add(calls, {Manner.UNOBSERVED, Manner.WITHOUT_VIEW})
+        if calls and "no-send" not in self._options.given:
+            for look in seen.looks:
+                if self._has_remedy(look, seen, calls):
+                    return True
+        self.compare_packages(seen)
+        return False
+
+    def _has_remedy(self, look: Look, seen: Seen, calls: Sequence[Future]) -> bool:
+        is_blind = look[:2] == (Use.UNKNOWN, Whose.COPY) and calls[0].files.uses_files
+        if is_blind and not seen.sight.has_real_paths:
+            text = f"{seen.node} can't tell if calls lack files outside this directory"
+            self.tell(("blind", seen.node), f"{text} ({look.state})")
+        if look.whose is Whose.COPY and seen.sight.is_view:
+            return False
+        gap = checks.gap_in(look, calls[0].files.view)
+        if not gap:
+            self._tell_of_own_file(look, seen.node, calls[0])
+            return False
+        if seen.sight is Sight.PLAIN_AT_HOME and self._options.may_run_in_place:
+            return self._add(calls, {Manner.IN_PLACE})
+        needs = calls[0].needs
+        others = list(self._backlog.unfit.get(needs, ()))
+        is_certain = look.whose in (Whose.COPY, Whose.MISPLACED)
+        if not is_certain and self._status.is_everywhere([*others, seen.node]):
+            text = f"{seen.node} {gap}, so results may differ from this machine's"
+            self.tell(("gap", seen.node), text)
+            return False
+        if all(call.needs == needs for call in calls):
+            unfit = Unfit("", seen.node, f"it {gap}")
+            self._backlog.advice[needs] = NEEDS_FILES
+            self._backlog.note_unfit(needs, unfit, self._status)
+        else:
+            for call in calls:
+                call.runs_alone = True  # That shows which function it was.
+        return True
+
+    def _tell_of_own_file(self, look: Look, node: str, call: Future) -> None:
+        if look.whose is not Whose.NODE or look.use is Use.CHANGE:
+            return
+        is_incidental = lies_in(look.path, *TEMPORARY) or "/." in look.path
+        if is_incidental and not lies_in(look.path, *call.files.outside):
+            return
+        if look.use is not Use.LEFT:
+            if checks.differs(look, call.files.view):
+                text = (
+                    f"calls on {node} use its own {look.path}, which differs from yours"
+                )
+                self.tell(("differs", node), text)
+        elif is_file(look.state) and checks.stays_behind(look):
+            self.tell(
+                ("stays", node), f"what calls wrote to {look.path} stays on {node}"
+            )
+
+    def may_reuse(self, call: Future, stored: Stored) -> bool:
+        """Return whether the result of an earlier run of the script is still right."""
+        if stored.seen is None:
+            is_valid = call.files.agrees_with(stored.files_read)
+            if is_valid and call.files.uses_files:
+                self.tell(("1.2", ""), FROM_VERSION_1_2 % self._options.name)
+            return is_valid
+        look = stored.basis.first_outdated(
+            stored.looks, call.files.view, call.submitted_at
+        )
+        if look is None:
+            self.compare_packages(stored.seen)
+        elif look.use is Use.UNKNOWN:
+            why = f"{stored.seen.node} could not tell what they rest on ({look.state})"
+            self._backlog.tell_of_recomputing(why)
+        return look is None
+
+    def repeats(self, call: Future, result: Result, sight: Sight) -> bool:
+        """Return whether a call is to run again, because a view has made it fail."""
+        if not result.traceback:
+            if call.manners:
+                self._backlog.manners[call.name] = self._backlog.manners_of(call)
+            return False
+        if sight.is_view and b"cross-device link" in result.data:
+            return self._add([call], {Manner.WITHOUT_VIEW})
+        if sight is not Sight.FULL or "programs" in self._options.given:
+            return False
+        if not NOT_INSTALLED.search(result.traceback):
+            return False
+        call.first_failure = result
+        call.needs += " and the node's programs"
+        return self._add([call], {Manner.NODES_PROGRAMS})
+
+    def _add(self, calls: Sequence[Future], manners: set[Manner]) -> bool:
+        for call in calls:
+            call.manners = call.manners.union(manners)
+        return True
+
+    def compare_packages(self, seen: Seen) -> None:
+        """Warn of each package of which a node has another version than the script."""
+        for package, theirs in sorted(seen.versions.items()):
+            if (package, theirs) in self._backlog.told:
+                continue
+            self._backlog.told.add((package, theirs))
+            ours = version_of(package)
+            if ours and ours != theirs:
+                text = f"{seen.node} has {package} {theirs}, and this script has {ours}"
+                show_notes([f"warning: {text}; results may differ"])
+
+    def tell(self, subject: tuple[str, str], text: str) -> None:
+        """Print a message, unless the pool has printed one on that subject."""
+        if subject not in self._backlog.told:
+            self._backlog.told.add(subject)
+            show_notes([text])

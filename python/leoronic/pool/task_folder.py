@@ -1,0 +1,104 @@
+"""Writes the folder from which the node takes the inputs of a pool's tasks."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import sys
+import time
+from typing import Mapping, NamedTuple, Sequence
+
+from ..inputs.call_files import Interest, Manner, Manners
+from ..inputs.staging import DESCRIPTION, Staging
+from ..messages import PROGRAM, Origin, Plan, dumps, identity_of
+from ..pickling.uses import Blob
+from .package import package_archive
+from .pool_options import PoolOptions
+
+FIXED_TIME = 1_500_000_000  # of the program's files, so that equal ones are stored once
+HASH_SEED = 1  # Like forked processes, all workers agree on the hash of a string.
+# The task removes its folder, so that calls do not find it among their files.
+ENTRY_POINT = b"""import os, sys
+archive = os.open(sys.path[0] + "/package.zip", os.O_RDONLY)
+sys.path[0] = "/proc/%s/fd/%d" % (os.readlink("/proc/self"), archive)
+from leoronic.on_node.task import main
+sys.exit(main())
+"""
+# On a node without the script's environment, the PATH begins with a stub for python3.
+START = """python=$(
+case ${{PATH%%:*}} in (*/leoronic-stubs*) PATH=${{PATH#*:}} ;; esac
+command -v {python} || command -v python3)
+export PYTHONHASHSEED={hash_seed} PYTHONOPTIMIZE={optimize}
+exec "$python" -B {program} "$@"
+"""
+
+
+class Errand(NamedTuple):
+    """How some tasks are to run, and with which files."""
+
+    files: Interest
+    manners: Manners
+    excluded: Sequence[str]  # nodes
+    is_for_workers: bool = False
+    missed: Sequence[str] = ()  # see Staging
+
+
+def origin_of(directory: str, named: Sequence[str], manners: Manners) -> Origin:
+    """Describe the script's machine, for tasks that are added now."""
+    return Origin(
+        directory=directory,
+        identity=identity_of(directory),
+        identity_above=identity_of(os.path.dirname(directory)),
+        home=os.path.expanduser("~"),
+        prefix=sys.prefix,
+        named=named,
+        since_ns=time.time_ns(),
+        is_in_place=Manner.IN_PLACE in manners,
+        is_observed=Manner.UNOBSERVED not in manners,
+    )
+
+
+def program_files(
+    options: PoolOptions, plan: Plan, large_blobs: Sequence[Blob] = ()
+) -> dict[str, bytes]:
+    """Return the files of a task's program folder."""
+    seed = os.environ.get("PYTHONHASHSEED", "")
+    start = START.format(
+        python=shlex.quote(options.interpreter or sys.executable or "python3"),
+        hash_seed=seed if seed.isdigit() else HASH_SEED,
+        optimize=sys.flags.optimize or "",
+        program=PROGRAM,
+    )
+    files = {"start": os.fsencode(start), "__main__.py": ENTRY_POINT}
+    files.update({"package.zip": package_archive()}, plan=dumps(plan), **options.wheels)
+    files.update(("blobs/" + blob.digest, blob.data) for blob in large_blobs)
+    return files
+
+
+def write_program(folder: str, program: Mapping[str, bytes]) -> None:
+    """Put the program folder into another."""
+    for name, data in program.items():
+        path = os.path.join(folder, PROGRAM, name)
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        with open(path, "wb") as file:
+            file.write(data)
+        os.utime(path, (FIXED_TIME, FIXED_TIME))
+
+
+def write_description(folder: str, errand: Errand, options: PoolOptions) -> None:
+    """Write a Staging."""
+    prefixes = sys.prefix, sys.base_prefix, *map(str, sys.path), *errand.files.roots
+    staging = Staging(
+        outside=errand.files.outside,
+        unignored=errand.files.view.unignored,
+        prefixes=prefixes,
+        # PATH and PYTHONPATH would change what `python` and `requirements` mean.
+        variables={} if options.chooses_python else dict(os.environ),
+        missed=errand.missed,
+        uses_views=Manner.WITHOUT_VIEW not in errand.manners,
+        is_plain_at_home=Manner.PLAIN_AT_HOME in errand.manners,
+        outlives_script=bool(options.name) and not errand.is_for_workers,
+    )
+    with open(os.path.join(folder, DESCRIPTION), "w") as file:
+        json.dump(staging._asdict(), file)

@@ -1,0 +1,201 @@
+"""Tests that calls have the script's files and packages, in each way of running."""
+
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.support.distant_worker import distant_cluster
+from tests.support.helpers import CHECKOUT
+from tests.support.nodes import Cluster
+from tests.support.pool_scripts import HERE, begin, run
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+class Place:
+    """A node for scripts, and the folder in which they are."""
+
+    def __init__(self, node, top):
+        self.node, self.top = node, top
+
+    def folder(self):
+        folder = Path(tempfile.mkdtemp(dir=self.top)) / "script"
+        folder.mkdir()
+        folder.parent.chmod(0o755)
+        return folder
+
+    def output(self, folder, text, **more):
+        script = begin(self.node, folder, text, **more)
+        try:
+            out, err = script.communicate(timeout=250)
+        finally:
+            script.kill()
+        assert script.returncode == 0, err
+        return out, err
+
+    def compare(self, cases, *options):
+        """Check that a pool prints what processes do, and no warning."""
+        text = (CHECKOUT / "tests/support/pool_file_cases.py").read_text()
+        local, found = (
+            self.output(self.folder(), text, **{"sys.argv": ["", cases, *words]})
+            for words in (["processes"], options)
+        )
+        assert found[0] == local[0]
+        assert all("new outside this dir" in line for line in found[1].splitlines())
+
+
+@pytest.fixture(scope="module")
+def in_view(tmp_path_factory):
+    with distant_cluster(tmp_path_factory, first=221, views=True) as cluster:
+        place = Place(cluster.home, cluster.top)
+        place.cluster = cluster
+        yield place
+
+
+@pytest.fixture(scope="module")
+def plain(tmp_path_factory):
+    with distant_cluster(tmp_path_factory, first=225) as cluster:
+        place = Place(cluster.home, cluster.top)
+        place.cluster = cluster
+        yield place
+
+
+@pytest.mark.parametrize("options", [[], ["name=files"]], ids=str)
+def test_a_full_view_has_the_files_of_a_process_pool(in_view, options):
+    in_view.compare("outside,inside", "on=" + in_view.cluster.worker.address, *options)
+
+
+def test_a_script_at_a_ghost_serves_its_files(in_view):
+    Place(in_view.cluster.ghosts[0], in_view.top).compare("outside")
+
+
+@pytest.mark.parametrize("options", [[], ["name=files"]], ids=str)
+def test_placeholders_give_a_call_the_whole_directory(plain, options):
+    plain.compare("inside", *options)
+
+
+@pytest.mark.parametrize("views", ["on", "off"])
+def test_the_scripts_own_machine_has_all_files(tmp_path, views):
+    with Cluster(1, first=229, env={"LEORONIC_VIEW": views}) as cluster:
+        Place(cluster.nodes[0], tmp_path).compare("outside,renames,inside")
+
+
+@pytest.mark.parametrize("name", ["", "gaps"])
+def test_a_node_without_views_names_what_it_cannot_reach(plain, name):
+    text = """
+import glob, os, pathlib
+from leoronic import Cluster
+
+def find():
+    return glob.glob("../data/*.csv")
+
+def save():
+    pathlib.Path("../saved").write_text("x")
+
+with Cluster(NAME) as pool:
+    print(pool.submit(find).exception())
+    print(pool.submit(save).exception())
+    print(pool.submit(os.path.exists, os.path.abspath("../data")).result())
+"""
+    folder = plain.folder()
+    (folder.parent / "data").mkdir()
+    out, err = plain.output(folder, text, NAME=name)
+    reading, writing, answer = out.splitlines()
+    assert f"it does not see {folder.parent}/data)" in reading
+    assert f"it cannot write {folder.parent}/saved)" in writing
+    assert answer == "False"
+    assert f"does not see {folder.parent}/data, so results may differ" in err
+
+
+def test_a_directory_too_large_for_placeholders_gives_no_wrong_count(plain):
+    text = """
+import os
+from leoronic import Cluster
+
+print(Cluster().submit(lambda: len(os.listdir("ynam"[::-1]))).exception())
+"""
+    folder = plain.folder()
+    (folder / "many").mkdir()
+    for number in range(5001):
+        (folder / "many" / str(number)).touch()
+    assert f"it does not see {folder}/many/" in plain.output(folder, text)[0]
+
+
+def test_an_ignored_file_is_absent_and_restarts_no_worker(in_view):
+    text = """
+import os
+from leoronic import Cluster
+
+def look():
+    return os.getpid(), os.path.exists("gol.a"[::-1]), "gol.a"[::-1] in os.listdir()
+
+with Cluster(max_workers=1) as pool:
+    print([found[1:] for found in {pool.submit(look).result() for _ in range(3)}])
+"""
+    folder = in_view.folder()
+    (folder / "a.log").touch()
+    (folder / ".leoronicignore").write_text("*.log")
+    assert in_view.output(folder, text) == ("[(False, False)]\n", "")
+
+
+VERSIONED = """
+import rare
+from leoronic import Cluster
+
+with Cluster(**OPTIONS) as pool:
+    print(set(pool.map(lambda _: rare.value(), range(20))))
+"""
+
+
+def environment(path, version, package="rare"):
+    """Make a virtual environment with one package, and return its Python."""
+    subprocess.check_call([HERE, "-m", "venv", "--without-pip", str(path)])
+    (packages,) = path.glob("lib/*/site-packages")
+    (packages / f"{package}.py").write_text(f"def value(): return {version!r}")
+    (packages / f"{package}-{version}.dist-info").mkdir()
+    return str(path / "bin" / "python")
+
+
+@pytest.mark.parametrize("where", [".venv", "../venv"])
+def test_a_view_has_the_scripts_packages_also_with_on(in_view, where):
+    folder, options = in_view.folder(), {"on": in_view.cluster.worker.address}
+    python = environment(folder / where, "2.4")
+    found = in_view.output(folder, VERSIONED, python=python, OPTIONS=options)
+    assert found == ("{'2.4'}\n", "")
+
+
+@pytest.mark.parametrize("name", ["", "versions"])
+def test_each_other_version_gets_one_warning(plain, tmp_path, name):
+    folder = plain.folder()
+    python = environment(folder.parent / "venv", "2.4")
+    for version, count in ("1.26", 1), ("2.4", 0):
+        options = {"name": name, "python": environment(tmp_path / version, version)}
+        out, err = plain.output(folder, VERSIONED, python=python, OPTIONS=options)
+        assert out == "{%r}\n" % version and len(err.splitlines()) == count
+        assert err.count("has rare 1.26, and this script has 2.4") == count
+
+
+@pytest.mark.parametrize("name", ["", "foreign"])
+def test_a_package_that_only_the_node_has_is_still_found(in_view, name):
+    text = """
+from leoronic import Cluster
+
+def load(name):
+    return __import__(name).__name__
+
+with Cluster(NAME) as pool:
+    print(pool.submit(load, "only_there").result())
+    print(repr(pool.submit(load, "nowhere").exception()))
+"""
+    folder, worker = in_view.folder(), in_view.cluster.worker
+    python = environment(folder.parent / "venv", "1")
+    ask = ["python3", "-c", "import site; print(site.getusersitepackages())"]
+    packages = Path(subprocess.check_output(ask, env=worker.env, text=True).strip())
+    packages.mkdir(parents=True, exist_ok=True)
+    (packages / "only_there.py").touch()
+    assert run(in_view.node, folder, text, python=python, NAME=name).splitlines() == [
+        "only_there",
+        "ModuleNotFoundError(\"No module named 'nowhere'\")",
+    ]
