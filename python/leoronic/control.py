@@ -41,8 +41,16 @@ def _state_directories() -> list[str]:
     given = os.environ.get("LEORONIC_HOME")
     if given:
         return [os.path.expanduser(given)]  # as the node does
+    home = os.path.expanduser("~")
+    if os.environ.get("HOME") == "":  # The node and the shell take that as unset.
+        import pwd
+
+        try:
+            home = pwd.getpwuid(os.getuid()).pw_dir
+        except KeyError:
+            return []
     # Sorting puts a comrade before the ghosts of the same machine.
-    return sorted(glob.glob(glob.escape(os.path.expanduser("~")) + "/.leoronic/*"))
+    return sorted(glob.glob(glob.escape(home) + "/.leoronic/*"))
 
 
 def connect(*words: str, shell: str = "python", cwd: str = "/") -> socket.socket:
