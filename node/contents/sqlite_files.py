@@ -2,8 +2,8 @@
 
 A database and its log only make sense together: without the log rows are missing, and a
 log that is left beside another version of the database damages it. So a database always
-travels as one file, with its log folded in. If the one at home has a log, a program may
-have it open, and a result is written into it through SQLite, which takes the locks.
+travels as one file, with its log folded in. If the one at home has a log or is open
+in a program, a result is written into it through SQLite, which takes the locks.
 
 Everything here may block, so it runs in a thread.
 """
@@ -93,11 +93,12 @@ def fold(path: str) -> None:
 
 @contextmanager
 def whole_copy(path: str, copy: str) -> Iterator[str]:
-    """Provide a temporary copy of a database with its log folded in; or OSError."""
+    """Provide a temporary copy of a file, with any log folded in; or OSError."""
     try:
         if not any(_copy(path, copy) for _ in range(COPY_ATTEMPTS)):
             raise OSError(errno.EAGAIN, CHANGED)
-        fold(copy)
+        if has_log(copy):
+            fold(copy)
         yield copy
     finally:
         for ending in ("", *COMPANIONS):

@@ -10,14 +10,17 @@ import stat
 import time
 
 from leoronic.inputs.tree import as_task_sees
-from node.contents import permissions
+from node.contents import permissions, sqlite_files
 from node.contents.confinement import is_inside
 from node.contents.delivery_notes import abridged
+from node.contents.filesystem import set_mode
 from node.contents.manifest import Entry, Manifest, Reach
 from node.delivery.conflicts import Action, Origin
-from node.delivery.destination import DeliverySite
+from node.delivery.destination import DeliverySite, has_log
 from node.delivery.journal import Delivered, Provenance
 from node.delivery.spelling import Spellings, free_names
+from node.delivery.staging import Staged
+from node.delivery.writers import Writer
 
 
 class Arrival:
@@ -64,6 +67,10 @@ class Arrival:
         is_plain = stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode)
         is_open = self.overwrite and not self.home.protected.covers(full)
         return is_plain and is_open and self.may_touch(full)
+
+    def writers(self, full: str, status: os.stat_result) -> list[Writer]:
+        """Return who would go on writing to a file after it has lost its name."""
+        return self.home.writers.of(full, status, self.origin.added_ns)
 
     def keep_version(self, full: str, status: os.stat_result, is_leaving: bool) -> None:
         """Keep a file for unfinished tasks, before it loses its name or changes."""
@@ -115,18 +122,29 @@ class Arrival:
             self.note(f"{path} {why}, so it was not opened to others")
         return allowed
 
+    def change_mode(self, staged: Staged, status: os.stat_result) -> None:
+        """Give a file that stays in place, and its logs, the mode of the result."""
+        entry, full = staged.entry, staged.destination
+        mode = self.changed_mode(entry, status.st_mode, staged.is_behind_link)
+        mode = self.safe_mode(entry, full, mode)
+        if mode != status.st_mode & 0o777:
+            set_mode(full, mode)
+            if has_log(full, status):
+                for log in sqlite_files.logs_beside(full):
+                    set_mode(log, mode)
+
     # --- reporting --------------------------------------------------------------------
 
     def shown(self, path: str) -> str:
         """Return a path of the result as a note names it."""
         return abridged(self._lead + path)
 
-    def describe(self, action: Action, entry: Entry, other: str) -> str:
+    def describe(self, action: Action, entry: Entry, other: str, who: str = "") -> str:
         """Return the note for an action that involves a second name."""
         shown = other
         if other.startswith(self.top.rstrip("/") + "/"):
             shown = self._lead + os.path.relpath(other, self.top)
-        return action.value.format(path=self.shown(entry.path), other=shown)
+        return action.value.format(path=self.shown(entry.path), other=shown, who=who)
 
     def note(self, note: str) -> None:
         """Tell the user something, unless it is empty."""

@@ -68,6 +68,7 @@ class Action(Enum):
         "the result is in {other}"
     )
     YIELD_IN_USE = "{path} is a database that is in use; the result is in {other}"
+    YIELD_TO_WRITER = "{path} is open for writing in {who}; the result is in {other}"
     CONFINE = "a borrowed node may not write to {path}; the result is in {other}"
     KEEP_BOTH = "{path} exists; the result is in {other}"
 

@@ -22,6 +22,7 @@ from node.contents.manifest import (
 )
 from node.contents.protected import Protected
 from node.delivery.journal import Journal
+from node.delivery.writers import Writers
 from node.view.kept_versions import KeptVersions
 
 
@@ -32,6 +33,7 @@ class DeliverySite:
         self, journal: Journal, protected: Protected, kept: KeptVersions | None = None
     ) -> None:
         self.journal, self.protected, self.kept = journal, protected, kept
+        self.writers = Writers()
         self._busy: set[str] = set()
         self._released = threading.Condition()
 
@@ -49,6 +51,11 @@ class DeliverySite:
                 self._released.notify_all()
 
 
+def has_log(path: str, status: os.stat_result) -> bool:
+    """Return whether a path is a database with a log, and not a link to one."""
+    return stat.S_ISREG(status.st_mode) and sqlite_files.has_log(path)
+
+
 def version_at(path: str, status: os.stat_result) -> str:
     """Return the version of what is at a path; empty if it cannot be read."""
     with suppress(OSError):
@@ -56,7 +63,7 @@ def version_at(path: str, status: os.stat_result) -> str:
             return DIRECTORY_VERSION
         if stat.S_ISLNK(status.st_mode):
             return link_version(os.readlink(path))
-        if stat.S_ISREG(status.st_mode) and sqlite_files.has_log(path):
+        if has_log(path, status):
             scratch = f"{os.path.dirname(path)}/{PART_PREFIX}{status.st_ino}"
             with sqlite_files.whole_copy(path, scratch) as copy:
                 return digest_of_all(pieces_of(copy))

@@ -2,12 +2,14 @@
 
 1. Create the directories (directories.py), and write every file under a temporary name.
 2. If the result replaces inputs, sync: they may be the user's only copies.
-3. For each file, decide (conflicts.py), write the journal, then rename.
+3. For each file, decide (conflicts.py), write the journal, then rename. A file that
+   is in use is written into instead (in_place.py).
 4. Carry out or report the removals (removals.py).
 
-A file is under its name whole or not at all. After a crash at any point, placing the
-result again completes it without making a second copy of anything. A file that fails
-does not stop the others, but from then on nothing is replaced without a backup.
+A renamed file is under its name whole or not at all. After a crash at any point,
+placing the result again completes it without making a second copy of such a file. A
+file that fails does not stop the others, but from then on nothing is replaced without a
+backup.
 
 Everything here may block, so it runs in a thread.
 """
@@ -17,9 +19,9 @@ from __future__ import annotations
 import os
 import stat
 import time
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from itertools import chain, takewhile
-from typing import Iterator
+from typing import Iterator, Sequence
 
 from leoronic.inputs.tree import real_path
 from node.contents import permissions, sqlite_files
@@ -39,30 +41,33 @@ from node.delivery.conflicts import Action, Occupant, Origin, decide
 from node.delivery.destination import (
     DeliverySite,
     has_entry,
+    has_log,
     matches_stat_version,
     rename_to_free_name,
     version_as_sent,
-    version_at,
 )
 from node.delivery.directories import Directories
+from node.delivery.in_place import InPlace, clean_up, was_interrupted
 from node.delivery.journal import Provenance
 from node.delivery.removals import Removals
 from node.delivery.spelling import BACKUP, OTHER, numbered
-from node.delivery.staging import Staging
+from node.delivery.staging import Staged, Staging
+from node.delivery.writers import Writer
+from node.disk import discard
 from node.errors import words
 from records.compat import NamedTuple
 
 SKEW_NS = 3 * 10**9  # a greater difference is another clock, not a coarse one
 LOOKS_MAX = 3  # at a name whose file keeps changing while we look
+REPLACING = (Action.REPLACE, Action.BACK_UP)
 
 
-class Staged(NamedTuple):
-    """An entry that waits under a temporary name for its destination."""
+class Choice(NamedTuple):
+    """What to do with a staged entry."""
 
-    entry: Entry
-    temporary: str
-    destination: str
-    is_behind_link: bool  # a link at home leads there
+    action: Action
+    status: os.stat_result | None  # of what has the name now
+    writers: Sequence[Writer] = ()  # of a file that is to be replaced
 
 
 class ResultPlacement:
@@ -157,8 +162,8 @@ class ResultPlacement:
         temporary = staging.path(os.path.dirname(destination), number)
         earlier = arrival.earlier.get(entry.path)
         if earlier is not None and has_entry(earlier.path, entry):
-            with suppress(FileNotFoundError):
-                os.unlink(temporary)
+            discard(temporary)
+            clean_up(temporary)
             arrival.placed.add(earlier.path)
             arrival.note(earlier.note)
             return []
@@ -191,29 +196,30 @@ class ResultPlacement:
 
     # --- deciding ---------------------------------------------------------------------
 
-    def _choose(self, staged: Staged) -> tuple[Action, os.stat_result | None]:
-        """Return what to do, and the status of what has the name now."""
+    def _choose(self, staged: Staged) -> Choice:
         arrival, entry, full = self._arrival, staged.entry, staged.destination
         status = status_of(full)
         if status is not None and not arrival.overwrite:
             others = takewhile(os.path.lexists, numbered(full, OTHER))
             is_there = any(has_entry(path, entry) for path in chain([full], others))
-            return Action.SKIP if is_there else Action.KEEP_BOTH, status
+            return Choice(Action.SKIP if is_there else Action.KEEP_BOTH, status)
         if not arrival.may_touch(full):
-            return Action.CONFINE, status
+            return Choice(Action.CONFINE, status)
         database = sqlite_files.database_of(full)
         if sqlite_files.is_database(database) and not arrival.placed.find(database):
-            return Action.YIELD, status  # Another database's log would damage it.
+            # Another database's log would damage it.
+            return Choice(Action.YIELD, status)
         for _ in range(LOOKS_MAX):
             if status is None:
-                return Action.REPLACE, None
+                return Choice(Action.REPLACE, None)
             before = sqlite_files.state(full)
             action = self._decide(staged, status)
+            writers = arrival.writers(full, status) if action in REPLACING else []
             # Hashing takes time, in which the user may save.
             if before[0] == signature(status) and sqlite_files.state(full) == before:
-                return action, status
+                return Choice(action, status, writers)
             status = status_of(full)
-        return Action.YIELD_TO_USER, status
+        return Choice(Action.YIELD_TO_USER, status)
 
     def _decide(self, staged: Staged, status: os.stat_result) -> Action:
         arrival, entry, full = self._arrival, staged.entry, staged.destination
@@ -222,12 +228,14 @@ class ResultPlacement:
         if self._writes_through(entry, full):  # `_stage` has declined to follow it.
             is_barred = not arrival.may_touch(real_path(full))
             return Action.CONFINE if is_barred else Action.YIELD_AT_LINK
-        if entry.version == entry.base and _has_log(full, status):
+        if entry.version == entry.base and has_log(full, status):
             return Action.REFRESH  # The task has only read it, whatever came since.
         occupant = self._occupant(staged, status)
         if matches_stat_version(entry.base, full, status):
             entry = entry._replace(base=occupant.version)
         action = decide(entry, occupant, arrival.origin, arrival.is_trusted)
+        if action is Action.YIELD_TO_USER and was_interrupted(staged.temporary):
+            return Action.BACK_UP  # The change is our own, but perhaps not all of it.
         replaces_link = stat.S_ISLNK(status.st_mode) and entry.kind is Kind.FILE
         return Action.REPLACE if action is Action.REFRESH and replaces_link else action
 
@@ -248,25 +256,32 @@ class ResultPlacement:
     # --- acting -----------------------------------------------------------------------
 
     def _commit(self, staged: Staged, staging: Staging) -> None:
-        action, status = self._choose(staged)
-        if status and action in (Action.REPLACE, Action.BACK_UP, Action.REFRESH):
-            is_leaving = action is Action.REPLACE and not _has_log(
-                staged.destination, status
-            )
-            self._arrival.keep_version(staged.destination, status, is_leaving)
+        arrival, full = self._arrival, staged.destination
+        action, status, writers = self._choose(staged)
         if action is Action.SKIP:
-            self._arrival.placed.add(staged.destination)
+            arrival.placed.add(full)
         elif action is Action.REFRESH:
             assert status is not None
+            arrival.keep_version(full, status, is_leaving=False)
             self._refresh(staged, status)
-        elif action not in (Action.REPLACE, Action.BACK_UP):
+        elif action not in REPLACING:
             self._place_beside(staged, action, status)
             staging.placed(staged.temporary)
-        elif status is not None and _has_log(staged.destination, status):
-            self._update_database(staged, action, status)
+        elif status is not None and (writers or has_log(full, status)):
+            refusal = InPlace(arrival, staged, status, writers).write(
+                action is Action.BACK_UP, self._times[staged.entry.path]
+            )
+            if refusal:
+                who = listed(sorted({writer.who for writer in writers}))
+                self._place_beside(staged, refusal, status, who)
+                staging.placed(staged.temporary)
         else:
+            if status is not None:
+                arrival.keep_version(full, status, action is Action.REPLACE)
             self._replace(staged, action, status)
             staging.placed(staged.temporary)
+        if status is not None or arrival.earlier:
+            clean_up(staged.temporary)
 
     def _replace(
         self, staged: Staged, action: Action, status: os.stat_result | None
@@ -304,44 +319,25 @@ class ResultPlacement:
                 arrival.note(arrival.describe(Action.BACK_UP, entry, backup))
 
     def _place_beside(
-        self, staged: Staged, action: Action, status: os.stat_result | None
+        self,
+        staged: Staged,
+        action: Action,
+        status: os.stat_result | None,
+        who: str = "",
     ) -> None:
         arrival, entry = self._arrival, staged.entry
         other = arrival.free_name(entry, staged.destination, OTHER)
-        note = arrival.describe(action, entry, other)
+        note = arrival.describe(action, entry, other, who)
         self._set_attributes(staged, status, entry.mode)
         arrival.record(entry, other, note)
         rename_to_free_name(staged.temporary, other)
         arrival.placed.add(other)
         arrival.note(note)
 
-    def _update_database(
-        self, staged: Staged, action: Action, status: os.stat_result
-    ) -> None:
-        """Replace the contents of a database that a program may have open."""
-        arrival, entry, full = self._arrival, staged.entry, staged.destination
-        if action is Action.BACK_UP:
-            backup = arrival.free_name(entry, full, BACKUP)
-            with sqlite_files.whole_copy(full, staged.temporary + "_old") as copy:
-                set_mode(copy, status.st_mode & permissions.inherit(copy, full, status))
-                rename_to_free_name(copy, backup)
-            arrival.note(arrival.describe(action, entry, backup))
-        try:
-            if entry.kind is not Kind.FILE:
-                raise OSError("a link is not a database")
-            self._change_mode(staged, status)
-            sqlite_files.write_into(full, staged.temporary)
-        except OSError:
-            self._place_beside(staged, Action.YIELD_IN_USE, status)
-            return
-        # SQLite has counted the change in the header, so the version is a new one.
-        arrival.record(entry._replace(digest=version_at(full, status)), full, "")
-        arrival.placed.add(full)
-
     def _refresh(self, staged: Staged, status: os.stat_result) -> None:
         arrival, entry, full = self._arrival, staged.entry, staged.destination
         if entry.kind is Kind.FILE:
-            self._change_mode(staged, status)
+            arrival.change_mode(staged, status)
         if not (staged.is_behind_link and entry.reach is Reach.UNLIKELY):
             set_time(full, self._times[entry.path], is_link=entry.kind is Kind.LINK)
         provenance, before = Provenance.USER, arrival.home.journal.at(full)
@@ -351,17 +347,6 @@ class ResultPlacement:
             provenance = Provenance.RESULT
         arrival.record(entry, full, "", provenance)
         arrival.placed.add(full)
-
-    def _change_mode(self, staged: Staged, status: os.stat_result) -> None:
-        """Give a file that stays in place, and its logs, the mode of the result."""
-        arrival, entry, full = self._arrival, staged.entry, staged.destination
-        mode = arrival.changed_mode(entry, status.st_mode, staged.is_behind_link)
-        mode = arrival.safe_mode(entry, full, mode)
-        if mode != status.st_mode & 0o777:
-            set_mode(full, mode)
-            if _has_log(full, status):
-                for log in sqlite_files.logs_beside(full):
-                    set_mode(log, mode)
 
     def _set_attributes(
         self, staged: Staged, occupant: os.stat_result | None, limit: int = 0o777
@@ -377,7 +362,3 @@ class ResultPlacement:
         mode = arrival.changed_mode(entry, occupant.st_mode, staged.is_behind_link)
         limit &= permissions.inherit(temporary, staged.destination, occupant)
         set_mode(temporary, arrival.safe_mode(entry, temporary, mode & limit))
-
-
-def _has_log(full: str, status: os.stat_result) -> bool:
-    return stat.S_ISREG(status.st_mode) and sqlite_files.has_log(full)

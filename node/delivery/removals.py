@@ -7,6 +7,7 @@ With --mirror, a name is removed at home only if all of this holds:
 3. It does not hold a part of the result, under another spelling or through a link.
 4. No link leads to it, or the line names it through that link. If the task removed the
    link's stand-in, only the link goes.
+5. No process has it open for writing.
 
 Everything here may block, so it runs in a thread.
 """
@@ -90,6 +91,9 @@ class Removals:
         elif not _is_as_given(entry, full, status):
             return "it has changed"
         elif not stat.S_ISDIR(status.st_mode):
+            writers = self._arrival.writers(full, status)
+            if writers:
+                return f"it is open for writing in {writers[0].who}"
             self._arrival.keep_version(full, status, is_leaving=True)
             os.unlink(full)
         elif os.listdir(full):

@@ -14,6 +14,7 @@ from typing import BinaryIO, Callable, Generator, Iterable
 from node.contents.filesystem import PART_PREFIX, create_private, write_all
 from node.contents.manifest import BadManifest, Entry, Kind, Manifest
 from node.disk import discard, sync
+from records.compat import NamedTuple
 
 SYNC_EACH_MAX = 8  # for more files, one sync of the whole file system is quicker
 
@@ -24,6 +25,15 @@ Copies = Callable[[str], Iterable[Pieces]]
 
 class ContentUnavailable(Exception):
     """No node has an intact copy of a part of the result."""
+
+
+class Staged(NamedTuple):
+    """An entry that waits under a temporary name for its destination."""
+
+    entry: Entry
+    temporary: str
+    destination: str
+    is_behind_link: bool  # a link at home leads there
 
 
 class Staging:

@@ -1,9 +1,10 @@
 """Placing a tar stream from tar_writer.py in a directory.
 
 A hidden *ledger* in the directory lists the files that were placed, with their size and
-time. Such a file is replaced if it is still as it was. Any other file of the same name
-is kept as NAME.~1~. Leoronic's own files are never touched, nothing is written outside
-the directory, and a file is under its name whole or not at all.
+time. Such a file is replaced if it is still as it was, and not open for writing. Any
+other file of the same name is kept as NAME.~1~. Leoronic's own files are never touched,
+nothing is written outside the directory, and a file is under its name whole or not at
+all.
 
 This takes its steps from staging.py, spelling.py and destination.py, as placing.py
 does, but in another order. A running task may read a file that is being replaced, so
@@ -40,6 +41,7 @@ from node.delivery.destination import link_to_free_name
 from node.delivery.spelling import BACKUP, free_names
 from node.delivery.staging import create_temporary
 from node.delivery.tar_writer import BLOCK_BYTES
+from node.delivery.writers import Writers
 from node.disk import discard
 from node.errors import MALFORMED, words
 
@@ -65,7 +67,7 @@ class Unpacker:
             self._top = os.path.realpath(top)
         self._part = os.path.join(self._top, PART_PREFIX + os.urandom(8).hex())
         self._ledger = os.path.join(self._top, ledger)
-        self._protected = protected
+        self._protected, self._writers = protected, Writers()
         self._placed: dict[str, tuple[int, int]] = {}  # path -> size and time
         with open(self._ledger, "a+", encoding="ascii", errors="replace") as file:
             file.seek(0)
@@ -159,9 +161,8 @@ class Unpacker:
         if status is not None and stat.S_ISDIR(status.st_mode):
             raise OSError("a directory has that name")
         make_directories(os.path.dirname(full))
-        self._move_part(
-            full, member.mode & 0o777, time_ns, bool(status) and not is_ours
-        )
+        back_up = status and (not is_ours or self._writers.of(full, status))
+        self._move_part(full, member.mode & 0o777, time_ns, bool(back_up))
         self._placed[path] = member.size, time_ns
         with open(self._ledger, "a", encoding="ascii") as ledger:
             ledger.write("\n" + json.dumps([path, member.size, time_ns]))
