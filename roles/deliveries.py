@@ -127,7 +127,8 @@ class ResultDeliveries:
             run=run_key,
             task=record.root,
             task_order=record.order,
-            job=record.label,
+            # A pool's later call may replace what an earlier one has delivered.
+            job="" if submitter and submitter.is_pool else record.label,
             after=self._core().handed_on(record).roots,
             added_ns=int(record.added * 1e9),
             succeeded=run.is_good,

@@ -204,7 +204,7 @@ class Look(NamedTuple):
     state: str  # see inputs/states.py
     digest: str = ""  # if the file was sent ahead
     inode: int = 0
-    since_ns: int = 0  # see Origin
+    since_ns: int = 0  # The file is as it was then, by the script's clock.
 
 
 class Seen(NamedTuple):

@@ -104,7 +104,8 @@ def inside(pool):
     put("store/0.0", "chunk")
     put("real/big", "large" * 300_000)
     print(pool.submit(tree).result(), pool.submit(backwards, "gib/laer").result())
-    pool.submit(extend_store, "store").result()
+    for _ in range(2):
+        pool.submit(extend_store, "store").result()
     print(Path("store/.zarray").read_text(), sorted(os.listdir("store")))
     put("../shared/big", "outer" * 300_000)
     os.symlink("real", "alias")

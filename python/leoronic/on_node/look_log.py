@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import os
 import stat
+import time
 from contextlib import suppress
 from typing import Mapping, NamedTuple
 
 from ..inputs import states
 from ..inputs.states import lies_in, status_at
-from ..messages import Look, Use, Whose, encode
+from ..messages import Look, Sight, Use, Whose, encode
 from .surroundings import Surroundings
 from .system_calls import Act
 
@@ -58,7 +59,7 @@ class LookLog:
     def __init__(self, here: Surroundings, sent: Mapping[str, str], file: int) -> None:
         self._here, self._sent, self._file = here, sent, file
         self._pauses: dict[int, int] = {}  # by thread: how many are open
-        self._noted: set[tuple[Use, str]] = set()
+        self._noted: dict[tuple[Use, str], bool] = {}  # whether the path existed
         self._settled: set[tuple[Act, str]] = set()  # as given, since the last change
         # By directory and name: the first status of each path that calls have changed.
         self._before: dict[str, dict[str, os.stat_result | None]] = {}
@@ -82,7 +83,7 @@ class LookLog:
         if Use.CHANGE in USES[act]:
             self._settled.clear()
             self._resolve(Act.STAT, os.path.dirname(given.rstrip("/")) or "/")
-        else:
+        elif os.path.lexists(given):  # Otherwise a call may be waiting for it.
             self._settled.add((act, given))
         # A link may be changed as well as its target.
         start, dots, rest = (given + "/").rpartition("/../")
@@ -105,14 +106,14 @@ class LookLog:
         status = changed[name] if name in changed else status_at(path)
         if use is Use.READ and (status is None or path in self._replaced):
             use = Use.STAT
-        is_new = (use, path) not in self._noted
+        is_new = self._noted.get((use, path)) is not bool(status)
         if not is_new and use is not Use.CHANGE:
             return
         looks = self._looks(use, path, status, has_climbed)
         if len(self._noted) >= LOOKS_MAX:
             self._remark(Use.UNKNOWN, f"calls used over {LOOKS_MAX:,} files")
         elif is_new:
-            self._noted.add((use, path))
+            self._noted[use, path] = bool(status)
             self._write(*looks)
         if use is Use.CHANGE or (use is Use.STAT and name in changed):
             self._before.setdefault(folder, {})[name] = status
@@ -132,14 +133,16 @@ class LookLog:
         is_sent = lies_in(path, here.workspace)
         digest = self._sent.get(path[len(here.workspace) + 1 :], "") if is_sent else ""
         inode = status.st_ino if status else 0
-        return [
-            Look(use, whose, meant, state, digest, inode, here.origin.since_ns)
-            for meant, whose in here.meanings(path, has_climbed)
-        ]
+        looks = []
+        for meant, whose in here.meanings(path, has_climbed):
+            is_original = whose is Whose.SCRIPT and here.sight is not Sight.FULL
+            since_ns = time.time_ns() if is_original else here.origin.since_ns
+            looks.append(Look(use, whose, meant, state, digest, inode, since_ns))
+        return looks
 
     def _remark(self, use: Use, text: str, whose: Whose = Whose.COPY) -> None:
         if (use, text) not in self._noted:
-            self._noted.add((use, text))
+            self._noted[use, text] = True
             self._write(Look(use, whose, "", text))
 
     def _write(self, *messages: object) -> None:

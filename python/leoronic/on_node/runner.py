@@ -225,13 +225,15 @@ class Runner:
         except Exception:
             return self._dump(RuntimeError(f"{type(error).__name__}: {error}"))
 
-    def report(self, results: list[Result], is_quiet: bool) -> Report:
+    def report(
+        self, results: list[Result], is_quiet: bool, checks_files: bool = True
+    ) -> Report:
         """Describe what is new. `is_quiet` means that no call is running."""
         flush_streams()
-        looks = self._watch.take_looks(bool(results))
+        looks = self._watch.take_looks(bool(results)) if checks_files else []
         versions = self._new_versions() if self._compares_packages and results else {}
         node, seen = os.environ.get("LEORONIC_NODE", ""), None
-        if looks or versions or not self._has_reported:
+        if looks or versions or (checks_files and not self._has_reported):
             seen, self._has_reported = (
                 Seen(node, self._here.sight, looks, versions),
                 True,

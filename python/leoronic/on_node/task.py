@@ -23,10 +23,13 @@ from ..messages import (
     PROGRAM,
     Broken,
     Plan,
+    Report,
     Request,
     Result,
     Setup,
     Unfit,
+    Use,
+    Whose,
     encode,
 )
 from .runner import InitializerError, Runner, UnfitError
@@ -48,8 +51,8 @@ class ReportWriter:
         while True:
             time.sleep(OUTPUT_S)
             with self._lock:
-                report = self._runner.report([], is_quiet=False)
-                if report.stdout or report.stderr or report.logged or report.seen:
+                report = self._runner.report([], is_quiet=False, checks_files=False)
+                if report.stdout or report.stderr or report.logged:
                     self._write(report, report.stdout + report.stderr)
 
     def _write(self, message: object, printed: bytes) -> None:
@@ -62,7 +65,7 @@ class ReportWriter:
     def add_result(self, result: Result) -> None:
         """Record a result at once, so that it survives a crash of the next call."""
         with self._lock:
-            report = self._runner.report([result], is_quiet=True)
+            report = _without_waits(self._runner.report([result], is_quiet=True))
             self._write(report, report.stdout + report.stderr + _text(result.traceback))
 
     def add_failure(self, message: Unfit | Broken, text: str) -> None:
@@ -71,6 +74,23 @@ class ReportWriter:
             report = self._runner.report([], is_quiet=True)
             self._write(report, report.stdout + report.stderr)
             self._write(message, _text(text + "\n"))
+
+
+def _without_waits(report: Report) -> Report:
+    """Forget that a path was absent, if the same call has then seen it appear."""
+    if report.seen is None:
+        return report
+    found = {
+        look.path
+        for look in report.seen.looks
+        if look.state and look.use in (Use.STAT, Use.READ)
+    }
+    looks = [
+        x
+        for x in report.seen.looks
+        if x.state or x.path not in found or x[:2] != (Use.STAT, Whose.SCRIPT)
+    ]
+    return report._replace(seen=report.seen._replace(looks=looks))
 
 
 def _text(text: str) -> bytes:
