@@ -23,7 +23,7 @@ RemoteTraceback = getattr(futures.process, "_RemoteTraceback", Exception)
 
 
 class TaskDied(BrokenProcessPool):
-    """A call's process ended before the call did: killed, out of memory or deleted."""
+    """A call's process ended early, or the call or its result can't be unpickled."""
 
 
 class NoFitNode(TaskDied, ImportError):

@@ -83,14 +83,9 @@ class Cluster(futures.Executor):
             name = None
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
+        limits = max_workers, max_tasks_per_child
         self._options = pool_options.parse(
-            name or "",
-            send,
-            max_workers,
-            max_tasks_per_child,
-            python,
-            requirements,
-            run_options,
+            name or "", send, limits, python, requirements, run_options
         )
         self._initializer, self._initargs = initializer, tuple(initargs)
         self._backlog = OpenCalls(ProgressBar() if progress else None)

@@ -62,7 +62,8 @@ def _fingerprint(value: object) -> str:
     uses = Uses()
     try:
         data = pickler.pack(GlobalsFingerprinter, value, uses, ())
-        return digest_of(data, Reachable(uses, (), set()).version)
+        has_code = uses.code or uses.classes or uses.modules
+        return digest_of(data, Reachable(uses, (), set()).version if has_code else "")
     except Exception:
         return os.urandom(16).hex()  # A new pool reports why it can't be sent.
 
@@ -80,8 +81,9 @@ class JoblibBatch(MappedArrays):
 
         Their values are followed by what they wrote to memory-mapped arguments.
         """
+        register()  # A nested loop may ask for it by name.
         contents = self.prepare()
-        with joblib.parallel_config(backend="sequential"):
+        with joblib.parallel_config(backend="sequential", nesting_level=1):
             values = [call(*args, **kwargs) for call, args, kwargs in self.items]
         return [*values, *self.changes_since(contents)]
 
@@ -108,7 +110,7 @@ class Backend(
         self._loop_pool: Cluster | None = None
         self._whole_pool: Cluster | None = None  # only for counting cores
 
-    def _pool(self) -> Cluster:
+    def _cluster(self) -> Cluster:
         pool = self._loop_pool or _pool_for(self._loop_options)
         self._loop_pool = pool
         return pool
@@ -146,7 +148,7 @@ class Backend(
         """Schedule a batch."""
         batch = JoblibBatch(func.items)
         try:
-            future: BaseFuture = self._pool().submit(batch)
+            future: BaseFuture = self._cluster().submit(batch)
         except Exception as problem:
             # joblib submits from callbacks, where an exception would leave it waiting.
             future = BaseFuture()

@@ -10,6 +10,8 @@ imported that library, so they never make it import one.
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import os
 import re
 import sys
@@ -210,6 +212,13 @@ def label(module: str, path: Sequence[object]) -> str:
     return module
 
 
+def copy_of(table: object) -> object:
+    """Return the contents of a mapping, list or set."""
+    if isinstance(table, Mapping):  # Reading an item of a subclass may compute it.
+        return dict(dict.items(table) if isinstance(table, dict) else table.items())
+    return set(table) if isinstance(table, set) else list(cast("list[object]", table))
+
+
 def assignment(module: str, path: tuple[object, ...], value: object) -> Setting:
     """Return the setting that puts a value there. A last step of ... fills a table."""
     last = path[-1]
@@ -225,6 +234,21 @@ def assignment(module: str, path: tuple[object, ...], value: object) -> Setting:
 # --- on a node ------------------------------------------------------------------------
 
 _repeated: set[object] = set()  # A call may be waiting for several packages.
+_setters: list[Setting] = []  # that have been repeated, and may be again
+_assigned: dict[tuple[str, tuple[object, ...]], None] = {}
+
+
+def in_force() -> list[Setting]:
+    """Return the settings that this worker has, with their current values."""
+    found = [*_setters, *current()]
+    for module, path in _assigned:
+        is_table = path[-1] is ...
+        with contextlib.suppress(AttributeError, LookupError):  # A call has deleted it.
+            value = (
+                copy_of(follow(module, path[:-1])) if is_table else follow(module, path)
+            )
+            found.append(assignment(module, path, value))
+    return found
 
 
 def _assign(module: str, path: str, key: str, value: object) -> None:
@@ -234,6 +258,7 @@ def _assign(module: str, path: str, key: str, value: object) -> None:
 
 def _put(module: str, path: Sequence[object], value: object) -> None:
     owner, last = follow(module, path[:-1]), path[-1]
+    _assigned[module, tuple(path)] = None
     if isinstance(last, str):
         setattr(owner, last, value)
     elif isinstance(last, tuple):
@@ -269,7 +294,11 @@ def repeat(
         _warn(f"{what} is not repeated in workers")
         return
     try:
-        cast("Function", follow(module, path))(*arguments[0], **dict(arguments[1]))
+        function = cast("Function", follow(module, path))
+        setter = functools.partial(function, **dict(arguments[1]))
+        setter(*arguments[0])
+        if is_plain:
+            _setters.append(Setting("", setter, arguments[0]))
     except Exception as problem:  # It may concern the script's screen, for example.
         _warn(f"{what} failed in a worker: {problem!r}")
 

@@ -265,6 +265,26 @@ if __name__ == "__main__":
     assert "library.%s is not repeated" % name in second and "initializer" in second
 
 
+def test_a_late_import_does_not_undo_what_the_script_has_set(compare, tmp_path):
+    (tmp_path / "config.py").write_text("SIZE = 0")
+    (tmp_path / "defaults.py").write_text(
+        "import config, decimal, library\ndef nothing(): pass\n"
+        "config.SIZE = library.level = decimal.getcontext().prec = 1\n"
+        "library.set_state_of(0, 1)\nlibrary.paths.append(1)"
+    )
+    text = """
+import config, decimal, defaults, library
+config.SIZE = library.level = decimal.getcontext().prec = 2
+library.set_state_of(0, 2)
+def look(): return config.SIZE, decimal.getcontext().prec, library.everything()
+with Pool(1) as pool:
+    for function in look, defaults.nothing, look:
+        attempt(pool, function)
+"""
+    before, _, after = compare(WITH_LIBRARY + text)[0]
+    assert before == after and after.startswith("(2, 2, ")
+
+
 def test_the_settings_of_matplotlib_arrive(compare, libraries):
     text = """
 import matplotlib, matplotlib.style
@@ -411,7 +431,7 @@ class Exits:
 with Pool(1) as pool:
     print(isinstance(pool.submit(Exits).exception(), BrokenProcessPool))
 with Pool(1) as pool:
-    print(isinstance(pool.submit(id, Exits()).exception(), Exception))
+    print(isinstance(pool.submit(id, Exits()).exception(), BrokenProcessPool))
 atexit.register(attempt, Pool(1), abs, 1)
 """
     late = "RuntimeError cannot schedule new futures after interpreter shutdown"

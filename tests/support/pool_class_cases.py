@@ -33,7 +33,7 @@ class Word(str, enum.Enum):
     __str__ = str.__str__
 
     def __init__(self, text):
-        self.loud = text.upper()
+        self.loud, self.__doc__ = text.upper(), text.title()
 
 
 class Numbered(enum.Enum):
@@ -103,7 +103,7 @@ def texts(unit):
 
 
 def words():
-    return Word.AYE, str(Word.YES), Word("yes").loud
+    return Word.AYE, str(Word.YES), Word("yes").loud, Word.YES.__doc__
 
 
 def sizes():
@@ -111,7 +111,7 @@ def sizes():
 
 
 def mixed():
-    return Code.BELL + b"", Code(7), Day.LEAP.isoformat(), Corner.FAR.y
+    return Code.BELL + b"", Code(7).name, Day.LEAP.isoformat(), Corner.FAR.y
 
 
 def flags():

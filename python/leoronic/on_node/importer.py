@@ -12,6 +12,7 @@ import types
 from importlib.machinery import ModuleSpec
 from typing import Iterator, Sequence
 
+from .. import restore
 from ..messages import Source
 
 IMPORT_GAP_S = 0.25  # imports that begin this close together are taken to be nested
@@ -114,7 +115,7 @@ class Importer:
         """
         count = len(self._failures)
         try:
-            with _without_side_effects():
+            with _without_side_effects(), _keeping_received_values():
                 _execute(source, module)
         except (Exception, SystemExit) as problem:
             name = module.__name__.replace("__mp_main__", "the script")
@@ -142,6 +143,26 @@ def _execute(source: Source, module: types.ModuleType) -> None:
     filename = source.path or f"<{module.__name__}>"
     linecache.cache[filename] = (0, None, source.text.splitlines(True), filename)
     exec(compile(source.text, filename, "exec", dont_inherit=True), vars(module))
+
+
+@contextlib.contextmanager
+def _keeping_received_values() -> Iterator[None]:
+    """Keep a late import from putting back values that the script has replaced."""
+    settings = sys.modules.get("leoronic.settings")  # if any have been applied
+    in_force = settings.in_force() if settings else []
+    bound = []
+    for key in restore.context.versions:
+        module, _, name = key.partition(":")
+        namespace = getattr(sys.modules.get(module), "__dict__", {})
+        if name in namespace:
+            bound.append((namespace, name, namespace[name]))
+    try:
+        yield
+    finally:
+        for namespace, name, value in bound:
+            namespace[name] = value
+        for setting in in_force:
+            setting.function(*setting.arguments)
 
 
 @contextlib.contextmanager

@@ -171,8 +171,10 @@ class Runner:
             if isinstance(problem, (ImportError, SyntaxError)) and not is_loaded:
                 raise UnfitError(str(problem)) from problem
             trace = _traceback()
-            if isinstance(problem, SystemExit) and not is_loaded:
-                problem = pickle.UnpicklingError(f"loading the call raised {problem!r}")
+            if not is_loaded:
+                from ..calls import TaskDied
+
+                problem = TaskDied(f"the call can't be unpickled: {problem!r}")
             data = self._dump_error(problem)
         importing = self._importer.take_seconds()  # The next call will not need this.
         self.setup_seconds += importing

@@ -18,14 +18,14 @@ import functools
 import re
 import sys
 import types
-from collections.abc import Mapping, MutableMapping
+from collections.abc import MutableMapping
 from typing import Iterator, NamedTuple, cast
 
 from .. import modules, settings
 from ..settings import Setting
 from . import statements
 from .bytecode import usage_of
-from .statements import UNKNOWN, History, Scope, Step
+from .statements import UNKNOWN, CodeScope, PastSteps, Step
 
 OF_THE_PROCESS = ("sys", "os", "leoronic")  # Changes to these do not travel.
 # Calls of these concern the script's own process, or their effect is sent as a value.
@@ -44,7 +44,7 @@ MUTATORS = frozenset(
 )
 
 
-class Place(NamedTuple):
+class LibraryPath(NamedTuple):
     """Something in a library; see settings.follow."""
 
     module: str
@@ -57,14 +57,14 @@ class Place(NamedTuple):
         except Exception:
             return UNKNOWN  # The statement has not run, or it meant something else.
 
-    def then(self, step: object) -> Place:
+    def then(self, step: object) -> LibraryPath:
         """Return a place inside this one."""
-        return Place(self.module, (*self.path, step))
+        return LibraryPath(self.module, (*self.path, step))
 
 
 def all_settings() -> list[Setting]:
     """Return the settings of this process. Values come last, since they are current."""
-    history = History()
+    history = PastSteps()
     places = {
         settings.label(*place): place
         for top in history.scopes.values()
@@ -79,7 +79,7 @@ def all_settings() -> list[Setting]:
 # --- places ---------------------------------------------------------------------------
 
 
-def _place_of(node: ast.expr, scope: Scope) -> Place | None:
+def _place_of(node: ast.expr, scope: CodeScope) -> LibraryPath | None:
     """Return what an expression names in a library."""
     if isinstance(node, ast.Name):
         home = _home_of(node.id, scope.lookup(node.id), scope)
@@ -105,23 +105,23 @@ def _place_of(node: ast.expr, scope: Scope) -> Place | None:
     return None
 
 
-def _home_of(name: str, item: object, scope: Scope) -> Place | None:
+def _home_of(name: str, item: object, scope: CodeScope) -> LibraryPath | None:
     """Return where a library keeps an object that the user's code has a name for."""
     if item is UNKNOWN or type(item) in statements.SCALARS:
         return None
     if issubclass(type(item), types.ModuleType):
         module = cast("types.ModuleType", item).__name__
-        return Place(module, ()) if _is_library(module) else None
+        return LibraryPath(module, ()) if _is_library(module) else None
     module = str((item if issubclass(type(item), type) else type(item)).__module__)
     homes = [modules.top_level(module), module]
     imported = _imports_in(scope._replace(function=None)).get(name, "").partition(":")
     for home, member in [*((home, name) for home in homes), imported[::2]]:
         if statements.member_of(sys.modules.get(home), member) is item:
-            return Place(home, (member,)) if _is_library(home) else None
+            return LibraryPath(home, (member,)) if _is_library(home) else None
     for home in filter(_is_library, homes):  # under another name: rc = plt.rcParams
         for member, value in list(vars(sys.modules[home]).items()):
             if value is item and member != "_":
-                return Place(home, (member,))
+                return LibraryPath(home, (member,))
     return None
 
 
@@ -130,13 +130,13 @@ def _is_library(module: str) -> bool:
     return module in sys.modules and not is_excluded and not modules.is_own(module)
 
 
-def _is_repeatable(function: Place) -> bool:
+def _is_repeatable(function: LibraryPath) -> bool:
     is_excluded = modules.top_level(function.module) in NOT_REPEATED
     return bool(function.path) and not is_excluded
 
 
 @functools.lru_cache(maxsize=1024)
-def _imports_in(top: Scope) -> dict[str, str]:
+def _imports_in(top: CodeScope) -> dict[str, str]:
     imports = (statements.imported_by(node) for node, _ in statements.all_in(top))
     return {name: source for one in imports for name, source in one.items()}
 
@@ -145,9 +145,9 @@ def _imports_in(top: Scope) -> dict[str, str]:
 
 
 @functools.lru_cache(maxsize=1024)
-def _candidates_in(top: Scope) -> list[tuple[ast.expr, Scope]]:
+def _candidates_in(top: CodeScope) -> list[tuple[ast.expr, CodeScope]]:
     """Return the targets and calls in a module that may change an object."""
-    found: list[tuple[ast.expr, Scope]] = []
+    found: list[tuple[ast.expr, CodeScope]] = []
     for node, scope in statements.all_in(top):
         targets = statements.targets_of(node)
         found += [(one, scope) for one in targets if not isinstance(one, ast.Name)]
@@ -158,7 +158,7 @@ def _candidates_in(top: Scope) -> list[tuple[ast.expr, Scope]]:
     return found
 
 
-def _changed_by(node: ast.expr, scope: Scope) -> list[Place]:
+def _changed_by(node: ast.expr, scope: CodeScope) -> list[LibraryPath]:
     if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
         table = _table_at(node.func.value, scope)
         if table is None:
@@ -180,14 +180,14 @@ def _changed_by(node: ast.expr, scope: Scope) -> list[Place]:
     return [table.then(...)] if table else []
 
 
-def _table_at(node: ast.expr, scope: Scope) -> Place | None:
+def _table_at(node: ast.expr, scope: CodeScope) -> LibraryPath | None:
     place = _place_of(node, scope)
     if place is None or not _is_repeatable(place):
         return None
     return place if isinstance(place.get(), (MutableMapping, list, set)) else None
 
 
-def _updated_keys(call: ast.Call, scope: Scope) -> list[object]:
+def _updated_keys(call: ast.Call, scope: CodeScope) -> list[object]:
     """Return the keys that a call of update() sets; none if any is unknown."""
     keys: list[object] = [keyword.arg for keyword in call.keywords if keyword.arg]
     for given in [*call.args, *(k.value for k in call.keywords if not k.arg)]:
@@ -199,20 +199,18 @@ def _updated_keys(call: ast.Call, scope: Scope) -> list[object]:
     return keys if all(type(key) in statements.SCALARS for key in keys) else []
 
 
-def _value_at(place: Place) -> Setting | None:
+def _value_at(place: LibraryPath) -> Setting | None:
     if place.path[-1] is not ...:
         value = place.get()
         return None if value is UNKNOWN else settings.assignment(*place, value)
-    table = Place(place.module, place.path[:-1]).get()
-    if isinstance(table, Mapping):  # Reading an item of a subclass may compute it.
-        table = dict(dict.items(table) if isinstance(table, dict) else table.items())
-    return settings.assignment(*place, table)
+    table = LibraryPath(place.module, place.path[:-1]).get()
+    return settings.assignment(*place, settings.copy_of(table))
 
 
 # --- calls ----------------------------------------------------------------------------
 
 
-def _function_of(node: ast.stmt, scope: Scope) -> Place | None:
+def _function_of(node: ast.stmt, scope: CodeScope) -> LibraryPath | None:
     """Return the library's function that a statement calls for its effect."""
     call = getattr(node, "value", None)
     if not isinstance(call, ast.Call):
@@ -233,7 +231,7 @@ def _function_of(node: ast.stmt, scope: Scope) -> Place | None:
     return None if getattr(place.get(), "__module__", "") == "abc" else place
 
 
-def _calls_in(history: History) -> Iterator[Setting]:
+def _calls_in(history: PastSteps) -> Iterator[Setting]:
     has_guard = any(map(statements.is_main_guard, history.scopes["__main__"].tree.body))
     number = 0
     for step in history.steps:
@@ -270,7 +268,7 @@ def _arguments_of(step: Step) -> settings.Arguments | None:
     return (args, tuple(kwargs.items())) if is_known else None
 
 
-def _affected_by(function: Place) -> list[str]:
+def _affected_by(function: LibraryPath) -> list[str]:
     """Return a function's package, and those that it sets, as seaborn does."""
     packages, todo = {modules.top_level(function.module)}, [function.get()]
     for one in todo:
@@ -289,7 +287,7 @@ def _affected_by(function: Place) -> list[str]:
 # --- imports --------------------------------------------------------------------------
 
 
-def _imports_of(top: Scope) -> Iterator[Setting]:
+def _imports_of(top: CodeScope) -> Iterator[Setting]:
     for node in _unused_imports(top):
         for name in statements.modules_of(node, top.module):
             if _is_library(name) and not modules.is_standard(name):
@@ -298,7 +296,7 @@ def _imports_of(top: Scope) -> Iterator[Setting]:
 
 
 @functools.lru_cache(maxsize=1024)
-def _unused_imports(top: Scope) -> list[ast.Import]:
+def _unused_imports(top: CodeScope) -> list[ast.Import]:
     """Return an import statement for each module whose name occurs nowhere else."""
     source = modules.source_of(top.module)
     text = source.text if source and source.text else ast.dump(top.tree)
@@ -315,7 +313,7 @@ def _unused_imports(top: Scope) -> list[ast.Import]:
 def _changed_by_import(name: str) -> list[str]:
     """Return the other packages that an installed module's top level changes."""
     source = modules.source_of(name)
-    top = Scope(name, statements.parse(source.text if source else ""))
+    top = CodeScope(name, statements.parse(source.text if source else ""))
     targets = (node for node, scope in _candidates_in(top) if scope == top)
     places = [place for node in targets for place in _changed_by(node, top)]
     for node, scope in statements.all_in(top):

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import builtins
 import enum
+import functools
 import json
 import os
 import pickle
@@ -40,6 +41,8 @@ READS_VARIABLES = frozenset(["environ", "getenv", "expandvars"])
 PREFIX = re.compile(r"([A-Z][A-Z\d_]*_)($|[%{])")
 # What IPython keeps in a notebook's globals.
 NOTEBOOK_NAME = re.compile(r"In|Out|exit|quit|get_ipython|open|_+|_i+\d*|_\d+|_[iod]h")
+# What enum itself stores in a member.
+MEMBER_PARTS = ("_name_", "_value_", "_sort_order_", "_inverted_", "__objclass__")
 ABSENT = object()
 BINDING_BYTES = 1000  # following a binding takes as long as pickling this much
 REMAKING_BYTES = 1 << 20  # likewise, reading the source for what has changed a value
@@ -223,10 +226,7 @@ class Reachable:
         for name, value in classes.attributes_of(cls):
             self._watched.append((vars(cls), name, value))
             if not from_source:
-                was_constant = self.is_constant
                 self._bind(cls, name, value)
-                if name[:2] == "__" and classes.foreign_metaclasses(cls):
-                    self.is_constant = was_constant  # Only the library changes it.
             elif _may_replace(cls, name, value):
                 self._bind(cls, name, value, is_required=False)
         registrations = classes.registrations_of(cls)
@@ -253,7 +253,7 @@ class Reachable:
     def _bind_members(self, cls: type[enum.Enum]) -> None:
         for member in cls.__members__.values():
             for name, value in vars(member).items():
-                if not (name.startswith("_") and name.endswith("_")):
+                if name not in MEMBER_PARTS:
                     self._bind(member, name, value)
 
     def _add_subclasses(self) -> None:
@@ -351,9 +351,12 @@ class Reachable:
         is_required: bool = True,
         is_followed: bool = True,
     ) -> None:
-        uses, paths = Uses(), [root.path for root in self.roots]
+        uses, paths = Uses(), tuple(root.path for root in self.roots)
         try:
-            data = pickler.pack(GlobalsFingerprinter, value, uses, paths)
+            if isinstance(owner, type) and _is_generated(owner, name, value):
+                _, data, uses = _fingerprint_once((owner, name, id(value)), paths)
+            else:
+                data = pickler.pack(GlobalsFingerprinter, value, uses, paths)
         except Exception as problem:
             is_provided = type(owner) is str and (owner, name) in self._provided
             if is_required:
@@ -445,6 +448,31 @@ def _reaches_any_global(module: str, usage: CodeUsage) -> bool:
         if statement.module in ("sys", "builtins"):
             found += map(vars(sys.modules[statement.module]).get, usage.names)
     return not set(map(id, ANY_GLOBAL)).isdisjoint(map(id, found))
+
+
+def _is_generated(cls: type, name: str, value: object) -> bool:
+    """Return whether an attribute is data that a library's metaclass has computed."""
+    if type(cls) is type or is_code(value) or vars(cls).get(name, ABSENT) is not value:
+        return False
+    return name in _names_of_library(cls)
+
+
+@functools.lru_cache(maxsize=256)
+def _names_of_library(cls: type) -> set[str]:
+    if not classes.foreign_metaclasses(cls):
+        return set()
+    return {name for name in vars(cls) if name[:2] == "__" or name == "model_config"}
+
+
+@functools.lru_cache(maxsize=4096)
+def _fingerprint_once(
+    attribute: tuple[type, str, int], roots: tuple[str, ...]
+) -> tuple[object, bytes, Uses]:
+    """Treat an attribute as a constant. The value is kept, since its id is the key."""
+    value, uses = vars(attribute[0])[attribute[1]], Uses()
+    data = pickler.pack(GlobalsFingerprinter, value, uses, roots)
+    uses.mutable.clear()
+    return value, data, uses
 
 
 def _is_imported(owner: object) -> bool:

@@ -26,7 +26,7 @@ from .. import modules
 from ..messages import digest_of
 from . import pickler, statements
 from .fingerprints import GlobalsFingerprinter
-from .statements import History, Step
+from .statements import PastSteps, Step
 from .uses import Uses
 
 REMEDY = "Create it inside the function, or in the pool's initializer"
@@ -146,7 +146,7 @@ def modules_that_make(module: str, value: object, outline: Outline) -> set[str]:
     """Return the modules whose import gives an equivalent value, or raise NotRemade."""
     if any(map(_is_irreplaceable, outline.opaque)) or not modules.is_unedited(module):
         raise NotRemade
-    steps = [step for step in History().steps if _changes(step, value)]
+    steps = [step for step in PastSteps().steps if _changes(step, value)]
     for step in steps:
         if not step.origin:
             where = (

@@ -41,7 +41,7 @@ PURE = (
 SCALARS = bool, bytes, float, int, str, type(None)
 
 
-class Scope(NamedTuple):
+class CodeScope(NamedTuple):
     """The top level of one of the user's modules, or a function in it."""
 
     module: str
@@ -94,7 +94,7 @@ class Step(NamedTuple):
     """A statement that may have run."""
 
     node: ast.stmt
-    scope: Scope
+    scope: CodeScope
     origin: str  # the module whose import runs it; "" if it is behind a main guard
     is_certain: bool  # it has run, at this place in the order
 
@@ -110,15 +110,21 @@ def member_of(owner: object, name: str) -> object:
 # --- syntax ---------------------------------------------------------------------------
 
 
-def own_scopes() -> dict[str, Scope]:
+def own_scopes() -> dict[str, CodeScope]:
     """Return the top levels of the script and of the user's imported modules."""
     scopes = {}
-    for name in ["__main__", *modules.loaded_own_modules()]:
+    for name in ["__main__", *_own_modules(tuple(sys.modules))]:
         source = modules.source_of(name)
         cells = vars(sys.modules[name]).get("In") if name == "__main__" else None
         texts = [source.text if source else "", *(cells if type(cells) is list else ())]
-        scopes[name] = Scope(name, parse(*map(str, texts)))
+        scopes[name] = CodeScope(name, parse(*map(str, texts)))
     return scopes
+
+
+@functools.lru_cache(maxsize=1)
+def _own_modules(loaded: tuple[str, ...]) -> list[str]:
+    """Classify the modules again only when others have been loaded."""
+    return list(modules.loaded_own_modules())
 
 
 @functools.lru_cache(maxsize=1024)
@@ -157,7 +163,7 @@ def _within(node: ast.AST) -> Iterator[ast.stmt]:
 
 
 @functools.lru_cache(maxsize=1024)
-def all_in(scope: Scope) -> list[tuple[ast.stmt, Scope]]:
+def all_in(scope: CodeScope) -> list[tuple[ast.stmt, CodeScope]]:
     """Return every statement of a scope and of its functions, whether it ran or not."""
     found, scopes = [], [scope]
     for inner in scopes:
@@ -223,7 +229,7 @@ def _locals_of(function: ast.stmt) -> dict[str, str]:
 def _variables_of(tree: ast.Module) -> set[str]:
     """Return the globals that may have had more than one value."""
     names = {name for name, count in Counter(_assigned_in(tree)).items() if count > 1}
-    for node, _ in all_in(Scope("", tree)):
+    for node, _ in all_in(CodeScope("", tree)):
         if isinstance(node, ast.Global):
             names.update(node.names)
         elif isinstance(node, (ast.For, ast.While)):
@@ -233,7 +239,7 @@ def _variables_of(tree: ast.Module) -> set[str]:
 
 
 @functools.lru_cache(maxsize=1024)
-def _definitions_in(scope: Scope) -> dict[tuple[str, int], ast.stmt]:
+def _definitions_in(scope: CodeScope) -> dict[tuple[str, int], ast.stmt]:
     """Return the functions of a module by name, with their first line and with 0."""
     return {
         (node.name, line): node
@@ -244,7 +250,7 @@ def _definitions_in(scope: Scope) -> dict[tuple[str, int], ast.stmt]:
 
 
 @functools.lru_cache(maxsize=1 << 14)
-def aliases_in(scope: Scope) -> dict[str, ast.expr]:
+def aliases_in(scope: CodeScope) -> dict[str, ast.expr]:
     """Return the variables that are assigned once, from no later one, and from what."""
     counts = Counter(_assigned_in(scope.function or scope.tree))
     found: dict[str, ast.expr] = {}
@@ -267,14 +273,14 @@ def is_main_guard(node: ast.AST) -> bool:
 # --- the walk -------------------------------------------------------------------------
 
 
-class History:
+class PastSteps:
     """The steps that the user's code may have taken until now, in their order."""
 
     def __init__(self) -> None:
         self.steps: list[Step] = []
         self.scopes = own_scopes()
-        self._visits: Counter[tuple[Scope, str]] = Counter()
-        self._lines: dict[Scope, int] = {}  # where the running scopes are
+        self._visits: Counter[tuple[CodeScope, str]] = Counter()
+        self._lines: dict[CodeScope, int] = {}  # where the running scopes are
         frames = sys._current_frames()
         for thread in threading.main_thread().ident, threading.get_ident():
             frame = frames.get(thread or 0)
@@ -290,7 +296,9 @@ class History:
             if all(scope != visited for visited, _ in self._visits):
                 self._enter(scope, "", is_certain=False)
 
-    def _scope_of(self, names: dict[str, object], code: types.CodeType) -> Scope | None:
+    def _scope_of(
+        self, names: dict[str, object], code: types.CodeType
+    ) -> CodeScope | None:
         scope = self.scopes.get(str(names.get("__name__")))
         if scope is None or code.co_name == "<module>":
             return scope
@@ -302,7 +310,7 @@ class History:
         if name in self.scopes and not self._visits[self.scopes[name], name]:
             self._enter(self.scopes[name], name, is_certain=True)
 
-    def _enter(self, scope: Scope, origin: str, is_certain: bool) -> None:
+    def _enter(self, scope: CodeScope, origin: str, is_certain: bool) -> None:
         self._visits[scope, origin] += 1
         visits = self._visits[scope, origin]
         if visits <= 2:  # The second stands for all later ones.
@@ -354,7 +362,7 @@ class History:
             self._walk(_blocks_of(node), doubtful, last_line)
 
 
-def _outcome(test: ast.expr, scope: Scope) -> bool | None:
+def _outcome(test: ast.expr, scope: CodeScope) -> bool | None:
     """Return how a test came out; None if its branch may have changed what it reads."""
     for part in parts_of(test):
         value = scope.lookup(part.id) if isinstance(part, ast.Name) else None

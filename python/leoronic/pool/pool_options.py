@@ -95,8 +95,7 @@ def as_paths(paths: PathLike | Iterable[PathLike]) -> list[str]:
 def parse(
     name: str,
     send: PathLike | Iterable[PathLike],
-    max_workers: int | None,
-    max_tasks_per_child: int | None,
+    limits: tuple[int | None, int | None],
     python: PathLike,
     requirements: PathLike | Iterable[PathLike],
     others: Mapping[str, object],
@@ -105,6 +104,7 @@ def parse(
     if not re.fullmatch(r"([A-Za-z0-9][\w.-]{0,29})?", name, re.ASCII):
         remedy = "Use up to 30 letters, digits, dots, dashes and underscores"
         raise ValueError(f"name can't be {name!r}. {remedy}")
+    max_workers, max_tasks_per_child = limits
     _check_count("max_workers", max_workers)
     _check_count("max_tasks_per_child", max_tasks_per_child)
     given = _run_options(others)
