@@ -221,6 +221,7 @@ def attributes_of(cls: type) -> Iterator[tuple[str, object]]:
     provided = set(AUTOMATIC)
     if is_enum:
         provided.update(getattr(cls, "__members__", ()), ["__new__", "__new_member__"])
+        provided.add("_new_member_")
     elif is_structure(cls):
         provided.update(LAYOUT, ["__ctype_be__", "__ctype_le__"])
         in_c = "CField", "getset_descriptor"

@@ -115,6 +115,14 @@ with Pool(1) as pool:
     assert unaffected == "3"
 
 
+def test_an_import_gets_the_files_that_it_reads(compare, tmp_path):
+    (tmp_path / "size").write_text("7")
+    (tmp_path / "config.py").write_text("with open('size') as file: SIZE = file.read()")
+    (tmp_path / "user.py").write_text("from config import SIZE\ndef f(): return SIZE")
+    text = "import user\nwith Pool(1) as pool: attempt(pool, user.f)"
+    assert compare(text) == (["7"], "")
+
+
 STORE = """
 import hashlib, sqlite3
 class Store:

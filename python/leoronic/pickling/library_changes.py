@@ -65,11 +65,14 @@ class LibraryPath(NamedTuple):
 def all_settings() -> list[Setting]:
     """Return the settings of this process. Values come last, since they are current."""
     history = PastSteps()
+    # A whole table may be a cache, which a package fills in functions that never ran.
+    has_run = {step.scope for step in history.steps}
     places = {
         settings.label(*place): place
         for top in history.scopes.values()
         for node, scope in _candidates_in(top)
         for place in _changed_by(node, scope)
+        if place.path[-1] is not ... or scope in has_run or scope.module == "__main__"
     }
     values = (_value_at(places[label]) for label in sorted(places))
     imports = [one for top in history.scopes.values() for one in _imports_of(top)]

@@ -30,6 +30,7 @@ from . import pickler, remaking
 from .aliases import Aliases
 from .bytecode import CodeUsage, usage_of, usage_of_source
 from .fingerprints import GlobalsFingerprinter
+from .import_inputs import read_by_importing
 from .process_state import variables_in
 from .uses import Uses
 
@@ -110,6 +111,7 @@ class Reachable:
                 self._bind_hinted()
             if not self._todo and self._skipped:
                 self._settle_skipped()
+        self._add_inputs_of_imports()
         self.variables = self._named_variables()
         self.packages = self._required_packages()
         self.python = PYTHON if self.uses.needs_same_python else ""
@@ -381,6 +383,15 @@ class Reachable:
             self._bind_global(home, alias, is_required=False)
 
     # --- the result -------------------------------------------------------------------
+
+    def _add_inputs_of_imports(self) -> None:
+        owners = {b.owner for b in self.bindings.values() if type(b.owner) is str}
+        owners.update(module for module, _ in self.uses.code if module)
+        imported = owners.difference(modules.MAIN_NAMES) | self.uses.imported
+        strings = read_by_importing(frozenset(imported))
+        if strings:
+            self.names.update(["open", "__file__"])
+            self.uses.strings |= strings
 
     def _named_variables(self) -> dict[str, str]:
         names = set(self._argument_strings)
