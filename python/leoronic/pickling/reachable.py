@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import builtins
 import enum
+import functools
 import json
 import os
 import pickle
@@ -29,6 +30,7 @@ from . import pickler, remaking
 from .aliases import Aliases
 from .bytecode import CodeUsage, usage_of, usage_of_source
 from .fingerprints import GlobalsFingerprinter
+from .import_inputs import read_by_importing
 from .process_state import variables_in
 from .uses import Uses
 
@@ -40,6 +42,8 @@ READS_VARIABLES = frozenset(["environ", "getenv", "expandvars"])
 PREFIX = re.compile(r"([A-Z][A-Z\d_]*_)($|[%{])")
 # What IPython keeps in a notebook's globals.
 NOTEBOOK_NAME = re.compile(r"In|Out|exit|quit|get_ipython|open|_+|_i+\d*|_\d+|_[iod]h")
+# What enum itself stores in a member.
+MEMBER_PARTS = ("_name_", "_value_", "_sort_order_", "_inverted_", "__objclass__")
 ABSENT = object()
 BINDING_BYTES = 1000  # following a binding takes as long as pickling this much
 REMAKING_BYTES = 1 << 20  # likewise, reading the source for what has changed a value
@@ -107,6 +111,7 @@ class Reachable:
                 self._bind_hinted()
             if not self._todo and self._skipped:
                 self._settle_skipped()
+        self._add_inputs_of_imports()
         self.variables = self._named_variables()
         self.packages = self._required_packages()
         self.python = PYTHON if self.uses.needs_same_python else ""
@@ -223,10 +228,7 @@ class Reachable:
         for name, value in classes.attributes_of(cls):
             self._watched.append((vars(cls), name, value))
             if not from_source:
-                was_constant = self.is_constant
                 self._bind(cls, name, value)
-                if name[:2] == "__" and classes.foreign_metaclasses(cls):
-                    self.is_constant = was_constant  # Only the library changes it.
             elif _may_replace(cls, name, value):
                 self._bind(cls, name, value, is_required=False)
         registrations = classes.registrations_of(cls)
@@ -253,7 +255,7 @@ class Reachable:
     def _bind_members(self, cls: type[enum.Enum]) -> None:
         for member in cls.__members__.values():
             for name, value in vars(member).items():
-                if not (name.startswith("_") and name.endswith("_")):
+                if name not in MEMBER_PARTS:
                     self._bind(member, name, value)
 
     def _add_subclasses(self) -> None:
@@ -351,9 +353,12 @@ class Reachable:
         is_required: bool = True,
         is_followed: bool = True,
     ) -> None:
-        uses, paths = Uses(), [root.path for root in self.roots]
+        uses, paths = Uses(), tuple(root.path for root in self.roots)
         try:
-            data = pickler.pack(GlobalsFingerprinter, value, uses, paths)
+            if isinstance(owner, type) and _is_generated(owner, name, value):
+                _, data, uses = _fingerprint_once((owner, name, id(value)), paths)
+            else:
+                data = pickler.pack(GlobalsFingerprinter, value, uses, paths)
         except Exception as problem:
             is_provided = type(owner) is str and (owner, name) in self._provided
             if is_required:
@@ -378,6 +383,15 @@ class Reachable:
             self._bind_global(home, alias, is_required=False)
 
     # --- the result -------------------------------------------------------------------
+
+    def _add_inputs_of_imports(self) -> None:
+        owners = {b.owner for b in self.bindings.values() if type(b.owner) is str}
+        owners.update(module for module, _ in self.uses.code if module)
+        imported = owners.difference(modules.MAIN_NAMES) | self.uses.imported
+        strings = read_by_importing(frozenset(imported))
+        if strings:
+            self.names.update(["open", "__file__"])
+            self.uses.strings |= strings
 
     def _named_variables(self) -> dict[str, str]:
         names = set(self._argument_strings)
@@ -445,6 +459,31 @@ def _reaches_any_global(module: str, usage: CodeUsage) -> bool:
         if statement.module in ("sys", "builtins"):
             found += map(vars(sys.modules[statement.module]).get, usage.names)
     return not set(map(id, ANY_GLOBAL)).isdisjoint(map(id, found))
+
+
+def _is_generated(cls: type, name: str, value: object) -> bool:
+    """Return whether an attribute is data that a library's metaclass has computed."""
+    if type(cls) is type or is_code(value) or vars(cls).get(name, ABSENT) is not value:
+        return False
+    return name in _names_of_library(cls)
+
+
+@functools.lru_cache(maxsize=256)
+def _names_of_library(cls: type) -> set[str]:
+    if not classes.foreign_metaclasses(cls):
+        return set()
+    return {name for name in vars(cls) if name[:2] == "__" or name == "model_config"}
+
+
+@functools.lru_cache(maxsize=4096)
+def _fingerprint_once(
+    attribute: tuple[type, str, int], roots: tuple[str, ...]
+) -> tuple[object, bytes, Uses]:
+    """Treat an attribute as a constant. The value is kept, since its id is the key."""
+    value, uses = vars(attribute[0])[attribute[1]], Uses()
+    data = pickler.pack(GlobalsFingerprinter, value, uses, roots)
+    uses.mutable.clear()
+    return value, data, uses
 
 
 def _is_imported(owner: object) -> bool:
