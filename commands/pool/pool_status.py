@@ -47,12 +47,15 @@ async def pool_status(call: Call) -> None:
     told_nodes = None
     while True:
         versions = core.queue.version, core.members.version
-        nodes, tasks = _nodes(core), list(_changes(core, names, told))
+        by_id, tasks = _nodes(core), list(_changes(core, names, told))
+        nodes = list(by_id.values())
+        home = by_id.get(call.ghost or core.me.node_id, {}).get("name", "")
         if tasks or nodes != told_nodes:
             # Earlier packages accept further keys here, but not in a node or a task.
             voids = {str(task["id"]): task.pop("void") for task in tasks}
             voids = {name: void for name, void in voids.items() if void}
-            call.put("L", json.dumps({"nodes": nodes, "tasks": tasks, "voids": voids}))
+            news = {"nodes": nodes, "tasks": tasks, "voids": voids}
+            call.put("L", json.dumps({**news, "home": home}))
         if not names:
             return
         told_nodes = nodes
@@ -62,10 +65,10 @@ async def pool_status(call: Call) -> None:
             await call.wait_for_change(core.now + RECHECK_S)
 
 
-def _nodes(core: Core) -> list[dict[str, object]]:
+def _nodes(core: Core) -> dict[str, dict[str, object]]:
     workers = {worker.node_id: worker for worker in core.scheduler.workers.values()}
-    return [
-        {
+    return {
+        node: {
             "name": row["name"],
             "address": row["address"],
             "cores": row["cores"],
@@ -74,7 +77,7 @@ def _nodes(core: Core) -> list[dict[str, object]]:
         }
         for node, row in node_rows(core).items()
         if node in workers and workers[node].is_open
-    ]
+    }
 
 
 def _changes(

@@ -83,8 +83,8 @@ class TestWithViews:
             code, out, err = caller.sh(f"{RUN} leoronic", 600, cwd=folder)
             assert (code, out.decode()) == (0, local), err.decode()
             assert all(b"new outside" in line for line in err.splitlines()), err
-            note(f"{what}, {state} run, s", "", time.monotonic() - began)
-            note(f"{what}, {state} run, MB", "", (caller.sent_bytes() - sent) / 1e6)
+            seconds, size = time.monotonic() - began, caller.sent_bytes() - sent
+            note(f"{what}, {state} run", "", f"{seconds:.1f} s, {size / 1e6:.0f} MB")
 
     def test_a_grid_search_uses_the_scripts_venv(self, caller):
         self.compare(caller, script_in(caller, "grid", GRID_SEARCH), "grid search")
@@ -170,7 +170,9 @@ print(len(open("../log").read()))
 
 def is_safe(caller):
     jobs = json.loads(caller.call("leoronic_jobs", "--json"))
-    return all(job["safe"] >= job["waiting"] + job["running"] for job in jobs)
+    return all(
+        job["safe"] == job["waiting"] + job["running"] + job["done"] for job in jobs
+    )
 
 
 def test_a_named_pool_goes_on_in_views_while_the_scripts_machine_is_off():
@@ -194,7 +196,7 @@ print([each.result() for each in calls[: int(sys.argv[1])]])
         until("all tasks are safe", lambda: is_safe(caller))
         caller.kill9()
         assert set(worker.states().values()) != {"done"}
-        until("all are done", lambda: set(worker.states().values()) == {"done"}, 200)
+        until("all are done", lambda: set(worker.states().values()) == {"done"}, 90)
         tasks = worker.states()
         caller.start()
         until("it has caught up", lambda: caller.states() == tasks)

@@ -101,6 +101,8 @@ class LookLog:
                     self._replaced.add(path)
 
     def _note(self, use: Use, path: str, has_climbed: bool) -> None:
+        if use is not Use.LIST and self._here.is_on_the_way(path):
+            return
         folder, name = os.path.split(path)
         changed = self._before.get(folder, {})
         status = changed[name] if name in changed else status_at(path)

@@ -18,9 +18,10 @@ IRRELEVANT = (
     r"/(?:proc|sys|dev(?!/shm/(?!sem\.))|run(?!/media)|var/(?:cache|run))(?:/|$)"
     r"|/etc/(?:ld\.so\.|hosts$|resolv\.conf$|mtab$)"
     r"|.*/(?:__pycache__|\.cache/(?:matplotlib|fontconfig|pip)|leoronic-stubs)"
-    r"|.*-packages/[^/]+/(?!__init__\.py$)(?:.*\.(?:py|so[.\d]*)|[^.]*)$"
+    r"|.*/(?:site|dist)-packages/[^/]+/(?!__init__\.py$)(?:.*\.(?:py|so[.\d]*)|[^.]*)$"
     r"|(?:/usr/lib\w*|/lib\w*|%s)/(?!.*-packages/)"
 )
+INSTALLED_PACKAGE = re.compile(r"/(?:site|dist)-packages(?:/|$)")
 INSTALLED = "/usr", "/bin", "/sbin", "/etc", "/var/lib/dpkg", "/snap", "/nix"
 
 
@@ -51,6 +52,10 @@ class Surroundings:
         """Whether an import finds what it would in the script."""
         return self.sight.has_scripts_machine and sys.prefix == self.origin.prefix
 
+    def is_on_the_way(self, path: str) -> bool:
+        """Return whether a path is a directory that every process is sure to have."""
+        return lies_in(self.top, path) or lies_in(self._home, path)
+
     def is_kept(self, path: str, whose: Whose) -> bool:
         """Return whether a change to a path goes home when the task ends."""
         is_setting = path.startswith(self._home + "/.") and not lies_in(path, self.top)
@@ -61,7 +66,7 @@ class Surroundings:
 
         `has_climbed`: the call has reached it from the directory, through "..".
         """
-        is_installed = "-packages/" in path
+        is_installed = INSTALLED_PACKAGE.search(path)
         if lies_in(path, self.top) and not is_installed:
             yield self._inside(path)
         elif is_installed or lies_in(path, *self._installed):
@@ -87,12 +92,14 @@ class Surroundings:
 
     def _outside(self, path: str) -> Iterator[tuple[str, Whose]]:
         is_at_home, origin = self.sight.has_scripts_machine, self.origin
-        yield path, Whose.SCRIPT if is_at_home else Whose.NODE
-        if self._is_named(path) or lies_in(path, origin.directory):
+        is_named = self._is_named(path) or lies_in(path, origin.directory)
+        is_setting = path.startswith(self._home + "/.")  # of the node's own programs
+        if is_at_home or is_named or not is_setting:
+            yield path, Whose.SCRIPT if is_at_home else Whose.NODE
+        if is_named:
             return
         if lies_in(path, self._home) and not is_at_home:
             at_home = origin.home + path[len(self._home) :]
-            is_setting = path.startswith(self._home + "/.")
             if lies_in(at_home, *origin.named) or not is_setting:
                 yield at_home, Whose.DOUBTFUL
         # As in Path(__file__).parent.parent / "data".

@@ -250,6 +250,11 @@ class NodeLink:
             words += ["--if", f"worker:has_command {options.interpreter or 'python3'}"]
         for node in errand.excluded:
             words += ["--if", f"worker:is_not {node}"]
+        if Manner.UNOBSERVED in errand.manners and "if" not in options.given:
+            # Anywhere else, it would not be noticed that a call lacks a file.
+            words += (
+                ["--if", f"worker:is {self.status.home}"] if self.status.home else []
+            )
         if options.asks_for_nodes_programs or Manner.NODES_PROGRAMS in errand.manners:
             if options.given.keys().isdisjoint(["programs", "no-send"]):
                 words += ["--programs", "node"]

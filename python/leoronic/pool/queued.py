@@ -11,7 +11,7 @@ import math
 import time
 from typing import Awaitable, Iterator, Sequence
 
-from ..calls import Future, TaskDied, show_notes, show_output
+from ..calls import Future, TaskDied, show_output
 from ..messages import LARGE_BYTES, Broken, Report, Unfit, digest_of
 from ..pickling import logs
 from . import batches
@@ -353,7 +353,7 @@ class Queued:
             self._backlog.requeue_lost(list(task.calls.values()), ending.description)
             return
         if not task.had_finished:
-            show_notes(ending.notes)
+            self._remedies.pass_on(ending.notes)
             logs.show(record for report in reports for record in report.logged)
         if ending.undelivered and not task.had_finished:
             self._backlog.fail(task.calls.values(), OSError(ending.undelivered))

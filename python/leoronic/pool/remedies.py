@@ -1,9 +1,9 @@
 """What a pool does when a call has lacked something that it would have had here.
 
-    a file outside its workspace   another node; on the script's machine, in place
-    a package or a program that the script's machine lacks too   the node's programs
-    a rename across the border of a view   a plain workspace
-    the rights of a set-id program         a plain workspace, without a tracer
+    a file outside its workspace      another node; on the script's machine, in place
+    software that the script lacks    the node's programs
+    a rename across a view's border   a plain workspace
+    the rights of a set-id program    no view and no tracer, if possible in place
 
 Each remedy adds to a call's *manner* or rules a node out, so nothing loops. Once a
 manner has worked, the function's other calls begin with it. The node itself deals with
@@ -51,7 +51,9 @@ class Remedies:
     def rejects(self, seen: Seen, calls: Sequence[Future]) -> bool:
         """Return whether the calls that a process has are to run again, all of them."""
         if any(look.use is Use.HINDERED for look in seen.looks):
-            return self._add(calls, {Manner.UNOBSERVED, Manner.WITHOUT_VIEW})
+            return self._add(
+                calls, {Manner.UNOBSERVED, Manner.WITHOUT_VIEW, Manner.IN_PLACE}
+            )
         if calls and "no-send" not in self._options.given:
             for look in seen.looks:
                 if self._has_remedy(look, seen, calls):
@@ -153,6 +155,12 @@ class Remedies:
             if ours and ours != theirs:
                 text = f"{seen.node} has {package} {theirs}, and this script has {ours}"
                 show_notes([f"warning: {text}; results may differ"])
+
+    def pass_on(self, notes: Sequence[str]) -> None:
+        """Print the node's messages about a task, each once and in the pool's terms."""
+        for note in notes:
+            text = note.replace("--programs node", 'programs="node"')
+            self.tell(("note", note), text.replace("--send", "send="))
 
     def tell(self, subject: tuple[str, str], text: str) -> None:
         """Print a message, unless the pool has printed one on that subject."""

@@ -48,6 +48,7 @@ class PoolStatus:
 
     def __init__(self, options: PoolOptions) -> None:
         self.nodes: list[NodeStatus] = []  # that the options allow
+        self.home = ""  # the name of the script's own node, if it is one of those
         self.slots = 1  # how many calls can run at once
         self.own_slots = 1  # of those, on nodes that are not borrowed
         self.tasks: dict[str, TaskStatus] = {}
@@ -66,6 +67,7 @@ class PoolStatus:
                 node.is_called(w) or w in node.tags for w in options.given.get("on", ())
             )
         ]
+        self.home = next((n.name for n in self.nodes if n.name == news["home"]), "")
         self.slots = self._count_slots(self.nodes) or 1
         borrowed = [node for node in self.nodes if node.is_borrowed]
         own = [node for node in self.nodes if not node.is_borrowed]

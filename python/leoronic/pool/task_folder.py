@@ -92,7 +92,7 @@ def write_description(folder: str, errand: Errand, options: PoolOptions) -> None
     staging = Staging(
         outside=errand.files.outside,
         unignored=errand.files.view.unignored,
-        prefixes=prefixes,
+        prefixes=[path for path in prefixes if path != errand.files.view.home],
         # PATH and PYTHONPATH would change what `python` and `requirements` mean.
         variables={} if options.chooses_python else dict(os.environ),
         missed=errand.missed,

@@ -17,7 +17,7 @@ import sys
 import time
 from typing import Callable
 
-from ..calls import Future, TaskDied, show_notes, show_output
+from ..calls import Future, TaskDied, show_output
 from ..control import JOINED
 from ..inputs.call_files import Manner
 from ..messages import (
@@ -330,7 +330,7 @@ class Crew:
         backlog, error = self._backlog, TaskDied(ending.description)
         self.workers.remove(worker)
         self._leave(worker)
-        show_notes(ending.notes)
+        self._remedies.pass_on(ending.notes)
         why, missed = self._link.status.voids.pop(worker.task, ("", ""))
         backlog.missed += [missed] if missed else []
         for report, calls in worker.held:
