@@ -12,7 +12,7 @@ from typing import Iterator, Sequence
 
 from node.view import entries, places
 from node.view.directory_index import Scope
-from node.view.entries import CHUNK_BYTES, FileRow
+from node.view.entries import CHUNK_BYTES, FileRow, Folder
 from node.view.mirror import Mirror
 from node.view.trace_file import write_trace
 from records.compat import NamedTuple
@@ -63,7 +63,13 @@ class Tracing:
                 mirror.fetch(path, row, numbers)
         if self._is_fetching():
             return False
-        folders = {p: f for m in self._mirrors for p, f in m.folders.items()}
+        folders: dict[str, Folder] = {}
+        for mirror in self._mirrors:
+            # The kernel does not ask again for what it has listed for an earlier job.
+            folders.update(
+                (path, dict(rows[2:])) for path, rows in mirror.listed.items()
+            )
+            folders.update(mirror.folders)
         seen = {p: row for m in self._mirrors for p, row in m.seen.items()}
         try:
             write_trace(self._path, folders, seen, self._chunks())

@@ -316,7 +316,10 @@ class ViewRun(GuardedRun):
         has_more = self._record.label and self._files.expects_more(self._record)
         submitter = self._record.needs.submitter
         is_wanted = submitter is not None and submitter.wants_trace
-        return is_first and is_useful and is_wanted and bool(has_more)
+        # A pool holds its other tasks back until it knows how long the first take.
+        return (
+            is_first and is_useful and is_wanted and bool(has_more or self._is_of_pool)
+        )
 
     async def _make_trace(self) -> None:
         assert self._slot is not None
