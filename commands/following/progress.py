@@ -70,9 +70,11 @@ class Progress:
         await self._check_hope(left)
 
     def _explain_standstill(self, left: list[Record]) -> None:
-        """Say once if the next task waits for a machine that has its programs."""
+        """Say once if the next task waits for a machine with its programs or size."""
         if left and left[-1].state is State.WAITING and not self._has_explained:
             why = reasons.unequipped(self._call.core, left[-1])
+            if not why and self._call.name == "run":  # The others say it when they add.
+                why = reasons.too_large(self._call.core, left[-1])
             if why:
                 self._has_explained = True
                 self._call.err(f"{title(left[-1])} waits for another machine. {why}")

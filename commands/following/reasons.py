@@ -292,9 +292,21 @@ def unequipped(core: Core, record: Record) -> str:
     return "; ".join(filter(None, [*clauses[:PROBLEMS_SHOWN], home])) if clauses else ""
 
 
+def too_large(core: Core, record: Record) -> str:
+    """Say what a task needs more of than any node that takes tasks has, or ""."""
+    workers = [worker for worker in core.scheduler.workers.values() if worker.is_open]
+    checks = _oversized_for(workers, core, record) if workers else ()
+    return "; ".join(f"{check.subject}: {check.text}" for check in checks)
+
+
 def _oversized(core: Core, record: Record) -> Iterator[Requirement]:
     """Yield the needs of a task that exceed what any present node has."""
-    workers = core.scheduler.workers.values()
+    return _oversized_for(list(core.scheduler.workers.values()), core, record)
+
+
+def _oversized_for(
+    workers: list[Worker], core: Core, record: Record
+) -> Iterator[Requirement]:
     pairings = [_pairing(core, worker, record) for worker in workers]
     for resource, rule in SIZE.items():
         is_measured = resource != "disk" or any(w.free_disk for w in workers)
