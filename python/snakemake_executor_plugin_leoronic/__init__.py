@@ -15,10 +15,13 @@ from snakemake_interface_executor_plugins.executors.real import RealExecutor
 from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
 from snakemake_interface_executor_plugins.settings import CommonSettings, SharedFSUsage
 
-from . import job_files, rules
+from . import job_files, rules, shell_rules
+from .executor_settings import ExecutorSettings
 from .internals import VERSION, SnakemakeJob, Workflow
-from .job_client import Client, JobTask, find_leoronic
-from .workflow_sources import WorkflowSources
+from .job_client import Client, find_leoronic, most_cores
+from .job_task import JobTask
+from .launcher import Launcher, inherited_variables
+from .workflow_sources import WorkflowSources, parameters
 
 common_settings = CommonSettings(
     non_local_exec=True,
@@ -30,6 +33,8 @@ common_settings = CommonSettings(
 )
 
 POLL_S = 0.1
+# The node's bookkeeping must not be delivered over ours.
+CLEANUP = """trap 'rm -rf "${LEORONIC_WORKSPACE:?}/.snakemake"' EXIT"""
 # Snakemake imports its plugins before it reads the Snakefile, which may set variables.
 _INITIAL_ENVIRONMENT = dict(os.environ)
 
@@ -38,6 +43,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
     """Runs jobs as tasks, on nodes that need not see the workflow's directory."""
 
     workflow: Workflow
+    executor_settings: ExecutorSettings | None
 
     def __post_init__(self) -> None:
         from snakemake import __version__ as installed  # It is importing us at first.
@@ -50,11 +56,17 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         self.next_seconds_between_status_checks = POLL_S
         self._leoronic = find_leoronic()
         self._sources = WorkflowSources(self.workflow)
+        self._launcher = Launcher()
+        self._threads_checked = {0, 1}
         self._clients: set[Client] = set()
         # Outputs are here when a job ends, as on a shared disk. Only if Snakemake knows
         # that does it apply touch(), ensure(), protected() and directory() to them.
-        shared = frozenset([SharedFSUsage.INPUT_OUTPUT])
-        self.workflow.storage_settings.shared_fs_usage = shared
+        shared = {SharedFSUsage.INPUT_OUTPUT}
+        self._has_moved = self.workflow.workdir_init != os.getcwd()
+        if self._has_moved:  # Relative paths of sources would lead astray.
+            shared.add(SharedFSUsage.SOURCES)
+            self.snakefile = self.workflow.main_snakefile
+        self.workflow.storage_settings.shared_fs_usage = frozenset(shared)
 
     def run_job(self, job: SnakemakeJob) -> None:
         """Start the job's `leoronic run`."""
@@ -62,6 +74,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         # Errors here end the run. As the job's errors, they would remove its outputs.
         job_files.check(job)
         job_files.prepare(job, self.workflow)
+        self._check_threads(job)
         try:
             client = Client(self._leoronic, self._task(job))
         except OSError as error:
@@ -71,27 +84,67 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         info.aux = {"client": client}
         self.report_job_submission(info)
 
+    def _check_threads(self, job: SnakemakeJob) -> None:
+        if job.threads in self._threads_checked:
+            return
+        self._threads_checked.add(job.threads)
+        cores = most_cores(self._leoronic)
+        if 0 < cores < job.threads:
+            self.logger.warning(
+                f"{job.name} waits for a node with {job.threads} cores; the largest "
+                f"has {cores}. To scale its threads down, add: --cores {cores}"
+            )
+
     def _task(self, job: SnakemakeJob) -> JobTask:
-        options = rules.resource_options(job)
-        inputs = job_files.inputs(job, self.workflow)
-        extras = job_files.side_files(set(inputs))
-        setup = job_files.setup_commands(job, self.workflow)
-        line = rules.plain_command(job, self.workflow)
-        if line is None:
-            line = self.format_job_exec(job)
-            line = line.replace("python -m snakemake", "snakemake", 1)
-            # Leoronic sends the files that a line names, even if it never gets there.
-            for command in rules.commands(job):
-                line = f"false && eval {shlex.quote(command)}; {line}"
-            options += ["--if", "worker:has_command snakemake"]
-            extras += self._sources.paths(job)
-            # The node's bookkeeping must not be delivered over ours.
-            cleanup = 'rm -rf "${LEORONIC_WORKSPACE:?}/.snakemake"'
-            setup.append(f"trap {shlex.quote(cleanup)} EXIT")
-        else:
-            setup += rules.thread_exports(job)
-        line = job_files.uncached(line, self.workflow)
-        return JobTask(options, setup, line, self._variables(), inputs, extras)
+        workflow, variables = self.workflow, self._variables()
+        inputs = job_files.inputs(job, workflow)
+        outside = job_files.outside(job, workflow)
+        script = shell_rules.plain_command(job, workflow)
+        settings = self.executor_settings or ExecutorSettings()
+        task = JobTask(
+            options=rules.resource_options(job),
+            programs=settings.programs or "",
+            script=job_files.uncached(script or "", workflow),
+            prologue=shell_rules.exports(job),
+            hints=_naming(outside),
+            folders=job_files.folders(job),
+            checks=job_files.presence_checks(job, workflow),
+            environment={**inherited_variables(), **variables},
+            declared=list(variables),
+            inputs=inputs,
+            extras=job_files.side_files(set(inputs)),
+            is_anchored=not all(map(os.path.isabs, outside))
+            or job_files.look_upward([script or ""]),
+        )
+        if script is None or job_files.names_download(script, workflow):
+            return self._through_snakemake(job, task)
+        return task
+
+    def _through_snakemake(self, job: SnakemakeJob, task: JobTask) -> JobTask:
+        """Return a task in which Snakemake reads the workflow, and runs this job."""
+        workflow, sources = self.workflow, self._sources.outside(job)
+        hints, texts = ["snakemake", *_naming(sources), *task.hints], parameters(job)
+        is_anchored = task.is_anchored or self._has_moved or bool(sources)
+        for member in rules.members(job):
+            is_anchored |= shell_rules.is_cached(member, workflow)
+            command = job_files.uncached(shell_rules.command_of(member) or "", workflow)
+            if command:
+                # The programs of a deployed environment must not be looked up.
+                is_deployed = shell_rules.deploys_software(member, workflow)
+                shell = "eval" if is_deployed else "bash -c"
+                hints.append(f"{shell} {shlex.quote(command)}")
+                texts.append(command)
+        script = self.format_job_exec(job)
+        path = [self._launcher.folders, task.environment.get("PATH", os.defpath)]
+        return task._replace(
+            script=script.replace("python -m snakemake", "snakemake", 1),
+            prologue=CLEANUP,
+            hints=hints,
+            checks=[*task.checks, *job_files.copy_checks(job)],
+            environment={**task.environment, "PATH": os.pathsep.join(path)},
+            extras=[*task.extras, *self._sources.paths(job)],
+            is_anchored=is_anchored or job_files.look_upward(texts),
+        )
 
     def _variables(self) -> dict[str, str]:
         """Return the variables that the workflow declares or has set."""
@@ -104,7 +157,14 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
 
     def get_job_args(self, job: SnakemakeJob) -> str:
         """Return the arguments for a node's Snakemake, which waits for no files."""
-        return str(RealExecutor.get_job_args(self, job, cores=max(job.threads, 1)))
+        # Rules may compute with `workflow.cores`, so the node gets the same number.
+        cores = max(job.threads, 1) if self.cores == "all" else self.cores
+        return str(RealExecutor.get_job_args(self, job, cores=cores))
+
+    def get_job_exec_prefix(self, job: SnakemakeJob) -> str:
+        """Return a command that goes to where the Snakefile's `workdir:` starts."""
+        start = shlex.quote(self.workflow.workdir_init)
+        return f"cd {start}" if self._has_moved else ""
 
     def additional_general_args(self) -> str:
         """Keep temp() outputs on the node: they are checked and removed here."""
@@ -133,3 +193,13 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             client.terminate()
         for client in clients:
             client.wait()
+
+    def shutdown(self) -> None:
+        """Stop polling, and remove the launcher."""
+        super().shutdown()
+        self._launcher.remove()
+
+
+def _naming(paths: list[str]) -> list[str]:
+    """Return hints that name paths, so that a view also has the private ones."""
+    return [f"cat {' '.join(map(shlex.quote, paths))}"] if paths else []

@@ -8,7 +8,8 @@ interface, and may change in any release. VERSION is the one that the tests use.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import AbstractSet, Awaitable, Callable, Iterable, Mapping
+from types import FunctionType
+from typing import AbstractSet, Awaitable, Callable, Iterable, Iterator, Mapping
 
 from typing import Protocol  # isort: skip  # novermin
 
@@ -22,6 +23,19 @@ class JobFile(Protocol):
     flags: Mapping[str, object]
 
     def __fspath__(self) -> str: ...
+
+
+class JobFiles(Protocol):
+    """The inputs, the outputs or the logs of a job."""
+
+    def __iter__(self) -> Iterator[JobFile]: ...
+    def _plainstrings(self) -> Iterable[str]: ...
+
+
+class RuleCache(Protocol):
+    """What a rule keeps between workflows."""
+
+    output: bool
 
 
 class Resource(Protocol):
@@ -47,6 +61,9 @@ class SnakemakeRule(Protocol):
     basedir: WorkflowSource
     script: str | None
     notebook: str | None
+    params: Iterable[object]
+    run_func: FunctionType
+    cache: RuleCache | None
 
 
 class SnakemakeJob(Protocol):
@@ -55,14 +72,15 @@ class SnakemakeJob(Protocol):
     name: str
     threads: int
     resources: Mapping[str, object]
-    input: Iterable[JobFile]
+    input: JobFiles
     jobs: Iterable[SnakemakeJob]  # of a group; the rest is for single jobs only
     rule: SnakemakeRule
-    output: Iterable[JobFile]
-    log: Iterable[JobFile]
+    output: JobFiles
+    log: JobFiles
     benchmark: JobFile | None
     params: Iterable[object]
-    shellcmd: str
+    wildcards: object
+    jobid: int
     is_shell: bool
     is_shadow: bool
     conda_env_spec: object
@@ -104,10 +122,23 @@ class Storage(Protocol):
     shared_fs_usage: AbstractSet[object]
 
 
+class RemoteExecution(Protocol):
+    """The settings for jobs on other machines."""
+
+    precommand: str | None
+
+
+class Caching(Protocol):
+    """The workflow's settings, of which only --cache matters here."""
+
+    cache: Iterable[str] | None
+
+
 class Workflow(Protocol):
     """A Snakefile that has been read, with its settings."""
 
     main_snakefile: str
+    workdir_init: str  # the directory before any `workdir:`
     included: Iterable[WorkflowSource]
     rules: Iterable[SnakemakeRule]
     configfiles: Iterable[str]
@@ -117,5 +148,7 @@ class Workflow(Protocol):
     sourcecache: SourceCache
     deployment_settings: Deployment
     storage_settings: Storage
+    remote_execution_settings: RemoteExecution
+    workflow_settings: Caching
 
     def async_run(self, coroutine: Awaitable[None]) -> None: ...

@@ -2,36 +2,24 @@
 
 Snakemake removes old outputs and temp() files while jobs are being added. If that hits
 a file that was about to be sent along, Leoronic refuses the task, and it is added anew.
+A task whose node lacks one of its absolute paths is added anew too, as an anchored one.
 """
 
 from __future__ import annotations
 
-import os
+import json
 import shutil
 import subprocess
 import sys
+import tempfile
 import threading
 from pathlib import Path
-from typing import Mapping, NamedTuple, Sequence
 
 from snakemake_interface_common.exceptions import WorkflowError
 
-REFUSED = 2  # the exit code of leoronic run if it has added nothing
-OWN_TWO = 102  # stands for a 2 of the job's own, which must not look like that
+from .job_task import DISGUISES, MISPLACED, REFUSED, JobTask, invocation
+
 STARTS_MAX = 5
-# The setup travels in a variable, because a directory that a command names is sent.
-SETUP = "SNAKEMAKE_LEORONIC_SETUP"
-
-
-class JobTask(NamedTuple):
-    """What a job is to Leoronic."""
-
-    options: Sequence[str]
-    setup: Sequence[str]  # commands that run first
-    line: str
-    variables: Mapping[str, str]
-    inputs: Sequence[str]
-    extras: Sequence[str]  # are sent if they exist
 
 
 def find_leoronic() -> str:
@@ -45,6 +33,14 @@ def find_leoronic() -> str:
     return command
 
 
+def most_cores(leoronic: str) -> int:
+    """Return the cores of the largest node that takes tasks, or 0 if none is known."""
+    words = ["bash", leoronic, "nodes", "--json"]
+    done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True)
+    nodes = [] if done.returncode else json.loads(done.stdout)
+    return max((node["cores"] for node in nodes if node["state"] == "ready"), default=0)
+
+
 class Client:
     """Runs a task from its creation on. Raises OSError if it cannot be started."""
 
@@ -56,28 +52,24 @@ class Client:
 
     def _start(self) -> subprocess.Popen[bytes]:
         self._starts_left -= 1
-        task = self._task
-        variables = {**task.variables, SETUP: "\n".join(task.setup)}
-        variables["leoronic_unlisted"] = ".snakemake"  # Each job has one of its own.
-        paths = dict.fromkeys([*task.inputs, *filter(os.path.exists, task.extras)])
-        words = ["bash", self._leoronic, "run", "-n", *task.options]
-        words += [f"--env={name}" for name in variables]
-        words += [f"--send={path}" for path in paths]
-        ending = f"exit $(($? == {REFUSED} ? {OWN_TWO} : $?))"
-        return subprocess.Popen(
-            [*words, f'eval "${SETUP}"; ( {task.line}\n); {ending}'],
-            stdin=subprocess.DEVNULL,
-            env={**os.environ, **variables},
-        )
+        call = invocation(self._task)
+        with tempfile.TemporaryFile() as stdin:
+            stdin.write(call.stdin)
+            stdin.seek(0)
+            words = ["bash", self._leoronic, "run", *call.arguments]
+            return subprocess.Popen(words, stdin=stdin, env=call.environment)
 
     def poll(self) -> int | None:
         """Return the exit code, or None while the task has not ended."""
         with self._lock:
             code = self._process.poll()
-            if code == REFUSED and self._starts_left:
+            may_move = code == MISPLACED and not self._task.is_anchored
+            if may_move:
+                self._task = self._task._replace(is_anchored=True)
+            if (may_move or code == REFUSED) and self._starts_left:
                 self._process = self._start()
                 return None
-        return REFUSED if code == OWN_TWO else code
+        return next((own for own, shown in DISGUISES.items() if shown == code), code)
 
     def terminate(self) -> None:
         """Begin to stop the task."""

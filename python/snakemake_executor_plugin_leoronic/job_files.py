@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import glob
 import os
+import re
 import shlex
 from pathlib import Path
+from typing import Iterable
 
 from snakemake_interface_common.exceptions import WorkflowError
 
 from .internals import JobFile, SnakemakeJob, Workflow
+from .job_task import PathCheck
 from .rules import members
 
 # Indexes that replace the extension of their file, as in reads.bam and reads.bai.
 INDEX_EXTENSIONS = (".bai", ".crai", ".dict")
+_UPWARD_PATH = re.compile(r"""(?<![\w./])(?:\.\./)+[^\s/'"`;&|()<>,:]+""")
 
 
-def inside(path: str | JobFile) -> str | None:
+def inside(path: str | Path | JobFile) -> str | None:
     """Return a path relative to the working directory, or None if it is outside."""
     relative = os.path.relpath(path)
     return None if relative.split(os.sep)[0] == os.pardir else relative
@@ -29,6 +34,11 @@ def _cache_of(workflow: Workflow) -> str:
 def uncached(text: str, workflow: Workflow) -> str:
     """Replace the copies that `workflow.source_path` returns with their originals."""
     return text.replace(_cache_of(workflow) + "/", "/")
+
+
+def names_download(text: str, workflow: Workflow) -> bool:
+    """Return whether a text names such a copy that has no original on this machine."""
+    return str(workflow.sourcecache.runtime_cache_path) in uncached(text, workflow)
 
 
 def cached_originals(workflow: Workflow) -> list[str]:
@@ -46,15 +56,10 @@ def check(job: SnakemakeJob) -> None:
     for member in members(job):
         for path in [*member.input, *_products(member)]:
             if path.is_storage:
-                problem = "belongs to a storage plugin"
-            elif not os.path.isabs(path) and inside(path) is None:
-                problem = "is outside the working directory"
-            else:
-                continue
-            raise WorkflowError(
-                f"Leoronic cannot run rule {member.rule.name}: {path} {problem}. "
-                "Use a path inside the directory, or add 'localrule: True' to the rule."
-            )
+                raise WorkflowError(
+                    f"Leoronic cannot run rule {member.rule.name}: {path} belongs to a "
+                    "storage plugin. Add 'localrule: True' to the rule."
+                )
 
 
 def prepare(job: SnakemakeJob, workflow: Workflow) -> None:
@@ -64,6 +69,8 @@ def prepare(job: SnakemakeJob, workflow: Workflow) -> None:
         workflow.async_run(member.remove_existing_output())
         for path in _updated(member):
             workflow.persistence.backup_output(Path(path))
+    for folder in folders(job):
+        os.makedirs(folder, exist_ok=True)
 
 
 def _updated(job: SnakemakeJob) -> list[str]:
@@ -73,15 +80,15 @@ def _updated(job: SnakemakeJob) -> list[str]:
 
 
 def _declared(job: SnakemakeJob, workflow: Workflow) -> list[str]:
-    return [uncached(str(path), workflow) for path in job.input]
+    """Return the existing files that a job declares, except downloaded sources."""
+    paths = [uncached(str(path), workflow) for path in job.input]
+    paths += [path for member in members(job) for path in _updated(member)]
+    return [path for path in paths if not names_download(path, workflow)]
 
 
 def inputs(job: SnakemakeJob, workflow: Workflow) -> list[str]:
     """Return the job's inputs in this directory."""
-    paths = _declared(job, workflow)
-    for member in members(job):
-        paths += _updated(member)
-    return [path for path in map(inside, paths) if path]
+    return [path for path in map(inside, _declared(job, workflow)) if path]
 
 
 def side_files(paths: set[str]) -> list[str]:
@@ -99,14 +106,38 @@ def side_files(paths: set[str]) -> list[str]:
     return sorted(found)
 
 
-def setup_commands(job: SnakemakeJob, workflow: Workflow) -> list[str]:
-    """Return commands that make the outputs' directories and check unsent inputs."""
-    products = [path for member in members(job) for path in _products(member)]
-    folders = {os.path.dirname(inside(path) or path) or "." for path in products}
-    commands = [f"mkdir -p -- {shlex.quote(name)} || exit" for name in sorted(folders)]
-    for path in _declared(job, workflow):
-        if inside(path) is None:
-            message = shlex.quote(f"leoronic: the input {path} is not on this node")
-            complain = f"echo {message} >&2; exit 1"
-            commands.append(f"test -e {shlex.quote(path)} || {{ {complain}; }}")
-    return commands
+def folders(job: SnakemakeJob) -> list[str]:
+    """Return the directories of the job's outputs, logs and benchmarks."""
+    paths = (inside(path) or path for each in members(job) for path in _products(each))
+    return sorted({os.path.dirname(path) or "." for path in paths})
+
+
+def outside(job: SnakemakeJob, workflow: Workflow) -> list[str]:
+    """Return the job's files that are outside this directory."""
+    products = (str(path) for member in members(job) for path in _products(member))
+    return [p for p in (*_declared(job, workflow), *products) if inside(p) is None]
+
+
+def presence_checks(job: SnakemakeJob, workflow: Workflow) -> list[PathCheck]:
+    """Check the inputs, and the outputs' directories, outside this directory."""
+    paths = (p for p in (*_declared(job, workflow), *folders(job)) if not inside(p))
+    return [PathCheck(path, f"test -e {shlex.quote(path)}") for path in paths]
+
+
+def copy_checks(job: SnakemakeJob) -> list[PathCheck]:
+    """Check that no absolute path of a sent input leads to another file on the node.
+
+    Leoronic redirects the paths in a line, but not those in a Snakefile.
+    """
+    checks = []
+    for path in filter(inside, filter(os.path.isabs, map(str, job.input))):
+        own, sent = shlex.quote(path), shlex.quote(f"./{inside(path)}")
+        test = f"[[ ! -e {own} || {own} -ef {sent} ]] || diff -rq {own} {sent}"
+        checks.append(PathCheck(path, test))
+    return checks
+
+
+def look_upward(texts: Iterable[str]) -> bool:
+    """Return whether commands or parameters name something that exists, as ../x."""
+    names = {name for text in texts for name in _UPWARD_PATH.findall(text)}
+    return any(map(glob.glob, names))

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from pathlib import Path
 from typing import Iterable, Iterator, Mapping
 
 from snakemake_interface_common.exceptions import WorkflowError
 
-from .internals import SnakemakeJob, Workflow
+from .internals import SnakemakeJob, SnakemakeRule, Workflow
 from .job_files import cached_originals, inside, uncached
 from .rules import members
 
@@ -31,43 +32,61 @@ class WorkflowSources:
         self._looks_at_files = False
 
     def paths(self, job: SnakemakeJob) -> list[str]:
-        """Return what to send. Raises WorkflowError if the Snakefile cannot be sent."""
+        """Return what to send ahead."""
         workflow = self._workflow
-        if inside(workflow.main_snakefile) is None:
-            raise WorkflowError(
-                f"Leoronic cannot run {job.name}: it needs the Snakefile, which is "
-                "outside the working directory. Add 'localrule: True' to the rule."
-            )
         if self._paths is None:
             self._paths = self._find_sources()
             self._looks_at_files = any(map(_looks_at_files, self._paths))
         configured = _files(_strings(workflow.config))
-        params = _strings([list(member.params) for member in members(job)])
         paths = [
             *_files([*self._paths, *cached_originals(workflow)]),
             *(p for p in configured if os.path.getsize(p) <= CONFIGURED_BYTES_MAX),
-            *_files(uncached(text, workflow) for text in params),
+            *_files(uncached(text, workflow) for text in parameters(job)),
         ]
         if not self._looks_at_files:
             return paths
-        # With only some of the files, glob_wildcards() would silently find fewer.
-        return paths + [name for name in os.listdir() if not name.startswith(".")]
+        # Without a view or placeholders, glob_wildcards() would silently find fewer.
+        names = (name for name in os.listdir() if not name.startswith("."))
+        return paths + [name for name in names if name != inside(sys.prefix)]
+
+    def outside(self, job: SnakemakeJob) -> list[str]:
+        """Return the job's sources that are outside the working directory."""
+        workflow = self._workflow
+        paths = [*_definition(workflow), *cached_originals(workflow)]
+        # A script's name may contain wildcards, and its modules lie beside it.
+        paths += (str(s.parent) for each in members(job) for s in _scripts(each.rule))
+        found = (path for path in paths if os.path.exists(path) and not inside(path))
+        return sorted(set(map(os.path.abspath, found)))
 
     def _find_sources(self) -> list[str]:
         try:
             return _files(self._workflow.dag.get_sources())
-        except FileNotFoundError:  # Snakemake calls git, which is not installed.
+        except (FileNotFoundError, WorkflowError):  # git is missing, or has failed.
             return _files(_declared_sources(self._workflow))
+
+
+def parameters(job: SnakemakeJob) -> list[str]:
+    """Return the strings and paths in a job's `params`."""
+    return list(_strings([list(member.params) for member in members(job)]))
+
+
+def _definition(workflow: Workflow) -> Iterator[str]:
+    """Yield the Snakefiles and the configuration."""
+    yield from (each.get_path_or_uri(secret_free=True) for each in workflow.included)
+    yield from map(str, workflow.configfiles)
+
+
+def _scripts(rule: SnakemakeRule) -> Iterator[Path]:
+    base = Path(rule.basedir.get_path_or_uri(secret_free=True))
+    for script in filter(None, [rule.script, rule.notebook]):
+        yield Path(os.path.relpath(base / script))
 
 
 def _declared_sources(workflow: Workflow) -> Iterator[str]:
     """Yield the Snakefiles, the configuration, and all that lies beside scripts."""
-    yield from (each.get_path_or_uri(secret_free=True) for each in workflow.included)
-    yield from map(str, workflow.configfiles)
+    yield from _definition(workflow)
     for rule in workflow.rules:
-        base = Path(rule.basedir.get_path_or_uri(secret_free=True))
-        for script in filter(None, [rule.script, rule.notebook]):
-            path = Path(os.path.relpath(base / script))
+        for path in filter(inside, _scripts(rule)):
             # The working directory holds data and results as well.
             yield from map(str, path.parent.rglob("*") if path.parent.name else [path])
 

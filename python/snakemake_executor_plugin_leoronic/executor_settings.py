@@ -1,0 +1,19 @@
+"""The executor's options. Snakemake reads their types, which cannot be strings."""
+
+from dataclasses import dataclass, field
+from typing import Optional
+
+from snakemake_interface_executor_plugins.settings import ExecutorSettingsBase
+
+
+@dataclass
+class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
+    """Each field NAME is the option --leoronic-NAME."""
+
+    programs: Optional[str] = field(
+        default=None,
+        metadata={
+            "help": "mine: use only this machine's programs; node: each node's own",
+            "choices": ("mine", "node"),
+        },
+    )
