@@ -82,8 +82,10 @@ def plain_command(job: SnakemakeJob, workflow: Workflow) -> str | None:
 def exports(job: SnakemakeJob) -> str:
     """Return a command that sets the variables which Snakemake gives to a command."""
     threads = (f"{name}={job.threads}" for name in THREAD_VARIABLES)
-    folders = (f'{name}="${{TMPDIR:-/tmp}}"' for name in TEMPORARY_VARIABLES)
-    return " ".join(["export", *threads, *folders])
+    folders = (f'{name}="$TMPDIR"' for name in TEMPORARY_VARIABLES)
+    # A line that names /tmp gets a warning that files there do not come back.
+    default = '[[ $TMPDIR ]] || printf -v TMPDIR "\\57tmp"'
+    return " ".join([f"{default}; export", *threads, *folders])
 
 
 def deploys_software(job: SnakemakeJob, workflow: Workflow) -> bool:

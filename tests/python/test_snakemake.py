@@ -4,15 +4,20 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from tests.support.distant_worker import distant_cluster
-from tests.support.helpers import CHECKOUT
 from tests.support.nodes import until
+from tests.support.workflows import (
+    contents,
+    installed_snakemake,
+    run,
+    start,
+    tasks,
+    write_files,
+)
 
 pytestmark = [
     pytest.mark.slow,
@@ -147,19 +152,10 @@ rule forgotten:
 
 
 @pytest.fixture(scope="module")
-def snakemake():
-    script = 'source "$0"; environment "$@"'
-    words = [CHECKOUT / "tests/environments.bash", sys.executable, "snakemake"]
-    command = ["bash", "-c", script, *words, "snakemake==9.27.2"]
-    python = subprocess.check_output(command, text=True).strip()
-    return Path(python).with_name("snakemake")
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory, snakemake):
+def cluster(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         links = tmp_path_factory.mktemp("bin")
-        (links / "snakemake").symlink_to(snakemake)
+        (links / "snakemake").symlink_to(installed_snakemake())
         patch.setenv("PATH", f"{links}:{os.environ['PATH']}")
         with distant_cluster(tmp_path_factory, first=181) as started:
             yield started
@@ -170,42 +166,6 @@ def project(cluster, name, snakefile):
     folder.mkdir()
     (folder / "Snakefile").write_text(snakefile)
     return folder
-
-
-def start(cluster, folder, *options, **more):
-    env = dict(cluster.home.env, PYTHONPATH=str(CHECKOUT / "python"), **more)
-    return subprocess.Popen(
-        ["snakemake", "--scheduler=greedy", "--latency-wait=0", *options],
-        cwd=folder,
-        env=dict(env, GREETING="it's $here"),
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        start_new_session=True,
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
-    )
-
-
-def run(cluster, folder, *options, **env):
-    process = start(cluster, folder, *options, **env)
-    try:
-        printed, _ = process.communicate(timeout=180)
-    finally:
-        process.kill()
-    return process.returncode, printed
-
-
-def contents(folder):
-    paths = [path.relative_to(folder) for path in folder.rglob("*") if path.is_file()]
-    return {
-        str(path): (folder / path).read_bytes()
-        for path in paths
-        if path.parts[0] != ".snakemake"
-    }
-
-
-def tasks(cluster, state):
-    return json.loads(cluster.home.call("leoronic_get_queue", "--json", state))
 
 
 def test_a_workflow_produces_the_same_files_as_a_local_run(cluster):
@@ -255,9 +215,7 @@ def test_scripts_and_groups_are_run_by_the_snakemake_of_the_node(cluster, tmp_pa
 
 def test_scripts_and_files_that_rules_do_not_declare_are_sent(cluster):
     folder = cluster.top / "undeclared"
-    for name, text in UNDECLARED.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
+    write_files(folder, UNDECLARED)
     code, printed = run(cluster, folder, "--executor=leoronic", "-j4", "--keep-going")
     assert code == 0, printed
     assert {path.stem: path.read_text() for path in folder.glob("out/*")} == {
@@ -331,6 +289,9 @@ rule waits:
     process = start(cluster, folder, "--executor=leoronic", "-j4")
     try:
         until("one task runs and one waits", lambda: unfinished() == (1, 1), 120)
+        advice = next(line for line in process.stdout if "999 cores" in line)
+        assert "add: --cores " in advice
+        assert any("cores: no node has 999" in line for line in process.stdout)
         kill(process.pid, signal.SIGINT)
         process.communicate(timeout=60)
     finally:

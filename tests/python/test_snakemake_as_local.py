@@ -1,0 +1,191 @@
+"""Workflows leave the same files as with local Snakemake. No node has Snakemake."""
+
+import shutil
+import signal
+import sys
+
+import pytest
+
+from tests.support.distant_worker import distant_cluster
+from tests.support.workflows import contents, run, start, write_files
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(sys.version_info < (3, 11), reason="Snakemake needs 3.11"),
+    pytest.mark.timeout(400),  # The first run installs Snakemake.
+]
+
+ALL = """
+rule all:
+    default_target: True
+    input: [path for each in workflow.rules for path in each.output]
+"""
+COMMANDS = {
+    "work/module.smk": """
+WORD = "module"
+rule say:
+    output: "module"
+    shell: "echo {config[word]} {WORD} {rule} >{output}"
+""",
+    "work/Snakefile": r"""
+config["word"] = WORD = "main"
+name = "a global"
+module other:
+    snakefile: "module.smk"
+    config: {"word": "its own"}
+use rule say from other as other_say
+use rule say from other as changed with:
+    output: "changed"
+for number in range(2):
+    rule:
+        output: f"loop{number}"
+        shell: f"echo {number} >{{output}}"
+threads = "a global"
+rule hidden:
+    output: "hidden"
+    threads: 99
+    shell: f"echo {threads} {{name}} $OMP_NUM_THREADS >{{output}}"
+COMMAND = "echo early"
+rule rebound:
+    output: "rebound"
+    shell: COMMAND + " >{output}"
+COMMAND = "echo late"
+rule own_shell:
+    output: "own_shell"
+    shell:
+        "shopt -s extglob\n"
+        "echo @(Snakefile) $(($$ == BASHPID)) $LINENO >{output}\n"
+        'test -d "$TMPDIR" -a -d "$TEMP"; cat >>{output} <<END\nwithout an end'
+rule long:
+    output: "out/long"
+    params: text="é'\\" * 50000
+    shell: "echo {params.text:q} | cksum >{output}; cat module.smk >>{output}"
+"""
+    + ALL,
+}
+PYTHON = {
+    "work/script.py": """
+import os, sys, yaml
+path = os.environ["PATH"].split(":")[0]
+print(sys.prefix, yaml.__file__, path, file=open(snakemake.output[0], "w"))
+""",
+    "work/Snakefile": """
+rule script:
+    output: "script"
+    script: "script.py"
+rule code:
+    output: "code"
+    run: shell("echo {threads} {workflow.cores} >{output}")
+rule derived:
+    output: "derived"
+    params: first=lambda wildcards, resources: resources.tmpdir[0]
+    shell: "echo {params.first:q} " + "x" * 200000 + " >{output}"
+"""
+    + ALL,
+}
+AROUND = {
+    "data/in": "declared\n",
+    "data/optional": "undeclared\n",
+    "work/Snakefile": """
+rule upward:
+    input: "../data/in"
+    output: "../results/copy"
+    shell: "cp {input} {output}"
+rule optional:
+    output: "optional"
+    shell: "cat ../data/optional >{output} || true"
+rule absolute:
+    input: os.path.abspath("../data/in")
+    output: "absolute"
+    shell: "cp {input:q} {output}"
+rule many_paths:
+    output: "many"
+    params: [os.path.abspath("Snakefile")] * 1100
+    shell: "cat {params[0]:q} | wc -l >{output}"
+"""
+    + ALL,
+}
+MOVED = {
+    "work/config.yaml": "first: 1\n",
+    "work/more.yaml": "second: 2\n",
+    "work/script.py": 'print(snakemake.config, file=open(snakemake.output[0], "w"))\n',
+    "work/Snakefile": """
+configfile: "config.yaml"
+workdir: "results"
+rule script:
+    output: "out"
+    script: "script.py"
+""",
+}
+
+
+def check_as_local(cluster, files, *options):
+    """Run a workflow both ways at one path; return its files, and what was printed."""
+    top, results = cluster.top / "project", []
+    for executor in ([], ["--executor=leoronic", "-j4"]):
+        shutil.rmtree(str(top), ignore_errors=True)
+        write_files(top, files)
+        code, printed = run(cluster, top / "work", "--cores=2", *executor, *options)
+        assert code == 0, printed
+        results.append(contents(top))
+    assert results[1] == results[0], printed
+    assert results[0].keys() > files.keys()
+    assert list(top.rglob(".snakemake/metadata/*")), "the bookkeeping is gone"
+    return results[0], printed
+
+
+@pytest.fixture(scope="class")
+def cluster(request, tmp_path_factory):
+    with distant_cluster(tmp_path_factory, 185, request.cls.HAS_VIEWS) as started:
+        yield started
+
+
+class TestInFullViews:
+    HAS_VIEWS = True
+
+    def test_python_rules_use_the_interpreter_and_packages_of_the_caller(self, cluster):
+        files, _ = check_as_local(cluster, PYTHON)
+        assert files["work/code"] == b"1 2\n"
+
+    def test_paths_around_the_directory_are_the_callers(self, cluster):
+        check_as_local(cluster, AROUND)
+
+    def test_the_snakefile_may_be_outside_the_working_directory(self, cluster):
+        check_as_local(cluster, MOVED, "--configfile=more.yaml")
+
+
+class TestWithoutViews:
+    HAS_VIEWS = False
+
+    def test_bash_runs_the_command_that_snakemake_would_run(self, cluster):
+        files, printed = check_as_local(cluster, COMMANDS)
+        assert files["work/module"] == b"its own module other_say\n"
+        assert files["work/hidden"] == b"2 a global 2\n"
+        assert "will not come back" not in printed
+
+    @pytest.mark.parametrize(
+        "files, options, reason",
+        [
+            (PYTHON, [], "lacks snakemake"),
+            (COMMANDS, ["--leoronic-programs=mine"], "waits for another machine"),
+        ],
+        ids=["no snakemake", "my programs"],
+    )
+    def test_a_job_that_no_node_can_run_says_why(self, cluster, files, options, reason):
+        write_files(cluster.top / reason, files)
+        folder = cluster.top / reason / "work"
+        process = start(cluster, folder, "--executor=leoronic", "-j1", "-c1", *options)
+        try:
+            assert any(reason in line for line in process.stdout)
+        finally:
+            process.send_signal(signal.SIGINT)
+            process.communicate(timeout=60)
+        assert contents(folder.parent).keys() == files.keys()
+
+    def test_the_callers_machine_runs_what_the_node_cannot(self, cluster):
+        cluster.home.call("leoronic_undrain")
+        try:
+            check_as_local(cluster, AROUND)
+            check_as_local(cluster, MOVED, "--configfile=more.yaml")
+        finally:
+            cluster.home.call("leoronic_drain")
