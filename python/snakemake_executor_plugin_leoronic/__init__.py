@@ -14,6 +14,7 @@ from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
 from snakemake_interface_executor_plugins.executors.real import RealExecutor
 from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
 from snakemake_interface_executor_plugins.settings import CommonSettings, SharedFSUsage
+from snakemake_interface_executor_plugins.utils import format_cli_arg
 
 from . import job_files, rules, shell_rules
 from .executor_settings import ExecutorSettings
@@ -113,12 +114,11 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             declared=list(variables),
             inputs=inputs,
             extras=job_files.side_files(set(inputs)),
-            is_anchored=not all(map(os.path.isabs, outside))
-            or job_files.look_upward([script or ""]),
+            is_anchored=not all(map(os.path.isabs, outside)),
         )
         if script is None or job_files.names_download(script, workflow):
             return self._through_snakemake(job, task)
-        return task
+        return _looking_at([task.script], task)
 
     def _through_snakemake(self, job: SnakemakeJob, task: JobTask) -> JobTask:
         """Return a task in which Snakemake reads the workflow, and runs this job."""
@@ -126,7 +126,9 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         hints, texts = ["snakemake", *_naming(sources), *task.hints], parameters(job)
         is_anchored = task.is_anchored or self._has_moved or bool(sources)
         for member in rules.members(job):
-            is_anchored |= shell_rules.is_cached(member, workflow)
+            if shell_rules.is_cached(member, workflow):
+                is_anchored = True
+                hints.append('cat "$SNAKEMAKE_OUTPUT_CACHE"')
             command = job_files.uncached(shell_rules.command_of(member) or "", workflow)
             if command:
                 # The programs of a deployed environment must not be looked up.
@@ -134,17 +136,17 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
                 shell = "eval" if is_deployed else "bash -c"
                 hints.append(f"{shell} {shlex.quote(command)}")
                 texts.append(command)
-        script = self.format_job_exec(job)
         path = [self._launcher.folders, task.environment.get("PATH", os.defpath)]
-        return task._replace(
-            script=script.replace("python -m snakemake", "snakemake", 1),
+        task = task._replace(
+            script=self.format_job_exec(job),
             prologue=CLEANUP,
             hints=hints,
             checks=[*task.checks, *job_files.copy_checks(job)],
             environment={**task.environment, "PATH": os.pathsep.join(path)},
             extras=[*task.extras, *self._sources.paths(job)],
-            is_anchored=is_anchored or job_files.look_upward(texts),
+            is_anchored=is_anchored,
         )
+        return _looking_at([job_files.uncached(text, workflow) for text in texts], task)
 
     def _variables(self) -> dict[str, str]:
         """Return the variables that the workflow declares or has set."""
@@ -159,7 +161,10 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         """Return the arguments for a node's Snakemake, which waits for no files."""
         # Rules may compute with `workflow.cores`, so the node gets the same number.
         cores = max(job.threads, 1) if self.cores == "all" else self.cores
-        return str(RealExecutor.get_job_args(self, job, cores=cores))
+        arguments = str(RealExecutor.get_job_args(self, job, cores=cores))
+        # Only a group's temp() outputs may be gone when they are checked here.
+        keeps_temp = self.workflow.storage_settings.notemp or not job.is_group()
+        return arguments + " --notemp" * keeps_temp
 
     def get_job_exec_prefix(self, job: SnakemakeJob) -> str:
         """Return a command that goes to where the Snakefile's `workdir:` starts."""
@@ -167,8 +172,26 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         return f"cd {start}" if self._has_moved else ""
 
     def additional_general_args(self) -> str:
-        """Keep temp() outputs on the node: they are checked and removed here."""
-        return "--notemp"
+        """Return the options that Snakemake drops or misquotes."""
+        workflow, words = self.workflow, []
+        if workflow.workflow_settings.cache is not None:
+            words += ["--cache", *workflow.workflow_settings.cache]
+        if workflow.config_settings.config_args:
+            words += ["--config", *workflow.config_settings.config_args]
+        limits = rules.limits(workflow)
+        words += ["--resources", *limits] if limits else []
+        return " ".join(map(shlex.quote, words))
+
+    def format_job_exec(self, job: SnakemakeJob) -> str:
+        """Return the command with which Snakemake runs one job."""
+        line = str(super().format_job_exec(job))
+        # Python's quoting may be no valid bash at all.
+        misquoted = format_cli_arg(
+            "--config", self.workflow.config_settings.config_args
+        )
+        return line.replace(misquoted, "", 1).replace(
+            "python -m snakemake", "snakemake", 1
+        )
 
     async def check_active_jobs(
         self, active_jobs: list[SubmittedJobInfo]
@@ -198,6 +221,14 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         """Stop polling, and remove the launcher."""
         super().shutdown()
         self._launcher.remove()
+
+
+def _looking_at(texts: list[str], task: JobTask) -> JobTask:
+    """Return a task that runs only where the outside paths in some texts exist."""
+    return task._replace(
+        checks=[*task.checks, *job_files.named_checks(texts)],
+        is_anchored=task.is_anchored or job_files.look_upward(texts),
+    )
 
 
 def _naming(paths: list[str]) -> list[str]:

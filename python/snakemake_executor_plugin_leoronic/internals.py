@@ -42,6 +42,7 @@ class Resource(Protocol):
     """A resource as a rule states it."""
 
     raw: object
+    value: object
     _evaluator: Callable[..., object]
 
     def is_evaluable(self) -> bool: ...
@@ -120,12 +121,19 @@ class Storage(Protocol):
     """The settings for file systems."""
 
     shared_fs_usage: AbstractSet[object]
+    notemp: bool
 
 
 class RemoteExecution(Protocol):
     """The settings for jobs on other machines."""
 
     precommand: str | None
+
+
+class Configuration(Protocol):
+    """The settings for `config`."""
+
+    config_args: Iterable[str] | None
 
 
 class Caching(Protocol):
@@ -143,6 +151,8 @@ class Workflow(Protocol):
     rules: Iterable[SnakemakeRule]
     configfiles: Iterable[str]
     config: Mapping[str, object]
+    config_settings: Configuration
+    global_resources: Mapping[str, Resource]
     dag: Dag
     persistence: Bookkeeping
     sourcecache: SourceCache

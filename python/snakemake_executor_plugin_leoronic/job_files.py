@@ -17,6 +17,9 @@ from .rules import members
 
 # Indexes that replace the extension of their file, as in reads.bam and reads.bai.
 INDEX_EXTENSIONS = (".bai", ".crai", ".dict")
+_ABSOLUTE_PATH = re.compile(r"""(?<![\w./}])/[^\s'"`;&|()<>,:*?]+""")
+_QUOTED_PATH = re.compile(r"""(?:^|['"])(/[^'"\n]+)""")
+_OF_THE_KERNEL = ("/dev/", "/proc/", "/sys/")
 _UPWARD_PATH = re.compile(r"""(?<![\w./])(?:\.\./)+[^\s/'"`;&|()<>,:]+""")
 
 
@@ -122,6 +125,17 @@ def presence_checks(job: SnakemakeJob, workflow: Workflow) -> list[PathCheck]:
     """Check the inputs, and the outputs' directories, outside this directory."""
     paths = (p for p in (*_declared(job, workflow), *folders(job)) if not inside(p))
     return [PathCheck(path, f"test -e {shlex.quote(path)}") for path in paths]
+
+
+def named_checks(texts: Iterable[str]) -> list[PathCheck]:
+    """Check the absolute paths outside that commands or parameters seem to name."""
+    patterns = _ABSOLUTE_PATH, _QUOTED_PATH
+    names = {name for text in texts for each in patterns for name in each.findall(text)}
+    return [
+        PathCheck(path, f"test -e {shlex.quote(path)}", is_guess=True)
+        for path in sorted(filter(os.path.exists, names))
+        if not (inside(path) or path.startswith(_OF_THE_KERNEL))
+    ]
 
 
 def copy_checks(job: SnakemakeJob) -> list[PathCheck]:

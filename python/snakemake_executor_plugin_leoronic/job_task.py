@@ -18,11 +18,11 @@ MISPLACED = 103  # that of a task whose node lacks one of its paths; nothing has
 # What a job's own exit codes become, so that they do not look like those.
 DISGUISES = {REFUSED: 102, MISPLACED: 104}
 # These travel in variables, because a line's paths are sent, and may be redirected.
-SETUP, DIRECTORY = "SNAKEMAKE_LEORONIC_SETUP", "SNAKEMAKE_LEORONIC_DIRECTORY"
+SETUP, ANCHOR = "SNAKEMAKE_LEORONIC_SETUP", "SNAKEMAKE_LEORONIC_ANCHOR"
 # A little below what Leoronic accepts for one task.
 TEXT_BYTES_MAX = 100_000  # of the line and the setup together
 ROOTS_MAX = 500  # absolute paths in the line that lead into the directory
-SENDS_MAX, SENDS_BYTES_MAX = 9000, 450_000
+SENDS_MAX, SENDS_BYTES_MAX = 3900, 450_000
 SEND_OVERHEAD_BYTES = 8
 
 
@@ -31,6 +31,7 @@ class PathCheck(NamedTuple):
 
     path: str
     command: str
+    is_guess: bool = False  # It may make a task anchored, but never fails one.
 
 
 class JobTask(NamedTuple):
@@ -74,8 +75,8 @@ def invocation(task: JobTask) -> Invocation:
     variables = {SETUP: setup, "leoronic_unlisted": ".snakemake"}  # Each has its own.
     line = f'bash -c "${SETUP}" || exit; {command}; {_ending()}'
     if is_anchored:  # In a subshell, so that the prologue's trap keeps the workspace.
-        variables[DIRECTORY] = directory
-        line = f'(cd "${DIRECTORY}" || exit; LEORONIC_WORKSPACE=$PWD; {line}); exit'
+        variables[ANCHOR] = f"cd {shlex.quote(directory)} && LEORONIC_WORKSPACE=$PWD"
+        line = f'(eval "${ANCHOR}" || exit; {line}); exit'
     line = f"{task.prologue}; {line}"
     for hint in task.hints:
         if _fits(setup + line + hint):
@@ -107,7 +108,9 @@ def _first(paths: Sequence[str], size: int) -> list[str]:
 def _setup(task: JobTask) -> str:
     complain = 'echo "leoronic: $LEORONIC_NODE does not have your $1" >&2'
     commands = [f"lacks() {{ {complain}; exit {MISPLACED}; }}"]
-    commands += (f"{test} || lacks {shlex.quote(path)}" for path, test in task.checks)
+    for path, test, is_guess in task.checks:
+        if not (is_guess and task.is_anchored):
+            commands.append(f"{test} || lacks {shlex.quote(path)}")
     for folder in map(shlex.quote, task.folders):
         commands.append(f"test -d {folder} || mkdir -p -- {folder} || exit")
     return "\n".join(commands)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import inspect
 import math
 
-from .internals import Resource, SnakemakeJob
+from .internals import Resource, SnakemakeJob, Workflow
 
 
 def members(job: SnakemakeJob) -> list[SnakemakeJob]:
@@ -25,6 +25,12 @@ def resource_options(job: SnakemakeJob) -> list[str]:
     if isinstance(megabytes, int) and megabytes > 0 and not is_guess:
         options += ["-m", "%dK" % math.ceil(megabytes * 1e6 / 1024)]
     return options
+
+
+def limits(workflow: Workflow) -> list[str]:
+    """Return the values of --resources, which cap those that a rule sees."""
+    resources = workflow.global_resources.items()
+    return [f"{name}={each.value}" for name, each in resources if name[0] != "_"]
 
 
 def is_default(job: SnakemakeJob, name: str) -> bool:

@@ -65,13 +65,18 @@ rule script:
     script: "scripts/shout.py"
 rule first:
     output: temp("first")
-    group: "pair"
+    group: "chain"
     shell: "echo one >{output}"
 rule second:
     input: "first"
-    output: "second"
-    group: "pair"
+    output: temp("double")
+    group: "chain"
     shell: "cat {input} {input} >{output}"
+rule third:
+    input: "double"
+    output: "second"
+    group: "chain"
+    shell: "test ! -e first; cat {input} >{output}"
 """
 SCRIPT = """
 text = open(snakemake.input[0]).read().upper()
@@ -211,6 +216,18 @@ def test_scripts_and_groups_are_run_by_the_snakemake_of_the_node(cluster, tmp_pa
     assert (folder / "result").read_text() == "ONE\nONE\n2"
     assert not (folder / "result").stat().st_mode & 0o222
     assert "Nothing to be done" in run(cluster, folder, "--dry-run")[1]
+
+
+def test_an_active_venv_does_not_rule_out_a_node_with_its_own_snakemake(cluster):
+    venv = cluster.top / "venv"  # The node cannot see it.
+    write_files(venv, {"pyvenv.cfg": "", "bin/snakemake": ""})
+    (venv / "bin/snakemake").chmod(0o755)
+    snakefile = 'rule a:\n    output: "a"\n    run: shell("echo done >a")\n'
+    folder = project(cluster, "active", snakefile)
+    path = f"{venv}/bin:{cluster.home.env['PATH']}"
+    code, printed = run(cluster, folder, "--executor=leoronic", "-j1", PATH=path)
+    assert code == 0, printed
+    assert (folder / "a").read_text() == "done\n"
 
 
 def test_scripts_and_files_that_rules_do_not_declare_are_sent(cluster):

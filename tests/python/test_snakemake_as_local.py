@@ -67,11 +67,13 @@ PYTHON = {
     "work/script.py": """
 import os, sys, yaml
 path = os.environ["PATH"].split(":")[0]
-print(sys.prefix, yaml.__file__, path, file=open(snakemake.output[0], "w"))
+values = snakemake.config, snakemake.resources.gpu
+print(sys.prefix, yaml.__file__, path, values, file=open(snakemake.output[0], "w"))
 """,
     "work/Snakefile": """
 rule script:
     output: "script"
+    resources: gpu=4
     script: "script.py"
 rule code:
     output: "code"
@@ -98,6 +100,10 @@ rule absolute:
     input: os.path.abspath("../data/in")
     output: "absolute"
     shell: "cp {input:q} {output}"
+rule named:
+    output: "named"
+    params: os.path.abspath("../data/optional")
+    shell: "cat {params:q} >{output} || true"
 rule many_paths:
     output: "many"
     params: [os.path.abspath("Snakefile")] * 1100
@@ -105,6 +111,12 @@ rule many_paths:
 """
     + ALL,
 }
+GATHER = """
+rule gather:
+    input: expand("in/{number}", number=range(4100))
+    output: "sum"
+    shell: "cat {input} | cksum >{output}"
+"""
 MOVED = {
     "work/config.yaml": "first: 1\n",
     "work/more.yaml": "second: 2\n",
@@ -144,11 +156,17 @@ class TestInFullViews:
     HAS_VIEWS = True
 
     def test_python_rules_use_the_interpreter_and_packages_of_the_caller(self, cluster):
-        files, _ = check_as_local(cluster, PYTHON)
+        options = "--resources=gpu=1", "--config", r"tab=\t", "text=it's $x"
+        files, _ = check_as_local(cluster, PYTHON, *options)
         assert files["work/code"] == b"1 2\n"
 
     def test_paths_around_the_directory_are_the_callers(self, cluster):
-        check_as_local(cluster, AROUND)
+        _, printed = check_as_local(cluster, AROUND)
+        assert "./ " not in printed, "the whole directory was sent"
+
+    def test_a_job_may_have_more_inputs_than_a_task_has_options(self, cluster):
+        files = {f"work/in/{number}": str(number) for number in range(4100)}
+        check_as_local(cluster, {**files, "work/Snakefile": GATHER})
 
     def test_the_snakefile_may_be_outside_the_working_directory(self, cluster):
         check_as_local(cluster, MOVED, "--configfile=more.yaml")
@@ -183,9 +201,18 @@ class TestWithoutViews:
         assert contents(folder.parent).keys() == files.keys()
 
     def test_the_callers_machine_runs_what_the_node_cannot(self, cluster):
-        cluster.home.call("leoronic_undrain")
+        write_files(cluster.top / "lacking", AROUND)
+        folder = cluster.top / "lacking/work"
+        process = start(cluster, folder, "named", "absolute", "-eleoronic", "-j2")
         try:
+            lacks = (line for line in process.stdout if "does not have your" in line)
+            assert next(lacks) != next(lacks)
+            cluster.home.call("leoronic_undrain")
+            process.communicate(timeout=180)
+            assert (folder / "named").read_text() == "undeclared\n"
+            assert (folder / "absolute").read_text() == "declared\n"
             check_as_local(cluster, AROUND)
             check_as_local(cluster, MOVED, "--configfile=more.yaml")
         finally:
+            process.kill()
             cluster.home.call("leoronic_drain")
