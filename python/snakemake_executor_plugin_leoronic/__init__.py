@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import shlex
+from concurrent.futures import ThreadPoolExecutor
 from typing import AsyncIterator
 
 from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
@@ -60,6 +61,8 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         self._launcher = Launcher()
         self._threads_checked = {0, 1}
         self._clients: set[Client] = set()
+        # In the main thread, Ctrl-C could leave a client started but not yet known.
+        self._starter = ThreadPoolExecutor(max_workers=1)
         # Outputs are here when a job ends, as on a shared disk. Only if Snakemake knows
         # that does it apply touch(), ensure(), protected() and directory() to them.
         shared = {SharedFSUsage.INPUT_OUTPUT}
@@ -77,13 +80,17 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         job_files.prepare(job, self.workflow)
         self._check_threads(job)
         try:
-            client = Client(self._leoronic, self._task(job))
+            client = self._starter.submit(self._start, self._task(job)).result()
         except OSError as error:
             self.report_job_error(info, msg=f"Cannot start leoronic run: {error}. ")
             return
-        self._clients.add(client)
         info.aux = {"client": client}
         self.report_job_submission(info)
+
+    def _start(self, task: JobTask) -> Client:
+        client = Client(self._leoronic, task)
+        self._clients.add(client)
+        return client
 
     def _check_threads(self, job: SnakemakeJob) -> None:
         if job.threads in self._threads_checked:
@@ -211,6 +218,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
 
     def cancel_jobs(self, active_jobs: list[SubmittedJobInfo]) -> None:
         """Stop every task. `active_jobs` lacks those that are being checked."""
+        self._starter.shutdown()
         clients = list(self._clients)
         for client in clients:
             client.terminate()
@@ -220,6 +228,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
     def shutdown(self) -> None:
         """Stop polling, and remove the launcher."""
         super().shutdown()
+        self._starter.shutdown()
         self._launcher.remove()
 
 

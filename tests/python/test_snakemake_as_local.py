@@ -185,7 +185,7 @@ class TestWithoutViews:
         "files, options, reason",
         [
             (PYTHON, [], "lacks snakemake"),
-            (COMMANDS, ["--leoronic-programs=mine"], "waits for another machine"),
+            (COMMANDS, ["--leoronic-programs=mine"], "draining"),
         ],
         ids=["no snakemake", "my programs"],
     )
@@ -194,7 +194,8 @@ class TestWithoutViews:
         folder = cluster.top / reason / "work"
         process = start(cluster, folder, "--executor=leoronic", "-j1", "-c1", *options)
         try:
-            assert any(reason in line for line in process.stdout)
+            waits = (line for line in process.stdout if "waits for another" in line)
+            assert reason in next(waits)
         finally:
             process.send_signal(signal.SIGINT)
             process.communicate(timeout=60)
