@@ -3,52 +3,18 @@
 from __future__ import annotations
 
 import itertools
-import linecache
 import os
 import pickle
-import sys
-from contextlib import contextmanager
-from importlib.machinery import FileFinder
-from typing import Iterator, Mapping, Sequence
+from typing import Iterator, Mapping
 
 from ..inputs import states
 from ..messages import LENGTH, Look, Sight, Use, Whose
-from .look_log import PAUSE, RESUME, LookLog, Touch, shape_of
+from . import own_reading
+from .look_log import LookLog, Touch, shape_of
+from .own_reading import unobserved
 from .surroundings import Surroundings
 
 SCANNED_MAX = 5000  # entries of a workspace; a larger one counts as written
-
-
-@contextmanager
-def unobserved() -> Iterator[None]:
-    """Use files in this thread, without making results depend on them."""
-    os.access(PAUSE, os.F_OK)
-    try:
-        yield
-    finally:
-        os.access(RESUME, os.F_OK)
-
-
-# Python lists each folder of sys.path, and reads the script to show a warning. Results
-# would then depend on every name beside the script, and on every line in it.
-PYTHONS_OWN = (
-    (FileFinder, "_fill_cache"),
-    (linecache, "updatecache"),
-    (linecache, "checkcache"),
-)
-
-
-class FailedImports:
-    """The last finder in sys.meta_path. It shows the tracer what was sought in vain."""
-
-    def find_spec(
-        self, name: str, path: Sequence[str] | None = None, target: object = None
-    ) -> None:
-        """Look where the module would be."""
-        start = name.rpartition(".")[2]
-        for folder in sys.path if path is None else path:
-            for ending in ".py", "/__init__.py":
-                os.access(f"{folder or '.'}/{start}{ending}", os.F_OK)
 
 
 class FileWatch:
@@ -79,10 +45,7 @@ class FileWatch:
             tracer.start(LookLog(self._here, sent, self._log).on_act, self._log)
         except (AttributeError, ImportError, OSError) as problem:
             return str(problem)
-        for owner, name in PYTHONS_OWN:
-            if hasattr(owner, name):
-                setattr(owner, name, unobserved()(getattr(owner, name)))
-        sys.meta_path.append(FailedImports())
+        own_reading.hide(self._here.is_irrelevant)
         return ""
 
     def _read(self) -> None:

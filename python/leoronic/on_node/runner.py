@@ -29,9 +29,10 @@ from ..messages import (
 )
 from ..pickling.process_state import Ambience
 from ..source import PYTHON
-from .file_watch import FileWatch, unobserved
+from .file_watch import FileWatch
 from .importer import Importer
 from .observers import DescriptorCapture, flush_streams, open_scratch
+from .own_reading import unobserved
 from .surroundings import Surroundings
 
 Call = Tuple[Callable[..., object], Sequence[object], Mapping[str, object]]

@@ -19,7 +19,7 @@ IRRELEVANT = (
     r"|/etc/(?:ld\.so\.|hosts$|resolv\.conf$|mtab$)"
     r"|.*/(?:__pycache__|\.cache/(?:matplotlib|fontconfig|pip)|leoronic-stubs)"
     r"|.*/(?:site|dist)-packages/[^/]+/(?!__init__\.py$)(?:.*\.(?:py|so[.\d]*)|[^.]*)$"
-    r"|(?:/usr/lib\w*|/lib\w*|%s)/(?!.*-packages/)"
+    r"|(?:/usr/lib\w*|/lib\w*|%s)(?:/(?!.*-packages/)|$)"
 )
 INSTALLED_PACKAGE = re.compile(r"/(?:site|dist)-packages(?:/|$)")
 INSTALLED = "/usr", "/bin", "/sbin", "/etc", "/var/lib/dpkg", "/snap", "/nix"

@@ -34,7 +34,7 @@ class SystemCall(NamedTuple):
     name: str
     numbers: tuple[int, int, int, int]  # by column; 0 if there is no such call
     acts: dict[int, Act]  # by the position of the path among the arguments
-    flags: int = 0  # the position of flags that can turn it into fstat
+    exemptions: tuple[tuple[int, int], ...] = ()  # positions, with values that pass
 
     @property
     def has_directories(self) -> bool:
@@ -45,14 +45,20 @@ class SystemCall(NamedTuple):
 # The kernel's codes for x86_64, i386, arm, aarch64 and riscv64, with their columns.
 COLUMNS = {0xC000003E: 0, 0x40000003: 1, 0x40000028: 2, 0xC00000B7: 3, 0xC00000F3: 3}
 SECCOMP = 317, 354, 383, 277
+AT_EMPTY_PATH = 0x1000  # turns fstatat into fstat
+# An absolute path needs no directory, so that argument can carry this mark instead.
+UNREPORTED = 0x7FFFFF4C
+MARKED = 0, UNREPORTED
 CALLS = (
     SystemCall("io_uring_setup", (425, 425, 425, 425), {0: Act.HIDE}),  # must be first
-    SystemCall("openat", (257, 295, 322, 56), {1: Act.OPEN}),
+    SystemCall("openat", (257, 295, 322, 56), {1: Act.OPEN}, (MARKED,)),
     SystemCall("open", (2, 5, 5, 0), {0: Act.OPEN}),
     SystemCall("openat2", (437, 437, 437, 437), {1: Act.UPDATE}),
     SystemCall("creat", (85, 8, 8, 0), {0: Act.REPLACE}),
-    SystemCall("fstatat", (262, 300, 327, 79), {1: Act.STAT}, flags=3),
-    SystemCall("statx", (332, 383, 397, 291), {1: Act.STAT}),
+    SystemCall(
+        "fstatat", (262, 300, 327, 79), {1: Act.STAT}, (MARKED, (3, AT_EMPTY_PATH))
+    ),
+    SystemCall("statx", (332, 383, 397, 291), {1: Act.STAT}, (MARKED,)),
     SystemCall("stat", (4, 106, 106, 0), {0: Act.STAT}),
     SystemCall("lstat", (6, 107, 107, 0), {0: Act.STAT}),
     SystemCall("stat64", (0, 195, 195, 0), {0: Act.STAT}),
@@ -92,7 +98,6 @@ INSTRUCTION = struct.Struct("HBBI")  # a code, how far to jump if true or false,
 LOAD, IF_EQUAL, RETURN = 0x20, 0x15, 0x06
 NUMBER_AT, ARCHITECTURE_AT, ARGUMENTS_AT = 0, 4, 16
 ALLOW, REPORT = 0x7FFF0000, 0x7FF00000
-AT_EMPTY_PATH = 0x1000
 
 
 def act_of_open(flags: int) -> Act:
@@ -115,9 +120,9 @@ def filter_program() -> bytes:
         block = [(LOAD, 0, 0, NUMBER_AT)]
         for row, call in enumerate(CALLS):
             then = [(RETURN, 0, 0, REPORT | row)]
-            if call.flags:
-                flags = LOAD, 0, 0, ARGUMENTS_AT + 8 * call.flags
-                then[:0] = flags, (IF_EQUAL, 0, 1, AT_EMPTY_PATH), (RETURN, 0, 0, ALLOW)
+            for position, value in call.exemptions:
+                load = LOAD, 0, 0, ARGUMENTS_AT + 8 * position
+                then[:0] = load, (IF_EQUAL, 0, 1, value), (RETURN, 0, 0, ALLOW)
             if call.numbers[column]:
                 block += [(IF_EQUAL, 0, len(then), call.numbers[column]), *then]
         block.append((RETURN, 0, 0, ALLOW))

@@ -33,8 +33,8 @@ from ..messages import (
     digest_of,
     encode,
 )
-from .file_watch import unobserved
 from .observers import open_scratch
+from .own_reading import unobserved
 from .runner import InitializerError, Runner, UnfitError
 from .surroundings import Surroundings
 

@@ -21,8 +21,8 @@ TOP_MODULES = (
 )
 # What every worker imports is sent compiled too. Another Python takes the source.
 COMPILED = (
-    *("on_node/", "control", "messages", "restore", "source"),
-    *("inputs/sta", "pickling/process_state"),
+    *("on_node/", "classes", "control", "messages", "modules", "restore", "source"),
+    *("__init__", "inputs/sta", "pickling/process_state"),
 )
 UNCHECKED = b"\1" + bytes(11)  # the header of bytecode that is valid for any source
 
