@@ -1,6 +1,6 @@
 """The remote generator that stores the inputs of a Python pool's tasks.
 
-The pool has chosen them, and copied them at submit; see leoronic/inputs/staging.py.
+The pool has chosen them, and copied them at submit; see leoronic/inputs/handover.py.
 Here they get the links of the real directory, and its index, as a command's inputs do.
 """
 
@@ -20,7 +20,7 @@ from commands.port.wording import quoted
 from commands.software import exported
 from commands.software.code_variables import Code
 from commands.software.survey import Shell, Survey, Surveyor
-from leoronic.inputs.staging import DESCRIPTION, FILES, Staging
+from leoronic.inputs.handover import DESCRIPTION, FILES, Handover
 from leoronic.inputs.tree import Outside, Tree, join
 from node.contents import sqlite_files
 from node.view.indexing import Claims
@@ -34,14 +34,14 @@ def store_staged(site: WorkSite, fields: Json) -> Iterator[Json]:
     try:
         tree = Tree(request.directory, site.is_protected)
         with open(f"{request.staged}/{DESCRIPTION}", "rb") as file:
-            staging = Staging(**json.load(file))
+            handover = Handover(**json.load(file))
     except OSError as error:
         message = f"cannot read {quoted(error.filename)}: {error.strerror}"
         raise UsageError(message) from None
     except (TypeError, ValueError):
         raise UsageError("the pool is newer than its node. Update that") from None
     sources = _sources(tree, f"{request.staged}/{FILES}")
-    survey = _survey(site, tree, request, staging, set(sources))
+    survey = _survey(site, tree, request, handover, set(sources))
     snapshot = Snapshot(site.contents, tree.top, tree.followed)
     snapshot.sources = sources
     inputs = snapshot.take(sorted(sources), [()])
@@ -77,19 +77,23 @@ def _sources(tree: Tree, copies: str) -> dict[str, str]:
 
 
 def _survey(
-    site: WorkSite, tree: Tree, request: InputRequest, staging: Staging, sent: set[str]
+    site: WorkSite,
+    tree: Tree,
+    request: InputRequest,
+    handover: Handover,
+    sent: set[str],
 ) -> Survey:
-    shell = Shell(exported.travelling(staging.variables))
+    shell = Shell(exported.travelling(handover.variables))
     survey = Surveyor(site, tree, shell, request.variables, ()).survey((), Code(), True)
     submitter = survey.submitter._replace(
-        serves_views=staging.uses_views,
+        serves_views=handover.uses_views,
         is_pool=True,
-        wants_trace=staging.outlives_script,
-        is_plain_at_home=staging.is_plain_at_home,
-        missed=tuple(staging.missed[-MISSES_MAX:]),
+        wants_trace=handover.outlives_script,
+        is_plain_at_home=handover.is_plain_at_home,
+        missed=tuple(handover.missed[-MISSES_MAX:]),
     )
     environ = {**site.environ, **shell.variables, **request.variables}
-    environ["PYTHONPATH"] = os.pathsep.join(staging.prefixes)
-    claims = Claims(staging.outside, sent, staging.unignored)
+    environ["PYTHONPATH"] = os.pathsep.join(handover.prefixes)
+    claims = Claims(handover.outside, sent, handover.unignored)
     survey = survey._replace(submitter=submitter)
     return with_index(survey, site, tree, claims, environ, stores=True)

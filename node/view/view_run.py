@@ -7,7 +7,7 @@ import re
 from contextlib import suppress
 from typing import Callable, Iterable
 
-from leoronic.inputs.staging import WAY_VARIABLE
+from leoronic.inputs.handover import WAY_VARIABLE
 from node.contents.delivery_notes import listed
 from node.contents.filesystem import remove_tree, status_of
 from node.contents.manifest import OUTSIDE, Entry, Kind

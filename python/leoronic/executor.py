@@ -45,8 +45,8 @@ class Cluster(futures.Executor):
 
     name          With a name, calls go on after the script has ended, and another run
                   of the script gets their results. Without, they end with the pool.
-    send          Files and directories that calls read, besides those that Leoronic
-                  finds by itself. Files that calls write come back here.
+    send          Files and directories to send ahead. Calls fetch any other when they
+                  use it, and files that they write come back here.
     max_workers   At most this many calls run at once. By default, one for each core.
     initializer   Is called with `initargs` in each process, before its first call.
     max_tasks_per_child

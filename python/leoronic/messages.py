@@ -246,7 +246,7 @@ class Broken(NamedTuple):
     traceback: str
 
 
-class Origin(NamedTuple):
+class ScriptSite(NamedTuple):
     """The script's machine, as a task needs to know it."""
 
     directory: str
@@ -254,7 +254,9 @@ class Origin(NamedTuple):
     identity_above: str  # of its parent
     home: str  # the user's
     prefix: str  # sys.prefix
+    python_path: str  # PYTHONPATH
     named: Sequence[str]  # paths outside the directory that the calls name
+    present: Sequence[str]  # those of them that exist
     since_ns: int  # when the task was added, by that machine's clock
     is_in_place: bool  # without a view there, calls run in the directory itself
     is_observed: bool
@@ -264,7 +266,7 @@ class Plan(NamedTuple):
     """The input of a task, stored in its program folder."""
 
     setup: Setup
-    origin: Origin
+    origin: ScriptSite
     files: dict[str, str]  # those that were sent ahead: path -> digest
     blobs: dict[str, bytes]  # the small ones; each large one is a file of its own
     calls: dict[str, list[Request]]  # by task id; empty for warm workers

@@ -1,6 +1,6 @@
 """Tells the user's own modules from installed ones, and reads their source.
 
-Installed modules never travel: a node has them or is unfit. The user's own do.
+Installed modules come from a view, or from the node. The user's own travel with calls.
 """
 
 from __future__ import annotations

@@ -89,7 +89,7 @@ import glob, os, pathlib
 from leoronic import Cluster
 
 def find():
-    return glob.glob("../data/*.csv")
+    pathlib.Path("found").write_text(str(glob.glob("../data/*.csv")))
 
 def save():
     pathlib.Path("../saved").write_text("x")
@@ -105,8 +105,43 @@ with Cluster(NAME) as pool:
     reading, writing, answer = out.splitlines()
     assert f"it does not see {folder.parent}/data)" in reading
     assert f"it cannot write {folder.parent}/saved)" in writing
-    assert answer == "False"
+    assert answer == "False" and not (folder / "found").exists()
     assert f"does not see {folder.parent}/data, so results may differ" in err
+
+
+def test_a_warm_worker_without_views_does_not_hide_a_new_file(plain):
+    text = """
+import os
+from leoronic import Cluster
+
+with Cluster(max_workers=1) as pool:
+    for _ in range(2):
+        pool.submit(os.path.exists, os.path.abspath("../../late")).result()
+        open("../../late", "w").close()
+"""
+    assert f"does not see {plain.top}/late" in plain.output(plain.folder(), text)[1]
+
+
+def test_a_pool_inside_a_view_uses_its_callers_files(in_view):
+    text = """
+import pathlib
+from leoronic import Cluster
+
+def inner(x):
+    found = pathlib.Path("made").read_text() + pathlib.Path("../k").read_text()
+    pathlib.Path("result").write_text(found)
+
+def outer():
+    pathlib.Path("made").write_text("made ")
+    with Cluster(memory="1M") as pool:  # With an option, its calls are tasks.
+        pool.submit(inner, 1).result()
+
+Cluster().submit(outer).result()
+print(open("result").read())
+"""
+    folder = in_view.folder()
+    (folder / "../k").write_text("beside")
+    assert in_view.output(folder, text) == ("made beside\n", "")
 
 
 def test_a_directory_too_large_for_placeholders_gives_no_wrong_count(plain):
@@ -199,3 +234,22 @@ with Cluster(NAME) as pool:
         "only_there",
         "ModuleNotFoundError(\"No module named 'nowhere'\")",
     ]
+
+
+@pytest.mark.parametrize("name", ["", "illegal"])
+def test_a_processor_too_old_for_the_scripts_packages_uses_its_own(in_view, name):
+    text = """
+import os, resource, signal, sys
+from leoronic import Cluster
+
+def call(prefix):
+    if sys.prefix == prefix:
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        os.kill(os.getpid(), signal.SIGILL)
+    return "own"
+
+print(Cluster(NAME).submit(lambda text: call(text[::-1]), sys.prefix[::-1]).result())
+"""
+    folder = in_view.folder()
+    python = environment(folder / ".venv", "1")
+    assert run(in_view.node, folder, text, python=python, NAME=name) == "own\n"

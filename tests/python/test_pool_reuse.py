@@ -149,3 +149,15 @@ print(*Cluster("debugged").submit(debug).result(), os.path.exists("written"))
     second, err = begin(node, tmp_path, text).communicate(timeout=100)
     assert first.split()[::2] == second.split()[::2] == ["0", "True"]
     assert first != second and "could not tell what they rest on" in err
+
+
+def test_a_line_runs_again_when_its_variable_has_changed(node, tmp_path):
+    text = """
+from leoronic import Cluster
+print(Cluster("line").shell("echo ${SIZE}0 $SRANDOM").result().stdout.decode())
+"""
+    found = []
+    for size in "112":
+        node.env["SIZE"] = size
+        found.append(run(node, tmp_path, text).split())
+    assert found[0] == found[1] and (found[0][0], found[2][0]) == ("10", "20")

@@ -5,7 +5,7 @@ looks as if it used files, the small files of the directory tree. Together they 
 `View`. That is only a prefetch: the task gets any other file as a command would.
 
 A running worker has the view that it was started with. `Interest.accepts` guesses
-whether that is still good enough for a later call, and pool/checks.py makes sure.
+whether that is still good enough for a later call, and pool/file_checks.py makes sure.
 """
 
 from __future__ import annotations

@@ -117,7 +117,7 @@ def named_entries(text: str) -> list[str]:
     if path == os.getcwd() or os.path.isfile(path):
         return [path]  # Of the script's directory, only the small files go.
     entries, size = [], 0
-    for entry in walk(path, skips_hidden=True):
+    for entry in walk(path, skips_caches=True):
         entries.append(entry)
         size += os.path.getsize(entry) if os.path.isfile(entry) else 0
         if size > NAMED_BYTES or len(entries) > NAMED_ENTRIES:
@@ -125,7 +125,7 @@ def named_entries(text: str) -> list[str]:
     return entries
 
 
-def walk(top: str, skips_hidden: bool = False) -> Iterator[str]:
+def walk(top: str, skips_caches: bool = False) -> Iterator[str]:
     """Yield a path and everything under it, following links that make no loop."""
     yield top
     for folder, directories, files in os.walk(top, followlinks=True):
@@ -133,12 +133,12 @@ def walk(top: str, skips_hidden: bool = False) -> Iterator[str]:
         directories[:] = [
             name
             for name in sorted(directories)
-            if not (skips_hidden and (name[0] == "." or name in CACHES))
+            if not (skips_caches and name in CACHES)
             and not is_under(real, [os.path.realpath(os.path.join(folder, name))])
         ]
         for name in [*directories, *sorted(files)]:
             path = os.path.join(folder, name)
-            if _status(path) and not (skips_hidden and name[0] == "."):
+            if _status(path):
                 yield path
 
 

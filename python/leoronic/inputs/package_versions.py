@@ -18,13 +18,13 @@ _ASSIGNED = re.compile(rb"^__version__\s*(?::\s*str\s*)?=\s*['\"]([\w.+!-]+)", r
 
 
 def version_of(package: str) -> str:
-    """Return the version of a top-level package; "" if it is not an installed one."""
+    """Return the version of a top-level package; "" if it is absent or standard."""
     if package[:1] == "_" or modules.is_standard(package):
         return ""
     location = modules.location_of(package)
-    if "-packages/" not in location:
+    if not location:
         return ""
-    folder = "".join(location.rpartition("-packages/")[:2])
+    folder = os.path.dirname(location.rpartition("/__init__.")[0] or location) + "/"
     with suppress(OSError):
         found = (_METADATA.fullmatch(name) for name in sorted(os.listdir(folder)))
         installed = [match for match in found if match]

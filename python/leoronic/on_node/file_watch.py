@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import os
 import pickle
+from contextlib import suppress
 from typing import Iterator, Mapping
 
 from ..inputs import states
@@ -29,6 +30,7 @@ class FileWatch:
         self._looks: list[Look] = []
         self._touched: dict[str, Touch] = {}  # since a call last returned
         self._shapes: dict[str, tuple[int, ...]] = {}  # of what calls may have written
+        self._latest: list[Touch] = []  # those before that
         self._has_written = False
         obstacle = self._start_tracer(sent)
         self._scans = bool(obstacle) and here.sight is not Sight.IN_PLACE
@@ -60,8 +62,8 @@ class FileWatch:
             if isinstance(message, Look):
                 self._looks.append(message)
                 continue
-            if message.looks:
-                self._touched[message.path] = message
+            first = self._touched.get(message.path, message)
+            self._touched[message.path] = message._replace(before=first.before)
             if message.is_kept and not self._has_written:
                 self._shapes.setdefault(message.path, message.before)
 
@@ -69,12 +71,19 @@ class FileWatch:
         """Return what is new. With results, that includes what calls have left."""
         self._read()
         looks, self._looks = self._looks, []
-        if has_results and self._touched:
-            with unobserved():
-                for touch in self._touched.values():
-                    looks += _left_by(touch)
-            self._touched = {}
+        if has_results:
+            self._latest, self._touched = list(self._touched.values()), {}
+            looks += (
+                x for touch in self._latest if touch.looks for x in _left_by(touch)
+            )
         return looks
+
+    def drop_latest_writes(self) -> None:
+        """Remove the files that were written for the latest results."""
+        for touch in self._latest:
+            with unobserved(), suppress(OSError):
+                if touch.is_kept and shape_of(touch.path) != touch.before:
+                    os.unlink(touch.path)
 
     def forgive_writes(self) -> None:
         """Accept what the initializer has written, so that it delays no result."""
@@ -95,6 +104,7 @@ class FileWatch:
             return {p: shape_of(p) for p in itertools.islice(paths, SCANNED_MAX)}
 
 
+@unobserved()
 def _left_by(touch: Touch) -> list[Look]:
     status, state = states.status_at(touch.path), states.contents_at(touch.path)
     inode = status.st_ino if status else 0

@@ -122,7 +122,8 @@ class LookLog:
             is_kept = any(self._here.is_kept(path, look.whose) for look in looks)
             if (Use.STAT, path) not in self._noted:
                 looks = [look for look in looks if not look.whose.is_scripts]
-            self._write(Touch(path, shape_of(path), is_kept, looks))
+            if is_kept or looks:
+                self._write(Touch(path, shape_of(path), is_kept, looks))
 
     def _looks(
         self, use: Use, path: str, status: os.stat_result | None, has_climbed: bool

@@ -13,6 +13,7 @@ from collections import deque
 from typing import Callable, Mapping, Sequence, Tuple, cast
 
 from .. import restore
+from ..inputs.states import lies_in
 from ..messages import (
     OUTSIDE,
     PROTOCOL,
@@ -25,6 +26,7 @@ from ..messages import (
     Seen,
     Source,
     Use,
+    Whose,
     identity_of,
 )
 from ..pickling.process_state import Ambience
@@ -71,8 +73,7 @@ class Runner:
         )
         faulthandler.enable(self.stderr.original)
         self._ambience = Ambience(plan.setup)
-        if not here.sight.has_scripts_machine:  # Or each would count as a missing file.
-            sys.path[:] = filter(os.path.exists, sys.path)
+        here.arrange_imports(plan.setup.path)
         self._watch = FileWatch(here, plan.files, open_scratch(scratch))
         self._has_reported = False
         self._compares_packages = not (
@@ -257,6 +258,18 @@ class Runner:
             seen=seen,
         )
 
+    def refuse_if_misplaced(self, report: Report) -> None:
+        """Raise UnfitError if a call has sought a named path above its workspace.
+
+        The files that it has written are removed first. Those of a task go home before
+        the script can object, and the script may be gone.
+        """
+        for look in report.seen.looks if report.seen else ():
+            is_wrong = look.whose is Whose.MISPLACED and not look.state
+            if is_wrong and lies_in(look.path, *self._here.origin.present):
+                self._watch.drop_latest_writes()
+                raise UnfitError(f"it does not see {look.path}")
+
     def _new_versions(self) -> dict[str, str]:
         """Return the versions of the packages imported since the last time."""
         if len(sys.modules) == len(self._modules):
@@ -266,7 +279,8 @@ class Runner:
 
             known, self._modules = self._modules, set(sys.modules)
             tops = (name for name in self._modules - known if "." not in name)
-            versions = {name: version_of(name) for name in tops}
+            own = {name for each in self._definitions.values() for name in each.sources}
+            versions = {name: version_of(name) for name in tops if name not in own}
         return {name: version for name, version in versions.items() if version}
 
 

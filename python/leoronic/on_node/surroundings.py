@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 import re
 import sys
-from typing import Iterator
+from typing import Iterator, Sequence
 
-from ..inputs.staging import WAY_VARIABLE
+from ..inputs.handover import WAY_VARIABLE
 from ..inputs.states import lies_in, status_at
-from ..messages import OUTSIDE, Origin, Sight, Whose, identity_of
+from ..messages import OUTSIDE, ScriptSite, Sight, Whose, identity_of
 
 CALLERS_ROOT = "/.leoronic/caller"  # in a full view; see node/view/mount_plan.py
 # The kernel's files, caches and the insides of libraries. One file of each installed
@@ -28,7 +28,7 @@ INSTALLED = "/usr", "/bin", "/sbin", "/etc", "/var/lib/dpkg", "/snap", "/nix"
 class Surroundings:
     """Create it in the task's workspace. It may change to the script's directory."""
 
-    def __init__(self, origin: Origin) -> None:
+    def __init__(self, origin: ScriptSite) -> None:
         self.origin = origin
         self.sight = _sight(origin, os.environ.pop(WAY_VARIABLE, ""))
         self.workspace = os.getcwd()
@@ -51,6 +51,15 @@ class Surroundings:
     def has_scripts_packages(self) -> bool:
         """Whether an import finds what it would in the script."""
         return self.sight.has_scripts_machine and sys.prefix == self.origin.prefix
+
+    def arrange_imports(self, scripts_path: Sequence[str]) -> None:
+        """Put sys.path in the script's order, if this process has its packages."""
+        if not self.has_scripts_packages:  # An absent folder would count as a gap.
+            sys.path[:] = filter(os.path.exists, sys.path)
+            return
+        sys.path[1:] = dict.fromkeys([*scripts_path, *sys.path[1:]])
+        if self.origin.python_path:
+            os.environ["PYTHONPATH"] = self.origin.python_path
 
     def is_on_the_way(self, path: str) -> bool:
         """Return whether a path is a directory that every process is sure to have."""
@@ -110,6 +119,7 @@ class Surroundings:
                 yield self._beside(path), Whose.DOUBTFUL
 
     def _is_named(self, path: str) -> bool:
+        """Return whether the calls name a path outside the directory."""
         return lies_in(path, *self.origin.named)
 
     def _beside(self, path: str) -> str:
@@ -117,7 +127,7 @@ class Surroundings:
         return os.path.normpath(os.path.join(self.origin.directory, relative))
 
 
-def _sight(origin: Origin, way: str) -> Sight:
+def _sight(origin: ScriptSite, way: str) -> Sight:
     if way == "full":
         return Sight.FULL
     if way:  # The view covers the directory itself.

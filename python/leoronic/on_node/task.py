@@ -66,6 +66,11 @@ class ReportWriter:
         """Record a result at once, so that it survives a crash of the next call."""
         with self._lock:
             report = _without_waits(self._runner.report([result], is_quiet=True))
+            try:
+                self._runner.refuse_if_misplaced(report)
+            except UnfitError:
+                self._write(report._replace(results=[], stdout=b"", stderr=b""), b"")
+                raise
             self._write(report, report.stdout + report.stderr + _text(result.traceback))
 
     def add_failure(self, message: Unfit | Broken, text: str) -> None:
@@ -103,6 +108,7 @@ def run_calls(runner: Runner, requests: list[Request]) -> int:
     for request in requests:
         try:
             result = runner.run(request)
+            journal.add_result(result)
         except UnfitError as problem:
             node = os.environ.get("LEORONIC_NODE", "")
             # Only a task that has run nothing can be repeated as it is.
@@ -113,7 +119,6 @@ def run_calls(runner: Runner, requests: list[Request]) -> int:
         except InitializerError as problem:
             journal.add_failure(Broken(str(problem)), str(problem))
             return CALL_RAISED
-        journal.add_result(result)
         if result.traceback:
             code = CALL_RAISED
     return code

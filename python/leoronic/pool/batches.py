@@ -9,7 +9,7 @@ from typing import Iterator, NamedTuple, Sequence
 from ..calls import Future
 from ..messages import LARGE_BYTES, LENGTH, Report, Result, Seen, digest_of
 from ..pickling.uses import Blob
-from .checks import Basis
+from .file_checks import Basis
 
 HINT_CHARS = 8  # of a call's id, in a task's command
 CALLS_MAX = 2000  # of one task

@@ -26,6 +26,7 @@ from ..messages import PROTOCOL, Request, Root, digest_of, identity_of
 from ..pickling import fingerprints, library_changes, pickler
 from ..pickling.exporting import export
 from ..pickling.pickler import ATOMS
+from ..pickling.process_state import variables_in
 from ..pickling.reachable import Reachable
 from ..pickling.uses import Blob, Reduction, Uses
 from ..settings import Function
@@ -179,6 +180,8 @@ class Capturer:
         with self._lock:
             files = self._files.read(send, names, strings, self._roots, is_burst)
         context = digest_of(self.context, files.key()) if self._is_named else ""
+        if self._is_named and _expanded_in(strings):
+            context = digest_of(context, *_expanded_in(strings))
         captured = []
         for data, digest, blobs, one in packed:
             call_id = self._next_id(context, one.snapshot.key, digest)
@@ -300,6 +303,12 @@ def _words_of(command: str) -> list[str]:
     except ValueError:
         words = command.split()
     return [part for word in words for part in (word, *re.split("[;|&<>()=]", word))]
+
+
+def _expanded_in(strings: set[str]) -> list[str]:
+    """Return the variables, with their values, that a shell would put into strings."""
+    names = re.findall(r"\$\{?(\w+)", " ".join(text for text in strings if "$" in text))
+    return sorted(map("=".join, variables_in(names).items()))
 
 
 def _spell(number: object) -> str:

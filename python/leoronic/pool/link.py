@@ -15,7 +15,7 @@ from .. import control
 from ..calls import Captured, show_notes
 from ..control import Part
 from ..inputs.call_files import Manner
-from ..inputs.staging import FILES
+from ..inputs.handover import FILES
 from ..messages import LARGE_BYTES, PROGRAM, Plan, Request, Setup
 from ..pickling.uses import Blob
 from . import task_folder

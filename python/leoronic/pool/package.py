@@ -22,7 +22,7 @@ TOP_MODULES = (
 # What every worker imports is sent compiled too. Another Python takes the source.
 COMPILED = (
     *("on_node/", "classes", "control", "messages", "modules", "restore", "source"),
-    *("__init__", "inputs/sta", "pickling/process_state"),
+    *("__init__", "inputs/states", "inputs/handover", "pickling/process_state"),
 )
 UNCHECKED = b"\1" + bytes(11)  # the header of bytecode that is valid for any source
 

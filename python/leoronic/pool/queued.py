@@ -350,6 +350,8 @@ class Queued:
         if ending.is_void or self._is_rejected(task, reports):
             if isinstance(last, Unfit) and last.successor:
                 self._link.delete(last.successor, forgets=True)
+            elif not (ending.is_void or isinstance(last, Unfit)):
+                self._remedies.tell_of_wrong_files(reports)
             self._backlog.requeue_lost(list(task.calls.values()), ending.description)
             return
         if not task.had_finished:

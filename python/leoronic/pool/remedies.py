@@ -12,15 +12,17 @@ placeholders, missing programs and withheld files, by voiding the run.
 
 from __future__ import annotations
 
+import os
 import re
 from typing import Sequence
 
+from .. import modules
 from ..calls import Future, show_notes
 from ..inputs.call_files import Manner
 from ..inputs.package_versions import version_of
 from ..inputs.states import is_file, lies_in
-from ..messages import Look, Result, Seen, Sight, Unfit, Use, Whose
-from . import checks
+from ..messages import Look, Report, Result, Seen, Sight, Unfit, Use, Whose
+from . import file_checks
 from .batches import Stored
 from .open_calls import OpenCalls
 from .pool_options import PoolOptions
@@ -68,7 +70,7 @@ class Remedies:
             self.tell(("blind", seen.node), f"{text} ({look.state})")
         if look.whose is Whose.COPY and seen.sight.is_view:
             return False
-        gap = checks.gap_in(look, calls[0].files.view)
+        gap = file_checks.gap_in(look, calls[0].files.view)
         if not gap:
             self._tell_of_own_file(look, seen.node, calls[0])
             return False
@@ -97,12 +99,10 @@ class Remedies:
         if is_incidental and not lies_in(look.path, *call.files.outside):
             return
         if look.use is not Use.LEFT:
-            if checks.differs(look, call.files.view):
-                text = (
-                    f"calls on {node} use its own {look.path}, which differs from yours"
-                )
+            if file_checks.differs(look, call.files.view):
+                text = f"calls on {node} use its own {look.path}, not yours"
                 self.tell(("differs", node), text)
-        elif is_file(look.state) and checks.stays_behind(look):
+        elif is_file(look.state) and file_checks.stays_behind(look):
             self.tell(
                 ("stays", node), f"what calls wrote to {look.path} stays on {node}"
             )
@@ -151,10 +151,22 @@ class Remedies:
             if (package, theirs) in self._backlog.told:
                 continue
             self._backlog.told.add((package, theirs))
-            ours = version_of(package)
+            ours = "" if modules.is_own(package) else version_of(package)
             if ours and ours != theirs:
                 text = f"{seen.node} has {package} {theirs}, and this script has {ours}"
                 show_notes([f"warning: {text}; results may differ"])
+
+    def tell_of_wrong_files(self, reports: Sequence[Report]) -> None:
+        """Warn if a task whose results are rejected has already delivered files."""
+        seen = [report.seen for report in reports if report.seen]
+        written = (
+            x.path for s in seen for x in s.looks if x[:2] == (Use.CHANGE, Whose.COPY)
+        )
+        paths = list(filter(os.path.isfile, written))
+        if paths and any(report.has_written for report in reports):
+            what = paths[0] + (f" and {len(paths) - 1} more" if paths[1:] else "")
+            why = f"calls that lacked something on {seen[0].node} have written {what}"
+            show_notes([f"warning: {why}. They are repeated, and will find that there"])
 
     def pass_on(self, notes: Sequence[str]) -> None:
         """Print the node's messages about a task, each once and in the pool's terms."""

@@ -10,8 +10,10 @@ import time
 from typing import Mapping, NamedTuple, Sequence
 
 from ..inputs.call_files import Interest, Manner, Manners
-from ..inputs.staging import DESCRIPTION, Staging
-from ..messages import PROGRAM, Origin, Plan, dumps, identity_of
+from ..inputs.handover import DESCRIPTION, WAY_VARIABLE, Handover
+from ..inputs.states import lies_in
+from ..messages import PROGRAM, Plan, ScriptSite, dumps, identity_of
+from ..pickling.process_state import INCIDENTAL_VARIABLE
 from ..pickling.uses import Blob
 from .package import package_archive
 from .pool_options import PoolOptions
@@ -28,7 +30,7 @@ sys.exit(main())
 # On a node without the script's environment, the PATH begins with a stub for python3.
 START = """python=$(
 case ${{PATH%%:*}} in (*/leoronic-stubs*) PATH=${{PATH#*:}} ;; esac
-command -v {python} || command -v python3)
+[ "${way}" != {unsuited} ] && command -v {python} || command -v python3)
 export PYTHONHASHSEED={hash_seed} PYTHONOPTIMIZE={optimize}
 exec "$python" -B {program} "$@"
 """
@@ -41,18 +43,20 @@ class Errand(NamedTuple):
     manners: Manners
     excluded: Sequence[str]  # nodes
     is_for_workers: bool = False
-    missed: Sequence[str] = ()  # see Staging
+    missed: Sequence[str] = ()  # see Handover
 
 
-def origin_of(directory: str, named: Sequence[str], manners: Manners) -> Origin:
+def origin_of(directory: str, named: Sequence[str], manners: Manners) -> ScriptSite:
     """Describe the script's machine, for tasks that are added now."""
-    return Origin(
+    return ScriptSite(
         directory=directory,
         identity=identity_of(directory),
         identity_above=identity_of(os.path.dirname(directory)),
         home=os.path.expanduser("~"),
         prefix=sys.prefix,
+        python_path=os.environ.get("PYTHONPATH", ""),
         named=named,
+        present=list(filter(os.path.exists, named)),
         since_ns=time.time_ns(),
         is_in_place=Manner.IN_PLACE in manners,
         is_observed=Manner.UNOBSERVED not in manners,
@@ -64,7 +68,11 @@ def program_files(
 ) -> dict[str, bytes]:
     """Return the files of a task's program folder."""
     seed = os.environ.get("PYTHONHASHSEED", "")
+    # A directory view shows a venv in the directory, but cannot run it.
+    is_inside = not options.interpreter and lies_in(sys.prefix, plan.origin.directory)
     start = START.format(
+        way=WAY_VARIABLE,
+        unsuited="directory" if is_inside else "none",
         python=shlex.quote(options.interpreter or sys.executable or "python3"),
         hash_seed=seed if seed.isdigit() else HASH_SEED,
         optimize=sys.flags.optimize or "",
@@ -87,18 +95,27 @@ def write_program(folder: str, program: Mapping[str, bytes]) -> None:
 
 
 def write_description(folder: str, errand: Errand, options: PoolOptions) -> None:
-    """Write a Staging."""
+    """Write a Handover."""
     prefixes = sys.prefix, sys.base_prefix, *map(str, sys.path), *errand.files.roots
-    staging = Staging(
+    handover = Handover(
         outside=errand.files.outside,
         unignored=errand.files.view.unignored,
         prefixes=[path for path in prefixes if path != errand.files.view.home],
-        # PATH and PYTHONPATH would change what `python` and `requirements` mean.
-        variables={} if options.chooses_python else dict(os.environ),
+        # The script's PATH would change what `python` and `requirements` mean.
+        variables={} if options.chooses_python else _variables(),
         missed=errand.missed,
         uses_views=Manner.WITHOUT_VIEW not in errand.manners,
         is_plain_at_home=Manner.PLAIN_AT_HOME in errand.manners,
         outlives_script=bool(options.name) and not errand.is_for_workers,
     )
     with open(os.path.join(folder, DESCRIPTION), "w") as file:
-        json.dump(staging._asdict(), file)
+        json.dump(handover._asdict(), file)
+
+
+def _variables() -> dict[str, str]:
+    """A worker sets PYTHONPATH itself, and only if it has the script's Python."""
+    return {
+        name: value
+        for name, value in os.environ.copy().items()
+        if name != "PYTHONPATH" and not INCIDENTAL_VARIABLE.fullmatch(name)
+    }

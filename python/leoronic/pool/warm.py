@@ -27,6 +27,7 @@ from .worker_record import WorkerRecord
 
 BATCH_S = 0.1  # short calls are sent together until they take this long
 BATCH_CALLS, BATCH_BYTES = 2000, 1 << 20
+LOOKS_KEPT = 50_000
 IDLE_S = 10.0  # then a worker ends
 YIELD_S = 0.2  # ... or after this, if other work is waiting for its node
 TURN_S, SETUP_FACTOR = 2.0, 5  # a busy one gives way after 2 s, or 5 times its setup
@@ -105,8 +106,8 @@ class Warm:
         turn = max(TURN_S, SETUP_FACTOR * self._backlog.setup_seconds)
         if worker.held and now > worker.held_at + turn:
             return True
-        if worker.basis.checking_s > turn:  # A new one starts with nothing to check.
-            return True
+        if worker.basis.checking_s > turn or len(worker.basis.looks) > LOOKS_KEPT:
+            return True  # A new one starts with nothing to check.
         status = self._link.status.tasks.get(worker.task)
         if status is None or status.rival is None:
             return status is not None and status.must_leave

@@ -10,7 +10,7 @@ from ..calls import Future
 from ..inputs.call_files import Manners, View
 from ..messages import Hello, Report, Sight, encode
 from ..pickling.uses import Blob
-from .checks import Basis
+from .file_checks import Basis
 
 
 class WorkerRecord:

@@ -41,6 +41,9 @@ TASKS = {
     "a program that the caller lacks": ({"foreign": ("program nvcc",)}, ()),
     "--programs mine --on": ({"programs": MINE}, ("worker:on old9",)),
     "nested": ({"is_nested": True}, ()),
+    "pool, on=": ({"is_pool": True}, ("worker:on old9",)),
+    "pool, python=": ({"is_pool": True, "programs": NODE}, ()),
+    "pool, no files": ({"is_pool": True, "is_plain_at_home": True}, ()),
     "unserved": ({"serves_views": False}, ()),  # --no-send, or LEORONIC_VIEW=off
 }
 STANDINGS = {
@@ -99,6 +102,14 @@ def choice(worker, task="usual", standing="nothing", is_served=True):
         ("temporary", "--on", NODES_PROGRAMS),
         ("other", "queue:", FULL),
         ("other", "a program of the caller's", FULL),
+        ("other", "pool, on=", FULL),
+        ("other", "pool, python=", NODES_PROGRAMS),
+        ("other", "pool, no files", FULL),
+        (
+            "home",
+            "pool, no files",
+            (Way.PLAIN, "its calls need no view on their own machine"),
+        ),
         # --programs mine overrides these, but makes nothing possible.
         ("other", "--programs mine", FULL),
         ("other", "--programs mine --on", FULL),

@@ -18,6 +18,7 @@ from ..inputs.call_files import View
 from ..inputs.states import ABSENT, DIRECTORY, SPECIAL, status_at
 from ..messages import Look, Use, Whose
 
+COPIES = Whose.COPY, Whose.MISPLACED
 INPUTS = (Use.STAT, Use.READ, Use.LIST, Use.UNKNOWN, Use.HINDERED)
 
 
@@ -113,10 +114,7 @@ def differs(look: Look, view: View) -> bool:
     status = status_at(look.path)
     if status is None or status.st_ino == look.inode or not look.state:
         return False
-    here = _state_here(look, view)
-    if look.use is Use.LIST:
-        return here != look.state
-    return here.partition(" ")[0] != look.state.partition(" ")[0]
+    return _state_here(look, view) != look.state
 
 
 class Basis:
@@ -142,7 +140,12 @@ class Basis:
 
     def are_current(self, looks: Iterable[Look], view: View) -> bool:
         """Return whether some of a warm worker's looks have found no outdated copy."""
-        return all(is_current(x, view, x.path in self._read) for x in _of_copies(looks))
+        return not any(self._is_outdated(look, view) for look in _of_copies(looks))
+
+    def _is_outdated(self, look: Look, view: View) -> bool:
+        if look.whose in COPIES:
+            return not is_current(look, view, look.path in self._read)
+        return os.path.exists(look.path) and not _is_older(look.path, look)
 
     def suits(self, view: View, submitted_at: float) -> bool:
         """Return whether all that a warm worker has used is current for a new call."""
@@ -179,5 +182,11 @@ class Basis:
 
 
 def _of_copies(looks: Iterable[Look]) -> list[Look]:
-    kinds, uses = (Whose.COPY, Whose.MISPLACED), (Use.LEFT, Use.UNKNOWN, Use.HINDERED)
-    return [look for look in looks if look.whose in kinds and look.use not in uses]
+    """Return the looks at copies, and at what is absent on the node."""
+    return [
+        look
+        for look in looks
+        if look.use not in (Use.LEFT, Use.UNKNOWN, Use.HINDERED)
+        if look.whose in COPIES
+        or (look.use is Use.STAT and not (look.state or look.whose is Whose.SCRIPT))
+    ]

@@ -1,6 +1,6 @@
 """What a pool leaves in a temporary folder for its node, when it adds tasks.
 
-    FOLDER/staging.json   a Staging
+    FOLDER/handover.json  a Handover
     FOLDER/files/         the prefetch as it was at submit, and the pool's own files
 
 commands/inputs/staged_inputs.py reads it. A script may have the package of an earlier
@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from typing import Mapping, NamedTuple, Sequence
 
-DESCRIPTION, FILES = "staging.json", "files"
+DESCRIPTION, FILES = "handover.json", "files"
 WAY_VARIABLE = "LEORONIC_POOL_WAY"  # tells a pool's task which kind of view it has
 
 
-class Staging(NamedTuple):
+class Handover(NamedTuple):
     """What a shell's line and variables would tell the node."""
 
     outside: Sequence[str]  # paths and patterns outside the directory that calls name
