@@ -20,7 +20,7 @@ from commands.port.wording import quoted
 from commands.software import exported
 from commands.software.code_variables import Code
 from commands.software.survey import Shell, Survey, Surveyor
-from leoronic.inputs.handover import DESCRIPTION, FILES, Handover
+from leoronic.inputs.handover import DESCRIPTION, FILES, PoolHandover
 from leoronic.inputs.tree import Outside, Tree, join
 from node.contents import sqlite_files
 from node.view.indexing import Claims
@@ -34,7 +34,7 @@ def store_staged(site: WorkSite, fields: Json) -> Iterator[Json]:
     try:
         tree = Tree(request.directory, site.is_protected)
         with open(f"{request.staged}/{DESCRIPTION}", "rb") as file:
-            handover = Handover(**json.load(file))
+            handover = PoolHandover(**json.load(file))
     except OSError as error:
         message = f"cannot read {quoted(error.filename)}: {error.strerror}"
         raise UsageError(message) from None
@@ -80,7 +80,7 @@ def _survey(
     site: WorkSite,
     tree: Tree,
     request: InputRequest,
-    handover: Handover,
+    handover: PoolHandover,
     sent: set[str],
 ) -> Survey:
     shell = Shell(exported.travelling(handover.variables))

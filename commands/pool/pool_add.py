@@ -148,9 +148,9 @@ async def results(call: Call) -> None:
     """leoronic_results [NAME]: print the output of a pool's tasks as they finish.
 
     Each output is followed by the line K ID STATE DESCRIPTION, and before that by
-    U REASON if the task's files could not be delivered, or V REASON if its last run was
-    void. The state "lost" means that the task runs again. When the caller leaves, the
-    job NAME is stopped.
+    U REASON if the task's files could not be delivered, or V REASON if its last run
+    was void. The state "lost" means that the task runs again. When the caller
+    leaves, the job NAME is stopped.
     """
     core, name = call.core, "".join(call.parse(0, 1)[1])
     awaited: dict[str, Record] = {}

@@ -21,6 +21,7 @@ NAMES = (*SETTINGS, "PYTHON")  # the launcher reads the last one
 NOT_SETTINGS = (
     *("ID", "TASK_ID", "RUN", "ATTEMPT", "NODE", "STORAGE", "WORKSPACE", "BORROWED"),
     *("POOL_CALL", "POOL_ENVIRONMENT", "JOB", "DONE", "FAILED", "VIEW_ROOT"),
+    "POOL_WAY",
 )
 # Words that mean a setting without looking like it.
 SYNONYMS = {

@@ -83,10 +83,9 @@ class Cluster(futures.Executor):
             name = None
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
-        limits = max_workers, max_tasks_per_child
         self._options = pool_options.parse(
-            name or "", send, limits, python, requirements, run_options
-        )
+            name or "", send, max_workers, python, requirements, run_options
+        ).with_calls_per_process(max_tasks_per_child)
         self._initializer, self._initargs = initializer, tuple(initargs)
         self._backlog = OpenCalls(ProgressBar() if progress else None)
         self._session = Session(self._options, self._backlog)

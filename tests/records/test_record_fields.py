@@ -17,7 +17,8 @@ FIELDS = {
     "Record": "k o by at id label re home c n del gu up got fail lost won val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
     "race",
-    "Submitter": "id os use one req far size exe ln var rep view site at nested",
+    "Submitter": "id os use one req far size exe ln var rep view site at nested "
+    "pool plain missed trace",
     "Detail": "node at why original exit cause end took out err left large borrowed "
     "cpu peak way caller trace traced cold lack void missed beyond sign blame",
     # These are encoded by position or number.

@@ -84,7 +84,13 @@ class Unalike(Cluster):
         self.ledger.path.write_text("")
         env = {"LEDGER": str(self.ledger.path), **more.pop("env", {})}
         code, out, err = self.laptop.sh(script, cwd=self.directory(), env=env, **more)
-        return code, out.decode(), err.decode()
+        # This note only says that a busy machine took over 2 s to copy the task.
+        lines = err.decode().splitlines(True)
+        return (
+            code,
+            out.decode(),
+            "".join(x for x in lines if "confirmed it in time" not in x),
+        )
 
     def starts(self):
         """Return the nodes of the runs that began with STARTED."""
@@ -106,7 +112,7 @@ def messages(err):
     """Return the lines of stderr without ids, except those on files and disks."""
     lines = re.sub(r" \(\d+-[0-9a-f]{8}\)", "", err).splitlines()
     # The last is a correct notice whenever the machine's disk stalls for 2 s.
-    others = " sends ", "leoronic test", "kept on this node only so far"
+    others = " sends ", "leoronic test"
     return [line for line in lines if not any(text in line for text in others)]
 
 

@@ -1,6 +1,6 @@
 """What a pool leaves in a temporary folder for its node, when it adds tasks.
 
-    FOLDER/handover.json  a Handover
+    FOLDER/handover.json  a PoolHandover
     FOLDER/files/         the prefetch as it was at submit, and the pool's own files
 
 commands/inputs/staged_inputs.py reads it. A script may have the package of an earlier
@@ -15,7 +15,7 @@ DESCRIPTION, FILES = "handover.json", "files"
 WAY_VARIABLE = "LEORONIC_POOL_WAY"  # tells a pool's task which kind of view it has
 
 
-class Handover(NamedTuple):
+class PoolHandover(NamedTuple):
     """What a shell's line and variables would tell the node."""
 
     outside: Sequence[str]  # paths and patterns outside the directory that calls name

@@ -40,7 +40,12 @@ class PoolOptions(NamedTuple):
     wheels: dict[str, bytes]  # the files that they name, by path in the program folder
     given: dict[str, list[str]]  # options of leoronic_run, by name
     timeout_s: float  # 0 for none
-    calls_per_process: int  # at most
+    calls_per_process: int = sys.maxsize  # at most
+
+    def with_calls_per_process(self, count: int | None) -> PoolOptions:
+        """Return them with a value of max_tasks_per_child."""
+        _check_count("max_tasks_per_child", count)
+        return self._replace(calls_per_process=count or sys.maxsize)
 
     def words(self, without: Sequence[str] = ()) -> list[str]:
         """Return the options as leoronic_run takes them."""
@@ -112,7 +117,7 @@ def as_paths(paths: PathLike | Iterable[PathLike]) -> list[str]:
 def parse(
     name: str,
     send: PathLike | Iterable[PathLike],
-    limits: tuple[int | None, int | None],
+    max_workers: int | None,
     python: PathLike,
     requirements: PathLike | Iterable[PathLike],
     others: Mapping[str, object],
@@ -121,9 +126,7 @@ def parse(
     if not re.fullmatch(r"([A-Za-z0-9][\w.-]{0,29})?", name, re.ASCII):
         remedy = "Use up to 30 letters, digits, dots, dashes and underscores"
         raise ValueError(f"name can't be {name!r}. {remedy}")
-    max_workers, max_tasks_per_child = limits
     _check_count("max_workers", max_workers)
-    _check_count("max_tasks_per_child", max_tasks_per_child)
     given = _run_options(others)
     # Tasks named by `after` may not exist yet. With no values, nothing is added.
     checked = _words({key: values for key, values in given.items() if key != "after"})
@@ -133,15 +136,7 @@ def parse(
     timeout = given.get("timeout")
     seconds = float(ask("pool_seconds", timeout[-1])) if timeout else 0.0
     return PoolOptions(
-        name,
-        max_workers,
-        paths,
-        os.fspath(python),
-        arguments,
-        wheels,
-        given,
-        seconds,
-        max_tasks_per_child or sys.maxsize,
+        name, max_workers, paths, os.fspath(python), arguments, wheels, given, seconds
     )
 
 

@@ -10,7 +10,7 @@ import time
 from typing import Mapping, NamedTuple, Sequence
 
 from ..inputs.call_files import Interest, Manner, Manners
-from ..inputs.handover import DESCRIPTION, WAY_VARIABLE, Handover
+from ..inputs.handover import DESCRIPTION, WAY_VARIABLE, PoolHandover
 from ..inputs.states import lies_in
 from ..messages import PROGRAM, Plan, ScriptSite, dumps, identity_of
 from ..pickling.process_state import INCIDENTAL_VARIABLE
@@ -43,7 +43,7 @@ class Errand(NamedTuple):
     manners: Manners
     excluded: Sequence[str]  # nodes
     is_for_workers: bool = False
-    missed: Sequence[str] = ()  # see Handover
+    missed: Sequence[str] = ()  # see PoolHandover
 
 
 def origin_of(directory: str, named: Sequence[str], manners: Manners) -> ScriptSite:
@@ -95,9 +95,9 @@ def write_program(folder: str, program: Mapping[str, bytes]) -> None:
 
 
 def write_description(folder: str, errand: Errand, options: PoolOptions) -> None:
-    """Write a Handover."""
+    """Write a PoolHandover."""
     prefixes = sys.prefix, sys.base_prefix, *map(str, sys.path), *errand.files.roots
-    handover = Handover(
+    handover = PoolHandover(
         outside=errand.files.outside,
         unignored=errand.files.view.unignored,
         prefixes=[path for path in prefixes if path != errand.files.view.home],

@@ -149,7 +149,7 @@ class Crew:
 
     async def _first_ending(self, worker: WorkerRecord, ending: Ending) -> Ending:
         """Return "gone" if the run that had the calls was lost or void."""
-        is_orderly = ending.state == "done" and LINK_LOST not in ending.output
+        is_orderly = ending.state == "done" and not ending.output
         if is_orderly or ending.state not in ("done", "failed"):
             return ending
         status, deadline = self._link.status, time.monotonic() + GRACE_S
