@@ -109,9 +109,8 @@ def cluster(tmp_path_factory):
 
 
 def messages(err):
-    """Return the lines of stderr without ids, except those on files and disks."""
+    """Return the lines of stderr without ids, except those on files."""
     lines = re.sub(r" \(\d+-[0-9a-f]{8}\)", "", err).splitlines()
-    # The last is a correct notice whenever the machine's disk stalls for 2 s.
     others = " sends ", "leoronic test"
     return [line for line in lines if not any(text in line for text in others)]
 
