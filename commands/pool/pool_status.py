@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from typing import TYPE_CHECKING, Iterator
 
 from cluster.scheduling.eligibility import FIT, HISTORY, Pairing
@@ -44,7 +45,7 @@ async def pool_status(call: Call) -> None:
     """
     core, names = call.core, call.parse(0, ANY_NUMBER)[1]
     told: dict[str, TaskStatusRow] = {}  # by key
-    told_nodes = None
+    told_nodes, ended = None, _last_end(core, names)
     while True:
         versions = core.queue.version, core.members.version
         by_id, tasks = _nodes(core), list(_changes(core, names, told))
@@ -55,7 +56,7 @@ async def pool_status(call: Call) -> None:
             voids = {str(task["id"]): task.pop("void") for task in tasks}
             voids = {name: void for name, void in voids.items() if void}
             news = {"nodes": nodes, "tasks": tasks, "voids": voids}
-            call.put("L", json.dumps({**news, "home": home}))
+            call.put("L", json.dumps({**news, "home": home, "ended": ended}))
         if not names:
             return
         told_nodes = nodes
@@ -63,6 +64,18 @@ async def pool_status(call: Call) -> None:
         await call.wait_for_room()
         if versions == (core.queue.version, core.members.version):
             await call.wait_for_change(core.now + RECHECK_S)
+
+
+def _last_end(core: Core, names: list[str]) -> float:
+    """Return when the last task of these jobs ended; now, if one has not."""
+    queue = core.queue
+    labels = (label for name in names for label in queue.jobs.get(name, ()))
+    records = (queue.records[key] for label in labels for key in queue.labels[label])
+    ends = (
+        time.time() if r.state in UNFINISHED else reasons.detail(r).get("end", 0.0)
+        for r in records
+    )
+    return max(ends, default=0.0)
 
 
 def _nodes(core: Core) -> dict[str, dict[str, object]]:

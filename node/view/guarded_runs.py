@@ -112,9 +112,6 @@ class GuardedRun(PrivateRun):
     ) -> None:
         super().__init__(slots, run_key, record)
         self.caller = record.needs.submitter and record.needs.submitter.node
-        self._is_of_pool = bool(
-            record.needs.submitter and record.needs.submitter.is_pool
-        )
         self._host, self._key, self._witness = host, run_key, witness
         self._is_unsent_result: Callable[[str], bool] = lambda path: False
         self._takes_all_results = EARLIER_RESULTS in misses_of(record)

@@ -14,8 +14,9 @@ from node.contents.manifest import OUTSIDE, Entry, Kind
 from node.futures import LoopFuture
 from node.running.interfaces import UNMOUNTED, Prepared, ViewEntry, Witness
 from node.view import lending, upper_layers
-from node.view.directory_index import Outer, ParentTask
+from node.view.directory_index import Outer, ParentTask, Scope
 from node.view.guarded_runs import Amendment, GuardedRun, KnownJob, RunHost
+from node.view.places import is_within
 from node.view.upper_layers import DirectoryLayer, OutsideLayer
 from node.view.view_frames import Head
 from node.view.view_process import ENDED, ViewProcess
@@ -118,6 +119,8 @@ class ViewRun(GuardedRun):
         steps = [["overlay", directory, task.directory, "work", "directory"]]
         if machine:
             steps.append(["overlay", machine, "outside", "root-work", "root"])
+        if self._is_of_pool and self._way is Way.LOCAL:
+            steps += _direct_packages(job.index.scope)
         steps += [
             list(map(string, sequence(each))) for each in sequence(answer["steps"])
         ]
@@ -335,6 +338,17 @@ class ViewRun(GuardedRun):
         """Stop building, and remove the workspace."""
         self._leave()
         super().discard()
+
+
+def _direct_packages(scope: Scope) -> list[list[str]]:
+    """Return the steps that let imports from a venv in the directory avoid the view."""
+    top = scope.directory
+    inside = (
+        path
+        for path in scope.prefixes
+        if is_within(path, top) and path.endswith("/site-packages")
+    )
+    return [["bind if there", path, "directory" + path[len(top) :]] for path in inside]
 
 
 def _make_empty(folder: str) -> None:

@@ -7,6 +7,8 @@ from functools import partial
 from typing import Callable, Sequence
 
 import conditions
+from leoronic.inputs.handover import WAY_VARIABLE
+from leoronic.inputs.tree import as_task_sees
 from node.contents.manifest import OUTSIDE, BadManifest, Kind
 from node.errors import words
 from node.running.interfaces import Collected, Prepared
@@ -20,6 +22,7 @@ from node.workspace.snapshot import layers_of
 from node.workspace.workspace_slots import WorkspaceSlot, WorkspaceSlots
 from records.record import Record
 from records.submitter import DIRECTORY_NAME
+from records.ways import Way
 
 POOL_FOLDERS = ".leoronic-"  # begins their names; see python/leoronic/messages.py
 
@@ -34,6 +37,15 @@ class PrivateRun(UnguardedRun):
         self._slots, self._files = slots, slots.files
         self._name, self._record = run_name(run_key), record
         self._kind = ""  # Only runs of one kind share a workspace.
+        submitter = record.needs.submitter
+        self._is_of_pool = submitter is not None and submitter.is_pool
+        if self._is_of_pool and not self._inner:
+            # With private folders above it, the pool can tell what ".." stands for,
+            # and a write there harms none of the node's files.
+            path = os.path.normpath("/" + as_task_sees(record.home.directory)).strip(
+                "/"
+            )
+            self._kind = self._inner = f"/root/{path}".rstrip("/")
         self._takes_all_results = False  # of earlier tasks, whatever it names
         self._slot: WorkspaceSlot | None = None
         self._notes: Sequence[str] = ()
@@ -63,6 +75,8 @@ class PrivateRun(UnguardedRun):
                 files.contents.release(self._fetched)
         path, given = slot.workspace.path, record.needs.workspace
         variables = {"LEORONIC_WORKSPACE": path}
+        if self._is_of_pool:
+            variables[WAY_VARIABLE] = Way.PLAIN.value
         stdin, umask = os.devnull, None
         if given is not None:
             variables.update(text.partition("=")[::2] for text in given.env)
@@ -150,6 +164,8 @@ class PrivateRun(UnguardedRun):
             slot.is_noted = True
             if self._inner:
                 os.mkdir(slot.folder, 0o700)
+            if self._inner.count("/") > 1:
+                os.makedirs(os.path.dirname(slot.workspace.path))
         slot.workspace.build(make_layout(), self._is_cancelled)
 
     def _finish(

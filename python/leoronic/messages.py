@@ -178,6 +178,8 @@ class Use(Enum):
     LEFT = "left"  # The state is that after a change.
     UNKNOWN = "unknown"  # Not all uses are known. The state says why.
     HINDERED = "hindered"  # A program, named in the state, cannot run under a tracer.
+    SPLIT = "split"  # Both a file and its copy were used, and one of them was changed.
+    CONTEXT = "context"  # The path and the state are an item of ScriptSite.context.
 
 
 class Whose(Enum):
@@ -186,8 +188,8 @@ class Whose(Enum):
     COPY = "copy"  # the script's file as it was when the task was added
     SCRIPT = "script"  # that file itself, or an installed program's
     NODE = "node"  # whatever the node has at that path
-    MISPLACED = "misplaced"  # something beside the workspace, in place of that path
-    DOUBTFUL = "doubtful"  # likewise, but the call may have meant just that
+    MISPLACED = "misplaced"  # something above the workspace, in place of that path
+    DOUBTFUL = "doubtful"  # the same path in the node's home directory
 
     @property
     def is_scripts(self) -> bool:
@@ -202,7 +204,7 @@ class Look(NamedTuple):
     whose: Whose
     path: str  # on the script's machine; relative in the copy of its directory
     state: str  # see inputs/states.py
-    digest: str = ""  # if the file was sent ahead
+    digest: str = ""  # with the mode, if the file was sent ahead
     inode: int = 0
     since_ns: int = 0  # The file is as it was then, by the script's clock.
 
@@ -255,6 +257,7 @@ class ScriptSite(NamedTuple):
     home: str  # the user's
     prefix: str  # sys.prefix
     python_path: str  # PYTHONPATH
+    context: dict[str, str]  # what decides which paths a call goes to
     named: Sequence[str]  # paths outside the directory that the calls name
     present: Sequence[str]  # those of them that exist
     since_ns: int  # when the task was added, by that machine's clock
@@ -267,7 +270,7 @@ class Plan(NamedTuple):
 
     setup: Setup
     origin: ScriptSite
-    files: dict[str, str]  # those that were sent ahead: path -> digest
+    files: dict[str, str]  # those that were sent ahead: path -> digest and mode
     blobs: dict[str, bytes]  # the small ones; each large one is a file of its own
     calls: dict[str, list[Request]]  # by task id; empty for warm workers
     script_node: str  # for warm workers: the id of the node that the script is at

@@ -42,8 +42,7 @@ class Place:
             self.output(self.folder(), text, **{"sys.argv": ["", cases, *words]})
             for words in (["processes"], options)
         )
-        assert found[0] == local[0]
-        assert all("new outside this dir" in line for line in found[1].splitlines())
+        assert found == local
 
 
 @pytest.fixture(scope="module")
@@ -62,13 +61,15 @@ def plain(tmp_path_factory):
         yield place
 
 
-@pytest.mark.parametrize("options", [[], ["name=files"]], ids=str)
-def test_a_full_view_has_the_files_of_a_process_pool(in_view, options):
-    in_view.compare("outside,inside", "on=" + in_view.cluster.worker.address, *options)
+@pytest.mark.parametrize(
+    "cases, options", [("outside,inside", []), ("outside", ["name=files"])], ids=str
+)
+def test_a_full_view_has_the_files_of_a_process_pool(in_view, cases, options):
+    in_view.compare(cases, "on=" + in_view.cluster.worker.address, *options)
 
 
 def test_a_script_at_a_ghost_serves_its_files(in_view):
-    Place(in_view.cluster.ghosts[0], in_view.top).compare("outside")
+    Place(in_view.cluster.ghosts[0], in_view.top).compare("parents")
 
 
 @pytest.mark.parametrize("options", [[], ["name=files"]], ids=str)
@@ -79,7 +80,9 @@ def test_placeholders_give_a_call_the_whole_directory(plain, options):
 @pytest.mark.parametrize("views", ["on", "off"])
 def test_the_scripts_own_machine_has_all_files(tmp_path, views):
     with Cluster(1, first=229, env={"LEORONIC_VIEW": views}) as cluster:
-        Place(cluster.nodes[0], tmp_path).compare("outside,renames,inside")
+        Place(cluster.nodes[0], tmp_path).compare(
+            "parents,sharing,outside,renames,inside"
+        )
 
 
 @pytest.mark.parametrize("name", ["", "gaps"])
@@ -106,6 +109,7 @@ with Cluster(NAME) as pool:
     assert f"it does not see {folder.parent}/data)" in reading
     assert f"it cannot write {folder.parent}/saved)" in writing
     assert answer == "False" and not (folder / "found").exists()
+    assert not (plain.cluster.worker.directory / "saved").exists()
     assert f"does not see {folder.parent}/data, so results may differ" in err
 
 
@@ -197,6 +201,7 @@ def environment(path, version, package="rare"):
 def test_a_view_has_the_scripts_packages_also_with_on(in_view, where):
     folder, options = in_view.folder(), {"on": in_view.cluster.worker.address}
     python = environment(folder / where, "2.4")
+    (folder / ".leoronicignore").write_text(".venv")
     found = in_view.output(folder, VERSIONED, python=python, OPTIONS=options)
     assert found == ("{'2.4'}\n", "")
 
@@ -253,3 +258,23 @@ print(Cluster(NAME).submit(lambda text: call(text[::-1]), sys.prefix[::-1]).resu
     folder = in_view.folder()
     python = environment(folder / ".venv", "1")
     assert run(in_view.node, folder, text, python=python, NAME=name) == "own\n"
+
+
+def test_a_named_pool_leaves_a_node_that_lacks_its_files(plain):
+    text = """
+import time
+from leoronic import Cluster
+
+def read(_):
+    time.sleep(0.3)
+    return open("../k").read()
+
+print("".join(Cluster("mixed").map(read, range(16))))
+"""
+    folder = plain.folder()
+    (folder / "../k").write_text("k")
+    plain.node.call("leoronic_undrain")
+    try:
+        assert plain.output(folder, text) == ("k" * 16 + "\n", "")
+    finally:
+        plain.node.call("leoronic_drain")

@@ -5,9 +5,11 @@ import os
 
 import pytest
 
+from tests.support import releases
 from tests.support.distant_worker import distant_cluster
+from tests.support.helpers import CHECKOUT
 from tests.support.nodes import Cluster
-from tests.support.pool_scripts import AS_TASKS, begin, run
+from tests.support.pool_scripts import AS_TASKS, HERE, begin, run
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -161,3 +163,80 @@ print(Cluster("line").shell("echo ${SIZE}0 $SRANDOM").result().stdout.decode())
         node.env["SIZE"] = size
         found.append(run(node, tmp_path, text).split())
     assert found[0] == found[1] and (found[0][0], found[2][0]) == ("10", "20")
+
+
+TWINS = "mkdir ../A ../B; echo A >../A/k; echo B >../B/k; touch -r ../A/k ../B/k"
+VENVS = """for v in A B; do $python -m venv --without-pip ../$v
+    top=$(echo ../$v/lib/*/site-packages)/corp; mkdir $top; echo "v = '$v'" >$top/m.py
+done; python=../A/bin/python"""
+TOOLS = """for v in A B; do mkdir ../$v; echo echo $v >../$v/tool; chmod +x ../$v/*
+done; PATH=$PWD/../A:$PATH"""
+PACKAGE = "__import__('corp.m').m.v"
+# What to prepare, the call's expression, and a change that turns its A into B.
+CHANGES = {
+    "linecache": ("echo A >k", "linecache.getline('k', 1)", "echo B >k"),
+    "link": (TWINS + "; ln -s A ../l", "open('../l/k').read()", "ln -sfn B ../l"),
+    "rename": (TWINS, "open('../A/k').read()", "mv ../A ../C; mv ../B ../A"),
+    "mode": (": >k", "'AB'[os.access('k', os.X_OK)]", "chmod +x k"),
+    "name": ("mkdir ../d", "'AB'[len(os.listdir('../d'))]", ": >../d/my-journal"),
+    "project": ("echo A >../k", "open('../k').read()", "mkdir w; cd w; echo B >../k"),
+    "venv": (VENVS, PACKAGE, "python=../B/bin/python"),
+    "namespace": (VENVS, PACKAGE, "cp $top/m.py ${top/B/A}"),
+    "path": (TOOLS, "subprocess.getoutput('tool')", "PATH=$PWD/../B:$PATH"),
+}
+
+
+def runs_around(node, folder, name, before, expression, change):
+    """Run a script twice, make a change, run it again, and return what it printed."""
+    (folder / "work").mkdir()
+    (folder / "s.py").write_text(
+        "import linecache, os, subprocess, leoronic\n"
+        f"call = lambda: (str({expression}).strip(), os.urandom(8).hex())\n"
+        f"print(*leoronic.Cluster({name!r}).submit(call).result())"
+    )
+    go = f"PYTHONPATH='{CHECKOUT}/python' $python -B '{folder}/s.py'"
+    steps = f"set -e; python={HERE}", before, go, ": >../new", go, change, go
+    code, out, err = node.sh("\n".join(steps), 200, cwd=folder / "work")
+    assert code == 0, err
+    first, second, third = (line.split() for line in out.decode().splitlines())
+    assert first == second
+    return first, third, err.decode()
+
+
+@pytest.mark.parametrize("case", CHANGES)
+def test_a_change_on_the_way_to_a_file_is_noticed(node, tmp_path, case):
+    first, last, _ = runs_around(node, tmp_path, case, *CHANGES[case])
+    assert (first[0], last[0]) == ("A", "B")
+
+
+def test_a_missing_output_is_written_again(node, tmp_path):
+    runs_around(node, tmp_path, "gone", "", "open('o', 'w').write('x')", "rm o")
+    assert (tmp_path / "work/o").read_text() == "x"
+
+
+def test_an_altered_output_is_reported(node, tmp_path):
+    write = "open('o', 'w').write('x')"
+    first, last, err = runs_around(node, tmp_path, "altered", "", write, "echo >o")
+    assert first == last and "o has changed since a stored call wrote it" in err
+
+
+def test_a_search_for_metadata_does_not_count_as_a_listing(node, tmp_path):
+    search = "__import__('importlib.metadata').metadata.entry_points(group='none')"
+    first, last, _ = runs_around(node, tmp_path, "metadata", "", search, ": >../more")
+    assert first == last
+
+
+def test_a_result_of_version_1_2_is_not_reused_after_a_named_file_changes(
+    node, tmp_path
+):
+    text = """
+from leoronic import Cluster
+print(Cluster("released").submit(lambda: open(FILE).read()).result())
+"""
+    (tmp_path / "script").mkdir()
+    for value, program in ("A", releases.checkout("8dca517")), ("B", CHECKOUT):
+        (tmp_path / "k").write_text(value)
+        found = run(
+            node, tmp_path / "script", text, program=program, FILE=str(tmp_path / "k")
+        )
+        assert found.strip() == value

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from leoronic.on_node.system_calls import CALLS, SECCOMP
+from tests.support import requires
 from tests.support.helpers import CHECKOUT
 
 START = """
@@ -100,3 +101,10 @@ def test_the_numbers_are_those_of_the_kernels_headers(column, pattern):
     ours = {call.name: call.numbers[column] for call in CALLS if call.numbers[column]}
     ours["seccomp"] = SECCOMP[column]
     assert ours == {name: int(known.get(name, 0)) for name in ours}
+
+
+def test_a_sanitizer_is_noticed(tmp_path):
+    requires.programs("cc")
+    build = ["cc", "-fsanitize=address", "-xc", "-"]
+    subprocess.run(build, input=b"int main() {}", cwd=tmp_path, check=True)
+    assert "TRACE " in traced(tmp_path, "subprocess.run('./a.out')")[2]

@@ -8,6 +8,7 @@ run time where a case is about a file that the pool cannot guess.
 
 import ctypes
 import glob
+import linecache
 import multiprocessing
 import os
 import sqlite3
@@ -133,6 +134,35 @@ def outside(pool):
     list(pool.map(save, range(3)))
     print(sorted((p.name, p.read_text()) for p in Path("../results").iterdir()))
     changes(pool, "../data/k")
+
+
+def above():
+    top = Path.cwd().parent
+    (top / ".done").write_text("done")
+    return Path.cwd().name, (top / ".env").exists(), len(list(top.glob("*.csv")))
+
+
+def through_both_paths(absolute):
+    put("both", "new")
+    return Path(absolute).read_text()
+
+
+def parents(pool):
+    put("../.env", "")
+    put("../a.csv", "line")
+    print(pool.submit(above).result(), Path("../.done").read_text())
+    print(pool.submit(linecache.getline, "../a.csv", 1).result())
+    put("both", "old")
+    print(pool.submit(through_both_paths, os.path.abspath("both")).result())
+    for mode in 0o644, 0o755:
+        os.chmod("both", mode)
+        print(pool.submit(os.access, "both", os.X_OK).result())
+
+
+def sharing(pool):
+    line = f"sleep 0.2; echo x >>'{os.getcwd()}/log'"
+    list(pool.map(subprocess.check_call, [["sh", "-c", line]] * 4))
+    print(Path("log").read_text())
 
 
 def renames(pool):

@@ -14,6 +14,7 @@ import errno
 import os
 import re
 import stat
+import sys
 import time
 from contextlib import suppress
 from enum import Enum
@@ -26,7 +27,7 @@ from . import named_paths
 from .ignore import IgnoreRules
 from .named_paths import CHEAP_ENTRIES, named_entries, walk
 from .small_files import ignore_rules
-from .states import status_at
+from .states import LOGS, status_at
 from .tree import Tree
 
 HELD_BYTES = 128 << 20  # of a view are copied at submit; the rest must not change
@@ -64,6 +65,11 @@ class FileAtSubmit(NamedTuple):
     modified_ns: int
     signature: tuple[int, ...]  # empty if it cannot be relied on
 
+    @property
+    def version(self) -> str:
+        """Its digest and its mode."""
+        return f"{self.digest} {self.mode:o}"
+
 
 def _signature(status: os.stat_result) -> tuple[int, ...]:
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
@@ -81,7 +87,7 @@ class View:
         self.digests = dict.fromkeys(directories, "directory")
         self.digests.update((place, file.digest) for place, file in files.items())
         self.sent_digest = digest_of(*(p + self.digests[p] for p in sorted(sent)))
-        self.unignored: list[str] = []  # the directories that calls name
+        self.unignored: list[str] = []  # the directories that calls name, and a venv
         self._rules: IgnoreRules | None = None
         self._compared: tuple[dict[str, str], set[str]] = (self.digests, set())
 
@@ -90,12 +96,12 @@ class View:
         return self._essence() == other._essence()
 
     def _essence(self) -> object:
-        times = [file.modified_ns for file in self.files.values()]
+        times = [(file.modified_ns, file.mode) for file in self.files.values()]
         return self.home, self.sent, self.digests, self.unignored, times
 
     def hides(self, place: str) -> bool:
         """Return whether a path of the directory is meant to be absent for calls."""
-        if place.endswith(("-wal", "-shm", "-journal")):
+        if place.endswith(LOGS):
             database = self.files.get(place.rpartition("-")[0])
             if database is not None and database.data is None:
                 return True  # The node folds the log in.
@@ -117,7 +123,7 @@ class View:
 
     def write(self, folder: str) -> list[str]:
         """Write the view into a folder, and return the paths to send from it."""
-        for place in self.directories:
+        for place in (*self.directories, *self.unignored):
             os.makedirs(os.path.join(folder, place), exist_ok=True)
         linked = [place for place, file in self.files.items() if file.data is None]
         for place, file in self.files.items():
@@ -261,6 +267,8 @@ class FileReader:
         else:
             view = self._read_view(sent, others)
             view.unignored = sorted(view.directories.intersection(named) - {"."})
+            if sys.prefix.startswith(view.home + "/"):
+                view.unignored.append(place_of(sys.prefix))
             if latest and view.equals(latest[1]):
                 view = latest[1]
             self._latest[uses_files] = asked, view
@@ -268,7 +276,7 @@ class FileReader:
         interest = Interest(view, uses_files, lists_files, strings, named)
         interest.outside = sorted(set(outside.values()))
         interest.roots = [root.path for root in roots]
-        interest.manners = _manners(uses_files, strings, outside)
+        interest.manners = _manners(uses_files, names | strings, outside)
         return interest
 
     def _scan_tree(self, top: str, is_burst: bool) -> bool:
@@ -337,18 +345,29 @@ def _log_of(path: str) -> os.stat_result | None:
     return None
 
 
-def _manners(uses_files: bool, strings: set[str], outside: Iterable[str]) -> Manners:
+def _manners(uses_files: bool, words: set[str], outside: Iterable[str]) -> Manners:
     """Choose how calls begin on the script's own machine.
 
     A view takes time to start. It would also make an absolute path into the directory
     private, although calls may share that file with the script and with each other.
     """
     manners = set()
-    if not uses_files or is_under_any(strings, Root(os.getcwd(), "", "")):
+    if not uses_files or _may_name_directory(words):
         manners.add(Manner.PLAIN_AT_HOME)
     if any(text.startswith("../") for text in outside):
         manners.add(Manner.IN_PLACE)
     return frozenset(manners)
+
+
+def _may_name_directory(words: set[str]) -> bool:
+    """Return whether code may reach this directory by its absolute path."""
+    here, home, text = os.getcwd(), os.path.expanduser("~"), "\0".join(words)
+    if here in text or is_under(home, [here]):
+        return True
+    starts_at_home = (
+        not words.isdisjoint(["home", "HOME", "~"]) or "~/" in text or "$HOME" in text
+    )
+    return starts_at_home and is_under(here, [home]) and os.path.basename(here) in text
 
 
 def is_under_any(strings: Iterable[str], root: Root) -> bool:

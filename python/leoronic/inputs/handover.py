@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Mapping, NamedTuple, Sequence
 
 DESCRIPTION, FILES = "handover.json", "files"
-WAY_VARIABLE = "LEORONIC_POOL_WAY"  # tells a pool's task which kind of view it has
+WAY_VARIABLE = "LEORONIC_POOL_WAY"  # tells a pool's task in which way it runs
 
 
 class PoolHandover(NamedTuple):

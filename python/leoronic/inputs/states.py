@@ -12,9 +12,8 @@ from ..messages import digest_of
 ABSENT, DIRECTORY, SPECIAL = "", "directory", "special"
 HASHED_BYTES = 1 << 20  # of a file that a call has written; a larger one goes by size
 # By-products that differ between a directory and its copies.
-_UNLISTED = re.compile(
-    r"__pycache__|\.leoronic(?:[-_].*)?|leoronic-[0-9a-f]{12}|.*-(?:wal|shm|journal)"
-)
+_UNLISTED = re.compile(r"__pycache__|\.leoronic(?:[-_].*)?|leoronic-[0-9a-f]{12}")
+LOGS = "-wal", "-shm", "-journal"  # beside a SQLite database
 
 
 def status_at(path: str) -> os.stat_result | None:
@@ -69,7 +68,9 @@ def names_at(path: str) -> set[str]:
 
 def listing_of(names: Iterable[str]) -> str:
     """Return the state of a directory that has been listed."""
-    return "/".join(sorted(filter(is_listed, names)))
+    listed = set(filter(is_listed, names))
+    logs = {n for n in listed if n.endswith(LOGS) and n.rpartition("-")[0] in listed}
+    return "/".join(sorted(listed - logs))
 
 
 def lies_in(path: str, *tops: str) -> bool:

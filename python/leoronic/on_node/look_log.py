@@ -15,7 +15,7 @@ from typing import Mapping, NamedTuple
 from ..inputs import states
 from ..inputs.states import lies_in, status_at
 from ..messages import Look, Sight, Use, Whose, encode
-from .surroundings import Surroundings
+from .surroundings import INSTALLED_PACKAGE, Surroundings
 from .system_calls import Act
 
 # A thread looks these paths up before and after what is not a call's own doing.
@@ -95,10 +95,34 @@ class LookLog:
                 self._remark(Use.UNKNOWN, "a call added tasks", Whose.SCRIPT)
             is_nodes = lies_in(path, here.state) and not lies_in(here.top, here.state)
             if not (is_nodes or here.is_irrelevant(path)):
-                for use in USES[act]:
-                    self._note(use, path, has_climbed)
                 if act is Act.REPLACE:
                     self._replaced.add(path)
+                for use in USES[act]:
+                    self._note(use, path, has_climbed)
+                self._note_split(path)
+                self._note_context(act, path)
+
+    def _note_split(self, path: str) -> None:
+        twin = self._here.twin_of(path)
+        folder, name = os.path.split(twin)
+        if name in self._before.get(folder, ()):
+            before, now = self._before[folder][name], status_at(twin)
+            if states.state_of(before) != states.state_of(now):
+                self._remark(Use.SPLIT, name, Whose.SCRIPT)
+
+    def _note_context(self, act: Act, path: str) -> None:
+        """Note what would lead another run of the script to another path."""
+        if INSTALLED_PACKAGE.search(path):
+            name = "packages" if os.path.isfile(path) else ""
+        elif act is Act.STAT and (path.endswith(".py") or os.path.isdir(path)):
+            name = ""  # Imports do that.
+        else:
+            name = "PATH" if act is Act.RUN else "directory"
+        if name and (Use.CONTEXT, name) not in self._noted:
+            self._noted[Use.CONTEXT, name] = True
+            self._write(
+                Look(Use.CONTEXT, Whose.SCRIPT, name, self._here.origin.context[name])
+            )
 
     def _note(self, use: Use, path: str, has_climbed: bool) -> None:
         if use is not Use.LIST and self._here.is_on_the_way(path):
@@ -120,7 +144,7 @@ class LookLog:
         if use is Use.CHANGE or (use is Use.STAT and name in changed):
             self._before.setdefault(folder, {})[name] = status
             is_kept = any(self._here.is_kept(path, look.whose) for look in looks)
-            if (Use.STAT, path) not in self._noted:
+            if (Use.STAT, path) not in self._noted and path not in self._replaced:
                 looks = [look for look in looks if not look.whose.is_scripts]
             if is_kept or looks:
                 self._write(Touch(path, shape_of(path), is_kept, looks))

@@ -9,20 +9,12 @@ from __future__ import annotations
 import linecache
 import os
 import sys
-from contextlib import contextmanager
-from importlib.machinery import FileFinder, SourceFileLoader
+from contextlib import contextmanager, nullcontext
+from importlib.machinery import FileFinder, PathFinder, SourceFileLoader
 from typing import Callable, Iterator, Sequence
 
 from .look_log import PAUSE, RESUME
 from .system_calls import UNREPORTED
-
-# Python lists each folder of sys.path, and reads the script to show a warning. Results
-# would then depend on every name beside the script, and on every line in it.
-HIDDEN = (
-    (FileFinder, "_fill_cache"),
-    (linecache, "updatecache"),
-    (linecache, "checkcache"),
-)
 
 
 @contextmanager
@@ -48,6 +40,31 @@ class FailedImports:
                 os.access(f"{folder or '.'}/{start}{ending}", os.F_OK)
 
 
+def _hide_listings() -> None:
+    """Python lists each folder of sys.path, which includes that of the script."""
+    fill_cache = getattr(FileFinder, "_fill_cache", None)
+    find = getattr(PathFinder, "find_distributions", None)
+    if fill_cache is not None:
+        FileFinder._fill_cache = unobserved()(fill_cache)  # type: ignore[attr-defined]
+    if find is not None:
+        at_once = unobserved()(lambda *args, **more: iter(list(find(*args, **more))))
+        PathFinder.find_distributions = staticmethod(at_once)  # type: ignore[method-assign]
+
+
+def _hide_sources() -> None:
+    """Python reads the script to show a warning. Calls may use linecache for data."""
+
+    def for_sources(function: Callable[..., object]) -> Callable[..., object]:
+        def call(filename: object = None, *args: object, **more: object) -> object:
+            with unobserved() if str(filename).endswith(".py") else nullcontext():
+                return function(filename, *args, **more)
+
+        return call
+
+    for name in "updatecache", "checkcache":
+        setattr(linecache, name, for_sources(getattr(linecache, name)))
+
+
 def hide(is_irrelevant: Callable[[str], object]) -> None:
     """Hide Python's own reading, and let imports pass where the tracer would not care.
 
@@ -67,9 +84,8 @@ def hide(is_irrelevant: Callable[[str], object]) -> None:
         ) as file:
             return file.read()
 
-    for owner, name in HIDDEN:
-        if hasattr(owner, name):
-            setattr(owner, name, unobserved()(getattr(owner, name)))
+    _hide_listings()
+    _hide_sources()
     vars(sys.modules[FileFinder.__module__])["_path_stat"] = status
     SourceFileLoader.get_data = get_data  # type: ignore[assignment]
     sys.meta_path.append(FailedImports())

@@ -13,7 +13,6 @@ from collections import deque
 from typing import Callable, Mapping, Sequence, Tuple, cast
 
 from .. import restore
-from ..inputs.states import lies_in
 from ..messages import (
     OUTSIDE,
     PROTOCOL,
@@ -156,6 +155,8 @@ class Runner:
     @unobserved()
     def _map(self, roots: Sequence[Root]) -> None:
         """Note where the script's directories are in the workspace."""
+        if self._here.root:
+            self._originals[self._here.root] = ""
         for root in roots:
             mirror = os.path.normpath(os.path.join(self._workspace, root.place))
             if mirror != root.path:  # unlike in a directory view
@@ -212,7 +213,7 @@ class Runner:
     def _dump(self, value: object) -> bytes:
         try:
             data = pickle.dumps(value, PROTOCOL)
-            marker = os.fsencode(os.path.basename(self._workspace))
+            marker = os.fsencode(self._here.marker)
             if not self._originals or marker not in data:
                 return data
         except (AttributeError, TypeError, pickle.PicklingError):
@@ -243,9 +244,11 @@ class Runner:
                 True,
             )
         used = (x for x in looks if x.digest and x.use in (Use.STAT, Use.READ))
-        files_read = {OUTSIDE * (x.path[0] == "/") + x.path: x.digest for x in used}
+        files_read = {
+            OUTSIDE * (x.path[0] == "/") + x.path: x.digest.split()[0] for x in used
+        }
         if any(look.use is Use.UNKNOWN for look in looks):
-            files_read = self._sent
+            files_read = {path: text.split()[0] for path, text in self._sent.items()}
         return Report(
             results=results,
             stdout=self.stdout.take(is_quiet),
@@ -259,14 +262,17 @@ class Runner:
         )
 
     def refuse_if_misplaced(self, report: Report) -> None:
-        """Raise UnfitError if a call has sought a named path above its workspace.
+        """Raise UnfitError if a call has missed a path above its workspace.
 
         The files that it has written are removed first. Those of a task go home before
         the script can object, and the script may be gone.
         """
         for look in report.seen.looks if report.seen else ():
-            is_wrong = look.whose is Whose.MISPLACED and not look.state
-            if is_wrong and lies_in(look.path, *self._here.origin.present):
+            if (
+                look.whose is Whose.MISPLACED
+                and not look.state
+                and self._here.is_at_script(look.path)
+            ):
                 self._watch.drop_latest_writes()
                 raise UnfitError(f"it does not see {look.path}")
 

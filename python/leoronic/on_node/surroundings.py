@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+from functools import lru_cache
 from typing import Iterator, Sequence
 
 from ..inputs.handover import WAY_VARIABLE
@@ -12,16 +13,17 @@ from ..inputs.states import lies_in, status_at
 from ..messages import OUTSIDE, ScriptSite, Sight, Whose, identity_of
 
 CALLERS_ROOT = "/.leoronic/caller"  # in a full view; see node/view/mount_plan.py
-# The kernel's files, caches and the insides of libraries. One file of each installed
-# package does count, because an upgrade replaces it.
+# The kernel's files, caches and the system's libraries.
 IRRELEVANT = (
     r"/(?:proc|sys|dev(?!/shm/(?!sem\.))|run(?!/media)|var/(?:cache|run))(?:/|$)"
     r"|/etc/(?:ld\.so\.|hosts$|resolv\.conf$|mtab$)"
     r"|.*/(?:__pycache__|\.cache/(?:matplotlib|fontconfig|pip)|leoronic-stubs)"
-    r"|.*/(?:site|dist)-packages/[^/]+/(?!__init__\.py$)(?:.*\.(?:py|so[.\d]*)|[^.]*)$"
     r"|(?:/usr/lib\w*|/lib\w*|%s)(?:/(?!.*-packages/)|$)"
 )
 INSTALLED_PACKAGE = re.compile(r"/(?:site|dist)-packages(?:/|$)")
+IN_PACKAGE = re.compile(
+    r"(.*/(?:site|dist)-packages/[^/]+)/(?!__init__\.py$)(?:.*\.(?:py|so[.\d]*)|[^.]*)$"
+)
 INSTALLED = "/usr", "/bin", "/sbin", "/etc", "/var/lib/dpkg", "/snap", "/nix"
 
 
@@ -30,15 +32,21 @@ class Surroundings:
 
     def __init__(self, origin: ScriptSite) -> None:
         self.origin = origin
-        self.sight = _sight(origin, os.environ.pop(WAY_VARIABLE, ""))
+        self.way = os.environ.pop(WAY_VARIABLE, "")  # "" with no_send, or an old node
+        self.sight = _sight(origin, self.way)
         self.workspace = os.getcwd()
+        self.root = ""  # the private folder that stands for / above a plain workspace
+        if self.way == "plain" and self.workspace.endswith("/root" + origin.directory):
+            self.root = self.workspace[: -len(origin.directory)]
+        # A random name that is in every path of the workspace.
+        self.marker = os.path.basename(os.path.dirname(self.root) or self.workspace)
         self.scratch = self.workspace  # a folder for files without a name
         if self.sight is Sight.IN_PLACE:
             os.chdir(origin.directory)
         self.top = os.getcwd()  # what stands for the script's directory
         self.state = os.environ.get("LEORONIC_HOME") or os.devnull
         library = re.escape(os.path.dirname(os.__file__))
-        self.is_irrelevant = re.compile(IRRELEVANT % library, re.DOTALL).match
+        self._is_general = re.compile(IRRELEVANT % library, re.DOTALL).match
         self._home = os.path.expanduser("~")
         own = sys.prefix, sys.base_prefix, *os.environ.get("PATH", "").split(":")
         wide = self._home, origin.directory
@@ -61,6 +69,32 @@ class Surroundings:
         if self.origin.python_path:
             os.environ["PYTHONPATH"] = self.origin.python_path
 
+    def is_irrelevant(self, path: str) -> bool:
+        """Return whether no result is taken to depend on a path.
+
+        Of an installed package's code only the top counts, which an upgrade replaces.
+        """
+        if self._is_general(path):
+            return True
+        found = IN_PACKAGE.match(path)
+        return found is not None and (_has_top(found[1]) or not path.endswith(".py"))
+
+    def is_at_script(self, path: str) -> bool:
+        """Return whether the script's machine is known to have a path."""
+        if self.sight is Sight.PLAIN_AT_HOME and self.way:
+            return os.path.exists("/proc/self/root" + path)  # unseen by the tracer
+        return lies_in(path, *self.origin.present)
+
+    def twin_of(self, path: str) -> str:
+        """Return a file's copy or a copy's original, if calls can reach both."""
+        pair = self.top, self.origin.directory
+        for start, other in (
+            (pair, pair[::-1]) if self.sight is Sight.PLAIN_AT_HOME else ()
+        ):
+            if lies_in(path, start):
+                return other + path[len(start) :]
+        return ""
+
     def is_on_the_way(self, path: str) -> bool:
         """Return whether a path is a directory that every process is sure to have."""
         return lies_in(self.top, path) or lies_in(self._home, path)
@@ -78,6 +112,8 @@ class Surroundings:
         is_installed = INSTALLED_PACKAGE.search(path)
         if lies_in(path, self.top) and not is_installed:
             yield self._inside(path)
+        elif self.root and lies_in(path, self.root):
+            yield path[len(self.root) :] or "/", Whose.MISPLACED
         elif is_installed or lies_in(path, *self._installed):
             if self.sight.has_scripts_machine:
                 yield path, Whose.SCRIPT
@@ -111,12 +147,6 @@ class Surroundings:
             at_home = origin.home + path[len(self._home) :]
             if lies_in(at_home, *origin.named) or not is_setting:
                 yield at_home, Whose.DOUBTFUL
-        # As in Path(__file__).parent.parent / "data".
-        above = os.path.commonpath([path, self.top])
-        is_hidden = path.startswith(above + "/.")
-        if above not in ("/", "/tmp", path) and not is_hidden:
-            if above == os.path.dirname(self.top) or not os.path.lexists(path):
-                yield self._beside(path), Whose.DOUBTFUL
 
     def _is_named(self, path: str) -> bool:
         """Return whether the calls name a path outside the directory."""
@@ -130,13 +160,18 @@ class Surroundings:
 def _sight(origin: ScriptSite, way: str) -> Sight:
     if way == "full":
         return Sight.FULL
-    if way:  # The view covers the directory itself.
+    if way in ("local", "directory"):  # The view covers the directory itself.
         above = identity_of(os.path.dirname(origin.directory))
         is_at_home = way == "local" or above == origin.identity_above
         return Sight.VIEW_AT_HOME if is_at_home else Sight.DIRECTORY
     if identity_of(origin.directory) != origin.identity:
         return Sight.PLAIN
     return Sight.IN_PLACE if origin.is_in_place else Sight.PLAIN_AT_HOME
+
+
+@lru_cache(maxsize=None)
+def _has_top(package: str) -> bool:
+    return os.path.exists(f"/proc/self/root{package}/__init__.py")
 
 
 def _is_served(path: str) -> bool:

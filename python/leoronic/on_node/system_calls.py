@@ -35,6 +35,7 @@ class SystemCall(NamedTuple):
     numbers: tuple[int, int, int, int]  # by column; 0 if there is no such call
     acts: dict[int, Act]  # by the position of the path among the arguments
     exemptions: tuple[tuple[int, int], ...] = ()  # positions, with values that pass
+    only_with: int = 0  # a bit of the first argument, without which it passes
 
     @property
     def has_directories(self) -> bool:
@@ -92,10 +93,12 @@ CALLS = (
     SystemCall("utimensat", (280, 320, 348, 88), {1: Act.ALTER}),
     SystemCall("utimensat_time64", (0, 412, 412, 0), {1: Act.ALTER}),
     SystemCall("ptrace", (101, 26, 26, 117), {0: Act.TRACE}),
+    # CLONE_UNTRACED, as in a sanitizer. The filter would fail that child's calls.
+    SystemCall("clone", (56, 120, 120, 220), {0: Act.TRACE}, only_with=0x800000),
 )
 
 INSTRUCTION = struct.Struct("HBBI")  # a code, how far to jump if true or false, a value
-LOAD, IF_EQUAL, RETURN = 0x20, 0x15, 0x06
+LOAD, IF_EQUAL, IF_SET, RETURN = 0x20, 0x15, 0x45, 0x06
 NUMBER_AT, ARCHITECTURE_AT, ARGUMENTS_AT = 0, 4, 16
 ALLOW, REPORT = 0x7FFF0000, 0x7FF00000
 
@@ -123,6 +126,9 @@ def filter_program() -> bytes:
             for position, value in call.exemptions:
                 load = LOAD, 0, 0, ARGUMENTS_AT + 8 * position
                 then[:0] = load, (IF_EQUAL, 0, 1, value), (RETURN, 0, 0, ALLOW)
+            if call.only_with:
+                load = LOAD, 0, 0, ARGUMENTS_AT
+                then[:0] = load, (IF_SET, 1, 0, call.only_with), (RETURN, 0, 0, ALLOW)
             if call.numbers[column]:
                 block += [(IF_EQUAL, 0, len(then), call.numbers[column]), *then]
         block.append((RETURN, 0, 0, ALLOW))

@@ -157,6 +157,18 @@ def _remove(folder: str) -> None:
             os.rmdir(top)
 
 
+def _clear_above(here: Surroundings) -> None:
+    """Remove what an earlier task has left in the folders above the workspace."""
+    inner = here.workspace
+    while here.root and inner != here.root:
+        for entry in list(os.scandir(os.path.dirname(inner))):
+            if not entry.is_dir(follow_symlinks=False):
+                os.unlink(entry.path)
+            elif entry.path != inner:
+                _remove(entry.path)
+        inner = os.path.dirname(inner)
+
+
 def _open_blobs(folder: str) -> dict[str, int]:
     names = os.listdir(folder) if os.path.isdir(folder) else ()
     return {name: os.open(f"{folder}/{name}", os.O_RDONLY) for name in names}
@@ -174,6 +186,7 @@ def main() -> int:
         here.scratch = folder
     if here.sight.has_scripts_machine:
         _remove(f"{here.workspace}/{OUTSIDE}")
+    _clear_above(here)
     if plan.script_node:
         from . import warm_worker
 

@@ -238,7 +238,7 @@ def serve_from_node(plan: Plan, here: Surroundings, problem: str) -> int:
         os.write(1, ON_BORROWED)
         return 0
     task, run = os.environ["LEORONIC_TASK_ID"], os.environ["LEORONIC_RUN"]
-    sock = control.connect("pool_join", plan.script_node, task, run)
+    sock = control.connect("pool_join", plan.script_node, task, *[run] * bool(here.way))
     control.await_joined(sock)
     connection = ScriptConnection(sock)
     connection.send(Hello(run, os.environ["LEORONIC_NODE"]))

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import math
 import os
+import sys
 import time
 from contextlib import suppress
-from typing import Iterable, Sequence
+from typing import Iterable, Iterator, Sequence
 
 from ..inputs import states
 from ..inputs.call_files import View
@@ -19,7 +20,34 @@ from ..inputs.states import ABSENT, DIRECTORY, SPECIAL, status_at
 from ..messages import Look, Use, Whose
 
 COPIES = Whose.COPY, Whose.MISPLACED
-INPUTS = (Use.STAT, Use.READ, Use.LIST, Use.UNKNOWN, Use.HINDERED)
+REMARKS = Use.UNKNOWN, Use.HINDERED, Use.SPLIT  # They have no path.
+
+
+def context_of(directory: str) -> dict[str, str]:
+    """Return ScriptSite.context."""
+    packages = (path for path in map(str, sys.path) if path.endswith("-packages"))
+    programs = (p for p in os.environ.get("PATH", "").split(":") if os.path.isdir(p))
+    return {
+        "directory": directory,
+        "packages": ":".join(packages),
+        "PATH": ":".join(dict.fromkeys(programs)),
+    }
+
+
+def _is_rerouted(path: str, since_ns: int, home: str) -> bool:
+    """Return whether a link or a folder on the way to a path has been put there since.
+
+    Renaming a folder changes only its ctime. A change within it sets both times.
+    """
+    path = os.path.dirname(path)
+    with suppress(OSError):
+        while not states.lies_in(home, path):
+            status = os.lstat(path)
+            if status.st_ctime_ns > since_ns:
+                if os.path.islink(path) or status.st_mtime_ns <= since_ns:
+                    return True
+            path = os.path.dirname(path)
+    return False
 
 
 def _changed_ns(path: str) -> int:
@@ -48,11 +76,13 @@ def is_current(look: Look, view: View, is_read: bool) -> bool:
 
     A file that was sent and `is_read` goes by its contents, whatever its time is.
     """
-    if look.use in (Use.UNKNOWN, Use.HINDERED):
+    if look.use in REMARKS:
         return False
+    if look.use is Use.CONTEXT:
+        return context_of(view.home).get(look.path) == look.state
     path = os.path.join(view.home, look.path)
     if look.digest and look.path in view.files:
-        if view.files[look.path].digest != look.digest:
+        if view.files[look.path].version != look.digest:
             return False
         return (
             is_read or look.use is Use.CHANGE or _state_here(look, view) == look.state
@@ -61,16 +91,14 @@ def is_current(look: Look, view: View, is_read: bool) -> bool:
         return False
     if look.use is Use.LIST or not (states.is_file(look.state) or os.path.islink(path)):
         return True
-    return _changed_ns(path) <= look.since_ns
+    return _changed_ns(path) <= look.since_ns and not _is_rerouted(
+        path, look.since_ns, view.home
+    )
 
 
 def gap_in(look: Look, view: View) -> str:
     """Return what a node has lacked, to follow "it"; or ''."""
-    if look.whose is Whose.SCRIPT or look.use in (
-        Use.UNKNOWN,
-        Use.HINDERED,
-        Use.CHANGE,
-    ):
+    if look.whose is Whose.SCRIPT or look.use in (*REMARKS, Use.CHANGE):
         return ""
     path = os.path.normpath(os.path.join(view.home, look.path))
     if look.use is Use.LEFT:
@@ -101,6 +129,13 @@ def _is_older(path: str, look: Look) -> bool:
     return 0 < min(times) <= look.since_ns
 
 
+def is_incidental(path: str, view: View) -> bool:
+    """Return whether a path is probably a temporary file, a cache or a setting."""
+    if path[0] != "/" or states.lies_in(path, view.home):
+        return path.endswith(states.LOGS)
+    return states.lies_in(path, "/tmp", "/var/tmp", "/dev/shm") or "/." in path
+
+
 def stays_behind(look: Look) -> bool:
     """Return whether something that a call has left on its node is not here too."""
     status = status_at(look.path)
@@ -128,10 +163,15 @@ class Basis:
         self._read: set[str] = set()
         self._left: set[tuple[str, str]] = set()  # paths and states
         self._checked: tuple[View | None, float] = (None, -math.inf)
+        self._outputs: dict[str, int] = {}  # by path: the index of its last look
+        self._output_count = 0  # of the first looks whose outputs have been checked
         self._count = 0  # of the first looks, which were current then
 
     def extend(self, looks: Sequence[Look]) -> None:
         """Add looks."""
+        for index, look in enumerate(looks, len(self.looks)):
+            if look.use is Use.LEFT and look.whose.is_scripts:
+                self._outputs[look.path] = index
         self.looks += looks
         self.is_incomplete |= any(x[:2] == (Use.UNKNOWN, Whose.COPY) for x in looks)
         self._copies += _of_copies(looks)
@@ -166,11 +206,31 @@ class Basis:
             self._count = next(failed, len(self.looks))
         return self.looks[self._count] if self._count < count else None
 
+    def altered_outputs(self, count: int, view: View) -> Iterator[tuple[str, bool]]:
+        """Yield the files that so many looks have left, if they are no longer so.
+
+        Each comes with whether it still exists, and in that case only once.
+        """
+        for index in range(self._output_count, count):
+            look = self.looks[index]
+            is_last = self._outputs.get(look.path) == index
+            if (
+                is_last
+                and states.is_file(look.state)
+                and not is_incidental(look.path, view)
+            ):
+                now = states.contents_at(os.path.join(view.home, look.path))
+                if now != look.state:
+                    yield look.path, now != ABSENT
+            self._output_count = index + 1
+
     def _is_checked(self, view: View, submitted_at: float) -> bool:
         return self._checked[0] is view and self._checked[1] >= submitted_at
 
     def _holds(self, look: Look, view: View) -> bool:
-        if look.use not in INPUTS or (look.whose is Whose.DOUBTFUL and look.state):
+        if look.use in (Use.CHANGE, Use.LEFT) or (
+            look.whose is Whose.DOUBTFUL and look.state
+        ):
             return not gap_in(look, view)
         if is_current(look, view, look.path in self._read):
             return True
@@ -186,7 +246,7 @@ def _of_copies(looks: Iterable[Look]) -> list[Look]:
     return [
         look
         for look in looks
-        if look.use not in (Use.LEFT, Use.UNKNOWN, Use.HINDERED)
+        if look.use not in (Use.LEFT, *REMARKS)
         if look.whose in COPIES
         or (look.use is Use.STAT and not (look.state or look.whose is Whose.SCRIPT))
     ]

@@ -240,7 +240,7 @@ class NodeLink:
         origin = task_folder.origin_of(view.home, errand.files.outside, errand.manners)
         if not self.options.may_run_in_place:
             origin = origin._replace(is_in_place=False)
-        sent = {place: file.digest for place, file in view.files.items()}
+        sent = {place: file.version for place, file in view.files.items()}
         return Plan(self.setup, origin, sent, small_blobs(blobs), calls, script_node)
 
     def _run_options(self, errand: Errand) -> list[str]:
@@ -256,7 +256,9 @@ class NodeLink:
                 ["--if", f"worker:is {self.status.home}"] if self.status.home else []
             )
         if options.asks_for_nodes_programs or Manner.NODES_PROGRAMS in errand.manners:
-            if options.given.keys().isdisjoint(["programs", "no-send"]):
+            if self.status.has_views and options.given.keys().isdisjoint(
+                ["programs", "no-send"]
+            ):
                 words += ["--programs", "node"]
         return words
 
@@ -289,7 +291,7 @@ class NodeLink:
         view, words = errand.files.view, self._run_options(errand)
         paths = view.write(copies)
         view.check_unchanged()
-        if "no-send" in self.options.given:
+        if "no-send" in self.options.given or not self.status.has_views:
             words += (word for path in paths for word in ("--send", path))
             return [*words, "--home", root + view.home], copies
         task_folder.write_description(folder, errand, self.options)

@@ -349,7 +349,7 @@ class Queued:
         last = messages[-1] if messages else None
         if ending.is_void or self._is_rejected(task, reports):
             if isinstance(last, Unfit) and last.successor:
-                self._link.delete(last.successor, forgets=True)
+                self._abandon(last.successor)
             elif not (ending.is_void or isinstance(last, Unfit)):
                 self._remedies.tell_of_wrong_files(reports)
             self._backlog.requeue_lost(list(task.calls.values()), ending.description)
@@ -382,6 +382,15 @@ class Queued:
             first = [call for call in left if task.begins_with(call)]
             self._backlog.fail(first, TaskDied(ending.description))
         self._backlog.requeue(left)
+
+    def _abandon(self, successor: str) -> None:
+        """Delete a task that a rejected one has added, and let no call join it."""
+        self._used_ids.add(successor)
+        self._hints.pop(successor, None)
+        if successor in self._tasks:
+            self._drop(self._tasks[successor])
+        else:
+            self._link.delete(successor, forgets=True)
 
     def _is_rejected(self, task: BatchTask, reports: list[Report]) -> bool:
         calls, seen = list(task.calls.values()), (report.seen for report in reports)

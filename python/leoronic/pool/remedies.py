@@ -14,13 +14,14 @@ from __future__ import annotations
 
 import os
 import re
+import time
 from typing import Sequence
 
 from .. import modules
 from ..calls import Future, show_notes
 from ..inputs.call_files import Manner
 from ..inputs.package_versions import version_of
-from ..inputs.states import is_file, lies_in
+from ..inputs.states import is_file, lies_in, status_at
 from ..messages import Look, Report, Result, Seen, Sight, Unfit, Use, Whose
 from . import file_checks
 from .batches import Stored
@@ -28,7 +29,6 @@ from .open_calls import OpenCalls
 from .pool_options import PoolOptions
 from .status import PoolStatus
 
-TEMPORARY = "/tmp", "/var/tmp", "/dev/shm"
 NOT_INSTALLED = re.compile(
     r"^ModuleNotFoundError: |exit status 127\.$|_execute_child\n.*\nFileNotFoundError",
     re.MULTILINE,
@@ -36,10 +36,14 @@ NOT_INSTALLED = re.compile(
 NEEDS_FILES = (
     "Let this machine take calls, or see leoronic_doctor on giving nodes views"
 )
-FROM_VERSION_1_2 = (
-    "some results were stored by Leoronic 1.2, which noted only the files that it had "
-    "sent. If other files have changed, run: leoronic_clean %s"
-)
+# The node's advice is written for the shell.
+TERMS = {
+    r"(outside the directory)\. To use other machines.*": r"\1",
+    r"\. To wait for them, write.*": "",
+    "--programs node": 'programs="node"',
+    "--send": "send=",
+    "--mirror": "mirror=True",
+}
 
 
 class Remedies:
@@ -56,6 +60,9 @@ class Remedies:
             return self._add(
                 calls, {Manner.UNOBSERVED, Manner.WITHOUT_VIEW, Manner.IN_PLACE}
             )
+        if any(look.use is Use.SPLIT for look in seen.looks):
+            if self._options.may_run_in_place:
+                return self._add(calls, {Manner.IN_PLACE})
         if calls and "no-send" not in self._options.given:
             for look in seen.looks:
                 if self._has_remedy(look, seen, calls):
@@ -78,7 +85,11 @@ class Remedies:
             return self._add(calls, {Manner.IN_PLACE})
         needs = calls[0].needs
         others = list(self._backlog.unfit.get(needs, ()))
-        is_certain = look.whose in (Whose.COPY, Whose.MISPLACED)
+        # Libraries search upwards for hidden files, and mostly do without them.
+        is_optional = look.use is Use.STAT and os.path.basename(look.path)[:1] == "."
+        is_certain = look.whose is Whose.COPY or (
+            look.whose is Whose.MISPLACED and not is_optional
+        )
         if not is_certain and self._status.is_everywhere([*others, seen.node]):
             text = f"{seen.node} {gap}, so results may differ from this machine's"
             self.tell(("gap", seen.node), text)
@@ -95,7 +106,7 @@ class Remedies:
     def _tell_of_own_file(self, look: Look, node: str, call: Future) -> None:
         if look.whose is not Whose.NODE or look.use is Use.CHANGE:
             return
-        is_incidental = lies_in(look.path, *TEMPORARY) or "/." in look.path
+        is_incidental = file_checks.is_incidental(look.path, call.files.view)
         if is_incidental and not lies_in(look.path, *call.files.outside):
             return
         if look.use is not Use.LEFT:
@@ -109,11 +120,13 @@ class Remedies:
 
     def may_reuse(self, call: Future, stored: Stored) -> bool:
         """Return whether the result of an earlier run of the script is still right."""
-        if stored.seen is None:
-            is_valid = call.files.agrees_with(stored.files_read)
-            if is_valid and call.files.uses_files:
-                self.tell(("1.2", ""), FROM_VERSION_1_2 % self._options.name)
-            return is_valid
+        if stored.seen is None:  # Version 1.2 noted only the files that it had sent.
+            named = filter(None, map(status_at, call.files.outside))
+            submitted = time.time() - time.monotonic() + call.submitted_at
+            is_edited = any(
+                self._status.ended_at < s.st_ctime < submitted for s in named
+            )
+            return call.files.agrees_with(stored.files_read) and not is_edited
         look = stored.basis.first_outdated(
             stored.looks, call.files.view, call.submitted_at
         )
@@ -122,7 +135,20 @@ class Remedies:
         elif look.use is Use.UNKNOWN:
             why = f"{stored.seen.node} could not tell what they rest on ({look.state})"
             self._backlog.tell_of_recomputing(why)
-        return look is None
+        return look is None and self._has_outputs(call, stored)
+
+    def _has_outputs(self, call: Future, stored: Stored) -> bool:
+        """An altered output only gets a warning, as many calls may write one file."""
+        if self._options.may_run_in_place:  # Otherwise not all files come home.
+            for path, exists in stored.basis.altered_outputs(
+                stored.looks, call.files.view
+            ):
+                if not exists:
+                    return False
+                text = f"warning: {path} has changed since a stored call wrote it"
+                remedy = "Remove it to have it written again"
+                self.tell(("output", ""), f"{text}. {remedy}")
+        return True
 
     def repeats(self, call: Future, result: Result, sight: Sight) -> bool:
         """Return whether a call is to run again, because a view has made it fail."""
@@ -171,8 +197,11 @@ class Remedies:
     def pass_on(self, notes: Sequence[str]) -> None:
         """Print the node's messages about a task, each once and in the pool's terms."""
         for note in notes:
-            text = note.replace("--programs node", 'programs="node"')
-            self.tell(("note", note), text.replace("--send", "send="))
+            text = note
+            for pattern, replacement in TERMS.items():
+                text = re.sub(pattern, replacement, text)
+            if not text.startswith("new outside this directory"):  # as expected
+                self.tell(("note", note), text)
 
     def tell(self, subject: tuple[str, str], text: str) -> None:
         """Print a message, unless the pool has printed one on that subject."""

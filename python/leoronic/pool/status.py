@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import time
 from typing import NamedTuple
 
@@ -53,6 +54,8 @@ class PoolStatus:
         self.own_slots = 1  # of those, on nodes that are not borrowed
         self.tasks: dict[str, TaskStatus] = {}
         self.voids: dict[str, list[str]] = {}  # by task: why, and a missed placeholder
+        self.has_views = True  # False if the node runs version 1.2
+        self.ended_at = math.inf  # when the tasks of the pool's previous run ended
         self._options = options
         self._stuck_since: dict[str, float] = {}
 
@@ -67,13 +70,15 @@ class PoolStatus:
                 node.is_called(w) or w in node.tags for w in options.given.get("on", ())
             )
         ]
-        self.home = next((n.name for n in self.nodes if n.name == news["home"]), "")
+        self.home = next((n.name for n in self.nodes if n.name == news.get("home")), "")
         self.slots = self._count_slots(self.nodes) or 1
         borrowed = [node for node in self.nodes if node.is_borrowed]
         own = [node for node in self.nodes if not node.is_borrowed]
         has_own_only = not borrowed and BORROWED not in options.given.get("on", ())
         self.own_slots = self.slots if has_own_only else self._count_slots(own)
-        self.voids.update(news["voids"])
+        self.voids.update(news.get("voids", {}))
+        self.has_views = "voids" in news
+        self.ended_at = news.get("ended") or math.inf
         changed = [TaskStatus(**fields) for fields in news["tasks"]]
         new = [task for task in changed if task.id not in self.tasks]
         for task in changed:

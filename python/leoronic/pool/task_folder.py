@@ -15,6 +15,7 @@ from ..inputs.states import lies_in
 from ..messages import PROGRAM, Plan, ScriptSite, dumps, identity_of
 from ..pickling.process_state import INCIDENTAL_VARIABLE
 from ..pickling.uses import Blob
+from .file_checks import context_of
 from .package import package_archive
 from .pool_options import PoolOptions
 
@@ -55,6 +56,7 @@ def origin_of(directory: str, named: Sequence[str], manners: Manners) -> ScriptS
         home=os.path.expanduser("~"),
         prefix=sys.prefix,
         python_path=os.environ.get("PYTHONPATH", ""),
+        context=context_of(directory),
         named=named,
         present=list(filter(os.path.exists, named)),
         since_ns=time.time_ns(),
