@@ -100,6 +100,15 @@ def shared_argument(kind):
         return timed(lambda: bytes(executor.map(*calls)), data[:1000])
 
 
+def examine(count):
+    return timed(lambda: sum(os.path.exists("slow.py") for _ in range(count)), count)
+
+
+def paths(kind):
+    with executor_of(kind) as executor:
+        return executor.submit(examine, 1000).result()
+
+
 def grid_search(kind):
     import joblib
     from sklearn.datasets import load_digits

@@ -38,6 +38,7 @@ WORKS = {
     "grid_search": "GridSearchCV, 60 fits, s",
     "many_calls": "10,000 calls of 1 ms, s",
     "shared_argument": "10 MB shared by 1,000 calls, s",
+    "paths": "1,000 uses of a path within a call, ms",
 }
 EXECUTORS = {
     "cluster": "Cluster",
@@ -53,6 +54,7 @@ LEFT_OUT = {
     ("grid_search", "released"),  # It has no backend.
     ("shared_argument", "dask"),  # These two would hold 10 GB of copies.
     ("shared_argument", "released"),
+    ("paths", "released"),  # It does not send the file.
 }
 
 
@@ -115,6 +117,7 @@ def count_traffic(executors):
                 machine.env["LEORONIC_CORES"] = "2"
                 machine.start()
             await_component(lan.nodes)
+            lan.nodes[0].call("leoronic_drain")  # or it would be done before the others
             run(lan.nodes[0], sys.executable, "shared_argument", executor)
             counts = [card_bytes(machine) for machine in lan.nodes]
         cells = ["%.1f / %.1f" % (rx / 1e6, tx / 1e6) for rx, tx in counts]
