@@ -53,6 +53,8 @@ class Options:
     @property
     def uses_nodes_as_they_are(self) -> bool:
         """Whether tasks get neither the caller's variables nor a check of programs."""
+        if self.verb == "submit" and "--home" in self and "--programs" not in self:
+            return True  # An old pool adds from a folder that it removes at once.
         return (
             "--everywhere" in self or "--no-send" in self and "--programs" not in self
         )

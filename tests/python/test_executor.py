@@ -145,6 +145,22 @@ if __name__ == "__main__":
     assert (tmp_path / "out2").read_text() == "abab"
 
 
+def test_no_view_is_mounted_on_the_temporary_folder_of_an_old_pool(three, tmp_path):
+    text = """
+import os
+from leoronic import ask
+
+line = "echo {}$LEORONIC_VIEW_ROOT"
+os.mkdir("temporary")
+folder = os.path.abspath("temporary")
+ask("submit", "--ids", "--home", os.getcwd(), line, "--", "unmounted", cwd=folder)
+"""
+    node = three.nodes[0]
+    run(node, tmp_path, text)
+    until("the task is done", lambda: node.state("unmounted") == "done")
+    assert node.call("leoronic_get_output", "unmounted").strip() == "unmounted"
+
+
 @pytest.mark.slow
 def test_a_named_pool_finds_the_results_of_the_latest_release(three, tmp_path):
     text = """
