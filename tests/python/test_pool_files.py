@@ -85,6 +85,26 @@ def test_the_scripts_own_machine_has_all_files(tmp_path, views):
         )
 
 
+def test_a_call_shares_a_file_with_the_script_whichever_worker_is_idle(tmp_path):
+    text = """
+import os, subprocess
+from pathlib import Path
+from leoronic import Cluster
+
+Path("log").touch()
+line = f"echo x >>'{os.getcwd()}/log'; stat -c %d:%i '{os.getcwd()}/log'"
+status = os.stat("log")
+with Cluster(max_workers=1) as pool:
+    pool.submit(os.access, "log", os.R_OK).result()  # Its worker has a view.
+    found = pool.submit(subprocess.check_output, ["sh", "-c", line]).result()
+print(found.decode().strip() == f"{status.st_dev}:{status.st_ino}")
+print(Path("log").read_text(), end="")
+"""
+    with Cluster(1, first=229, env={"LEORONIC_VIEW": "on"}) as cluster:
+        place = Place(cluster.nodes[0], tmp_path)
+        assert place.output(place.folder(), text) == ("True\nx\n", "")
+
+
 @pytest.mark.parametrize("name", ["", "gaps"])
 def test_a_node_without_views_names_what_it_cannot_reach(plain, name):
     text = """

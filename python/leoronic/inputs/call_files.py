@@ -178,7 +178,7 @@ class Interest:
         self._words: set[str] | None = None
         self.outside: list[str] = []  # the paths beyond the directory that they name
         self.roots: list[str] = []  # the directories of the script and its modules
-        self.manners: Manners = frozenset()
+        self.manners: Manners = frozenset()  # that the paths they name call for
 
     def key(self) -> str:
         """Return what a named pool knows of the files before the call has run."""
@@ -276,7 +276,7 @@ class FileReader:
         interest = Interest(view, uses_files, lists_files, strings, named)
         interest.outside = sorted(set(outside.values()))
         interest.roots = [root.path for root in roots]
-        interest.manners = _manners(uses_files, names | strings, outside)
+        interest.manners = _manners(names | strings, outside)
         return interest
 
     def _scan_tree(self, top: str, is_burst: bool) -> bool:
@@ -345,14 +345,14 @@ def _log_of(path: str) -> os.stat_result | None:
     return None
 
 
-def _manners(uses_files: bool, words: set[str], outside: Iterable[str]) -> Manners:
-    """Choose how calls begin on the script's own machine.
+def _manners(words: set[str], outside: Iterable[str]) -> Manners:
+    """Choose how calls must run on the script's own machine.
 
-    A view takes time to start. It would also make an absolute path into the directory
-    private, although calls may share that file with the script and with each other.
+    A view would make an absolute path into the directory private, although calls may
+    share that file with the script and with each other.
     """
     manners = set()
-    if not uses_files or _may_name_directory(words):
+    if _may_name_directory(words):
         manners.add(Manner.PLAIN_AT_HOME)
     if any(text.startswith("../") for text in outside):
         manners.add(Manner.IN_PLACE)

@@ -87,18 +87,20 @@ class OpenCalls:
                 self.fail([call], TaskDied(void if why else lost))
         self.requeue(calls)
 
-    def manners_of(self, call: Future) -> Manners:
-        """Return how a call is to run."""
+    def _needed_by(self, call: Future) -> Manners:
         return call.files.manners.union(call.manners, self.manners.get(call.name, ()))
+
+    def manners_of(self, call: Future) -> Manners:
+        """Return how a new process for a call is to run. A view takes time to start."""
+        needed = self._needed_by(call)
+        return needed if call.files.uses_files else needed | {Manner.PLAIN_AT_HOME}
 
     def fits(self, call: Future, manners: Manners) -> bool:
         """Return whether a call may run in a process that has these manners."""
-        differing = self.manners_of(call) ^ manners
-        return not differing or (
-            not call.files.uses_files
-            and differing <= FOR_FILES
-            and differing.isdisjoint(call.manners)
-        )
+        needed = self._needed_by(call)
+        if call.files.uses_files:
+            return manners == needed
+        return needed <= manners <= needed | FOR_FILES
 
     # --- outcomes ---------------------------------------------------------------------
 
