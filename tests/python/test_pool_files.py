@@ -9,7 +9,7 @@ import pytest
 from tests.support.distant_worker import distant_cluster
 from tests.support.helpers import CHECKOUT
 from tests.support.nodes import Cluster
-from tests.support.pool_scripts import HERE, begin, run
+from tests.support.pool_scripts import HERE, NEWEST, begin, run
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -103,6 +103,33 @@ print(Path("log").read_text(), end="")
     with Cluster(1, first=229, env={"LEORONIC_VIEW": "on"}) as cluster:
         place = Place(cluster.nodes[0], tmp_path)
         assert place.output(place.folder(), text) == ("True\nx\n", "")
+
+
+def test_a_worker_leaves_the_shared_memory_of_the_script(tmp_path):
+    text = """
+import os
+from multiprocessing.shared_memory import SharedMemory
+from leoronic import Cluster
+
+def count(segment):
+    segment.buf[0] += 1
+
+def count_by_name(name):
+    os.listdir()  # Its worker has a view.
+    count(SharedMemory(name))
+    SharedMemory(SharedMemory(create=True, size=1).name).unlink()
+
+ours = SharedMemory(create=True, size=1)
+for _ in range(2):
+    with Cluster() as pool:
+        pool.submit(count, ours).result()
+        pool.submit(count_by_name, ours.name).result()
+print(ours.buf[0])
+ours.unlink()
+"""
+    with Cluster(1, first=229, env={"LEORONIC_VIEW": "on"}) as cluster:
+        place = Place(cluster.nodes[0], tmp_path)
+        assert place.output(place.folder(), text, python=NEWEST) == ("4\n", "")
 
 
 @pytest.mark.parametrize("name", ["", "gaps"])

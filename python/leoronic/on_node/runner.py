@@ -34,6 +34,7 @@ from .file_watch import FileWatch
 from .importer import Importer
 from .observers import DescriptorCapture, flush_streams, open_scratch
 from .own_reading import unobserved
+from .segments import SegmentGuard
 from .surroundings import Surroundings
 
 Call = Tuple[Callable[..., object], Sequence[object], Mapping[str, object]]
@@ -80,7 +81,7 @@ class Runner:
         )
         self._modules = set(sys.modules)  # whose packages have been considered
         self._importer = Importer(self._workspace)
-        sys.meta_path.insert(0, self._importer)
+        sys.meta_path[:0] = self._importer, SegmentGuard()
         restore.context.read_blob = read_blob
         self._definitions: dict[str, Definitions] = {}  # without their bulky parts
         self._current = ""  # the digest of those that are in force
