@@ -61,10 +61,17 @@ class Upload:
     def __init__(self, stream: Stream) -> None:
         self._stream = stream
         self._content_bytes = self._wire_bytes = 0  # so far
+        self._reported_bytes = 0  # of the content
 
     def content_bytes(self, wire_bytes: int) -> int:
-        """Return about how much of the content some bytes of the stream stand for."""
-        return wire_bytes * self._content_bytes // max(self._wire_bytes, 1)
+        """Return about how much of the content the next bytes of the stream stand for.
+
+        The ratio changes with each block, so the sum is limited to what has been read.
+        """
+        estimate = wire_bytes * self._content_bytes // max(self._wire_bytes, 1)
+        size = min(estimate, self._content_bytes - self._reported_bytes)
+        self._reported_bytes += size
+        return size
 
     def pieces(self, blocks: Iterator[Block]) -> Iterator[bytes]:
         """Yield the pieces for `Stream.send`.

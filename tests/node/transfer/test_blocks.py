@@ -3,6 +3,7 @@
 import os
 import random
 import zlib
+from types import SimpleNamespace
 
 import pytest
 
@@ -68,3 +69,10 @@ def test_differences_rebuild_an_edited_file_from_little(tmp_path, seed):
         pieces = (sent[n : n + step] for n in range(0, len(sent), step))
         found = [block.expanded(base) for p in pieces for block in reader.feed(p)]
     assert b"".join(found) == new and len(sent) < len(new) // 20
+
+
+def test_an_upload_never_reports_more_progress_than_its_content():
+    upload = packing.Upload(SimpleNamespace(link_bytes_s=1e12, needs_timing=False))
+    blocks = [Block(DEFLATED, 5000, zlib.compress(bytes(5000))), plain(bytes(5000))]
+    pieces = upload.pieces(iter(blocks))
+    assert sum(upload.content_bytes(len(piece)) for piece in pieces) == 10_000
