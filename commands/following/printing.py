@@ -28,6 +28,7 @@ from node.disk import free_bytes
 from node.links.services import Service
 from node.running.output_capture import CUT_MARK, KEPT_BYTES
 from node.transfer.serving import piece_of
+from records.keys import RUN_KEY, run_order
 from records.record import (
     LIVING,
     SMALL_BYTES,
@@ -104,6 +105,7 @@ class OutputPrinter:
         record: Record,
         streams: Streams,
         on_stderr: OnStderr | None = None,
+        from_first_attempt: bool = False,
     ) -> None:
         self.is_caught_up = False  # everything printed so far has been passed on
         self.is_complete = False  # and the run that counts has ended
@@ -112,7 +114,9 @@ class OutputPrinter:
         self.missing: list[OutputUnavailable] = []  # the streams that were skipped
         self.is_patient = True  # it waits for a node that has just left
         self._call, self._streams, self._on_stderr = call, streams, on_stderr
-        self._run_key = record.telling_run() or ""
+        # The first attempt whose output is still to be printed.
+        self._attempt = 1 if from_first_attempt else _attempt_of(record.telling_run())
+        self._run_key = self._next_run(record)
         self._progress = {which: _Progress() for which, _ in streams}
         self._followed_at = call.core.now  # since when that run is the current one
         # Most tasks of a map end before the first poll, which spares their workers.
@@ -127,6 +131,7 @@ class OutputPrinter:
     def continue_from(self, place: WaitPosition) -> None:
         """Skip what an earlier call has printed of this task."""
         self._run_key, self.is_spoiled = place.run, place.is_spoiled
+        self._attempt = _attempt_of(place.run)
         self._progress.update((w, _Progress(*mark)) for w, mark in place.marks.items())
 
     async def print_more(self, record: Record) -> bool:
@@ -136,7 +141,7 @@ class OutputPrinter:
         if self._is_forgotten(record):
             return False
         if run is not None and self._is_discounted(record, run):
-            self._switch_to(record, current_key)
+            self._move_on(record)
             return True
         if run is not None and run.phase in LIVING:
             self._hold_back(record, run)
@@ -153,7 +158,7 @@ class OutputPrinter:
             self.poll_at = now + self._poll_s
         is_superseded = has_ended and self._run_key != current_key
         if is_superseded and not has_printed:
-            self._switch_to(record, current_key)
+            self._move_on(record)
             return True
         if is_superseded:
             self.is_caught_up = False
@@ -255,20 +260,38 @@ class OutputPrinter:
             caller = self._call.caller
             self.is_spoiled = not (caller.is_terminal(1) or record.needs.merges_output)
 
-    def _switch_to(self, record: Record, run_key: str) -> None:
-        former = record.runs.get(self._run_key)
-        has_failed = former and former.phase is Phase.ENDED and not former.is_good
-        if former and has_failed and not record.is_excused(former):
+    def _next_run(self, record: Record) -> str:
+        """Return the current run, or a failed attempt before it that is unprinted."""
+        current = record.telling_run() or ""
+        unprinted = range(self._attempt, _attempt_of(current))
+        failed = (key for key in record.runs if _has_failed(record, key))
+        due = (key for key in failed if _attempt_of(key) in unprinted)
+        return min(due, key=run_order, default=current)
+
+    def _move_on(self, record: Record) -> None:
+        if _has_failed(record, self._run_key):
             # As in a local loop that retries, each attempt's output is printed.
+            self._attempt = _attempt_of(self._run_key) + 1
             if any(progress.offset for progress in self._progress.values()):
                 self._call.err(f"{title(record)} runs again; its new output follows")
             self._progress = {which: _Progress() for which in self._progress}
         for progress in self._progress.values():
             progress.restart()
-        self._run_key, self._followed_at = run_key, self._call.core.now
+        self._run_key, self._followed_at = self._next_run(record), self._call.core.now
         self.poll_at = min(self.poll_at, self._followed_at + POLL_FIRST_S)
         self.is_caught_up = self.is_complete = False
         self.missing = []
+
+
+def _attempt_of(run_key: str | None) -> int:
+    return run_order(run_key)[0] if run_key and RUN_KEY.fullmatch(run_key) else 1
+
+
+def _has_failed(record: Record, run_key: str) -> bool:
+    run = record.runs.get(run_key)
+    if run is None or run.phase is not Phase.ENDED:
+        return False
+    return not (run.is_good or record.is_excused(run))
 
 
 def newest(core: Core, record: Record) -> Record:

@@ -54,7 +54,9 @@ async def finish_run(call: Call, records: TaskList, built: Built | None = None) 
     (record,), complaints = records, hints.Complaints()
     call.bookmark.ends_as("run", dict)
     try:
-        problems = await wait.attend(call, records, BOTH, on_stderr=complaints.read)
+        problems = await wait.attend(
+            call, records, BOTH, on_stderr=complaints.read, from_first_attempt=True
+        )
     except (Cancelled, Refused):  # The caller has left, or the task can never start.
         call.core.delete([record.key])
         raise

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Sequence
+from typing import Callable, Sequence
 
 from commands.following import causes, lookup, printing, reasons
 from commands.following.gaps import Gaps
@@ -154,6 +154,7 @@ async def attend(
     streams: Streams,
     until: float = NEVER,
     on_stderr: OnStderr | None = None,
+    from_first_attempt: bool = False,
 ) -> TaskList:
     """Wait until tasks have finished and any results due here have been delivered.
 
@@ -165,11 +166,15 @@ async def attend(
     Tasks are removed from `remaining` as they finish. Those still in it on return were
     unfinished at the deadline.
     """
+
+    def printer_of(record: Record) -> OutputPrinter:
+        return OutputPrinter(call, record, streams, on_stderr, from_first_attempt)
+
     with UnreadOutputs(call, streams) as reading:
         await reading.expect(remaining)
         notes = Notes(call, reading)
         try:
-            failures = await _follow(call, remaining, streams, until, on_stderr, notes)
+            failures = await _follow(call, remaining, streams, until, printer_of, notes)
         except Refused:
             notes.gaps.report(call)
             raise
@@ -182,7 +187,7 @@ async def _follow(
     remaining: TaskList,
     streams: Streams,
     until: float,
-    on_stderr: OnStderr | None,
+    printer_of: Callable[[Record], OutputPrinter],
     notes: Notes,
 ) -> TaskList:
     core, start = call.core, call.bookmark.take_start()
@@ -197,7 +202,7 @@ async def _follow(
         version = core.queue.version
         record = printing.newest(core, remaining[-1])
         is_finished = not is_awaited(core, record)
-        printer = printer or OutputPrinter(call, record, streams, on_stderr)
+        printer = printer or printer_of(record)
         if notes.has_same_errors(record):
             printer.skip_errors()
         has_printed = await printer.print_more(record)
