@@ -96,6 +96,8 @@ class TaskFiles:
         if self._offer["viewless"]:
             self._servers.obstacle.resolve(self._offer["viewless"])
         else:
+            if self._servers.tries_in_directory:
+                self.runs.trial = self._servers.obstacle
             spawn(self._servers.try_mounting())
 
     def _on_viewless(self, why: str) -> None:

@@ -24,6 +24,9 @@ class ViewServers:
         self.on_failed = on_failed
         self._loop, self._config = loop, config
         self._started: list[ViewProcess] = []
+        # The trial needs the working directory's file system. Users and their tasks
+        # read that directory, so the state directory is the better place.
+        self.tries_in_directory = not _on_one_file_system(config.home, config.directory)
 
     def start(
         self, ids: tuple[int, int], on_message: Callable[[Head], None], trial: str = ""
@@ -39,7 +42,8 @@ class ViewServers:
     async def try_mounting(self) -> None:
         """Have a server mount once, and resolve `obstacle`."""
         config = self._config
-        scratch = f"{config.directory}/.leoronic-trial-{os.urandom(4).hex()}"
+        place = config.directory if self.tries_in_directory else f"{config.home}/views"
+        scratch = f"{place}/.leoronic-trial-{os.urandom(4).hex()}"
         try:
             for name in ("views", "views/stage"):  # where every server mounts
                 os.makedirs(f"{config.home}/{name}", 0o700, exist_ok=True)
@@ -64,3 +68,10 @@ class ViewServers:
         deadline = self._loop.clock() + EXIT_S
         for server in self._started:
             server.await_exit(deadline)
+
+
+def _on_one_file_system(first: str, second: str) -> bool:
+    try:
+        return os.stat(first).st_dev == os.stat(second).st_dev
+    except OSError:
+        return False

@@ -42,6 +42,8 @@ class RunFiles:
         self.is_borrowed = False  # A pilot need not guard itself against its like.
         # Whether another task may follow this one. The role knows better than this.
         self.expects_more: Callable[[Record], bool] = lambda record: bool(record.label)
+        # A trial mount that has a folder in `directory` until it is done, if any.
+        self.trial: LoopFuture[str] | None = None
         self.threads: set[Thread] = set()  # one for each workspace
         os.makedirs(notes, 0o700, exist_ok=True)
         self.copier.do(partial(self._clear, os.listdir(notes)))
@@ -112,6 +114,8 @@ class SharedRun(UnguardedRun):
     async def prepare(self) -> Prepared:
         """Copy its FILES, and put their unique names into its command."""
         files, needs, command = self._files, self._record.needs, self._record.command
+        if files.trial is not None:
+            await files.trial
         if needs.files:
             place = files.copies.place
             await files.copier.submit(place, self._name, needs, self._is_cancelled)
