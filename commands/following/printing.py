@@ -7,6 +7,8 @@ A run may be replaced after a part of its output was printed: its node is lost, 
 void. The next run usually begins with the same bytes, and those are not printed again.
 If it does not, what was printed cannot be taken back, and the caller must be told.
 
+As in a local loop that retries, each failed attempt is printed too, once and in order.
+
 An output that no node supplies is skipped, and noted for gaps.py to report.
 """
 
@@ -116,7 +118,8 @@ class OutputPrinter:
         self._call, self._streams, self._on_stderr = call, streams, on_stderr
         # The first attempt whose output is still to be printed.
         self._attempt = 1 if from_first_attempt else _attempt_of(record.telling_run())
-        self._run_key = self._next_run(record)
+        # Between two runs, `_run_key` is '' and `_latest_key` keeps the earlier one.
+        self._run_key = self._latest_key = _due_run(record, self._attempt)
         self._progress = {which: _Progress() for which, _ in streams}
         self._followed_at = call.core.now  # since when that run is the current one
         # Most tasks of a map end before the first poll, which spares their workers.
@@ -126,22 +129,25 @@ class OutputPrinter:
     def place(self) -> WaitPosition:
         """Return how far it has come, for `continue_from`."""
         marks = {w: each.mark() for w, each in self._progress.items() if each.mark()[0]}
-        return WaitPosition(run=self._run_key, marks=marks, is_spoiled=self.is_spoiled)
+        return WaitPosition(
+            run=self._latest_key, marks=marks, is_spoiled=self.is_spoiled
+        )
 
     def continue_from(self, place: WaitPosition) -> None:
         """Skip what an earlier call has printed of this task."""
-        self._run_key, self.is_spoiled = place.run, place.is_spoiled
-        self._attempt = _attempt_of(place.run)
+        self._run_key = self._latest_key = place.run
+        self._attempt, self.is_spoiled = _attempt_of(place.run), place.is_spoiled
         self._progress.update((w, _Progress(*mark)) for w, mark in place.marks.items())
 
     async def print_more(self, record: Record) -> bool:
         """Print the next piece of each stream. Say whether to call again at once."""
-        now, current_key = self._call.core.now, record.telling_run() or ""
-        run = record.runs.get(self._run_key)
+        now, run = self._call.core.now, record.runs.get(self._run_key)
+        next_key, is_retry = self._sequel(record)
         if self._is_forgotten(record):
             return False
-        if run is not None and self._is_discounted(record, run):
-            self._move_on(record)
+        is_replaced = next_key != self._run_key and not is_retry
+        if run is not None and self._is_discounted(record, run, is_replaced):
+            self._move_on(next_key, is_retry, record)
             return True
         if run is not None and run.phase in LIVING:
             self._hold_back(record, run)
@@ -156,9 +162,9 @@ class OutputPrinter:
         elif now >= self.poll_at:
             self._poll_s = min(2 * self._poll_s, POLL_MAX_S)
             self.poll_at = now + self._poll_s
-        is_superseded = has_ended and self._run_key != current_key
+        is_superseded = has_ended and self._run_key != next_key
         if is_superseded and not has_printed:
-            self._move_on(record)
+            self._move_on(next_key, is_retry, record)
             return True
         if is_superseded:
             self.is_caught_up = False
@@ -179,9 +185,10 @@ class OutputPrinter:
             return True
         return False
 
-    @staticmethod
-    def _is_discounted(record: Record, run: Run) -> bool:
-        """Return whether a run's failure is excused, or another run has outrun it."""
+    def _is_discounted(self, record: Record, run: Run, is_replaced: bool) -> bool:
+        """Return whether another run's output is wanted instead of this one's."""
+        if _has_failed(record, self._run_key):
+            return is_replaced
         is_outrun = record.state is State.DONE and (
             run.phase in LIVING
             or (run.is_good and run is not record.runs[record.telling_run() or ""])
@@ -260,27 +267,41 @@ class OutputPrinter:
             caller = self._call.caller
             self.is_spoiled = not (caller.is_terminal(1) or record.needs.merges_output)
 
-    def _next_run(self, record: Record) -> str:
-        """Return the current run, or a failed attempt before it that is unprinted."""
-        current = record.telling_run() or ""
-        unprinted = range(self._attempt, _attempt_of(current))
-        failed = (key for key in record.runs if _has_failed(record, key))
-        due = (key for key in failed if _attempt_of(key) in unprinted)
-        return min(due, key=run_order, default=current)
+    def _sequel(self, record: Record) -> tuple[str, bool]:
+        """Return the run to print after this one, and whether it is a new attempt."""
+        if self._run_key == record.telling_run():
+            return self._run_key, False
+        due = _due_run(record, self._attempt)
+        if due == self._run_key and _has_failed(record, due):
+            retry = _due_run(record, _attempt_of(due) + 1)
+            return retry or due, bool(retry)
+        return due, False
 
-    def _move_on(self, record: Record) -> None:
-        if _has_failed(record, self._run_key):
-            # As in a local loop that retries, each attempt's output is printed.
+    def _move_on(self, run_key: str, is_retry: bool, record: Record) -> None:
+        if is_retry:
             self._attempt = _attempt_of(self._run_key) + 1
             if any(progress.offset for progress in self._progress.values()):
                 self._call.err(f"{title(record)} runs again; its new output follows")
             self._progress = {which: _Progress() for which in self._progress}
         for progress in self._progress.values():
             progress.restart()
-        self._run_key, self._followed_at = self._next_run(record), self._call.core.now
+        self._run_key, self._followed_at = run_key, self._call.core.now
+        self._latest_key = run_key or self._latest_key
         self.poll_at = min(self.poll_at, self._followed_at + POLL_FIRST_S)
         self.is_caught_up = self.is_complete = False
         self.missing = []
+
+
+def _due_run(record: Record, attempt: int) -> str:
+    """Return the first run to print from an attempt on, or '' if there is none yet."""
+    current = record.telling_run() or ""
+    earlier = range(attempt, _attempt_of(current))
+    failed = [key for key in record.runs if _has_failed(record, key)]
+    # Of an attempt's failures the last one counts: it has checked the others.
+    last = {_attempt_of(key): key for key in sorted(failed, key=run_order)}
+    is_printed = current in failed and _attempt_of(current) < attempt
+    due = (key for number, key in last.items() if number in earlier)
+    return next(due, "" if is_printed else current)
 
 
 def _attempt_of(run_key: str | None) -> int:
@@ -291,7 +312,7 @@ def _has_failed(record: Record, run_key: str) -> bool:
     run = record.runs.get(run_key)
     if run is None or run.phase is not Phase.ENDED:
         return False
-    return not (run.is_good or record.is_excused(run))
+    return not (run.is_good or record.is_excused(run) or record.is_reserve(run))
 
 
 def newest(core: Core, record: Record) -> Record:
