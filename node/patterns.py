@@ -7,6 +7,7 @@ machine does not take away.
 
 from __future__ import annotations
 
+import gc
 import re
 import signal
 import time
@@ -31,11 +32,17 @@ signal.signal(signal.SIGVTALRM, _on_alarm)  # Once: it costs as much as a quick 
 @contextmanager
 def time_limit(seconds: float = COMPILE_S) -> Iterator[None]:
     """Raise TimeoutError in the block once it has used this much processor time."""
+    was_collecting = gc.isenabled()
+    gc.disable()  # One collection of a large heap could use up the whole limit.
     signal.setitimer(signal.ITIMER_VIRTUAL, seconds, AGAIN_S)
     try:
         yield
     finally:
-        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        try:
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        finally:  # The alarm may land on the line above.
+            if was_collecting:
+                gc.enable()
 
 
 @lru_cache(CACHED)

@@ -1,5 +1,6 @@
 """Slow regular expressions never block the event loop for long."""
 
+import gc
 import re
 import time
 
@@ -61,3 +62,16 @@ def test_a_search_is_limited_by_processor_time():
             patterns.search("(a|a)*c", "a" * 40)
 
     assert cpu_s(slow_search) < patterns.SEARCH_S + 0.05
+
+
+def test_collecting_garbage_does_not_use_up_a_limit():
+    collections = []
+    gc.callbacks.append(lambda phase, facts: collections.append(phase))
+    try:
+        with patterns.time_limit(60):
+            collections.clear()
+            lists = [[] for _ in range(100000)]
+            assert lists and not collections
+    finally:
+        gc.callbacks.pop()
+    assert gc.isenabled()
