@@ -5,6 +5,7 @@ or waits for the test; a run ends when the test ends it. The clock is a number. 
 takes the place of leoronic_utilities.
 """
 
+import atexit
 import os
 import re
 from functools import partial
@@ -97,6 +98,8 @@ class OfflineComrade:
         self.holds = lambda text: False
         self.lacks = set()  # requirements
         self._state = TemporaryDirectory()
+        # Not by a finalizer, which could run while another test has replaced `os`.
+        atexit.register(self._state.cleanup)
         self.directory = Path(self._state.name)  # for the user's files, too
         (self.directory / "files").mkdir()
         self.outputs = {}  # digest -> bytes, a path, or None
