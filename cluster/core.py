@@ -292,6 +292,7 @@ class Core(Node):
         tasks: list[NewTask],
         wall: float,
         wait_for_files: bool = True,
+        account: str = "",
     ) -> Adding:
         """Add tasks, all or none, and empty the list; `wall` is the time, for display.
 
@@ -312,7 +313,7 @@ class Core(Node):
                 tracker = adding if wait_for_files else None
                 self.safety.secure_added(callback, keys, are_all_new, tracker)
 
-        self._adder.add(tasks, wall, on_added)
+        self._adder.add(tasks, wall, account, on_added)
         return adding
 
     def is_being_added(self, name: str) -> bool:

@@ -123,6 +123,7 @@ class Offer(TypedDict):
     system: str  # its operating system, release and architecture
     viewless: str  # why it cannot mount views, or ''
     site: str  # equal for nodes of one user that see the same files
+    user: str  # the account that runs it, and so may call it
 
 
 def parse_offer(value: object) -> Offer:
@@ -150,6 +151,7 @@ def parse_offer(value: object) -> Offer:
         system=field(fields, "system", _word),
         viewless=field(fields, "viewless", _word),
         site=field(fields, "site", _word),
+        user=field(fields, "user", _word),
     )
 
 

@@ -129,6 +129,7 @@ FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of R
     "k": ("key", _key),
     "o": ("order", NUMBER),
     "by": ("adder", shared(text_to(300))),
+    "who": ("account", shared(text_to(3000))),
     "at": ("added", real),
     "id": ("name", _name),
     "label": ("label", parse_label),

@@ -25,7 +25,7 @@ def birth(record: Record) -> tuple[object, ...]:
     """Return all that was fixed when a task was added; the smaller copy is older."""
     names = record.name, record.label, record.origin, record.home, record.command
     added = record.order, record.adder, record.added
-    return (*added, *names, encode_needs(record.needs), record.value)
+    return (*added, *names, encode_needs(record.needs), record.value, record.account)
 
 
 def absorb(one: Record, other: Record) -> Record:

@@ -209,8 +209,8 @@ class Record:
     """One task as this copy of the queue knows it. Only Queue changes one."""
 
     __slots__ = (
-        "key order adder added name label origin home command needs value deleted "
-        "given_up upheld brought undelivered lost_attempt winner runs "
+        "key order adder added name label origin home command needs value "
+        "account deleted given_up upheld brought undelivered lost_attempt winner runs "
         "state digest text same line"
     ).split()
 
@@ -219,6 +219,7 @@ class Record:
         self.key = key
         self.order = order  # a Lamport counter; with the key, it orders tasks by age
         self.adder = ""  # the name of the node that added it
+        self.account = ""  # see `owner`
         self.added = 0.0  # wall clock, for display
         self.name = self.origin = self.command = self.value = ""
         self.label, self.home, self.needs = NO_LABEL, NO_HOME, NO_NEEDS
@@ -253,6 +254,11 @@ class Record:
     def root(self) -> str:
         """The key of the first try."""
         return self.origin or self.key
+
+    @property
+    def owner(self) -> str:
+        """Who added it, as USER@NODE. Versions before 1.3 did not store the user."""
+        return self.account or "?@" + self.adder
 
     @property
     def shown(self) -> str:

@@ -89,6 +89,7 @@ class Machine(Generic[CoreT]):
             architecture=system.architecture(),
             system=system.system_name(),
             viewless=abilities.first_obstacle(config.view),
+            user=system.user_name(),
             site=abilities.site(),
         )
 

@@ -43,9 +43,11 @@ class Adder:
         self._lists: list[Iterator[bool]] = []
         self._reserved: dict[str, str] = {}  # own ids in those lists -> their keys
 
-    def add(self, tasks: list[NewTask], wall: float, then: OnAdded) -> None:
+    def add(
+        self, tasks: list[NewTask], wall: float, account: str, then: OnAdded
+    ) -> None:
         """Start adding tasks. The list is emptied, which saves 10 MiB for 100,000."""
-        self._lists.append(self._add(tasks, wall, then))
+        self._lists.append(self._add(tasks, wall, account, then))
 
     def is_reserved(self, name: str) -> bool:
         """Return whether a task with this id is in one of the lists."""
@@ -60,7 +62,9 @@ class Adder:
             elif has_more:
                 self._owner.turn_by(self._owner.now)
 
-    def _add(self, tasks: list[NewTask], wall: float, then: OnAdded) -> Iterator[bool]:
+    def _add(
+        self, tasks: list[NewTask], wall: float, account: str, then: OnAdded
+    ) -> Iterator[bool]:
         """Yield True after each slice, and False while waiting for the disk."""
         keys: list[str] = []
         new: dict[str, Record] = {}
@@ -69,6 +73,7 @@ class Adder:
         try:
             while tasks:
                 record = self._make_record(tasks.pop(), job_key, wall)
+                record.account = account
                 keys.append(record.key)
                 if record.key not in new and record.key not in self._queue.records:
                     size += _checked_size(record)

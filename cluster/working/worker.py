@@ -77,6 +77,7 @@ class Identity(NamedTuple):
     lasting_id: str = ""  # by default its node id; a ghost's outlasts its processes
     architecture: str = ""
     system: str = ""
+    user: str = "user"
     viewless: str = "it has no views"
     site: str = ""
 
@@ -119,6 +120,7 @@ class RunKeeper:
             lasting_id=me.lasting_id or me.node_id,
             architecture=me.architecture,
             system=me.system,
+            user=me.user,
             viewless=me.viewless,
             site=me.site,
         )

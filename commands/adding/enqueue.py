@@ -89,7 +89,7 @@ async def add_to_queue(
             core.delete(acked.keys)
         outcome.resolve(acked)
 
-    adding = core.add(on_added, tasks, time.time(), wait_for_files)
+    adding = core.add(on_added, tasks, time.time(), wait_for_files, call.owner)
 
     progress = spawn(_show_progress(call, adding))
     try:

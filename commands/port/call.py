@@ -229,6 +229,12 @@ class Call:
     # --- the caller's tasks -----------------------------------------------------------
 
     @property
+    def owner(self) -> str:
+        """The caller as USER@NODE. Only a node's own account can read its token."""
+        members, node_id = self.core.members, self.ghost or self.core.me.node_id
+        return f"{members.facts_of(node_id)['user']}@{members.shown_name(node_id)}"
+
+    @property
     def unwaited(self) -> set[str]:
         """The keys of the tasks that the caller's shell added and has not waited for.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pwd
 import re
 import sys
 from functools import lru_cache
@@ -50,3 +51,11 @@ def system_name() -> str:
     release = fields.get("VERSION_ID") or fields.get("VERSION_CODENAME", "")
     name = f"{fields.get('ID', 'linux').capitalize()} {release}".strip()
     return f"{name[:NAME_CHARS_MAX]} on {architecture()}"
+
+
+def user_name() -> str:
+    """Return the name of this process's account, or its number if it has none."""
+    try:
+        return pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        return str(os.getuid())

@@ -14,7 +14,7 @@ from tests.support.updates import Ghost, edit
 # a release, raise PROTOCOL and FORMAT in node/version.py, and here.
 PROTOCOL_AND_FORMAT = 11, 4
 FIELDS = {
-    "Record": "k o by at id label re home c n del gu up got fail lost won val runs",
+    "Record": "k o by who at id label re home c n del gu up got fail lost won val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
     "race",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
