@@ -154,7 +154,7 @@ class Comrade(Machine[Core]):
         self._addresses = self._stored_addresses = json.loads(
             facts.get("members", "{}")
         )
-        core.begin(former, self._addresses, clock())
+        core.begin(former, self._addresses, clock(), time.time())
         store.remember(
             node_id=me.node_id,
             starts=str(me.starts),

@@ -25,6 +25,7 @@ from typing import Callable, Iterable, Mapping, Sequence
 
 import conditions
 from conditions import Condition
+from node.config.counted_resources import variables_for
 from node.config.node_settings import Settings
 from node.futures import Activity, Event, spawn
 from node.loop import Loop, clock
@@ -106,6 +107,7 @@ class LocalRun:
         self.changed = Event(loop.timers)  # it has printed, or is gone
         self.activity: Activity | None = None
         self.execution: Execution | None = None  # once it has been launched
+        self.units: Mapping[str, Sequence[int]] = {}
         self.started_at = 0.0  # by the wall clock
         self.watch = Watch(self._on_lack)
         self.workspace = workspaces.open(key, record, self.watch)
@@ -215,8 +217,14 @@ class Sandbox:
 
     # --- what the node asks for -------------------------------------------------------
 
-    def start(self, run_key: str, record: Record, attempt: int) -> None:
-        """Start a run."""
+    def start(
+        self,
+        run_key: str,
+        record: Record,
+        attempt: int,
+        units: Mapping[str, Sequence[int]] | None = None,
+    ) -> None:
+        """Start a run, which has these indices of the counted resources."""
         on_write = self.disks.inspect_later  # to notice if the disk hangs
         capture = OutputCapture(
             self._folder, run_key, self._store, self._writer, on_write
@@ -225,6 +233,7 @@ class Sandbox:
         run = self._runs[run_key] = LocalRun(
             run_key, record, self._workspaces, capture, self._loop
         )
+        run.units = units or {}
         run.activity = spawn(self._carry_out(run, attempt))
 
     def kill(self, run_key: str, cause: str, grace_s: float) -> None:
@@ -339,6 +348,7 @@ class Sandbox:
         variables = {
             "OMP_NUM_THREADS": str(needs.cores),
             **task.variables,
+            **variables_for(run.units, self._environ),
             "LEORONIC_RUN": run.key,
             "LEORONIC_TASK_ID": run.record.shown,
             "LEORONIC_ATTEMPT": str(attempt),

@@ -56,6 +56,7 @@ if TYPE_CHECKING:
 START_S = 3.0  # after a start, the comrades known from before are awaited this long
 MEET_S = 2.0  # a new peer has this long to report which tasks are done
 LOOK_S = 1.0  # while tasks wait for a worker, a turn comes this often
+COUNTDOWNS = "countdowns"  # the name of their entry on the disk
 FORGET = 200  # finished tasks purged in one turn
 
 
@@ -87,6 +88,7 @@ class Core(Node):
         self._releases = Releases(self.pausing, self.scheduler, self)
         self._races: Races | None = None  # until a task has --race
         self._awaited: dict[str, float] = {}  # a comrade's id -> until when
+        self._stored_counts = ""
         self._forget_at = 0.0
         self._version = -1  # of the membership, as the scheduler knows it
 
@@ -95,8 +97,11 @@ class Core(Node):
     def load(self, rows: Iterable[str], meta: Mapping[str, str]) -> None:
         """Fill the queue from the disk: records as JSON texts, and the meta."""
         self.disk.load(rows, meta)
+        self._stored_counts = meta.get(COUNTDOWNS, "")
 
-    def begin(self, former: Iterable[str], known: Iterable[str], now: float) -> None:
+    def begin(
+        self, former: Iterable[str], known: Iterable[str], now: float, wall: float = 0.0
+    ) -> None:
         """Start work. The runs of this node's `former` writers are lost.
 
         `known` are the ids of the comrades known from before. They are awaited, so that
@@ -104,6 +109,8 @@ class Core(Node):
         other writers are here, it waits for the full time.
         """
         self.wake(now)
+        if self.scheduler.countdowns is not None:
+            self.scheduler.countdowns.resume(self._stored_counts, self.me.node_id, wall)
         for writer in former:
             self.scheduler.lose(writer)
         self._await(set(known) or self.queue.writers.keys() - set(former), START_S)
@@ -147,6 +154,7 @@ class Core(Node):
         for peer in self.members.tick(self.replicas.root_for):
             self.close(peer, "stubborn")  # It withholds its promise, blocking all.
         self._look_around()
+        self._count_down()
         if self.scheduler.scan():
             self.turn_by(self.now)
         self._adder.step()
@@ -176,6 +184,18 @@ class Core(Node):
             self.turn_by(self.now + LOOK_S / 2)
         self.turn_by(self.members.refresh_at)  # Facts may have changed in this turn.
 
+    def _count_down(self) -> None:
+        countdowns, members = self.scheduler.countdowns, self.members
+        if countdowns is None:
+            return
+        countdowns.step(has_met_others=not self.is_waiting())
+        report = countdowns.report()
+        if report is not None:
+            members.tell(countdowns=report)
+        entry = countdowns.entry_to_store(self.executor.is_stopping)
+        if entry:
+            self.disk.note(COUNTDOWNS, entry)
+
     def _lead(self) -> None:
         members = self.members
         if self.scheduler.unfinished:
@@ -203,6 +223,8 @@ class Core(Node):
         names, present = members.names(), members.present.items()
         self.scheduler.know({w: (members.facts_of(i), names[i]) for w, i in present})
         self.scheduler.share(members.component, members.apart())
+        if self.scheduler.countdowns is not None:
+            self.scheduler.countdowns.hear(members.facts_of(i) for _, i in present)
         self.inventory.forget_absent(members.present, self.now)
         for peer in members.links:
             self.reports.route(peer, members.relayed_to(peer))
@@ -225,6 +247,7 @@ class Core(Node):
     # --- every change of a record -----------------------------------------------------
 
     def _on_change(self, record: Record, old: State | None, new: State | None) -> None:
+        self._follow_start_time(record, old, new)
         self.scheduler.on_change(record, old, new, self.now)
         self.replicas.on_change(record, is_gone=new is None)
         self.deliveries.on_change(record, is_gone=new is None)
@@ -245,6 +268,21 @@ class Core(Node):
             for file in record.needs.files:
                 if file.digest not in self.stock.files and not is_large(file):
                     self.emit(Want(file.digest, file.size, source, True))
+
+    def _follow_start_time(
+        self, record: Record, old: State | None, new: State | None
+    ) -> None:
+        if record.needs.start is None:
+            return
+        scheduler = self.scheduler
+        if scheduler.countdowns is None:
+            from cluster.scheduling.countdowns import Countdowns
+
+            scheduler.countdowns = Countdowns(
+                self.me.writer, scheduler.place_later, self
+            )
+            self._version = -1  # So it hears what the others have reported.
+        scheduler.countdowns.on_change(record, old, new)
 
     def _follow_race(
         self, record: Record, old: State | None, new: State | None

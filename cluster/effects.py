@@ -51,6 +51,7 @@ class Start(NamedTuple):
     run: str
     record: Record
     attempt: int
+    units: Mapping[str, Sequence[int]]  # its indices of each counted resource
 
 
 class Kill(NamedTuple):

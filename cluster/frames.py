@@ -22,16 +22,19 @@ from records.checks import (
     many,
     mapping,
     number_to,
+    real,
     sequence,
     string,
     text_to,
 )
 from records.compat import NamedTuple, TypedDict
 from records.estimates import BASES_MAX, Estimate, Estimates
+from records.needs import RESOURCES_MAX, parse_resource
 
 Fields = Mapping[str, object]  # a frame as it was decoded from JSON
 
 MEMBERS_MAX = 1000  # nodes known at once
+COUNTS_MAX = 200  # start times that a comrade reports: the soonest ones
 TERM_MAX = 1 << 50  # far more than elections can reach
 HOPS_MAX = 8  # an order is dropped after this many, in case routes form a loop
 TEXTS_BYTES_MAX = 200 << 10  # of a node's tags, and of the conditions that hold there
@@ -74,6 +77,10 @@ def _texts(value: object) -> list[str]:
     if len(canonical(texts)) > TEXTS_BYTES_MAX:
         raise ValueError("too long")
     return texts
+
+
+def _resources(value: object) -> dict[str, int]:
+    return dict(many(parse_resource, RESOURCES_MAX)(list(mapping(value).items())))
 
 
 def _optional_number(value: object) -> int | None:
@@ -124,6 +131,7 @@ class Offer(TypedDict):
     viewless: str  # why it cannot mount views, or ''
     site: str  # equal for nodes of one user that see the same files
     user: str  # the account that runs it, and so may call it
+    resources: Mapping[str, int]  # counted ones, such as gpu
 
 
 def parse_offer(value: object) -> Offer:
@@ -152,7 +160,20 @@ def parse_offer(value: object) -> Offer:
         viewless=field(fields, "viewless", _word),
         site=field(fields, "site", _word),
         user=field(fields, "user", _word),
+        resources=field(fields, "resources", _resources),
     )
+
+
+class Count(NamedTuple):
+    """How long a start time was still away when it was reported; see countdowns.py."""
+
+    left_s: float
+    is_exact: bool
+
+
+def _count(value: object) -> Count:
+    left_s, is_exact = sequence(value)
+    return Count(real(left_s), flag(is_exact))
 
 
 class Facts(Offer):
@@ -168,6 +189,7 @@ class Facts(Offer):
     ballot: Ballot  # which it has promised to follow
     stopping: bool
     dead: Sequence[str]  # writers of processes that it knows to be dead
+    countdowns: Mapping[str, Count]  # by StartTime.name
 
 
 def first_facts(offer: Offer, node_id: str, writer: str, starts: int) -> Facts:
@@ -184,6 +206,7 @@ def first_facts(offer: Offer, node_id: str, writer: str, starts: int) -> Facts:
         "ballot": NO_BALLOT,
         "stopping": False,
         "dead": [],
+        "countdowns": {},
     }
 
 
@@ -201,6 +224,7 @@ def parse_facts(fields: Fields) -> Facts:
         "ballot": field(fields, "ballot", _ballot),
         "stopping": field(fields, "stopping", flag),
         "dead": field(fields, "dead", _ids),
+        "countdowns": field(fields, "countdowns", _dict_of(_count)),
     }
 
 

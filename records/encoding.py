@@ -113,6 +113,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "borrowed": flag,
     "cpu": real,
     "peak": NUMBER,
+    "oom": flag,
     "way": matching("full|local|directory"),
     "caller": shared(text_to(1000)),
     "trace": _content,

@@ -7,6 +7,7 @@ of the text, so a field can be added without changing older records.
 from __future__ import annotations
 
 import json
+import re
 from functools import lru_cache
 from typing import Iterable, Mapping
 
@@ -82,6 +83,22 @@ class Workspace(NamedTuple):
     umask: int | None = None  # the caller's; None if that is unknown
 
 
+class StartTime(NamedTuple):
+    """--at, as the comrade that added a task saw it; see countdowns.py."""
+
+    text: str  # as typed
+    delay_s: float
+    writer: str
+    due: float  # by the monotonic clock of that process
+    node: str
+    wall: float  # by the wall clock of that node
+
+    @property
+    def name(self) -> str:
+        """What tells it from all others."""
+        return f"{self.writer}@{self.due}"
+
+
 class Needs(NamedTuple):
     """What a task asks for. Tasks with equal needs share one object."""
 
@@ -108,6 +125,9 @@ class Needs(NamedTuple):
     typed: str = ""
     merges_output: bool = False  # The caller has one file for stdout and stderr.
     race: bool = False  # An idle core may run a second copy; see racing.py.
+    at_most: int = 0  # runs of its job at a time; 0: any number
+    resources: tuple[tuple[str, int], ...] = ()  # counted ones, sorted by name
+    start: StartTime | None = None
 
     @property
     def has_workspace(self) -> bool:
@@ -162,6 +182,8 @@ CONDITIONS_MAX = FILES_MAX + 1000  # --keep-names adds one for each file
 CONDITION_BYTES_MAX = 10000
 PATH_BYTES_MAX = 5000
 RETRIES_MAX = 100
+RESOURCES_MAX, UNITS_MAX = 100, 1000  # kinds of one node or task; units of each
+RESOURCE_NAME = re.compile("[a-z][a-z0-9_]{0,39}")
 _mode = number_to(0o777)
 parse_path = text_to(PATH_BYTES_MAX)
 _file_name = text_to(PATH_BYTES_MAX, 1)
@@ -203,6 +225,19 @@ def _workspace(value: object) -> Workspace:
         mirror=flag(mirror),
         recipe=_long_texts(recipe),
         umask=None if umask is None else _mode(umask),
+    )
+
+
+def parse_resource(value: object) -> tuple[str, int]:
+    name, count = sequence(value)
+    return matching(RESOURCE_NAME)(name), number_to(UNITS_MAX, 1)(count)
+
+
+def _start_time(value: object) -> StartTime:
+    text, delay_s, writer, due, node, wall = sequence(value)
+    word = text_to(100)
+    return StartTime(
+        word(text), real(delay_s), word(writer), real(due), word(node), real(wall)
     )
 
 
@@ -297,6 +332,9 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "typed": ("typed", text_to(COMMAND_BYTES_MAX)),
     "merges_output": ("merge", flag),
     "race": ("race", flag),
+    "at_most": ("most", NUMBER),
+    "resources": ("units", many(parse_resource, RESOURCES_MAX)),
+    "start": ("start", _start_time),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
 SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter

@@ -109,6 +109,7 @@ class Detail(TypedDict, total=False):
     borrowed: bool  # its worker is a pilot; the gateway sets this, not the pilot
     cpu: float  # seconds of processor time
     peak: int  # bytes of memory
+    oom: bool  # it ran out of memory, and was handed back to be repeated alone
     # From the grant; see ways.py.
     way: str
     caller: str  # the node id of the submitter, if it was connected
@@ -193,7 +194,8 @@ UNRESTRICTED = Standing()
 class Shape(NamedTuple):
     """What a waiting task asks of a worker. Tasks of one shape wait in one line."""
 
-    priority: int
+    party: str  # see lines.py
+    learned_memory: int  # see peaks.py
     asks: tuple[object, ...]  # see eligibility.asks_of
     is_alone: bool
     is_foreign: bool  # it is in the share of another side of a partition
@@ -362,9 +364,13 @@ class Record:
         """Why its results could not be delivered; '' if they were, or may still be."""
         return self.undelivered if self.undelivered and self.is_away else ""
 
+    def has_run_out_of_memory(self) -> bool:
+        """Return whether it has been handed back for that reason."""
+        return any("oom" in run.detail for run in self.runs.values())
+
     def is_alone(self) -> bool:
-        """Return whether it gets a node to itself: on request, or after two losses."""
-        if not self.needs.concurrency:
+        """Return whether it gets a node to itself: on request, or after trouble."""
+        if not self.needs.concurrency or self.has_run_out_of_memory():
             return True
         if len(self.runs) < LOSSES_ALONE:
             return False

@@ -90,6 +90,7 @@ class Machine(Generic[CoreT]):
             system=system.system_name(),
             viewless=abilities.first_obstacle(config.view),
             user=system.user_name(),
+            resources=config.resources,
             site=abilities.site(),
         )
 
@@ -184,7 +185,7 @@ class Machine(Generic[CoreT]):
         self, effect: effects.Start | effects.Kill | effects.Check
     ) -> None:
         if isinstance(effect, effects.Start):
-            self.sandbox.start(effect.run, effect.record, effect.attempt)
+            self.sandbox.start(effect.run, effect.record, effect.attempt, effect.units)
         elif isinstance(effect, effects.Kill):
             self.sandbox.kill(effect.run, effect.cause, effect.grace_s)
         else:

@@ -59,6 +59,7 @@ class Persistence:
         self._under_way: dict[int, Write] = {}  # by number, oldest first
         self._purged = 0  # the changes of Queue.purged that the disk has
         self._batch_at = 0.0  # when the next batch may start; NEVER: one is under way
+        self._entries: dict[str, str] = {}  # meta for the next write
         self._size = 0  # bytes of the largest write since the disk was last idle
 
     def load(self, rows: Iterable[str], meta: Mapping[str, str]) -> None:
@@ -77,12 +78,16 @@ class Persistence:
         self._writes += 1
         self._under_way[self._writes] = Write(self._owner.now, rows, then, self._purged)
         # A purge must be on disk no later than the removal of its rows.
-        purged, meta = self._queue.purged, {}
+        purged, meta, self._entries = self._queue.purged, self._entries, {}
         if self._purged < purged.changes:
             for _, writer in purged.since(self._purged):
                 meta[PURGED + writer] = canonical(purged.intervals[writer])
         self._purged = purged.changes
         self._owner.persist(self._writes, rows, meta)
+
+    def note(self, name: str, value: str) -> None:
+        """Store a meta entry with the next batch. It is dropped if that fails."""
+        self._entries[name] = value
 
     def save(self, keys: Iterable[str], then: OnWritten) -> None:
         """Write tasks as they are now, and drop the rows of those that are gone."""
@@ -135,7 +140,8 @@ class Persistence:
         self._batch_at = self._owner.now + pause
 
     def _is_behind(self) -> bool:
-        return bool(self.dirty) or self._purged < self._queue.purged.changes
+        has_purged = self._purged < self._queue.purged.changes
+        return bool(self.dirty or self._entries) or has_purged
 
     def is_clean(self) -> bool:
         """Return whether the disk has everything."""

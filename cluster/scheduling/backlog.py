@@ -2,23 +2,19 @@
 
 Pure (D6). Every comrade keeps this index, so that any of them can take over as leader.
 
-Tasks that ask the same of a worker (their Shape) wait in one line, by age. `ready`
-sorts the lines by priority and by the age of their first task. So finding a task for a
-worker costs the same with 100,000 waiting as with 100.
-
-A task is in no line while one of its conditions is false, or while no node that is
-present has one of its large inputs. It is placed again when that may have changed.
+A task is in no line (lines.py) before its start time, while one of its conditions is
+false, or while no node that is present has one of its large inputs. It is placed again
+when that may have changed.
 A condition on another task always refers to that task's newest try.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
 from collections import Counter, deque
 from functools import lru_cache
-from itertools import chain, islice
+from itertools import islice
 from operator import attrgetter
-from typing import Callable, Iterable, Iterator, Tuple
+from typing import TYPE_CHECKING, Callable, Iterable, Iterator
 
 import conditions
 from cluster.contents.demand import InputDemand
@@ -28,6 +24,8 @@ from cluster.contents.traces import Traces
 from cluster.frames import Holding, Presence
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import asks_of
+from cluster.scheduling.lines import Lines, insert_by_age, party_of, remove_by_age
+from cluster.scheduling.peaks import Peaks, size_class
 from cluster.scheduling.verdicts import Verdicts
 from conditions import Condition, ConditionKind
 from records.keys import hash64
@@ -35,19 +33,16 @@ from records.record import UNFINISHED, Record, Shape, State
 from records.submitter import demands_of
 from taskqueue import Queue
 
+if TYPE_CHECKING:
+    from cluster.scheduling.countdowns import Countdowns
+
 SCAN = 500  # tasks examined in one turn, or in one line for one worker
 
-Rank = Tuple[int, bool, int, str]  # -priority, is_foreign, order, key
 # Searches a command for a regex. It raises TimeoutError if that takes too long, and
 # BlockingIOError if searches have used up this turn's time.
 Matcher = Callable[[str, str], bool]
 
 _shared_shape = lru_cache(maxsize=256)(Shape)  # one object for all tasks of a line
-
-
-def rank(shape: Shape, record: Record) -> Rank:
-    """Return what orders waiting tasks; the smallest goes first."""
-    return -shape.priority, shape.is_foreign, record.order, record.key
 
 
 def waits_for(condition: Condition, newest: Record | None) -> bool:
@@ -80,10 +75,9 @@ class Backlog:
         self.requirements: Counter[str] = Counter()  # of the unfinished tasks
         self.workers: dict[str, Worker] = {}  # those that are present, by writer
         self.unfinished: deque[Record] = deque()  # by age
-        self.lines: dict[Shape, deque[Record]] = {}  # each by age
-        self.ready: list[tuple[Rank, Shape]] = []  # the lines, by their first tasks
-        self.in_line = 0  # how many tasks they hold
-        self.version = 0  # grows with every change of a line
+        self.lines = Lines()
+        self.peaks = Peaks()
+        self.countdowns: Countdowns | None = None  # until a task has --at
         # What holds tasks back -> the keys of those tasks.
         self.wanted: dict[Condition, set[str]] = {}  # `worker:` conditions
         self._awaited: dict[Condition, set[str]] = {}  # `queue:` conditions
@@ -107,6 +101,11 @@ class Backlog:
         self.inputs.on_change(record, old, new)
         self.traces.on_change(record, old, new)
         self.verdicts.on_change(record, is_gone=new is None)
+        self.lines.on_change(record, old, new)
+        if new is None and record.label not in self.queue.labels:
+            self.peaks.forget(record.label)
+        elif record.runs and self.peaks.learn(record):
+            self.place_later(self.queue.labels[record.label])
         if old is not new:
             for condition in record.needs.conditions:
                 # A second copy needs to know where the conditions hold, too.
@@ -114,10 +113,10 @@ class Backlog:
                 is_open = new in UNFINISHED if may_race else new is State.WAITING
                 self._index_condition(condition, record.key, is_open)
             if new in UNFINISHED and old not in UNFINISHED:
-                _enter(self.unfinished, record)
+                insert_by_age(self.unfinished, record)
                 self._count_requirements(record, 1)
             elif old in UNFINISHED and new not in UNFINISHED:
-                _leave(self.unfinished, record)
+                remove_by_age(self.unfinished, record)
                 self._count_requirements(record, -1)
             # A done task is undone when its results are lost.
             for condition in list(self.searches):
@@ -125,8 +124,6 @@ class Backlog:
                 self._note(condition, record, may_be_new)
         if new is State.WAITING:
             self.place(record)
-        else:
-            self._move(record, None)
         if new not in UNFINISHED and self._awaited:
             self._reopen(ConditionKind.DONE.of(record.root))
             self._reopen(ConditionKind.AFTER.of(record.root))
@@ -153,7 +150,12 @@ class Backlog:
     def _on_verdict(self, record: Record, keys: list[str] | None) -> None:
         """Place again some tasks of a job, or all of them."""
         tasks = self.queue.labels.get(record.label, ()) if keys is None else keys
-        self._unplaced.extend(filter(None, map(self.queue.records.live.get, tasks)))
+        self.place_later(tasks)
+
+    def place_later(self, keys: Iterable[str]) -> None:
+        """Place tasks again in the next turns, the oldest first."""
+        records = filter(None, map(self.queue.records.live.get, keys))
+        self._unplaced += sorted(records, key=attrgetter("order", "key"))
 
     def _on_workers(self, has_newcomer: bool) -> None:
         """Place the tasks that the workers, as they are now, may be able to run."""
@@ -177,12 +179,12 @@ class Backlog:
         """Place again the tasks that waited for a content."""
         keys = self.starved.pop(digest, ())
         self.starved_heirs.pop(digest, None)
-        self._unplaced += sorted(filter(None, map(self.queue.records.live.get, keys)))
+        self.place_later(keys)
 
     def share(self, here: set[str], apart: set[str]) -> None:
         """Learn which comrades are on this side of a partition, and which are not."""
         if apart != self._apart or (apart and here != self._here):
-            self._unplaced.extend(chain.from_iterable(self.lines.values()))
+            self._unplaced.extend(task for task in self.unfinished if task.line)
         self._here, self._apart = here, apart
 
     def is_foreign(self, key: str) -> bool:
@@ -205,8 +207,8 @@ class Backlog:
     def place(self, record: Record) -> None:
         """Put a waiting task in its line, or in none while it cannot run anywhere."""
         needs = record.needs
-        if not self.is_unblocked(record):
-            self._move(record, None)
+        if self.held_s(record) is not None or not self.is_unblocked(record):
+            self.lines.move(record, None)
             return
         self.inputs.inherit(record)
         large = self.inputs.bulky.get(record.key, ())
@@ -215,7 +217,8 @@ class Backlog:
                 self._starve(record, file.digest)
                 return
         shape = _shared_shape(
-            priority=needs.priority,
+            party=party_of(record),
+            learned_memory=size_class(self.peaks.learned(record)),
             asks=asks_of(record),
             is_alone=record.is_alone(),
             is_foreign=self.is_foreign(record.key),
@@ -223,46 +226,27 @@ class Backlog:
             demands=demands_of(needs.submitter),
             standing=self.verdicts.standing(record),
         )
-        self._move(record, shape)
+        self.lines.move(record, shape)
+
+    def held_s(self, record: Record) -> float | None:
+        """Return how long --at still holds a task back; None if it does not."""
+        start, countdowns = record.needs.start, self.countdowns
+        return None if start is None or countdowns is None else countdowns.left_s(start)
+
+    @property
+    def ready(self) -> bool:
+        """Whether any task waits for nothing but a worker."""
+        return bool(self.lines.parties)
 
     def next_in_line(self) -> Iterator[Record]:
         """Yield the first task of each line, best first."""
-        return (self.lines[shape][0] for _, shape in self.ready)
+        return (line.first for line in self.lines.in_turn())
 
     def _starve(self, record: Record, digest: str) -> None:
         self.starved.setdefault(digest, set()).add(record.key)
         if parents_of(record):
             self.starved_heirs[digest] = record.key
-        self._move(record, None)
-
-    def _move(self, record: Record, shape: Shape | None) -> None:
-        """Move a task to that line, or to none."""
-        former, record.line = record.line, shape
-        if former == shape:
-            return
-        self.version += 1
-        if former is not None:
-            self._edit_line(former, _leave, record)
-            self.in_line -= 1
-        if shape is not None:
-            self._edit_line(shape, _enter, record)
-            self.in_line += 1
-
-    def _edit_line(
-        self,
-        shape: Shape,
-        edit: Callable[[deque[Record], Record], None],
-        record: Record,
-    ) -> None:
-        """Change a line, and keep `ready` in order."""
-        line = self.lines.setdefault(shape, deque())
-        if line:
-            del self.ready[bisect_left(self.ready, (rank(shape, line[0]), shape))]
-        edit(line, record)
-        if line:
-            insort(self.ready, (rank(shape, line[0]), shape))
-        else:
-            del self.lines[shape]
+        self.lines.move(record, None)
 
     def _reopen(self, condition: Condition, only: Iterable[str] | None = None) -> None:
         """Place again the tasks that have a condition and are in no line, or some."""
@@ -384,17 +368,3 @@ class Backlog:
             if ConditionKind.AFTER.of(name) in self._awaited:
                 return False
         return record.root not in self.chains.ancestors()
-
-
-def _enter(line: deque[Record], record: Record) -> None:
-    if line and record < line[-1]:
-        insort(line, record)
-    else:
-        line.append(record)
-
-
-def _leave(line: deque[Record], record: Record) -> None:
-    if line[0] is record:
-        line.popleft()
-    else:
-        del line[bisect_left(line, record)]

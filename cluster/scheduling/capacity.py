@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Dict
+from typing import Callable, Dict
 
 from cluster.frames import Facts
 from records.compat import NamedTuple
+from records.needs import Needs
 from records.record import Record, Shape
 
 Runs = Dict[str, Record]  # the keys of live runs -> their tasks
@@ -32,10 +33,12 @@ class Worker:
 
     def __init__(self, writer: str, runs: Runs, facts: Facts, name: str) -> None:
         self.writer, self.runs = writer, runs
+        self.reserved: Callable[[Record], int] = lambda record: record.needs.memory
         self.machine = [self]  # all workers that offer the same machine
         self.fresh: set[str] = set()  # runs that `free_memory` does not reflect yet
         self.refused: dict[str, Refusal] = {}  # by task
         self.kept_for = ""  # the big task for which it is kept free
+        self.units_kept_for = ""  # the same for its counted resources alone
         self.failed = 1  # runs that failed in a row; 1 also before its first run ends
         self.next_at = 0.0  # when it gets its next task, if its runs keep failing
         # Lines in which it has no task's inputs -> the versions when that was found.
@@ -54,7 +57,7 @@ class Worker:
         self.lease, self.meets = facts["lease"], facts["meets"]
         self.lasting_id, self.system = facts["lasting_id"], facts["system"]
         self.viewless, self.site = facts["viewless"], facts["site"]
-        self.architecture = facts["architecture"]
+        self.architecture, self.resources = facts["architecture"], facts["resources"]
         # The rules in OPEN, which are asked too often to be looked up each time.
         self.is_open = not (self.draining or self.paused or self.stuck)
         self.fresh.clear()
@@ -65,12 +68,23 @@ class Worker:
         for worker in self.machine:
             for record in worker.runs.values():
                 cores -= record.needs.cores
-                memory -= record.needs.memory
+                memory -= self.reserved(record)
                 disk -= record.needs.disk
         if self.free_memory is not None:
-            fresh = sum([self.runs[run_key].needs.memory for run_key in self.fresh])
+            fresh = sum([self.reserved(self.runs[run_key]) for run_key in self.fresh])
             memory = min(memory, self.free_memory - fresh)
         return Room(cores, memory, disk)
+
+    def lacking(self, needs: Needs) -> list[tuple[str, int]]:
+        """Return the counted resources of which it has too few, even when idle."""
+        return [
+            (name, n) for name, n in needs.resources if n > self.resources.get(name, 0)
+        ]
+
+    def free_units(self, name: str) -> int:
+        """Return how much of a counted resource its runs leave free."""
+        used = (dict(task.needs.resources).get(name, 0) for task in self.runs.values())
+        return self.resources.get(name, 0) - sum(used)
 
     def is_taken(self) -> bool:
         """Return whether one task has it for itself."""

@@ -237,7 +237,7 @@ class CopyOrders:
         if urgency > Urgency.FEED and any(t.urgency is Urgency.FEED for t in link):
             return False
         sizes = [t.travel.size for t in link if t.urgency <= urgency]
-        limits = OVERLAPS if self._scheduler.in_line > LAST_TASKS else LAST_OVERLAPS
+        limits = OVERLAPS if self._scheduler.lines.count > LAST_TASKS else LAST_OVERLAPS
         return any(len(sizes) < count and sum(sizes) < size for count, size in limits)
 
     def _may_go_directly(self, size: int, source: Worker, target: Worker) -> bool:

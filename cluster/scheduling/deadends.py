@@ -84,14 +84,14 @@ class DeadEnds:
     def _give_up(self) -> None:
         scheduler, now = self._scheduler, self._owner.now
         former, self._stuck_since = self._stuck_since, {}
-        for _, shape in list(scheduler.ready):
-            line = scheduler.lines.get(shape)
-            cause = self._dead_end(line[0]) if line and shape.demands else ""
-            if not line or not cause:
+        for line in scheduler.lines.in_turn():
+            shape = line.shape
+            cause = self._dead_end(line.first) if line.open and shape.demands else ""
+            if not cause:
                 continue
             since = self._stuck_since[shape] = former.get(shape, now)
             if self._owner.is_due(since + REPORT_S):
-                for record in list(islice(line, SCAN)):
+                for record in list(islice(line.upcoming(), SCAN)):
                     scheduler.queue.change(record.key, "given_up", cause)
                 self._review_at = now
                 self._owner.turn_by(now)

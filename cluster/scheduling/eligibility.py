@@ -7,7 +7,8 @@ is in sections, so that each reader can ask its own question:
     OPEN      Does the worker take tasks at all?
     FIT       Could it run this task if it were idle? That is HARDWARE, which includes
               the user's conditions, and SOFTWARE.
-    HISTORY   Does anything else hold it back for now, such as earlier runs?
+    HISTORY   Does anything else hold it back for now, such as earlier runs? It begins
+              with PACING, which is the same for all workers.
     ROOM      Do its running tasks leave room? If not, the worker may be kept free for
               the task, and `borrow` asks for another.
     FAVOUR    Is it held back, so that it gets only some tasks?
@@ -22,15 +23,19 @@ of Needs, but not for a task's job, say. Only for what differs from task to task
 
 from __future__ import annotations
 
+from math import ceil
 from operator import attrgetter
 from typing import Callable, Iterable, Iterator, Sequence
 
 from cluster.contents.demand import InputDemand
 from cluster.contents.inventory import Inventory
 from cluster.scheduling.capacity import Worker
+from cluster.scheduling.lines import Lines
+from cluster.scheduling.peaks import Peaks
 from cluster.scheduling.speeds import Speeds
 from cluster.scheduling.verdicts import ELSEWHERE, Verdicts, full_view_on
 from cluster.scheduling.way_choice import NO_VIEWS, choose_way
+from node.units import format_duration, format_size
 from records.compat import NamedTuple, Protocol
 from records.ended import CauseKind, was_returned
 from records.needs import File, Needs
@@ -39,13 +44,14 @@ from records.submitter import MINE, shown_requirement
 from records.ways import Way
 
 LEASES_MAX = 2  # borrowed nodes that left during a task, before it avoids them
+ALIKE = 0.9  # machines with the same memory modules report slightly different sizes
 LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
 
 
 # The fields of Needs that no rule reads as they are, or that differ within a job.
 _NOT_ASKED = (
     "conditions files keep_names retries results workspace own_failure submitter typed"
-    " race"
+    " race start"
 )
 _asked = attrgetter(
     *(field for field in Needs._fields if field not in _NOT_ASKED.split()),
@@ -67,6 +73,8 @@ class Board(Protocol):
 
     inputs: InputDemand
     inventory: Inventory
+    lines: Lines
+    peaks: Peaks
     speeds: Speeds
     verdicts: Verdicts
 
@@ -75,6 +83,15 @@ class Board(Protocol):
 
     def trace_of(self, record: Record) -> Content | None:
         """Return the trace of a task's job, if a connected node has it."""
+
+    def held_s(self, record: Record) -> float | None:
+        """Return how long --at still holds a task back; None if it does not."""
+
+    def heir_of_units(self, worker: Worker, now: float) -> Record | None:
+        """Return the task for which a worker's counted resources are kept."""
+
+    def most_memory_for(self, record: Record) -> int:
+        """Return the memory of the largest worker of ours that could run a task."""
 
     def is_failing(self, worker: Worker) -> bool:
         """Return whether a worker's last runs all failed while another's succeed."""
@@ -264,6 +281,66 @@ def _absent_inputs(pairing: Pairing) -> str:
     return "its input files are not there yet"
 
 
+def _held(pairing: Pairing) -> str:
+    left_s, start = pairing.board.held_s(pairing.record), pairing.needs.start
+    assert left_s is not None and start is not None
+    return f"it starts in {format_duration(ceil(left_s))} (--at {start.text})"
+
+
+def _at_limit(pairing: Pairing) -> str:
+    running, most = pairing.board.lines.running(pairing.record), pairing.needs.at_most
+    return f"--at-most {most}: its job has {running} running"
+
+
+def _lacking_units(pairing: Pairing) -> list[str]:
+    has, lacking = pairing.worker.resources, pairing.worker.lacking(pairing.needs)
+    return [f"{name}: needs {n}, {has.get(name, 0)} there" for name, n in lacking]
+
+
+def _busy_units(pairing: Pairing) -> list[str]:
+    free = pairing.worker.free_units
+    return [
+        f"{name}: needs {count}, {max(free(name), 0)} free"
+        for name, count in pairing.needs.resources
+        if count > free(name)
+    ]
+
+
+def _kept_units(pairing: Pairing) -> list[str]:
+    heir, needs = (
+        pairing.board.heir_of_units(pairing.worker, pairing.now),
+        pairing.needs,
+    )
+    if heir is None or needs.priority > heir.needs.priority:
+        return []
+    # A task for which the whole worker is kept must start first, or both would wait.
+    if heir.line == pairing.record.line or pairing.worker.kept_for:
+        return []
+    names = [name for name, _ in needs.resources if name in dict(heir.needs.resources)]
+    return [f"{name}: reserved for a task that has waited longer" for name in names]
+
+
+def _suits_a_larger_node(pairing: Pairing) -> bool:
+    board, record, memory = pairing.board, pairing.record, pairing.worker.memory
+    if board.peaks.learned(record) <= memory:
+        return False
+    return memory < ALIKE * board.most_memory_for(record)
+
+
+def _lacks_learned_memory(pairing: Pairing) -> bool:
+    """An idle machine takes the task in any case, since the size is only a guess."""
+    learned, worker = pairing.board.peaks.learned(pairing.record), pairing.worker
+    if not learned or not any(each.runs for each in worker.machine):
+        return False
+    return learned > worker.free().memory
+
+
+def _short_of_learned(pairing: Pairing, available: int, where: str) -> str:
+    record, size = pairing.record, pairing.board.peaks.learned(pairing.record)
+    what = "it may need" if record.has_run_out_of_memory() else "its job's peak is"
+    return f"memory: {what} {format_size(size)}, {format_size(available)} {where}"
+
+
 def _short_of(what: str, needed: int, available: int, where: str) -> str:
     if what == "cores":
         unit, scale = "", 1
@@ -307,8 +384,14 @@ SIZE = {  # by attribute of Needs
         covers_line=_has_no_files,
     ),
 }
+RESOURCES = Rule(
+    lambda p: p.needs.resources and p.worker.lacking(p.needs),
+    _lacking_units,
+    for_borrow="with --needs",
+)
 HARDWARE = (
     CONDITIONS,
+    RESOURCES,
     Rule(
         lambda p: p.worker.lease and not p.needs.has_workspace,
         "it runs in a node's own working directory",
@@ -358,7 +441,25 @@ SOFTWARE = (
 )
 FIT = (*HARDWARE, *SOFTWARE)
 
+PACING = (
+    Rule(
+        lambda p: p.needs.start and p.board.held_s(p.record) is not None,
+        _held,
+        for_borrow="held by --at",
+    ),
+    Rule(
+        lambda p: p.needs.at_most and p.board.lines.is_at_limit(p.record),
+        _at_limit,
+        for_borrow="held by --at-most",
+    ),
+)
 HISTORY = (
+    *PACING,
+    Rule(
+        _suits_a_larger_node,
+        lambda p: _short_of_learned(p, p.worker.memory, "there"),
+        for_borrow="of a job that has used more memory than -m",
+    ),
     Rule(_is_looking_up, "its programs are being looked up"),
     Rule(
         lambda p: (
@@ -391,7 +492,11 @@ HISTORY = (
     ),
 )
 
-ROOM = (
+UNITS = (
+    Rule(lambda p: p.needs.resources and _busy_units(p), _busy_units),
+    Rule(lambda p: p.needs.resources and _kept_units(p), _kept_units),
+)
+SPACE = (
     Rule(
         lambda p: p.worker.runs and p.record.is_alone(),
         lambda p: "wants the node for itself: %d there" % len(p.worker.runs),
@@ -406,11 +511,16 @@ ROOM = (
         lambda p: _short_of("memory", p.needs.memory, p.worker.free().memory, "free"),
     ),
     Rule(
+        _lacks_learned_memory,
+        lambda p: _short_of_learned(p, p.worker.free().memory, "free"),
+    ),
+    Rule(
         lambda p: p.needs.disk and p.needs.disk > p.worker.free().disk,
         lambda p: _short_of("disk", p.needs.disk, p.worker.free().disk, "free"),
         covers_line=_has_no_files,
     ),
 )
+ROOM = (*UNITS, *SPACE)
 
 # The scheduler makes exceptions to these two (its policies 1 and 7).
 FAVOUR = (

@@ -77,7 +77,7 @@ class Placement:
             return
         versions = (
             members_version,
-            scheduler.version,
+            scheduler.lines.version,
             scheduler.queue.version,
             self._inventory.version,
         )

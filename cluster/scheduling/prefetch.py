@@ -20,6 +20,7 @@ from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
 from cluster.scheduling.eligibility import FIT, HISTORY, ROOM, SPEED, Pairing
+from cluster.scheduling.lines import job_for_turns
 from cluster.scheduling.scheduler import Scheduler
 from records.needs import File
 from records.record import Record
@@ -70,16 +71,40 @@ class Round:
         records = self._assign(records)
         self._is_for_now = False
         self._appetite = {w: AHEAD * worker.cores for w, worker in workers}
-        self._assign(records)
+        first, rest = self._split_by_turns(records)
+        self._assign(self._assign(first) + rest)
         return count
+
+    def _split_by_turns(
+        self, records: list[Record]
+    ) -> tuple[list[Record], list[Record]]:
+        """Split off each job's share of the cores, if several jobs take turns.
+
+        A job whose inputs are everywhere would otherwise use up all appetite.
+        """
+        top = max((record.needs.priority for record in records), default=0)
+        jobs = {job_for_turns(r) for r in records if r.needs.priority == top}
+        if len(jobs) < 2:
+            return [], records
+        cores = sum(worker.cores for worker in self._workers.values())
+        left = dict.fromkeys(jobs, cores / len(jobs))
+        first, rest = [], []
+        for record in records:
+            job = job_for_turns(record)
+            if left.get(job, 0) > 0:
+                left[job] -= record.needs.cores
+                first.append(record)
+            else:
+                rest.append(record)
+        return first, rest
 
     def _first_tasks(self) -> list[Record]:
         """Return the first tasks with large inputs that some worker could run."""
         scheduler, workers = self._scheduler, self._workers.values()
         most = min((1 + AHEAD) * sum(w.cores for w in workers) + SPARE_TASKS, SCAN)
         records: list[Record] = []
-        for shape in [shape for _, shape in scheduler.ready if shape.is_bulky]:
-            for record in list(islice(scheduler.lines.get(shape, ()), most)):
+        for line in [line for line in scheduler.lines.in_turn() if line.shape.is_bulky]:
+            for record in list(islice(line.upcoming(), most)):
                 files = scheduler.inputs.bulky[record.key]
                 if not all(scheduler.is_available(file.digest) for file in files):
                     scheduler.place(record)  # It leaves its line until they are back.

@@ -5,8 +5,9 @@ says that this node leads. It remembers nothing that would matter after a restar
 Whether a task may run on a worker is decided by the table in eligibility.py.
 
 The policy:
-1. Priority, then age. Smaller tasks may pass a big one that has no room; after
-   PATIENCE_S a worker is kept free for it (backfill, as in Slurm).
+1. Priority, turns, then age (lines.py). Smaller tasks may pass a big one that has no
+   room; after PATIENCE_S a worker is kept free for it (backfill, as in Slurm). If it
+   lacks only counted resources, only those are kept.
 2. A task with large inputs goes only to a worker that has them. Among such tasks a
    worker prefers one that few others have, so that no transfer is wasted.
 3. A slow worker gets no task while faster ones would finish all waiting tasks sooner.
@@ -27,7 +28,7 @@ from typing import Callable, Iterator, Mapping
 
 from cluster.contents.inventory import Inventory
 from cluster.frames import Ballot, Facts
-from cluster.scheduling.backlog import SCAN, Backlog, Matcher, Rank, rank
+from cluster.scheduling.backlog import SCAN, Backlog, Matcher
 from cluster.scheduling.capacity import Refusal, Runs, Worker
 from cluster.scheduling.eligibility import (
     FAVOUR,
@@ -36,9 +37,13 @@ from cluster.scheduling.eligibility import (
     INPUTS,
     OPEN,
     ROOM,
+    SPACE,
     SPEED,
+    UNITS,
     Pairing,
+    asks_of,
 )
+from cluster.scheduling.lines import Line, Party, job_for_turns
 from cluster.scheduling.speeds import Speeds, job_of
 from records.ended import CauseKind, was_returned
 from records.keys import run_order
@@ -50,7 +55,6 @@ from records.record import (
     Phase,
     Record,
     Run,
-    Shape,
     State,
 )
 from records.submitter import DIRECTORY_NAME
@@ -141,6 +145,8 @@ class Scheduler(Backlog):
                 worker.refused.pop(record.key, None)
             if worker.kept_for == record.key:
                 worker.kept_for = ""
+            if worker.units_kept_for == record.key:
+                worker.units_kept_for = ""
 
     def know(self, present: Mapping[str, tuple[Facts, str]]) -> None:
         """Learn the facts and the name of each worker that is present, by writer."""
@@ -153,6 +159,7 @@ class Scheduler(Backlog):
             if worker is None:
                 runs = self.runs.setdefault(writer, {})
                 worker = self.workers[writer] = Worker(writer, runs, facts, name)
+                worker.reserved = self.peaks.reserved
             else:
                 worker.know(facts, name)
             kept = self.queue.records.live.get(worker.kept_for)
@@ -195,70 +202,117 @@ class Scheduler(Backlog):
         return record
 
     def _first_of_all(self, worker: Worker, now: float) -> Record | None:
-        is_doubted = self.is_failing(worker) and (worker.runs or now < worker.next_at)
         if worker.is_full():
             return None
-        best: tuple[Rank, Record] | None = None
-        for line_rank, shape in self.ready:
-            if best is not None and best[0] < line_rank:
+        kept, rank = self._kept_tasks(worker), self.lines.rank
+        found: list[Record] = []
+        for bound, party in self.lines.parties_in_turn():
+            if found and min(map(rank, found)) < bound:
                 break
-            is_own = shape.demands and shape.demands.node == worker.lasting_id
-            if is_doubted and not is_own:
-                continue
-            record = self._first_for(worker, shape, now)
+            record = self._first_in_party(worker, party, now)
             if record is not None:
-                candidate = rank(shape, record), record
-                best = min(best or candidate, candidate)
-            kept = (self.queue.records.live.get(w.kept_for) for w in worker.machine)
-            if any(task is not None and task.line == shape for task in kept):
-                break  # No later task may pass that one.
-        return None if best is None else best[1]
+                found.append(record)
+        if found:
+            return min(found, key=rank)
+        # It may not be their turn, but nothing else is allowed to start.
+        lines = (self.lines.by_shape[task.line] for task in kept if task.line)
+        return next(
+            filter(None, (self._first_for(worker, x, now) for x in lines)), None
+        )
 
-    def _first_for(self, worker: Worker, shape: Shape, now: float) -> Record | None:
+    def _first_in_party(
+        self, worker: Worker, party: Party, now: float
+    ) -> Record | None:
+        best, place = None, self.lines.place
+        for bound, line in party:
+            if best is not None and place(best) < bound:
+                break
+            if not all(self._may_pass(line, task) for task in self._kept_tasks(worker)):
+                break
+            record = self._first_for(worker, line, now)
+            if record is not None and (best is None or place(record) < place(best)):
+                best = record
+        return best
+
+    def _kept_tasks(self, worker: Worker) -> list[Record]:
+        """Return the tasks for which a worker's machine is kept free."""
+        tasks = []
+        for neighbour in worker.machine:
+            task = self._awaiting_room(neighbour.kept_for)
+            if task is None:
+                neighbour.kept_for = ""
+            else:
+                tasks.append(task)
+        return tasks
+
+    def _awaiting_room(self, key: str) -> Record | None:
+        task = self.queue.records.live.get(key)
+        is_ready = task and task.line and not self.lines.is_at_limit(task)
+        return task if is_ready else None
+
+    def _may_pass(self, line: Line, kept: Record) -> bool:
+        """Return whether a line may use a machine that is kept free for a task."""
+        first = line.first
+        if line.shape == kept.line or first.needs.priority > kept.needs.priority:
+            return True
+        # Others would have the turn whenever a core is free, and starve its job.
+        is_same_job = job_for_turns(first) == job_for_turns(kept)
+        is_starving = not (is_same_job or self.lines.running(kept))
+        return not is_starving and self.lines.is_before(first, kept)
+
+    def _first_for(self, worker: Worker, line: Line, now: float) -> Record | None:
         """Return the first task of a line that may go to a worker."""
-        candidates: Iterator[Record] = islice(self.lines[shape], SCAN)
+        shape = line.shape
+        is_doubted = self.is_failing(worker) and (worker.runs or now < worker.next_at)
+        is_own = shape.demands and shape.demands.node == worker.lasting_id
+        if is_doubted and not is_own:
+            return None
+        candidates: Iterator[Record] = islice(line.upcoming(), SCAN)
         if shape.is_bulky:
-            first = Pairing(self, worker, self.lines[shape][0], now)
+            first = Pairing(self, worker, line.first, now)
             rule = first.first_against(FIT)
             if rule is not None and rule.covers_line(first):
                 return None
-            candidates = self._at_hand(worker, shape, now)
+            candidates = self._at_hand(worker, line, now)
         for record in candidates:
             pairing = Pairing(self, worker, record, now)
             rule = pairing.first_against(FOR_A_GRANT)
             if rule is None:
                 return record
-            if rule in ROOM:
-                self._be_patient(worker, record.key, now)
+            if rule in UNITS:
+                self._await_units(worker, record, now)
+            elif rule in ROOM:
+                self._be_patient(worker, record, now)
                 if worker.kept_for == record.key:
                     break
             if rule.covers_line(pairing):
                 break
         return None
 
-    def _at_hand(self, worker: Worker, shape: Shape, now: float) -> Iterator[Record]:
-        """Yield tasks of a line whose inputs a worker has, the least copied first."""
-        inventory, versions = self.inventory, (self.version, self.inventory.version)
+    def _at_hand(self, worker: Worker, line: Line, now: float) -> Iterator[Record]:
+        """Yield tasks whose inputs a worker has: job by job, the least copied first."""
+        inventory, shape = self.inventory, line.shape
+        versions = self.lines.version, inventory.version
         if worker.fruitless_scans.get(shape) == versions:
             return
-        copied: list[tuple[int, Record]] = []
-        has_any = False
-        for record in islice(self.lines[shape], SCAN):
+        copied: list[tuple[int, int, Record]] = []
+        turns: dict[str, int] = {}  # of the jobs that have such a task
+        for record in islice(line.upcoming(), SCAN):
             files = self.inputs.bulky[record.key]
             if not inventory.has_all(worker.writer, files):
                 continue
-            has_any = True
+            turn = turns.setdefault(job_for_turns(record), len(turns))
             copies = min(len(inventory.copies(file.digest)) for file in files)
-            if copies == 1 or record.key == worker.kept_for:
+            if (copies == 1 and not turn) or record.key == worker.kept_for:
                 yield record
             elif Pairing(self, worker, record, now).passes(HISTORY):
-                copied.append((copies, record))
+                copied.append((turn, copies, record))
                 if len(copied) == CHOICES:
                     break
-        if not has_any:
+        if not turns:
             current = {s: v for s, v in worker.fruitless_scans.items() if v == versions}
             worker.fruitless_scans = {**current, shape: versions}
-        yield from (record for _, record in sorted(copied))
+        yield from (record for _, _, record in sorted(copied))
 
     def should_try_another(self, worker: Worker, record: Record, now: float) -> bool:
         """Return whether a task failed on a worker, and waits for a different one."""
@@ -292,16 +346,44 @@ class Scheduler(Backlog):
         others = self.workers.values()
         return any(not w.failed or (w.failed == 1 and w.runs) for w in others)
 
-    def _be_patient(self, worker: Worker, key: str, now: float) -> None:
+    def _be_patient(self, worker: Worker, record: Record, now: float) -> None:
         """Keep a worker free for a task that has been overtaken for long enough."""
-        since = self.passed.setdefault(key, now)
+        key, since = record.key, self.passed.setdefault(record.key, now)
         if not any(w.runs for w in worker.machine):  # Other programs use its room.
             if worker.kept_for == key:
                 worker.kept_for = ""
                 self.passed[key] = now
-        elif now - since >= PATIENCE_S:
+        elif now - since >= PATIENCE_S and not self._has_forerunner(worker, record):
             if all(w.kept_for != key for w in self.workers.values()):
                 worker.kept_for = key
+
+    def _has_forerunner(self, worker: Worker, record: Record) -> bool:
+        """Return whether a like task of its job will leave it room on a worker."""
+        if not record.label or record.is_alone():
+            return False
+        siblings = (task for task in worker.runs.values() if task.label == record.label)
+        return any(asks_of(task) == asks_of(record) for task in siblings)
+
+    def _await_units(self, worker: Worker, record: Record, now: float) -> None:
+        """Keep counted resources for a task that needs several, and is overtaken."""
+        if sum(count for _, count in record.needs.resources) == 1:
+            return
+        is_due = now - self.passed.setdefault(record.key, now) >= PATIENCE_S
+        if is_due and self.heir_of_units(worker, now) is None:
+            worker.units_kept_for = record.key
+
+    def heir_of_units(self, worker: Worker, now: float) -> Record | None:
+        """Return the task for which a worker's counted resources are kept."""
+        task = self._awaiting_room(worker.units_kept_for)
+        if task is None:
+            return None
+        rules = (*FIT, *HISTORY) if worker.runs else (*FIT, *HISTORY, *SPACE)
+        return task if Pairing(self, worker, task, now).passes(rules) else None
+
+    def most_memory_for(self, record: Record) -> int:
+        """Return the memory of the largest worker of ours that could run a task."""
+        own = (w for w in self.workers.values() if w.is_open and not w.lease)
+        return max((w.memory for w in own if self.fits(w, record)), default=0)
 
     # --- speeds -----------------------------------------------------------------------
 
@@ -321,7 +403,7 @@ class Scheduler(Backlog):
             if ratio >= FASTER and rival.passes(FOR_A_RIVAL):
                 idle, busy = self._slots_for(other, record, now)
                 capacity += idle * int(ratio) + busy * (int(ratio) - 1)
-        return self.in_line <= capacity and capacity > 0
+        return self.lines.count <= capacity and capacity > 0
 
     def _slots_for(self, worker: Worker, record: Record, now: float) -> tuple[int, int]:
         """Count a worker's idle slots for a task, and those busy with tasks like it."""
@@ -329,8 +411,11 @@ class Scheduler(Backlog):
         if not worker.is_full() and Pairing(self, worker, record, now).passes(ROOM):
             room, needs = worker.free(), record.needs
             idle = 1 if record.is_alone() else room.cores // needs.cores
-            if needs.memory:
-                idle = min(idle, room.memory // needs.memory)
+            reserved = self.peaks.reserved(record)
+            if reserved:
+                idle = min(idle, max(room.memory // reserved, 1))
+            for name, count in needs.resources:
+                idle = min(idle, worker.free_units(name) // count)
         typical = self.speeds.expected_s(record, worker.name)
         oldest = now - (OVERDUE_S if typical is None else OVERDUE * typical)
         job = job_of(record)

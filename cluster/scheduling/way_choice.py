@@ -59,7 +59,8 @@ def _choose_view(
         return at_home
     if submitter.programs != MINE:
         # A pool's conditions only choose machines.
-        is_chosen = needs.worker_conditions and not submitter.is_pool
+        is_chosen = bool(needs.worker_conditions) and not submitter.is_pool
+        is_chosen |= bool(needs.resources)  # A device needs the node's drivers.
         if submitter.programs == NODE or is_chosen or submitter.foreign:
             if submitter.is_plain_at_home and worker.site == submitter.site:
                 return at_home

@@ -23,7 +23,7 @@ that fails while its rival may still succeed is handed back, so only the last on
 
 from __future__ import annotations
 
-from typing import Callable, Iterable, Sequence
+from typing import Callable, Iterable, Mapping, Sequence
 
 from cluster.effects import Check, Kill, Start, Want
 from cluster.frames import Offer, clipped
@@ -31,7 +31,7 @@ from cluster.owner import Owner
 from cluster.scheduling.verdicts import verdict_on
 from conditions import Condition
 from records.compat import NamedTuple
-from records.ended import DELETED, HANDED_BACK, Ended
+from records.ended import DELETED, HANDED_BACK, OUT_OF_MEMORY, Ended
 from records.keys import run_order
 from records.needs import File
 from records.record import LIVING, Detail, Phase, Record, State
@@ -80,6 +80,7 @@ class Identity(NamedTuple):
     user: str = "user"
     viewless: str = "it has no views"
     site: str = ""
+    resources: Mapping[str, int] = {}
 
 
 class RunKeeper:
@@ -123,6 +124,7 @@ class RunKeeper:
             user=me.user,
             viewless=me.viewless,
             site=me.site,
+            resources=me.resources,
         )
         self.mine: dict[str, str] = {}  # what runs here: run key -> task key
         self.killed: dict[str, str] = {}  # runs that are being stopped -> why
@@ -132,6 +134,7 @@ class RunKeeper:
         self.changed: set[str] = set()  # tasks for the next `look`
         self.is_measured = False  # Until then, it offers no disk space.
         self.check_at = 0.0  # when the last measurement of this machine expires
+        self._holders: dict[tuple[str, int], str] = {}  # a unit -> its latest run
         self._troubles: dict[str, str] = {}  # a disk -> how it fails, or ''
         self._lacked: dict[str, float] = {}  # digest -> when a grant first needed it
         self._asked: frozenset[str] | None = None  # the conditions of a pending Check
@@ -229,7 +232,18 @@ class RunKeeper:
             self.changed.add(record.key)
         else:
             self.mine[run_key] = record.key
-            self._owner.emit(Start(run_key, record, attempt))
+            units = self._take_units(record, run_key)
+            self._owner.emit(Start(run_key, record, attempt, units))
+
+    def _free_units(self, name: str) -> list[int]:
+        indices = range(self.offer["resources"].get(name, 0))
+        return [i for i in indices if self._holders.get((name, i)) not in self.mine]
+
+    def _take_units(self, record: Record, run_key: str) -> dict[str, list[int]]:
+        units = {name: self._free_units(name)[:n] for name, n in record.needs.resources}
+        for name, indices in units.items():
+            self._holders.update({(name, index): run_key for index in indices})
+        return units
 
     def _await_files(self, lacked: list[File]) -> bool:
         """Ask for inputs; return whether they are late, and tell the leader if so."""
@@ -249,6 +263,8 @@ class RunKeeper:
         running = [records[key] for key in keys if key in records]
         if len(running) < len(keys):
             return False  # A purged task is still stopping, and its size is unknown.
+        if any(len(self._free_units(name)) < n for name, n in record.needs.resources):
+            return False
         together = [record, *running]
         if running and any(task.is_alone() for task in together):
             return False
@@ -284,7 +300,8 @@ class RunKeeper:
         """Learn that a run is over: ENDED, or RETURNED if it is void or was stopped."""
         key = self.mine.pop(end.run)
         record = self._queue.records.get(key)
-        if self._checked or record is None or record.needs.memory >= MUCH_MEMORY:
+        freed = max(record.needs.memory, end.peak or 0) if record else MUCH_MEMORY
+        if self._checked or freed >= MUCH_MEMORY:
             self.check_at = 0.0  # It may have made a condition true, or freed memory.
         why = self.killed.pop(end.run, "")
         submitter = record.needs.submitter if record and why != DELETED else None
@@ -300,6 +317,10 @@ class RunKeeper:
             how = evidence.get("cause") or end.cause or f"exit {end.exit}"
             why = why or f"it failed ({how}) while another copy ran"
             self._advance(key, end.run, Phase.RETURNED, why=why)
+        elif record and not why and _deserves_more_memory(record, end):
+            why, peak = "it ran out of memory", end.peak or 0
+            evidence = Detail(why=why, void=why, oom=True, peak=peak)
+            self._advance(key, end.run, Phase.RETURNED, **evidence)
         else:
             fields = end._asdict().items()
             detail = {k: v for k, v in fields if v is not None and k not in UNRECORDED}
@@ -334,6 +355,14 @@ def unwanted(record: Record, run_key: str) -> str:
     if record.runs[run_key].original:
         return SUPERFLUOUS if any(run.phase >= Phase.ENDED for run in rivals) else ""
     return OUTRUN if any(run.is_good for run in rivals) else ""
+
+
+def _deserves_more_memory(record: Record, end: Ended) -> bool:
+    """Return whether a run is to be repeated alone. A pool judges its own failures."""
+    submitter = record.needs.submitter
+    if submitter is None or submitter.is_pool or not submitter.may_repeat:
+        return False
+    return end.cause == OUT_OF_MEMORY and not record.has_run_out_of_memory()
 
 
 def _defers(record: Record, run_key: str) -> bool:

@@ -12,9 +12,10 @@ from getopt import GetoptError
 
 from commands.adding import enqueue, fields, option_parser
 from commands.port.call import Call
-from commands.port.errors import UsageError, invalid_argument
+from commands.port.errors import UsageError, invalid_argument, parse_argument
 from conditions import ConditionKind
-from records.needs import NO_NEEDS, Needs
+from node.config.node_settings import read_resources
+from records.needs import NO_NEEDS, Needs, StartTime
 
 
 class Options:
@@ -67,6 +68,7 @@ class Options:
         ]
         needs = NO_NEEDS._replace(conditions=fields.parse_conditions(";".join(texts)))
         needs = option_parser.with_options(needs, self._given)
+        needs = needs._replace(resources=self._resources())
         if needs.race and "--retries" in self and not needs.retries:
             raise UsageError(
                 "--race may run a task twice, and --retries 0 forbids that. "
@@ -84,6 +86,22 @@ class Options:
         patterns = [os.path.normpath(text) for text in self.all("--results")]
         results = "" if "--no-results" in self else ";".join(patterns or ["*"])
         return needs._replace(conditions=tuple(filter(None, resolved)), results=results)
+
+    def _resources(self) -> tuple[tuple[str, int], ...]:
+        remedy = "Write gpu or gpu=2, with a name from a node's LEORONIC_RESOURCES"
+        if not all(word.strip(", ") for word in self.all("--needs")):
+            raise invalid_argument("--needs", "", remedy)
+        text = " ".join(self.all("--needs"))
+        counts = parse_argument("--needs", text, read_resources, remedy)
+        return tuple(sorted(counts.items()))
+
+    async def start_time(self, call: Call) -> StartTime | None:
+        """Return what --at means, if it was given."""
+        if "--at" not in self:
+            return None
+        from commands.adding.start_time import read_start_time
+
+        return await read_start_time(call, self.get("--at"))
 
     async def variables(self, call: Call) -> dict[str, str]:
         """Return the variables of --env, asking the caller's shell where needed."""

@@ -19,13 +19,19 @@ def install(role: Role) -> None:
     """Let other nodes run remote functions here. On the wire, `job` is their name."""
 
     async def serve(stream: Stream, job: str) -> None:
-        from commands.inputs import choosing, directory_listing, seven_field_files
+        from commands.inputs import (
+            caller_clock,
+            choosing,
+            directory_listing,
+            seven_field_files,
+        )
         from commands.port import remote_work
         from commands.software import survey
 
         functions = [
             seven_field_files.store_files,
             seven_field_files.existing_files,
+            caller_clock.seconds_until,
             choosing.existing_paths,
             directory_listing.changed_since_fetched,
             directory_listing.project_above,

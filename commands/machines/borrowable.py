@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Iterator
 
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import FIT, HISTORY, Pairing
+from cluster.scheduling.lines import job_for_turns
 from commands.port.call import Call
 from commands.port.errors import parse_argument
 from commands.port.wording import counted
@@ -41,6 +42,7 @@ async def borrowable(call: Call) -> None:
     )
     core, tasks, wanted = call.core, 0, 0
     reasons: Counter[str] = Counter()
+    counted_in: Counter[str] = Counter()  # by job, for --at-most
     pilot = _future_pilot(core, cores, memory, int(usable_s(seconds)))
     _give_software(pilot, core.scheduler, "".join(words[3:]))
     for record, count in _ready(core.scheduler):
@@ -48,6 +50,11 @@ async def borrowable(call: Call) -> None:
         if why:
             reasons[why] += count
         else:
+            if record.needs.at_most:
+                job = job_for_turns(record)
+                taken = counted_in[job] + core.scheduler.lines.running(record)
+                count = max(min(count, record.needs.at_most - taken), 0)
+                counted_in[job] += count
             tasks += count
             wanted += count * (cores if record.is_alone() else record.needs.cores)
     reasons[NOT_READY] = core.queue.counts[State.WAITING] - sum(reasons.values())
@@ -71,12 +78,13 @@ def _own_names(core: Core) -> set[str]:
 
 def _ready(backlog: Backlog) -> Iterator[tuple[Record, int]]:
     """Yield the tasks that wait only for a node, each with the number like it."""
-    for line in backlog.lines.values():
+    lines = backlog.lines.by_shape.values()
+    for tasks in (lane.tasks for line in lines for lane in line.lanes.values()):
         # Only a task that has run differs from the others, and those are the oldest.
-        tried = [record for record in islice(line, SCAN_MAX) if record.runs]
+        tried = [record for record in islice(tasks, SCAN_MAX) if record.runs]
         yield from ((record, 1) for record in tried)
-        if len(tried) < len(line):
-            yield line[-1], len(line) - len(tried)
+        if len(tried) < len(tasks):
+            yield tasks[-1], len(tasks) - len(tried)
     for key in set(islice(chain.from_iterable(backlog.wanted.values()), SCAN_MAX)):
         record = backlog.queue.records.live[key]
         on_queue = record.needs.queue_conditions
@@ -92,7 +100,7 @@ def _future_pilot(core: Core, cores: int, memory: int, lease_s: int) -> Worker:
     facts["cores"], facts["memory"] = cores, memory or NUMBER_MAX
     facts["free_disk"], facts["lease"] = NUMBER_MAX, max(lease_s, 1)
     facts["holds"] = [each for each in core.scheduler.wanted if _may_hold(each)]
-    facts["awaits"] = []
+    facts["awaits"], facts["resources"] = [], {}
     return Worker(BORROWED, {}, facts, BORROWED)
 
 

@@ -54,6 +54,7 @@ class NodeRow(TypedDict):
     architecture: str
     view: bool
     no_view: str | None  # why
+    resources: dict[str, int]
 
 
 class KnownNode(NodeRow):
@@ -104,6 +105,9 @@ def table(
     for row, entry in zip(rows, entries):
         if width and row["state"] == "paused":
             entry.append(cut(printable(f"  paused: {row['paused']}"), width))
+        if width and has_ways and row["resources"]:
+            counts = (f"{name}={count}" for name, count in row["resources"].items())
+            entry.append(cut("  resources: " + " ".join(counts), width))
         if width and has_ways and row["no_view"]:
             entry.append(cut(printable(f"  no views: {row['no_view']}"), width))
     return heading, entries
@@ -159,6 +163,7 @@ def _node_row(core: Core, node_id: str, names: Mapping[str, str]) -> NodeRow:
         "architecture": facts["architecture"],
         "view": not facts["viewless"],
         "no_view": facts["viewless"] or None,
+        "resources": dict(facts["resources"]),
     }
 
 

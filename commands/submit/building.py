@@ -208,6 +208,7 @@ async def build(
     )
     fields.check_needs(needs._replace(workspace=workspace))
     fields.check_command(values.command)
+    needs = needs._replace(start=await options.start_time(call))
     await _template(call, values, ())  # refuses a mistake before any file is read
     given, shell = await _stdin(call, options), None
     if "--staged" in options:

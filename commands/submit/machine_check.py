@@ -122,6 +122,8 @@ def _permitted(core: Core, needs: Needs, submitter: Submitter) -> list[Worker]:
             worker, needs, submitter
         ):
             return False
+        if worker.lacking(needs):
+            return False
         facts = core.members.facts_of(worker.node_id)
         return all(conditions.may_hold(each, facts) for each in needs.conditions)
 

@@ -18,6 +18,7 @@ from typing import Callable, Mapping, TypeVar
 
 from node.config import homes
 from node.config.cookie import cookie_places
+from node.config.counted_resources import CUDA, GPU, parse_resources, visible_devices
 from node.config.hours import Hours, parse_hours
 from node.errors import Misuse
 from node.units import SIZE_BYTES_MAX, format_size, parse_size
@@ -53,7 +54,14 @@ SETTINGS = {
     "BATTERY": Definition("on", "on, or off to pause while running on battery"),
     "MAX_TEMP": Definition("", "30 to 120: pause above this many degrees Celsius"),
     "VIEW": Definition("on", "on, or off to neither mount nor serve views"),
+    "RESOURCES": Definition("", "what tasks may ask for by --needs: gpu=2 scanner=1"),
 }
+# What Leoronic itself sets, in the user's shell and for the commands that it runs.
+NOT_SETTINGS = (
+    *("ID", "TASK_ID", "RUN", "ATTEMPT", "NODE", "STORAGE", "WORKSPACE", "BORROWED"),
+    *("POOL_CALL", "POOL_ENVIRONMENT", "JOB", "DONE", "FAILED", "VIEW_ROOT"),
+    *("POOL_WAY", "GPU"),
+)
 
 
 class Settings(NamedTuple):
@@ -75,6 +83,7 @@ class Settings(NamedTuple):
     battery: bool
     max_temp: int | None
     view: bool
+    resources: Mapping[str, int]
 
     program: str  # the folder of the scripts
     directory: str  # the working directory
@@ -126,6 +135,7 @@ def read_settings(
         battery=read("BATTERY", _switch("on")),
         max_temp=read("MAX_TEMP", _number(30, 120)) if texts["MAX_TEMP"] else None,
         view=read("VIEW", _switch("on")),
+        resources=_within_devices(read("RESOURCES", read_resources), environ),
         program=os.path.abspath(program),
         directory=directory,
         hostname=hostname,
@@ -184,6 +194,23 @@ def _number(least: int, most: int) -> Callable[[str], int]:
         return number
 
     return parse
+
+
+def read_resources(text: str) -> dict[str, int]:
+    """Read counted resources, whose variables must not be those that Leoronic sets."""
+    return parse_resources(text, {*SETTINGS, *NOT_SETTINGS, "PYTHON"} - {GPU.upper()})
+
+
+def _within_devices(
+    counts: dict[str, int], environ: Mapping[str, str]
+) -> dict[str, int]:
+    devices = visible_devices(environ)
+    if devices is not None and counts.get(GPU, 0) > len(devices):
+        raise Misuse(
+            f"LEORONIC_RESOURCES has gpu={counts[GPU]}, but {CUDA} lists "
+            f"{len(devices)}; change one of them"
+        )
+    return counts
 
 
 def _switch(word_for_on: str) -> Callable[[str], bool]:

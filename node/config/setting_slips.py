@@ -12,17 +12,11 @@ import re
 from typing import Iterator, Mapping
 
 from node import text
-from node.config.node_settings import SETTINGS
+from node.config.node_settings import NOT_SETTINGS, SETTINGS
 from node.terminal import printable
 
 PREFIX = "LEORONIC_"
 NAMES = (*SETTINGS, "PYTHON")  # the launcher reads the last one
-# What Leoronic itself sets, in the user's shell and for the commands that it runs.
-NOT_SETTINGS = (
-    *("ID", "TASK_ID", "RUN", "ATTEMPT", "NODE", "STORAGE", "WORKSPACE", "BORROWED"),
-    *("POOL_CALL", "POOL_ENVIRONMENT", "JOB", "DONE", "FAILED", "VIEW_ROOT"),
-    "POOL_WAY",
-)
 # Words that mean a setting without looking like it.
 SYNONYMS = {
     "ADDRESS": "IP HOST BIND",

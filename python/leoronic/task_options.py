@@ -119,6 +119,14 @@ TASK_OPTIONS = (
         SHELL_AND_POOL, START, V1_0, field="concurrency",
     ),
     TaskOption(
+        "--needs NAME[=N]", "it needs a counted resource of its node, such as gpu",
+        SHELL_AND_POOL, START, V1_3,
+    ),
+    TaskOption(
+        "--at-most N", "run no more than N tasks of its job at a time",
+        SHELL_AND_POOL, START, V1_3, field="at_most", value=Integer(1, 1_000_000),
+    ),
+    TaskOption(
         "--on NODE|TAG", "run it on that node, or on one with that tag",
         SHELL_AND_POOL, START, V1_0,
     ),
@@ -133,6 +141,10 @@ TASK_OPTIONS = (
     TaskOption(
         "--after NAME|ID", "start it once those have succeeded, with their results",
         SHELL_AND_POOL, START, V1_0,
+    ),
+    TaskOption(
+        "--at TIME", 'start it no earlier than: 22:00, "2027-01-05 8:00", +2h',
+        SHELL, START, V1_3,
     ),
     TaskOption(
         "--name NAME", "add it to the job of that name",

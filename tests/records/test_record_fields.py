@@ -16,13 +16,14 @@ PROTOCOL_AND_FORMAT = 11, 4
 FIELDS = {
     "Record": "k o by who at id label re home c n del gu up got fail lost won val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
-    "race",
+    "race most units start",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace",
     "Detail": "node at why original exit cause end took out err left large borrowed "
-    "cpu peak way caller trace traced cold lack void missed beyond sign blame",
+    "cpu peak oom way caller trace traced cold lack void missed beyond sign blame",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
+    "StartTime": "text delay_s writer due node wall",
     "Layer": "manifest only",
     "File": "name digest size mode",
     "Content": "size digest",
@@ -32,7 +33,7 @@ FIELDS = {
 
 
 def test_the_fields_of_a_record_change_only_with_the_protocol_and_the_format():
-    tuples = "Workspace Layer File Content Run".split()
+    tuples = "Workspace StartTime Layer File Content Run".split()
     found = {
         "Record": encoding.FIELDS,
         "Needs": [name for name, _ in NEEDS.values()],

@@ -393,9 +393,9 @@ class Faulty(World):
         self.add(self.rng.choice(sorted(self.hosts)), count, command, **needs)
 
 
-def simulate(seed, walls=0):
+def simulate(seed, walls=0, kind=Faulty):
     """Run a seed to its end. Raise Broken if a rule is violated."""
-    world = Faulty(seed, walls)
+    world = kind(seed, walls)
     narrow = {"WINDOW": 2, "FRAME_RECORDS": 2}  # A few tasks then fill a link.
     usual = {name: getattr(replication, name) for name in narrow}
     try:
@@ -620,5 +620,5 @@ def is_simple(record):
     """Return whether a task is waiting, could start anywhere and is not backed off."""
     refusals = [run for run in record.runs.values() if run.phase is Phase.RETURNED]
     needs = record.needs
-    is_plain = not (needs.conditions or needs.files or needs.submitter)
+    is_plain = not (needs.conditions or needs.files or needs.submitter or needs.start)
     return record.state is State.WAITING and is_plain and len(refusals) < 3

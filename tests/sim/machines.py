@@ -18,7 +18,7 @@ from cluster.working import worker
 from ghost import FORMER_MAX
 from net import DEAD_S
 from node.relay import FRESH_S
-from records.ended import Ended
+from records.ended import OUT_OF_MEMORY, Ended
 from records.needs import File
 from records.submitter import PROGRAM, requirement
 from records.ways import way_of
@@ -111,6 +111,7 @@ class Machine:
         self.process = None
         self.is_on, self.is_asleep = True, False
         self.ids = self.jumps = 0
+        self.wall_error = 0.0
         self.cores, self.tags = 2, ["tag " + name]
         self.pace = 1.0  # its tasks take this many times as long
         self.bandwidth, self.capacity = RATE, DISK  # of its link and of its store
@@ -118,11 +119,13 @@ class Machine:
         self.wanted = ""  # the argument of ghost.py
         self.system, self.lacks = NEW, set()  # and the programs that it does not have
         self.architecture, self.viewless, self.lease = "", NO_VIEWS, 0
+        self.resources = {}
         self.crashes = 0.0  # how often a view's server ends during a run
 
     def software(self):
         """Return the fields of Identity that say how tasks can run here."""
         fields = {"system": self.system, "architecture": self.architecture}
+        fields["resources"] = self.resources
         return dict(fields, viewless=self.viewless, site=self.name)
 
     def tag_names(self):
@@ -130,6 +133,10 @@ class Machine:
 
     def now(self):
         return self.offset + self.rate * self.world.t
+
+    def steady_wall(self):
+        """Return a wall clock that is wrong by `wall_error`, but runs evenly."""
+        return 1.6e9 + self.world.t + self.wall_error
 
     def wall(self):
         return 1.6e9 + self.world.t + self.world.wall_rng.uniform(-WALL_S, WALL_S)
@@ -423,6 +430,7 @@ class Worker(Process, Store, Views):
             return
         seconds, code, *bad = effect.record.command.split()
         world.judge.on_start(self, effect.run, effect.record)
+        world.on_start(self, effect)
         delay = world.rng.uniform(0.005, 0.03)
         self.runs[effect.run] = world.t + delay
         if float(seconds):  # Only the end of an instant run is reported.
@@ -476,12 +484,15 @@ class Worker(Process, Store, Views):
             if lack:
                 code = 1
                 self.world.judge.on_void(run, record, kind)
+            peak, is_killed = self.world.memory_of(self, run, words)
+            if is_killed:
+                code, cause = 137, OUT_OF_MEMORY
             self.world.judge.on_end(run, code, cause or lack and "void")
             times = self.host.wall(), self.host.wall(), took
             outputs = self.output_of(run), [0, ""], *self.results_of(run, words)
             ended = Ended(run, code, cause, *times, *outputs)
             ended = ended._replace(traced=traced, lack=lack, lack_kind=kind)
-            ended = ended._replace(cold="cold" in words or None)
+            ended = ended._replace(cold="cold" in words or None, peak=peak)
             self.tell(self.node.executor.on_ended, ended)
 
     def output_of(self, run):
@@ -532,7 +543,9 @@ class Comrade(Worker):
         self.world.judge.watch(self)
         self.load(self.node)
         self.world.judge.on_recovered(self)
-        self.node.begin(self.former, self.known, self.host.now())
+        self.node.begin(
+            self.former, self.known, self.host.now(), self.host.steady_wall()
+        )
         self.tell(self.node.sync, None)
         for name in self.world.hosts:
             if name != self.host.name:

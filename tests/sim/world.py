@@ -102,6 +102,15 @@ class World:
         """Record an event for the report of a failed seed."""
         self.story.append("%8.3f %s" % (self.t, text))
 
+    # --- for sharing.py ---------------------------------------------------------------
+
+    def on_start(self, process, effect):
+        """Learn that a run starts."""
+
+    def memory_of(self, process, run, words):
+        """Return the peak of a run that ends, and whether the kernel has killed it."""
+        return None, False
+
     # --- faults of machines -----------------------------------------------------------
 
     def start(self, name):

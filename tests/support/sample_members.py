@@ -10,7 +10,7 @@ OFFER = dict(
 OFFER.update(free_memory=None, free_disk=1 << 30, draining=False, stuck="", whole=False)
 OFFER.update(awaits=[], paused="", lease=0, version="1.2")
 OFFER.update(meets={}, lasting_id="", architecture="x86_64", system="")
-OFFER.update(viewless="it has no views", site="", user="user")
+OFFER.update(viewless="it has no views", site="", user="user", resources={})
 
 
 def process(node, n=1):

@@ -36,7 +36,7 @@ class Bench:
         self.scheduler.know(self.offers)
         return self.scheduler.workers[writer]
 
-    def add(self, command="true", *texts, first=None, label="", **more):
+    def add(self, command="true", *texts, first=None, label="", owner="", **more):
         """Add a task with these conditions, as a retry of `first` if that is given."""
         self.n += 1
         needs, origin = Needs(conditions=texts, **more), first.root if first else ""
@@ -44,6 +44,7 @@ class Bench:
         record = self.queue.new(
             f"{self.n}-{RETRY_WRITER if first else W}", task, "me", 0.0
         )
+        record.account = owner
         self.queue.join(record)
         return record
 

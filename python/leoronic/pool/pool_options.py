@@ -80,8 +80,10 @@ class PoolOptions(NamedTuple):
     @property
     def asks_for_nodes_programs(self) -> bool:
         """Whether the options speak of what is installed on the nodes."""
-        return self.chooses_python or any(
-            "worker:has_" in text for text in self.given.get("if", ())
+        return (
+            self.chooses_python
+            or "needs" in self.given
+            or any("worker:has_" in text for text in self.given.get("if", ()))
         )
 
     @property
@@ -131,6 +133,8 @@ def parse(
     # Tasks named by `after` may not exist yet. With no values, nothing is added.
     checked = _words({key: values for key, values in given.items() if key != "after"})
     ask("submit", "--name", name or "pool", *checked, "--no-send", "true", "--")
+    if "at-most" in given:  # A named pool is two jobs.
+        max_workers = min(int(given["at-most"][-1]), max_workers or sys.maxsize)
     paths = tuple(map(check_sendable, as_paths(send)))
     arguments, wheels = _pip_arguments(as_paths(requirements))
     timeout = given.get("timeout")
