@@ -83,6 +83,10 @@ class Line:
         """The task whose turn it is. Some lane must be open."""
         return self.open[0][1].tasks[0]
 
+    def lane_by_lane(self) -> Iterator[Record]:
+        """Yield the tasks of the open lanes by their claim to the next core."""
+        return (task for _, lane in self.open for task in lane.tasks)
+
     def upcoming(self) -> Iterator[Record]:
         """Yield the tasks of the open lanes as they would start on an idle cluster."""
         return iter(self.open[0][1].tasks) if len(self.open) == 1 else self._in_turns()
@@ -122,6 +126,11 @@ class Lines:
     def place(self, record: Record) -> Rank:
         """Return what orders the tasks of one party."""
         return _rank(record, NO_SHARE, self._sorting_share(job_for_turns(record)))
+
+    def turn_of(self, record: Record) -> tuple[int, int]:
+        """Return the part of `place` that is the same for all tasks of a job."""
+        job = self._sorting_share(job_for_turns(record))
+        return job.cores, job.turn
 
     def _sorting_share(self, job: str) -> Share:
         return NO_SHARE if job == SEVEN_FIELDS else self._jobs[job]

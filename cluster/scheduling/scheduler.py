@@ -267,7 +267,7 @@ class Scheduler(Backlog):
         is_own = shape.demands and shape.demands.node == worker.lasting_id
         if is_doubted and not is_own:
             return None
-        candidates: Iterator[Record] = islice(line.upcoming(), SCAN)
+        candidates: Iterator[Record] = islice(line.lane_by_lane(), SCAN)
         if shape.is_bulky:
             first = Pairing(self, worker, line.first, now)
             rule = first.first_against(FIT)
@@ -295,21 +295,21 @@ class Scheduler(Backlog):
         versions = self.lines.version, inventory.version
         if worker.fruitless_scans.get(shape) == versions:
             return
-        copied: list[tuple[int, int, Record]] = []
-        turns: dict[str, int] = {}  # of the jobs that have such a task
+        copied: list[tuple[tuple[int, int], int, Record]] = []
+        has_any, first_turn = False, self.lines.turn_of(line.first)
         for record in islice(line.upcoming(), SCAN):
             files = self.inputs.bulky[record.key]
             if not inventory.has_all(worker.writer, files):
                 continue
-            turn = turns.setdefault(job_for_turns(record), len(turns))
+            has_any, turn = True, self.lines.turn_of(record)
             copies = min(len(inventory.copies(file.digest)) for file in files)
-            if (copies == 1 and not turn) or record.key == worker.kept_for:
+            if (copies == 1 and turn == first_turn) or record.key == worker.kept_for:
                 yield record
             elif Pairing(self, worker, record, now).passes(HISTORY):
                 copied.append((turn, copies, record))
                 if len(copied) == CHOICES:
                     break
-        if not turns:
+        if not has_any:
             current = {s: v for s, v in worker.fruitless_scans.items() if v == versions}
             worker.fruitless_scans = {**current, shape: versions}
         yield from (record for _, _, record in sorted(copied))
