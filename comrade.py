@@ -37,6 +37,7 @@ from cluster.core import Core
 from commands import verbs
 from commands.control import Control
 from commands.machines import nodes
+from commands.port import usage
 from commands.port.wording import counted
 from commands.tasks import doctor
 from node.config import node_settings, setting_slips
@@ -53,7 +54,7 @@ from node.patterns import Searcher
 from node.relay import Relay
 from node.running import resources
 from node.state.state_directory import mark_used
-from node.terminal import say, show
+from node.terminal import SPELLING, say, show
 from node.transfer.cleaning import Sweeper
 from node.units import format_size
 from node.version import VERSION
@@ -75,7 +76,7 @@ Starts a comrade in this folder, which becomes its working directory.
   --demo         run a small cluster on this machine for a few seconds
   --help         print this text
   --version      print the version
-  VERB ...       run leoronic_VERB, as in: bash leoronic get_queue
+  VERB ...       run a command, as in: bash leoronic jobs
   help [VERB]    list the commands, or explain one
 
 Settings (environment variables, with their current values):
@@ -386,7 +387,10 @@ def main(args: Sequence[str]) -> int:
     if option == "--help":
         for notice in setting_slips.notices(os.environ, config.user_home):
             say(notice)
-        return show(USAGE + node_settings.help_table(config, *resources.measure()[:2]))
+        return show(
+            usage.spelled(USAGE, SPELLING)
+            + node_settings.help_table(config, *resources.measure()[:2])
+        )
     if option == "--background":
         return detach(config)
     Comrade(config).run(lambda line: show(line + "\n"))

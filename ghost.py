@@ -31,6 +31,7 @@ import net
 from cluster import effects, ghostcore
 from commands import verbs
 from commands.control import Control
+from commands.port import usage
 from commands.port.wording import counted
 from node.config import node_settings
 from node.config.cookie import cookie_places, find_cookie
@@ -43,7 +44,7 @@ from node.links.keyring import Keyring
 from node.links.peers import Peers
 from node.loop import clock
 from node.store import InUse
-from node.terminal import show
+from node.terminal import SPELLING, show
 from node.transfer.cleaning import serve_sweeps
 from node.transfer.serving import RELAY
 from node.units import format_size
@@ -279,7 +280,7 @@ def main(args: Sequence[str]) -> int:
     """Run a ghost and return its exit code."""
     wanted, program = " ".join(args), os.path.dirname(os.path.abspath(__file__))
     if wanted in ("--help", "-h"):
-        return show(USAGE)
+        return show(usage.spelled(USAGE, SPELLING))
     if wanted and not (wanted.isdecimal() or node_settings.is_unicast(wanted)):
         text = "%s is neither a number nor a comrade's address; see --help"
         raise Misuse(text % wanted)

@@ -16,12 +16,13 @@ from commands.machines import nodes
 from commands.port import usage
 from commands.port.call import Call
 from commands.port.usage import PREFIX
-from commands.verbs import VERBS, load_late
+from commands.verbs import ALIASES, NAMES, VERBS, load_late
 from leoronic.task_options import options_of
 from records.compat import NamedTuple
 from records.record import State
 
 CANDIDATES_MAX = 500
+LAUNCHER_OPTIONS = "--background --demo --ghost --help --install --uninstall --version"
 PLAIN_WORD = re.compile(r"[A-Za-z0-9@%_+=:,./-]+")
 
 
@@ -64,9 +65,10 @@ def expectation(verbs: Mapping[str, object], args: list[str]) -> Expectation:
     if not function.startswith(PREFIX):  # the command `leoronic`
         function, typed = (PREFIX + typed[0], typed[1:]) if typed[1:] else ("", typed)
     verb, start = function[len(PREFIX) :], typed[-1]
+    verb = ALIASES.get(verb, verb)
     if verb in ("", "help"):
-        names = [name for name, entry in VERBS.items() if entry.section]
-        return Expectation(verb, start, names, set())
+        flags = ["--all"] if verb else LAUNCHER_OPTIONS.split()
+        return Expectation(verb, start, flags if start[:1] == "-" else [*NAMES], set())
     if verb not in verbs:
         return Expectation(verb, start, [], set())
     options = _options(verbs, verb)

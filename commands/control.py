@@ -128,6 +128,8 @@ class Control(CallContext):
         return Connection(self, self.token, self._dispatch, channel)
 
     async def _dispatch(self, connection: Connection, call: Call) -> int | None:
+        respeller = call.caller.respeller
+        respeller.begin(verbs.NAMES, verbs.stdout_of(call.name), call.args)
         if is_trial() and call.name != "get_tags":
             raise Unreachable("nothing was done: the node is being updated. Try again")
         if not call.ghost:  # Otherwise the ghost has done this, near the files.
@@ -144,7 +146,9 @@ class Control(CallContext):
             )
         verb = self.verbs[call.name]
         if call.args in (["--help"], ["-h"]):
-            await call.print_all([usage.text_of(verb)])
+            call.raw(
+                os.fsencode(usage.spelled(usage.text_of(verb), respeller.spelling))
+            )
             return None
         return await verb(call)
 

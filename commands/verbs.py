@@ -11,6 +11,7 @@ from importlib import import_module
 from typing import Callable, Sequence, cast
 
 from commands.port.call import Call, Verb
+from commands.port.respelling import Stdout
 from records.compat import NamedTuple
 from records.record import UNFINISHED, State
 
@@ -57,6 +58,8 @@ class VerbEntry(NamedTuple):
     # a thread, so it is not for a verb that must work during a fork bomb.
     is_late: bool = False
     function: str = ""  # if it is not called like the verb
+    stdout: Stdout = Stdout.DATA  # which tells whether it may contain advice
+    alias: str = ""  # another name, which leoronic_utilities translates
 
     def load(self) -> object:
         """Import its function."""
@@ -72,29 +75,39 @@ _ENTRIES = (
     VerbEntry(
         "retry", "commands.submit.retry", RUNNING, tab_states=FINISHED, is_late=True
     ),
-    VerbEntry("jobs", "commands.tasks.jobs", WATCHING, is_late=True),
+    VerbEntry(
+        "jobs",
+        "commands.tasks.jobs",
+        WATCHING,
+        is_late=True,
+        stdout=Stdout.REPORT,
+        alias="status",
+    ),
     VerbEntry(
         "get_queue",
         "commands.tasks.get_queue",
         WATCHING,
-        synonyms="ls list ps queue squeue status",
+        synonyms="ls list ps queue squeue",
+        stdout=Stdout.REPORT,
     ),
     VerbEntry("wait", "commands.tasks.wait", WATCHING, tab_states=UNFINISHED),
     VerbEntry(
         "get_output",
         "commands.tasks.get_output",
         WATCHING,
-        synonyms="cat log logs output",
+        synonyms="cat log output",
+        alias="logs",
         tab_states=(State.RUNNING, *FINISHED),
     ),
-    VerbEntry("why", "commands.tasks.why", WATCHING),
-    VerbEntry("top", "commands.tasks.top", WATCHING),
+    VerbEntry("why", "commands.tasks.why", WATCHING, stdout=Stdout.REPORT),
+    VerbEntry("top", "commands.tasks.top", WATCHING, stdout=Stdout.REPORT),
     VerbEntry("web", "commands.web.web", WATCHING, local=_always),
     VerbEntry(
         "del_task",
         "commands.tasks.del_task",
         REMOVING,
-        synonyms="cancel del delete kill rm scancel",
+        synonyms="del delete kill rm scancel",
+        alias="cancel",
         tab_states=UNFINISHED,
     ),
     VerbEntry(
@@ -104,7 +117,9 @@ _ENTRIES = (
     VerbEntry("add_tasks_from_file", "commands.seven_fields.add_task", FIELDS),
     VerbEntry("add_tasks_from_str", "commands.seven_fields.add_task", FIELDS),
     VerbEntry("add_sweep", "commands.seven_fields.add_sweep", FIELDS, is_late=True),
-    VerbEntry("task_format", "commands.seven_fields.add_task", FIELDS),
+    VerbEntry(
+        "task_format", "commands.seven_fields.add_task", FIELDS, stdout=Stdout.HELP
+    ),
     VerbEntry(
         "send_file", "commands.tasks.send_file", FIELDS, local=_always, is_late=True
     ),
@@ -115,8 +130,14 @@ _ENTRIES = (
         local=_always,
         is_late=True,
     ),
-    VerbEntry("nodes", "commands.machines.nodes", MACHINES),
-    VerbEntry("doctor", "commands.tasks.doctor", MACHINES, local=_always),
+    VerbEntry("nodes", "commands.machines.nodes", MACHINES, stdout=Stdout.REPORT),
+    VerbEntry(
+        "doctor",
+        "commands.tasks.doctor",
+        MACHINES,
+        local=_always,
+        stdout=Stdout.REMEDIES,
+    ),
     VerbEntry("config", "commands.machines.config", MACHINES, local=_always),
     VerbEntry("pause", "commands.machines.pause", MACHINES, local=_without_option_node),
     VerbEntry(
@@ -135,6 +156,7 @@ _ENTRIES = (
     VerbEntry(
         "help", "commands.programs.help", OTHER, is_program=True, function="help_"
     ),
+    VerbEntry("version", "commands.programs.help", OTHER, is_program=True),
     # For the functions, the page, borrow and update.
     VerbEntry("complete", "commands.completion", is_late=True),
     VerbEntry("view", "commands.web.views", is_late=True),
@@ -160,6 +182,8 @@ _ENTRIES = (
     VerbEntry("top_frame", "commands.tasks.top"),
 )
 VERBS = {entry.name: entry for entry in _ENTRIES}
+ALIASES = {entry.alias: entry.name for entry in _ENTRIES if entry.alias}
+NAMES = (*(entry.name for entry in _ENTRIES if entry.section), *ALIASES)  # for users
 
 
 def of_ghost() -> dict[str, Verb]:
@@ -182,6 +206,11 @@ async def load_late(call: Call, name: str) -> None:
 def _loaded(entries: list[VerbEntry]) -> dict[str, Verb]:
     early = (entry for entry in entries if not entry.is_late)
     return {entry.name: cast("Verb", entry.load()) for entry in early}
+
+
+def stdout_of(verb: str) -> Stdout:
+    """Return what a verb prints on stdout."""
+    return VERBS[verb].stdout if verb in VERBS else Stdout.DATA
 
 
 def is_local(verb: str, args: Sequence[str]) -> bool:

@@ -7,9 +7,12 @@ import os
 import select
 import sys
 
+from node import advice
 from node.errors import Quit
 
 MESSAGE_MARK = "leoronic: "  # starts our lines in a log that other programs share
+# Of whoever started this program. It is removed, so that tasks do not inherit it.
+SPELLING = os.environ.pop(advice.VARIABLE, "")
 
 
 def printable(text: str) -> str:
@@ -29,6 +32,7 @@ def say(text: str) -> None:
     with contextlib.suppress(OSError):
         _, writable, _ = select.select((), (2,), (), 0)
         if writable:
+            text = advice.in_message(text, SPELLING)
             print(MESSAGE_MARK + harmless(text), file=sys.stderr, flush=True)
 
 

@@ -47,7 +47,7 @@ def _check_readable(path: str) -> None:
     except OSError as error:
         raise InputError(error.errno, error.strerror, path) from None
     if stat.S_ISDIR(mode):
-        raise InputError(0, "it is a directory. leoronic_add can send those", path)
+        raise InputError(0, "it is a directory. To send one, use leoronic_add", path)
     if not stat.S_ISREG(mode):
         raise InputError(0, "it is not a regular file", path)
     if not os.access(path, os.R_OK):

@@ -91,6 +91,7 @@ class Call:
         self.ghost = channel.ghost  # the id of the ghost that the caller is at, or ""
         self.width = self.caller.columns if self.caller.is_terminal(1) else 0
         self.bookmark = Bookmark()
+        self._respeller = self.caller.respeller
         self._outbox, self._detach = channel.outbox, channel.detach
         self._is_progress_shown = False
         self._is_mid_line = False  # raw output has not ended with a newline
@@ -142,11 +143,14 @@ class Call:
 
     def line(self, text: str) -> None:
         """Print a line on stdout, with control characters escaped."""
-        self.put("L", printable(text))
+        for line in self._respeller.output(printable(text), self.width).split("\n"):
+            self.put("L", line)
 
     def err(self, text: str) -> None:
         """Print a message on stderr."""
-        self.put("E", _message(text))
+        width = self.caller.columns if self.caller.is_terminal(2) else 0
+        for line in self._respeller.message(_message(text), width):
+            self.put("E", line)
 
     def put(self, kind: str, text: str) -> None:
         """Add a line of the protocol (control.py) to the answer."""
@@ -164,10 +168,10 @@ class Call:
                 self._outbox.put_raw(kind, data)
 
     async def print_all(self, texts: Iterable[str]) -> None:
-        """Print many texts unchanged, no faster than the client reads them."""
+        """Print many texts unescaped, no faster than the client reads them."""
         block = bytearray()
         for text in texts:
-            block += os.fsencode(text)
+            block += os.fsencode(self._respeller.output(text, self.width))
             if len(block) >= BUFFER_BYTES:
                 self.raw(bytes(block))
                 block.clear()
@@ -183,13 +187,15 @@ class Call:
                 return
         elif not self._is_progress_shown:
             return
-        self._outbox.put_line("P", cut(printable(text), self.caller.columns - 1))
+        line = self._respeller.redrawn(printable(text), self.caller.columns - 1)
+        self._outbox.put_line("P", line)
         self._is_progress_shown = bool(text)
 
     def on_interrupt(self, text: str) -> None:
         """Give the client a message to print after Ctrl-C. An empty text removes it."""
         if self.caller.can_ask:
-            self._outbox.put_line("N", _message(text) if text else "")
+            (note,) = self._respeller.message(_message(text) if text else "")
+            self._outbox.put_line("N", note)
 
     @property
     def is_over(self) -> bool:

@@ -29,6 +29,7 @@ from hashlib import sha256
 
 from commands.port.channel import Inbox, UnsentAnswer
 from commands.port.errors import UsageError, invalid_argument
+from commands.port.respelling import Respeller
 from commands.port.wording import amount, quoted
 from node.terminal import printable
 from records.needs import COMMAND_BYTES_MAX
@@ -63,7 +64,9 @@ class Caller:
     """What a request says about its client.
 
     `description` is "TERMINALS SHELL LINES LEVEL STDIN [UMASK [=]]". Older clients send
-    only the first word, or the first three.
+    only the first word, or the first three. The caller's spelling (node/advice.py)
+    follows a colon in LEVEL, or in STDIN if there is no level, where released nodes
+    ignore it. Its spaces are sent as tabs.
     """
 
     def __init__(
@@ -71,12 +74,14 @@ class Caller:
     ) -> None:
         words = description.split(" ")
         self._terminals, shell, lines, level, stdin_kind = (words + [""] * 4)[:5]
+        spelling = (level or stdin_kind).partition(":")[2].replace("\t", " ")
+        self.respeller = Respeller(printable(spelling))
         self.has_one_output = MERGED in self._terminals  # as after 2>&1
         self.shell = shell  # tells one shell from another; "" if unknown
         self.columns = _screen_size(columns, DEFAULT_COLUMNS)
         self.lines = _screen_size(lines, DEFAULT_LINES)
         # "own": redirected for this very command; "shared": inherited; or "none".
-        self.stdin_kind = stdin_kind or "none"
+        self.stdin_kind = stdin_kind.partition(":")[0] or "none"
         umask = "".join(words[5:6])
         # The owner's bits stay clear, or the node could not read the results.
         self.umask = int(umask, 8) & 0o077 if _OCTAL.fullmatch(umask) else None
@@ -162,7 +167,8 @@ class Caller:
 
     async def confirm(self, question: str) -> bool:
         """Ask a yes-or-no question. Anything but "y" or "yes" means no."""
-        reply = self._ask("Q", printable(question) + " [y/N]", "the answer")
+        (question,) = self.respeller.message(printable(question))
+        reply = self._ask("Q", question + " [y/N]", "the answer")
         typed = await _text_of(reply, TYPED_BYTES_MAX) or ""
         return typed.strip().lower() in ("y", "yes")
 

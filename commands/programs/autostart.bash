@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154 # the launcher sets leoronic__spelling
 # Part of the script `leoronic`: --install and --uninstall, which make a node start with the machine.
 #
 # If systemd runs a manager for this user, --install writes a user unit; otherwise it adds an @reboot line to the user's
@@ -24,7 +24,7 @@ autostart() { # --install [--yes] [--ghost [X]] | --uninstall
 		case ${#ROLE[@]}:$word in
 		?:--yes) is_confirmed=yes ;;
 		0:--ghost | 1:[0-9]*) ROLE+=("$word") ;;
-		*) die 100 "unknown argument: $word"$'\n''usage: bash leoronic --install [--yes] [--ghost [X]]' ;;
+		*) die 100 "unknown argument: $word"$'\n'"usage: ${leoronic__spelling%?} --install [--yes] [--ghost [X]]" ;;
 		esac
 	done
 	[[ -n ${HOME-} ]] || die 100 'HOME is not set; it is needed to find your units and crontab'
@@ -54,7 +54,7 @@ install_autostart() { # IS_CONFIRMED
 	else
 		die 111 'found neither a systemd user manager nor crontab; install cron, or use your own init system'
 	fi
-	echo "Nothing was written. To install this: bash leoronic --install --yes${ROLE[0]+ ${ROLE[*]}}"
+	echo "Nothing was written. To install this: ${leoronic__spelling%?} --install --yes${ROLE[0]+ ${ROLE[*]}}"
 }
 
 uninstall_autostart() {
@@ -62,7 +62,7 @@ uninstall_autostart() {
 	uninstall_unit && was_installed=yes
 	uninstall_cron && was_installed=yes
 	if [[ -n $was_installed ]]; then
-		echo 'A node that is running continues; stop it with: bash leoronic stop'
+		echo "A node that is running continues; stop it with: ${leoronic__spelling}stop"
 	else
 		echo 'Found nothing that --install wrote; nothing was changed.'
 	fi

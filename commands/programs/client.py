@@ -11,8 +11,8 @@ from typing import Callable, Mapping, Sequence, cast
 
 from commands.port import usage
 from commands.port.errors import CommandError, Refused, Unreachable
-from node import program
-from node.terminal import say, show
+from node import advice, program
+from node.terminal import SPELLING, say, show
 
 # The functions are read anew for each call, so they match the node after an update.
 ASK = 'source "$0" && leoronic__ask "$@"'
@@ -23,7 +23,8 @@ def ask(*words: str, folder: str = program.FOLDER) -> str:
     """Call a verb and return its output. Raise its message as a CommandError."""
     utilities = os.path.join(folder, "leoronic_utilities")
     command = [*BASH, ASK, utilities, *words]
-    done = subprocess.run(command, input=b"", capture_output=True)
+    environ = {**os.environ, advice.VARIABLE: SPELLING}
+    done = subprocess.run(command, input=b"", capture_output=True, env=environ)
     if done.returncode == 0:
         return os.fsdecode(done.stdout)
     message = os.fsdecode(done.stderr).strip().replace("leoronic: ", "")
@@ -44,7 +45,7 @@ def present_nodes(folder: str = program.FOLDER) -> list[Mapping[str, str]]:
 def run(command: Callable[[Sequence[str]], int], arguments: Sequence[str]) -> int:
     """Run a command as a program: handle --help, errors and signals."""
     if list(arguments) in (["--help"], ["-h"]):
-        return show(usage.text_of(command))
+        return show(usage.spelled(usage.text_of(command), SPELLING))
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, lambda number, frame: sys.exit(128 + number))

@@ -3,7 +3,8 @@
 All three are made from the verbs' docstrings (usage.py). This runs as a process of its
 own, started by the launcher:
 
-    help                 the list of commands
+    help [--all]         the list of commands
+    help --version       leoronic_version
     help VERB            the same text as leoronic_VERB --help
     help --man           the man page, in roff
     help --markdown      docs/commands.md
@@ -13,27 +14,40 @@ own, started by the launcher:
 from __future__ import annotations
 
 import difflib
+import os
 import re
 import textwrap
 from typing import Iterator, Mapping, Sequence
 
 from commands import completion
 from commands.port import usage
+from commands.port.columns import cut
 from commands.port.errors import UsageError
 from commands.port.usage import PREFIX
 from commands.port.wording import quoted
-from commands.verbs import VERBS, HelpSection
-from node.terminal import say, show
+from commands.verbs import ALIASES, NAMES, VERBS, HelpSection
+from node.advice import COMMAND, in_help
+from node.terminal import SPELLING, say, show
 from node.version import VERSION
 
 Verbs = Mapping[str, object]
 
 COLUMNS = 79
 NAME_COLUMNS = 23
+# With the command and the next prompt, these two fill a terminal of 24 lines.
+FIRST_STEPS = {
+    "leoronic --background": "start this machine's node",
+    "leoronic_join USER@HOST": "add a machine over ssh",
+    "leoronic_map 'gzip -k {}' -- *.txt": "use all machines for a job",
+}
+COMMON = (
+    "run map add jobs top web get_output why retry del_task nodes doctor stop".split()
+)
 INTRODUCTION = """\
-Each command is both `leoronic VERB` and, after `source leoronic_utilities`, the bash
-function `leoronic_VERB`. The functions are faster and set `LEORONIC_ID`; in zsh, fish,
-cron and xargs, use `leoronic VERB`. `leoronic` alone starts this machine's node.
+Each command is `leoronic VERB`, and `leoronic` alone starts this machine's node.
+Without the package, `source leoronic_utilities` gives bash that command; in zsh, fish,
+cron and xargs, write `bash FOLDER/leoronic VERB`. Sourcing also defines each command as
+`leoronic_VERB`. These functions are faster than the program, and set `LEORONIC_ID`.
 
 ID is a task's id, a unique beginning of one, or `last` for the task added last. NAME is
 the name of a job and means all its tasks, each by its newest try. A whole id wins over
@@ -54,18 +68,30 @@ after a usage error or if it is already running, and 111 after a system error.""
 
 
 def help_(verbs: Verbs, verb: str = "") -> str:
-    """leoronic_help [VERB]: list the commands, or explain one.
+    """leoronic_help [--all | VERB]: list the commands, or explain one.
 
     This works without a running node, and so do -h and --help after any command.
+
+    --all   list every command; a terminal otherwise gets only the common ones
     """
-    if not verb:
-        return "".join(line + "\n" for line in _overview(verbs))
+    if verb in ("", "--all"):
+        lines = _overview(verbs) if verb or not os.isatty(1) else _first_screen(verbs)
+        return usage.spelled("".join(line + "\n" for line in lines), SPELLING)
     name = verb[len(PREFIX) :] if verb.startswith(PREFIX) else verb
+    name = ALIASES.get(name, name)
     if name in verbs:
-        return usage.text_of(verbs[name])
-    guess = nearest(name, list(verbs))
-    advice = f"did you mean: leoronic {guess}" if guess else "see: leoronic help"
+        return usage.spelled(usage.text_of(verbs[name]), SPELLING)
+    guess = nearest(name, list(NAMES))
+    advice = f"did you mean: leoronic_{guess}" if guess else "see: leoronic_help"
     raise UsageError(f"there is no command {quoted(verb)}; {advice}")
+
+
+def version() -> str:
+    """leoronic_version: print the version of this program.
+
+    A running node may have another one; see leoronic_nodes --json.
+    """
+    return f"leoronic {VERSION}\n"
 
 
 def public_verbs() -> dict[str, object]:
@@ -89,21 +115,49 @@ def _sections(verbs: Verbs) -> Iterator[tuple[str, dict[str, usage.Help]]]:
         yield section.value, {name: usage.parse(verbs[name]) for name in names}
 
 
+def _first_screen(verbs: Verbs) -> Iterator[str]:
+    yield from ("usage: leoronic_VERB [ARGUMENT...]", "")
+    examples = [in_help(example, SPELLING) for example in FIRST_STEPS]
+    width = max(map(len, examples))
+    has_room = width + max(map(len, FIRST_STEPS.values())) + 4 <= COLUMNS
+    for (example, purpose), shown in zip(FIRST_STEPS.items(), examples):
+        padding = " " * (width - len(shown))
+        yield f"  {example}{padding}  {purpose}" if has_room else f"  {example}"
+    yield ""
+    for name in COMMON:
+        summary = _first_sentence(usage.parse(verbs[name]).summary)
+        names = ", ".join(filter(None, [name, VERBS[name].alias]))
+        yield cut(f"  {names:18}{summary}", COLUMNS)
+    yield from (
+        "",
+        "One command: leoronic_help VERB",
+        "All of them: leoronic_help --all",
+    )
+
+
+def _rows(entries: Mapping[str, usage.Help]) -> Iterator[tuple[str, str]]:
+    """Yield each name that users can type, with one sentence about it."""
+    for name, entry in entries.items():
+        yield name, _first_sentence(entry.summary)
+        if VERBS[name].alias:
+            yield VERBS[name].alias, f"another name for {name}"
+
+
 def _overview(verbs: Verbs) -> Iterator[str]:
-    yield "usage: leoronic VERB [ARGUMENT...]   in any shell"
-    yield "       leoronic_VERB [ARGUMENT...]   after: source leoronic_utilities"
-    yield "       leoronic [--background]       start this machine's node"
+    yield "usage: leoronic_VERB [ARGUMENT...]"
+    yield "       leoronic [--background]   start this machine's node"
     for heading, entries in _sections(verbs):
         yield from ("", heading + ":")
-        for name, entry in entries.items():
+        for name, summary in _rows(entries):
             yield from textwrap.wrap(
-                _first_sentence(entry.summary),
+                summary,
                 COLUMNS,
                 initial_indent=f"  {name} ".ljust(NAME_COLUMNS),
                 subsequent_indent=" " * NAME_COLUMNS,
             )
     yield ""
-    yield "Details: leoronic help VERB. A node's options and settings: leoronic --help"
+    yield "Details: leoronic_help VERB"
+    yield "A node's options and settings: leoronic --help"
 
 
 def _first_sentence(summary: str) -> str:
@@ -120,9 +174,9 @@ def markdown(verbs: Verbs) -> Iterator[str]:
     yield from ("", "# Commands", "", INTRODUCTION, "")
     yield from ("| command | what it does |", "|---|---|")
     for _, entries in _sections(verbs):
-        for name, entry in entries.items():
-            summary = _first_sentence(entry.summary).replace("|", "\\|")
-            yield f"| [{name}](#{name}) | {summary} |"
+        for name, sentence in _rows(entries):
+            summary = sentence.replace("|", "\\|")
+            yield f"| [{name}](#{ALIASES.get(name, name)}) | {summary} |"
     yield from ("", "## Exit codes", "", "| code | meaning |", "|---|---|")
     yield from (f"| {code} | {meaning} |" for code, meaning in EXIT_CODES.items())
     yield from ("", EXIT_CODES_NOTE)
@@ -133,7 +187,7 @@ def markdown(verbs: Verbs) -> Iterator[str]:
                 "",
                 f"### {name}",
                 "",
-                f"```text\n{usage.text_of(verbs[name])}```",
+                f"```text\n{in_help(usage.text_of(verbs[name]), COMMAND)}```",
             )
 
 
@@ -148,10 +202,11 @@ def man_page(verbs: Verbs) -> Iterator[str]:
     for heading, entries in _sections(verbs):
         yield f".SH {heading.upper()}"
         for name, entry in entries.items():
-            synopsis = entry.usage.replace(PREFIX, "leoronic ")
-            yield from (f".SS {name}", r"\fB" + _roff(synopsis) + r"\fR", ".PP")
-            yield _roff(_capitalized(entry.summary))
-            for paragraph in filter(None, entry.details.split("\n\n")):
+            synopsis, summary, details = (in_help(part, COMMAND) for part in entry)
+            names = ", ".join(filter(None, [name, VERBS[name].alias]))
+            yield from (f".SS {names}", r"\fB" + _roff(synopsis) + r"\fR", ".PP")
+            yield _roff(_capitalized(summary))
+            for paragraph in filter(None, details.split("\n\n")):
                 yield from _roff_paragraph(paragraph)
     yield ".SH EXIT STATUS"
     for code, meaning in EXIT_CODES.items():
@@ -168,7 +223,7 @@ def _roff_paragraph(paragraph: str) -> Iterator[str]:
     if all(len(entry) == 2 and "\n" not in entry[0] and entry[0] for entry in entries):
         for term, text in entries:
             yield from (".TP", rf"\fB{_roff(term)}\fR", _roff(" ".join(text.split())))
-    elif "  " in paragraph or paragraph.startswith((PREFIX, "-")):
+    elif "  " in paragraph or paragraph.startswith((COMMAND, "-")):
         yield from (".PP", ".nf", _roff(paragraph), ".fi")
     else:
         yield from (".PP", _roff(paragraph))
@@ -189,8 +244,12 @@ def _answer(args: Sequence[str]) -> str:
     if option == "--complete":
         expected = completion.expectation(known, rest)
         lines = completion.matching(expected.words, expected.start)
+    elif option == "--version":
+        if rest not in ([], ["-h"], ["--help"]):
+            raise UsageError("too many arguments. Usage: leoronic_version")
+        return help_(known, "version") if rest else version()
     elif rest:
-        raise UsageError("too many arguments. Usage: leoronic help [VERB]")
+        raise UsageError("too many arguments. Usage: leoronic_help [--all | VERB]")
     elif option == "--man":
         lines = list(man_page(known))
     elif option == "--markdown":

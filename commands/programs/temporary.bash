@@ -35,11 +35,8 @@ start_temporary_node() {
 		[[ ${line^^} != 'LEORONIC: LEORONIC_'* ]] || say "${line#leoronic: }"
 	done <<<"$output"
 	say 'using a temporary node, on this machine only'
-	say "to add machines: $(own_command) --background; $(own_command) join USER@HOST"
-}
-
-own_command() {
-	if [[ -e $PROGRAM/installed ]]; then echo leoronic; else printf 'bash %q' "$0"; fi
+	# shellcheck disable=SC2154 # the launcher sets it
+	say "to add machines: ${leoronic__spelling%?} --background; ${leoronic__spelling}join USER@HOST"
 }
 
 launch_temporary_node() {

@@ -18,7 +18,7 @@ _OF_A_LOGIN = re.compile(
     r"|TERM|COLORTERM|TERMCAP|TMUX\w*|STY|COLUMNS|LINES|PS[0-4]|PROMPT_COMMAND"
     r"|PWD|OLDPWD|SHLVL|SHELLOPTS|BASHOPTS|OMP_NUM_THREADS|LEORONIC_\w*"
     # Under `set -a`, the functions of leoronic_utilities export their own.
-    r"|_(?:[a-z]\w*)?|(?:BASH_FUNC_)?leoronic_.*"
+    r"|_(?:[a-z]\w*)?|(?:BASH_FUNC_)?leoronic_.*|BASH_FUNC_leoronic%%"
 )
 _SECRET_NAME = re.compile(
     r"SECRET|PASSWORD|PASSWD|PASSPHRASE|CREDENTIAL|(?:API|ACCESS|PRIVATE)KEY"

@@ -65,7 +65,7 @@ def _assigned_before(typed: str) -> list[str]:
     """Return the variables of a call such as SEED=1 leoronic_run ./simulate."""
     commands = [each for each in syntax.parse(typed).commands if not each.subshells]
     # In a trap, bash gives the text of the command that was interrupted.
-    calls = [each for each in commands[:1] if "leoronic_" in "".join(each.words[:1])]
+    calls = [each for each in commands[:1] if "leoronic" in "".join(each.words[:1])]
     names = (name for command in calls for name, _ in command.assignments)
     return [name for name in names if not _OURS.fullmatch(name)]
 

@@ -12,7 +12,8 @@ import os
 import socket
 from typing import Iterable, Iterator, NamedTuple
 
-NO_NODE = "no comrade is reachable from here. Start one with: bash leoronic"
+NO_NODE = "no comrade is reachable from here. Start one with: leoronic --background"
+SPELLING = ":leoronic\t"  # asks the node to advise `leoronic VERB`
 BROKE_OFF = "the connection to the node was lost"
 EXIT_UNREACHABLE = b"3"
 JOINED = b"J\n"  # after this line, the node passes bytes between a worker and a script
@@ -65,7 +66,7 @@ def connect(*words: str, shell: str = "python", cwd: str = "/") -> socket.socket
             continue
         node.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         cwd = view_root() + cwd
-        fields = [token, str(len(words)), cwd, "80", f" {shell} 24", *words]
+        fields = [token, str(len(words)), cwd, "80", f" {shell} 24  {SPELLING}", *words]
         node.sendall(os.fsencode("".join(field + "\0" for field in fields)))
         return node
     raise ConnectionError(NO_NODE)

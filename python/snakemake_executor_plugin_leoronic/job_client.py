@@ -57,7 +57,8 @@ class Client:
             stdin.write(call.stdin)
             stdin.seek(0)
             words = ["bash", self._leoronic, "run", *call.arguments]
-            return subprocess.Popen(words, stdin=stdin, env=call.environment)
+            environment = {**call.environment, "leoronic__spelling": "leoronic "}
+            return subprocess.Popen(words, stdin=stdin, env=environment)
 
     def poll(self) -> int | None:
         """Return the exit code, or None while the task has not ended."""

@@ -116,7 +116,7 @@ def test_the_launcher_starts_through_links_and_from_a_read_only_folder(
 def test_a_wrong_call_or_an_incomplete_copy_is_reported(program):
     for arguments in (["--foo"], ["--help", "--demo"], [""]):
         code, out, err = launch(program, *arguments)
-        assert (code, out) == (100, b"") and b"\nusage: bash leoronic" in err
+        assert (code, out) == (100, b"") and b"leoronic [--background" in err
     (program / "comrade.py").unlink()
     code, _, err = launch(program)
     assert code == 111 and b"comrade.py; copy the whole folder" in err

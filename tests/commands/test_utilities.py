@@ -33,7 +33,7 @@ FUNCTIONS = re.findall(r"leoronic__ask ([a-z_]+) \"\$@\"", UTILITIES.read_text()
 STATE = r"""
 state() {
 	declare -p | command grep -vE "$CHANGING"
-	declare -F | command grep -v ' leoronic_'
+	declare -F | command grep -vE ' leoronic(_|$)'
 	set -o; shopt || :; trap -p; alias; umask; pwd; ls "/proc/$$/fd"
 }
 """
@@ -221,13 +221,15 @@ def test_without_a_comrade_the_message_says_how_to_start_one(control, tmp_path):
     script = '. "$U"; leoronic_get_queue'
     for home in (None, tmp_path):
         ran = bash(script, environment(home, HOME=str(tmp_path)))
-        assert_unreachable(ran, NOT_RUNNING, bytes(tmp_path), b"bash leoronic")
+        assert_unreachable(ran, NOT_RUNNING, bytes(tmp_path), b"leoronic --background")
     for content in ("", "7117\n", "7117\nabc", "\n\n\n", "x\ny\nz\n"):
         (tmp_path / "control").write_text(content)
-        assert_unreachable(bash(script, environment(tmp_path)), b"bash leoronic")
+        assert_unreachable(
+            bash(script, environment(tmp_path)), b"leoronic --background"
+        )
     control.close()
     ran = ask(control, "set -euo pipefail; leoronic_get_queue")
-    assert_unreachable(ran, b"%d" % control.port, b"bash leoronic")
+    assert_unreachable(ran, b"%d" % control.port, b"leoronic --background")
 
 
 def test_an_answer_cut_short_anywhere_says_that_the_call_may_have_been_done(control):

@@ -39,7 +39,7 @@ def test_a_node_at_its_default_place_is_found_used_and_stopped(release):
 
         for too_new in ("echo a | leoronic_run sort", "leoronic_map echo ::: a b"):
             code, out, err = node.sh(too_new)
-            assert (code, out) == (2, b"") and b"leoronic_stop; bash leoronic" in err
+            assert (code, out) == (2, b"") and b"leoronic_stop; leoronic" in err
         assert node.sh("leoronic_add_tasks_from_file missing")[0] == 2
 
         assert node.sh("leoronic_stop")[0] == 0

@@ -117,7 +117,7 @@ class FakeControl:
                 cwd, columns, caller, arguments = map(bytes, head[2:])
                 words = arguments.split(b"\0")[:-1]
                 terminals, shell, _, level, stdin = caller.split(b" ")[:5]
-                assert level == b"3"
+                assert level.startswith(b"3:")
                 return Request(cwd, columns, terminals, shell, words, stdin)
             more = link.recv(1 << 20)
             assert more, "the request is cut short: %r" % received

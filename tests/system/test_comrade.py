@@ -134,7 +134,7 @@ WRONG_STARTS = [
     ("LEORONIC_PORT=abc", "", 100, b"LEORONIC_PORT is abc; it must be"),
     ("LEORONIC_ADDRESS=127.0.0", "", 100, b"LEORONIC_ADDRESS is 127.0.0;"),
     ("", "--what", 100, b"--what"),
-    ("", "--background x", 100, b"usage: bash leoronic"),
+    ("", "--background x", 100, b"leoronic [--background"),
     ("LEORONIC_HOME=/proc/nowhere", "", 111, b"/proc/nowhere"),
     ("LEORONIC_HOME=/dev/null", "", 111, b"/dev/null"),
 ]
@@ -218,7 +218,7 @@ def test_leoronic_stop_stops_it_as_a_signal_does(node):
     took("a stop, with a task that obeys TERM", time.monotonic() - began, STOP_S, 0)
     assert not (node.home / "control").exists()
     code, out, err = node.ask("get_queue")
-    assert (code, out) == (3, b"") and b"bash leoronic" in err
+    assert (code, out) == (3, b"") and b"leoronic --background" in err
 
 
 @pytest.mark.slow

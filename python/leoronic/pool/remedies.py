@@ -34,7 +34,7 @@ NOT_INSTALLED = re.compile(
     re.MULTILINE,
 )
 NEEDS_FILES = (
-    "Let this machine take calls, or see leoronic_doctor on giving nodes views"
+    "Let this machine take calls, or see `leoronic doctor` on giving nodes views"
 )
 # The node's advice is written for the shell.
 TERMS = {

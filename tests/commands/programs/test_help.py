@@ -10,6 +10,7 @@ from commands.port import usage
 from commands.programs import help as manual
 from commands.verbs import VERBS
 from node import command
+from node.advice import COMMAND, in_help
 from tests.support.helpers import CHECKOUT
 from tests.support.offline_comrade import OfflineComrade
 
@@ -65,7 +66,7 @@ def test_a_mistyped_verb_gets_a_guess_but_never_a_careless_stop(word, guess):
 
 @pytest.mark.slow
 def test_an_unknown_verb_is_a_usage_error():
-    message = "leoronic: there is no command kill; did you mean: leoronic del_task\n"
+    message = "leoronic: there is no command kill; did you mean: leoronic_del_task\n"
     assert offline("kill") == (2, "", message)
     assert offline("submit")[0] == offline("run", "map")[0] == 2
 
@@ -87,7 +88,7 @@ def test_the_man_page_renders_without_warnings_and_loses_no_word():
     assert (done.returncode, done.stderr) == (0, b"")
     rendered = set(done.stdout.decode().split())
     for verb in manual.public_verbs().values():
-        assert set(usage.parse(verb).details.split()) <= rendered
+        assert set(in_help(usage.parse(verb).details, COMMAND).split()) <= rendered
 
 
 @pytest.fixture(scope="module")

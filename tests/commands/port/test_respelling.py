@@ -1,0 +1,72 @@
+"""Advice and help are spelled as the caller types commands, and data is not."""
+
+import pytest
+
+from commands.port import usage
+from commands.port.respelling import Respeller, Stdout
+from commands.programs.help import public_verbs
+from commands.verbs import NAMES
+from tests.support.helpers import CHECKOUT
+from tests.support.offline_comrade import OfflineComrade
+from tests.support.shells import FakeControl, ask, bash, environment
+
+SPELLINGS = ["leoronic_", "leoronic ", "bash ~/leoronic/leoronic "]
+
+
+@pytest.mark.parametrize("spelling", SPELLINGS)
+def test_a_node_respells_advice_and_usage_but_no_command(spelling):
+    comrade, caller = OfflineComrade(), " s 24 3:%s none" % spelling.replace(" ", "\t")
+    comrade.add("echo See: leoronic_why")
+    assert f"Usage: {spelling}why " in comrade.ask("why", caller=caller).err[0]
+    assert comrade.ask("why", "-h", caller=caller).lines[0].startswith(spelling + "why")
+    for options in ([], ["--json"], ["--csv"]):
+        listed = comrade.ask("get_queue", *options, caller=caller)
+        assert b"echo See: leoronic_why" in listed.out
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "bash: line 1: leoronic_run: command not found",
+        "not sent: leoronic_run.sh",
+        "not sent: leoronic_notes",
+        "no such file: leoronic_top",
+        "1 failed on old1 (exit 3): use leoronic_wait",
+    ],
+)
+def test_what_a_message_quotes_is_kept(line):
+    respeller = Respeller("leoronic ")
+    respeller.begin(NAMES, Stdout.DATA, ["leoronic_top"])
+    assert respeller.message(line) == [line]
+
+
+@pytest.mark.parametrize("spelling", SPELLINGS)
+def test_respelled_help_is_no_wider(spelling):
+    for verb in public_verbs().values():
+        text = usage.text_of(verb)
+        lines = usage.spelled(text, spelling).splitlines()
+        assert max(map(len, lines)) <= max(80, *map(len, text.splitlines()))
+
+
+@pytest.mark.parametrize(
+    "before, command",
+    [
+        ('. "$U"', "leoronic"),
+        ("PATH=$PWD:$PATH", "leoronic"),
+        (":", "bash leoronic"),
+        (":", "./leoronic"),
+    ],
+)
+def test_advice_repeats_the_command_as_typed(before, command, tmp_path):
+    code, _, err = bash(f"{before}; {command} jobs", environment(tmp_path), CHECKOUT)
+    assert code == 3 and err.decode().endswith(f"with: {command} --background\n")
+
+
+def test_the_other_names_work_in_both_spellings(tmp_path):
+    control = FakeControl(tmp_path / "home")
+    script = "for v in status cancel logs version; do leoronic $v; leoronic_$v; done"
+    code, out, _ = ask(control, script)
+    control.close()
+    assert code == 0 and out.count(b"leoronic 1.") == 2
+    verbs = [request.words[0] for request in control.requests]
+    assert verbs[::2] == verbs[1::2] == [b"jobs", b"del_task", b"get_output"]
