@@ -145,7 +145,8 @@ def test_help_needs_no_node(tmp_path):
         assert b"LEORONIC_PORT" in launch(CHECKOUT, option, **env)[1]
     script = "source ./leoronic_utilities; cd /; leoronic_run --help; leoronic_help run"
     both = subprocess.check_output([BASH, "-c", script], cwd=str(CHECKOUT), env=env)
-    assert both == text * 2
+    spelled = launch(CHECKOUT, "help", "run", leoronic__spelling="leoronic_", **env)[1]
+    assert both == spelled * 2 and spelled.startswith(b"leoronic_run ")
     assert b"get_queue" in launch(CHECKOUT, "help", **env)[1]
     assert os.listdir(str(tmp_path)) == []
 

@@ -31,8 +31,9 @@ LAYERS = {
         working
         base attachment clairvoyance
         core ghostcore""",
-    "node": """__init__ advice disk errors futures log loop patterns program terminal
-        text tls units version wire
+    "node": """advice
+        __init__ disk errors futures log loop patterns program terminal text tls
+        units version wire
         config kept_sources
         links
         contents

@@ -68,5 +68,5 @@ def test_the_other_names_work_in_both_spellings(tmp_path):
     code, out, _ = ask(control, script)
     control.close()
     assert code == 0 and out.count(b"leoronic 1.") == 2
-    verbs = [request.words[0] for request in control.requests]
+    verbs = [request.arguments[0] for request in control.requests]
     assert verbs[::2] == verbs[1::2] == [b"jobs", b"del_task", b"get_output"]
