@@ -116,7 +116,7 @@ def test_the_launcher_starts_through_links_and_from_a_read_only_folder(
 def test_a_wrong_call_or_an_incomplete_copy_is_reported(program):
     for arguments in (["--foo"], ["--help", "--demo"], [""]):
         code, out, err = launch(program, *arguments)
-        assert (code, out) == (100, b"") and b"\nusage: bash leoronic" in err
+        assert (code, out) == (100, b"") and b"leoronic [--background" in err
     (program / "comrade.py").unlink()
     code, _, err = launch(program)
     assert code == 111 and b"comrade.py; copy the whole folder" in err
@@ -145,7 +145,8 @@ def test_help_needs_no_node(tmp_path):
         assert b"LEORONIC_PORT" in launch(CHECKOUT, option, **env)[1]
     script = "source ./leoronic_utilities; cd /; leoronic_run --help; leoronic_help run"
     both = subprocess.check_output([BASH, "-c", script], cwd=str(CHECKOUT), env=env)
-    assert both == text * 2
+    spelled = launch(CHECKOUT, "help", "run", leoronic__spelling="leoronic_", **env)[1]
+    assert both == spelled * 2 and spelled.startswith(b"leoronic_run ")
     assert b"get_queue" in launch(CHECKOUT, "help", **env)[1]
     assert os.listdir(str(tmp_path)) == []
 
