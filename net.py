@@ -19,7 +19,7 @@ import errno
 import socket
 from collections import deque
 from contextlib import suppress
-from itertools import count
+from itertools import chain, count
 from typing import Callable, Iterable
 
 from node.loop import NO_NEWS, Loop
@@ -89,6 +89,8 @@ class Link:
     then on, what `send` is given leaves at the next `flush`: heartbeats first, then
     other frames in order, and last the bulk data of streams, one piece at a time. The
     early part of a stream overtakes the rest, so a short answer waits for no long file.
+    An end without data waits only for its own stream, so a comrade learns that a
+    ghost's caller has hung up before it gets that caller's next command.
     """
 
     is_expendable = True  # a bug in handling its frames closes the link, nothing more
@@ -148,7 +150,7 @@ class Link:
         if not self.node or self.ended is not None or self._is_leaving:
             return
         reach = fields["at"] + len(fields["body"]) if kind in ("DATA", "END") else 0
-        if reach > SMALL_BYTES:
+        if reach > SMALL_BYTES and (fields["body"] or self._has_pieces_of(fields)):
             (self.bulk if reach > EARLY_BYTES else self._early).append((kind, fields))
             self.watch()
             return
@@ -167,6 +169,13 @@ class Link:
         elif kind == "BYE":
             self._is_leaving = True
             self.flush()
+
+    def _has_pieces_of(self, fields: Fields) -> bool:
+        """Return whether data of a frame's stream is still waiting here."""
+        return any(
+            all(piece.get(name) == fields.get(name) for name in ("n", "to", "by"))
+            for _, piece in chain(self._early, self.bulk)
+        )
 
     def bye(self) -> None:
         """Say that we are leaving, and close once that is sent."""

@@ -249,6 +249,18 @@ def test_a_short_answer_overtakes_a_long_file_and_each_keeps_its_order(ends):
     assert got == [*frames[:2], (2, 0), (2, 1), *frames[2:9], (2, 2)]
 
 
+@pytest.mark.parametrize("at", [net.SMALL_BYTES + 1, net.EARLY_BYTES + 1])
+def test_a_hang_up_follows_its_own_data_but_no_later_request(ends, at):
+    one, _ = ends.joined()
+    frames = [("DATA", 1, at, b"x"), ("END", 1, at + 1, b"")]
+    frames += [("END", 2, at, b""), ("DATA", 3, 0, b"request")]
+    for kind, n, offset, body in frames:
+        one.send(kind, {"to": "a", "by": "b", "n": n, "at": offset, "body": body})
+    ends.until(lambda: len(ends.received) == len(frames))
+    got = [(kind, fields["n"]) for _, kind, fields in ends.received]
+    assert got == [("END", 2), ("DATA", 3), ("DATA", 1), ("END", 1)]
+
+
 def test_heartbeats_overtake_queued_frames_and_bulk_data_comes_last(ends):
     one, _ = ends.joined()
     one.bulk.extend(

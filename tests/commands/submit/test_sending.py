@@ -385,11 +385,10 @@ GATED = (
 )
 
 
-def interrupt(user, script):
-    """Start a script, press Ctrl-C after the first result, and return its stderr."""
+def start(user, script):
     home, at_ghost = user.cluster.home, user.cluster.at_ghost
     script = 'source "$0"; ' + script.replace("VARIABLES", user.variables)
-    process = subprocess.Popen(
+    return subprocess.Popen(
         ["bash", "-c", script, str(home.program / "leoronic_utilities")],
         cwd=str(user.directory),
         env={**home.env, **(at_ghost if user.from_ghost else {})},
@@ -398,8 +397,14 @@ def interrupt(user, script):
         stderr=subprocess.PIPE,
         start_new_session=True,
     )
+
+
+def interrupt(user, script, just_before=bool):
+    """Start a script, press Ctrl-C after the first result, and return its stderr."""
+    process = start(user, script)
     assert process.stdout.readline() == b"A\n"
     until("the first result is delivered", (user.directory / "a.out").exists)
+    just_before()
     os.killpg(process.pid, signal.SIGINT)
     return process.communicate()[1].decode()
 
@@ -422,6 +427,29 @@ def test_after_ctrl_c_the_tasks_continue_and_the_same_line_attaches(any_user):
     assert any_user.ok(GATED) == "A\nB\n"  # The job has ended, so this is a new one.
     assert any_user.logged() == ["a", "b"]
     assert any_user.names() == ["a", "a.out", "b", "b.out"]
+
+
+def has_unread_request(node):
+    """Return whether bytes wait in an open connection to a node's control port."""
+    port = ":%04X" % int((node.home / "control").read_text().split()[0])
+    with open("/proc/net/tcp") as table:
+        rows = [row for row in map(str.split, table) if row[1].endswith(port)]
+    return any(row[3] == "01" and int(row[4][-8:], 16) for row in rows)
+
+
+def test_a_line_attaches_if_a_ghost_gets_it_together_with_the_ctrl_c(cluster):
+    user, (ghost,) = User(cluster, "together", from_ghost=True), cluster.ghosts
+    user.write({"a": "A\n", "b": "B\n"})
+    try:
+        interrupt(user, GATED, lambda: ghost.process.send_signal(signal.SIGSTOP))
+        again = start(user, GATED)
+        until("the line is sent", lambda: has_unread_request(ghost))
+    finally:
+        ghost.process.send_signal(signal.SIGCONT)
+    first_notice = again.stderr.readline()
+    user.gate.touch()
+    assert again.communicate()[0] == b"A\nB\n"
+    assert b"attaching" in first_notice and user.logged() == ["a", "b"]
 
 
 @pytest.mark.parametrize("change, result", [("echo C >a", "C\n"), ("rm a.out", "A\n")])
