@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Callable, Sequence
 
 from commands.following import causes, lookup, printing, reasons
+from commands.following.collisions import Collisions
 from commands.following.gaps import Gaps
 from commands.following.lookup import is_awaited, title
 from commands.following.printing import OnStderr, OutputPrinter, Streams
@@ -254,6 +255,7 @@ class Notes:
         self._has_reported_removal = False  # once for a call is enough
         self._avoidances = causes.Avoidances(call)
         self._errors: set[str] = set()  # digests of failed tasks' stderr
+        self._collisions = Collisions()
         self._spoiled: Record | None = None
         self._outside: list[str] = []  # the first new files outside the directory
         self._outside_count = 0
@@ -305,6 +307,7 @@ class Notes:
         paths = [path for path in paths if path not in self._outside]
         self._outside = [*self._outside, *paths][:LISTED_MAX]
         self._outside_count += len(paths) + more
+        notes = self._collisions.condense(record, notes)
         if notes:
             self._call.err(f"{title(record)}: {notes}")
         if removal and not self._has_reported_removal:

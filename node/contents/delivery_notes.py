@@ -8,6 +8,7 @@ from typing import Sequence
 DELIVERED = "home"  # the results are where they belong, and there is nothing to report
 REMOVAL = "the task removed "  # begins the last note, which a call prints only once
 WROTE_OUTSIDE = "outside the directory, it wrote "  # begins the first note
+COLLISION = "{path} was written by another task; this result is in {other}"
 SEPARATOR = "; "
 LISTED_MAX = 3  # names in one note
 PATH_CHARS = 120
@@ -65,3 +66,9 @@ def split_outside(notes: str) -> tuple[str, list[str], int]:
     more = re.search(" and ([0-9]+) more$", first)
     paths = first[: more.start() if more else None].split(", ")
     return others, paths, int(more[1]) if more else 0
+
+
+def collisions_in(notes: str) -> list[tuple[str, str]]:
+    """Return each note about a file that another task has written, and its path."""
+    note = COLLISION.format(path="(.+?)", other=r"\2\.[0-9]+")
+    return re.findall(f"(?:^|{SEPARATOR})({note})(?={SEPARATOR}|$)", notes)

@@ -19,6 +19,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Sequence
 
+from node.contents.delivery_notes import COLLISION
 from node.contents.manifest import Entry, Kind, Reach
 from node.delivery.journal import Delivered, Provenance
 from node.workspace.layout import is_cache
@@ -61,7 +62,7 @@ class Action(Enum):
     SKIP = "skip"
     BACK_UP = "{path} was replaced; the previous version is in {other}"
     YIELD_TO_USER = "{path} changed while the task ran; the result is in {other}"
-    YIELD_TO_TASK = "{path} was written by another task; this result is in {other}"
+    YIELD_TO_TASK = COLLISION
     YIELD = "{path} cannot be replaced; the result is in {other}"
     YIELD_AT_LINK = (
         "{path} lies behind a link, and the line does not name it; "

@@ -377,6 +377,17 @@ def test_clear_mistakes_are_refused(user):
     assert user.tasks() == before
 
 
+def test_appending_to_one_file_gets_one_notice_whose_advice_works(any_user):
+    code, _, err = any_user("leoronic_map 'echo {} >>all.log' -- 1 2 3 4 5 6")
+    (notice,) = err.splitlines()
+    assert code == 0 and "all.log was written by another task" in notice
+    lines = [f"{number}\n" for number in range(1, 7)]
+    assert sorted(map(any_user.read, any_user.names())) == lines
+    advice = notice.rpartition(": ")[2].replace("COMMAND", "echo {}")
+    any_user.ok("rm all.log*; " + advice.replace("VALUE...", "1 2 3 4 5 6"))
+    assert list(map(any_user.read, any_user.names())) == ["".join(lines)]
+
+
 # --- interrupting and resuming --------------------------------------------------------
 
 GATED = (
