@@ -11,6 +11,7 @@ from importlib import import_module
 from typing import Callable, Sequence, cast
 
 from commands.port.call import Call, Verb
+from node.units import is_duration
 from records.compat import NamedTuple
 from records.record import UNFINISHED, State
 
@@ -39,6 +40,15 @@ def _without_option_node(args: Sequence[str]) -> bool:
 def _without_argument(args: Sequence[str]) -> bool:
     pairs = zip(["", *args], args)
     return all(word.startswith("-") or before == "--timeout" for before, word in pairs)
+
+
+def _without_node(args: Sequence[str]) -> bool:
+    return _without_option_node(args) and _without_argument(args)
+
+
+def _with_duration_at_most(args: Sequence[str]) -> bool:
+    durations = list(filter(is_duration, args))
+    return len(durations) < 2 and _without_node([w for w in args if w not in durations])
 
 
 class VerbEntry(NamedTuple):
@@ -117,11 +127,13 @@ _ENTRIES = (
     ),
     VerbEntry("nodes", "commands.machines.nodes", MACHINES),
     VerbEntry("doctor", "commands.tasks.doctor", MACHINES, local=_always),
-    VerbEntry("config", "commands.machines.config", MACHINES, local=_always),
-    VerbEntry("pause", "commands.machines.pause", MACHINES, local=_without_option_node),
     VerbEntry(
-        "resume", "commands.machines.pause", MACHINES, local=_without_option_node
+        "config", "commands.machines.config", MACHINES, local=_without_option_node
     ),
+    VerbEntry(
+        "pause", "commands.machines.pause", MACHINES, local=_with_duration_at_most
+    ),
+    VerbEntry("resume", "commands.machines.pause", MACHINES, local=_without_node),
     VerbEntry("drain", "commands.machines.drain", MACHINES, local=_without_argument),
     VerbEntry("undrain", "commands.machines.drain", MACHINES, local=_without_argument),
     VerbEntry("add_tag", "commands.machines.tags", MACHINES, local=_always),

@@ -43,6 +43,15 @@ def parse_duration(text: str) -> float:
     return seconds
 
 
+def is_duration(text: str) -> bool:
+    """Return whether `parse_duration` accepts a text."""
+    try:
+        parse_duration(text)
+    except ValueError:
+        return False
+    return True
+
+
 def format_size(size: int) -> str:
     """Return a short form such as '1.5G', rounded down. Bytes have no unit."""
     for unit in ("T", "G", "M", "K"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from commands.machines.config import settings_report
 from net import Fields
 from node.links.services import Service, ServiceName
 from node.links.streams import Handler, Stream
@@ -28,6 +29,7 @@ class Requests:
     def handlers(self) -> dict[ServiceName, Handler]:
         """Return the handler of each stream service."""
         return {
+            Service.CONFIG: self._config,
             Service.DRAIN: self._drain,
             Service.HEALTH: self._health,
             Service.LIVE: self._live_output,
@@ -39,6 +41,9 @@ class Requests:
             Service.UPDATE: self._updating.on_update,
             Service.USAGE: self._usage,
         }
+
+    async def _config(self, stream: Stream) -> Fields:
+        return await self._owner.loop.in_thread(settings_report, self._owner.config)
 
     async def _drain(self, stream: Stream, is_on: bool) -> Fields:
         self._owner.core.executor.offer["draining"] = bool(is_on)

@@ -188,13 +188,19 @@ async def known_nodes(call: Call) -> list[KnownNode]:
     return cast("list[KnownNode]", answer["nodes"])
 
 
-def find_node(core: Core, word: str) -> str:
-    """Return the id of the reachable node with this name, address or name@address."""
+def nodes_called(core: Core, word: str) -> list[str]:
+    """Return the ids of the nodes with this name, address or name@address."""
     found = []
     for node_id, shown in core.members.names().items():
         facts = core.members.facts_of(node_id)
         if word.lower() in (shown.lower(), facts["name"].lower(), facts["address"]):
             found.append(node_id)
+    return found
+
+
+def find_node(core: Core, word: str) -> str:
+    """Return the id of the one reachable node that a word means."""
+    found = nodes_called(core, word)
     if not found:
         raise Refused(f"there is no node {quoted(word)}. See: leoronic_nodes")
     reachable = [node_id for node_id in found if core.way_to(node_id) is not None]

@@ -91,6 +91,8 @@ class Service(str, Enum):
     NODES = "nodes"
     # Report problems, for leoronic_doctor.
     HEALTH = "health", PilotAccess.SERVES
+    # Report the settings in force.
+    CONFIG = "config"
     # Report the machine's load.
     USAGE = "usage", PilotAccess.SERVES
     # Report the memory that each running task uses.

@@ -55,6 +55,28 @@ def test_pause_freezes_tasks_on_a_comrade_and_a_ghost(tmp_path):
         assert node.wait(tasks[1]) == 0
 
 
+def test_pause_resume_and_config_reach_a_named_node_from_either_role():
+    with GhostCluster(1, 1) as cluster:
+        (node,), (ghost,) = cluster.nodes, cluster.ghosts
+        for here, there in ((node, ghost), (ghost, node)):
+            env, name = {"LEORONIC_HOME": str(here.home)}, there.address
+            for words in ([name, "1h"], ["1h", name], [name]):
+                code, _, err = node.ask("pause", *words, env=env)
+                length = "for 1h00m" if words[1:] else "until leoronic_resume " + name
+                assert code == 0 and f"paused {length};" in err.decode()
+                until("it pauses", lambda here=here: node.ready() == [here.address])
+                node.call("leoronic_resume", name, env=env)
+                until("it resumes", lambda: len(node.ready()) == 2)
+            for wrong in ("nobody", "1 2", "-- -1", f"{name} 0", f"--node {name} x"):
+                for verb in ("pause", "resume"):
+                    assert node.ask(verb, *wrong.split(), env=env)[0] == 2, wrong
+            for form in ([], ["--json"]):
+                own = node.ask("config", *form, env={"LEORONIC_HOME": str(there.home)})
+                assert node.ask("config", "--node", name, *form, env=env) == own
+                assert bytes(there.home) in own[1]
+            assert node.ask("config", "--node", "nobody", env=env)[:2] == (1, b"")
+
+
 def test_a_node_outside_its_hours_is_paused_and_loads_no_psutil():
     node = Member(ADDRESS, free_port([ADDRESS]), [])
     hour = time.localtime().tm_hour
