@@ -31,7 +31,7 @@ async def report_failures(call: Call, records: TaskList) -> int:
     """Say why some tasks were unsuccessful, and return the exit code."""
     groups: dict[object, list[int]] = {}
     for index, record in enumerate(records):
-        groups.setdefault(_cause_of(record), []).append(index)
+        groups.setdefault(cause_of(record), []).append(index)
         await call.checkpoint()
     ranked = sorted(groups.values(), key=len, reverse=True)
     for group in ranked[:CAUSES_SHOWN]:
@@ -59,7 +59,7 @@ def _peak(record: Record) -> int:
     return reasons.detail(record).get("peak", 0)
 
 
-def _cause_of(record: Record) -> object:
+def cause_of(record: Record) -> object:
     """Return what is equal for tasks that ended alike, whatever their values are."""
     text = record.delivery_error or reasons.cause(record)
     for value in (record.value, *record.value.split()):
@@ -78,15 +78,24 @@ def _cause_of(record: Record) -> object:
     return record.state, code, bool(record.delivery_error), _VARYING.sub("0", text)
 
 
+def machines_of(records: Sequence[Record]) -> list[str]:
+    """Return the names of the machines on which some tasks run or ran."""
+    return sorted({reasons.detail(record).get("node", "") for record in records} - {""})
+
+
+def example_of(group: Sequence[Record]) -> Record:
+    """Return the first of some like failures, or the largest if memory ran out."""
+    largest = max(group, key=_peak)
+    is_memory = classify(reasons.cause(largest)) is CauseKind.OUT_OF_MEMORY
+    return largest if is_memory else group[0]
+
+
 def describe(core: Core, group: list[Record], count: int = 1) -> str:
     """Say in one line how `count` tasks like these ended, and what to do next."""
-    first = max(group, key=_peak)
-    if classify(reasons.cause(first)) is not CauseKind.OUT_OF_MEMORY:
-        first = group[0]
+    first = example_of(group)
     text = reasons.ending(first)
     if count > 1 and first.state is State.FAILED and not first.delivery_error:
-        nodes = sorted({reasons.detail(record).get("node", "") for record in group})
-        where = listed([node for node in nodes if node], MACHINES_SHOWN)
+        where = listed(machines_of(group), MACHINES_SHOWN)
         tasks = f"{title(first)} and {count - 1} more"
         text = f"{tasks} {reasons.failure(first, where)}"
     elif count > 1:

@@ -31,7 +31,7 @@ from commands.machines.nodes import node_state
 from commands.port.call import Call
 from commands.port.wording import counted, listed
 from conditions import Condition, ConditionKind
-from node.units import format_size
+from node.units import format_duration, format_size
 from records.compat import NamedTuple
 from records.ended import CauseKind, classify
 from records.keys import run_order
@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 
 
 UNSUCCESSFUL = (State.FAILED, State.DELETED)
+PRECISE_S = 10.0  # a shorter time is shown with its fraction
 PROBLEMS_SHOWN = 3  # then the rest are only counted
 DEPENDENCIES_MAX = 1000  # tasks examined to find out whether one can ever start
 
@@ -75,9 +76,10 @@ def headline(name: str, record: Record) -> str:
     return line
 
 
-def explanation(core: Core, record: Record) -> Iterator[str]:
+def explanation(core: Core, record: Record, is_grouped: bool = False) -> Iterator[str]:
+    """Yield the lines below the headline. `is_grouped` merges nodes that agree."""
     if record.state is State.FAILED and cause(record):
-        yield cause(record) + _memory_advice(record)
+        yield cause(record) + memory_advice(record)
     if record.delivery_error:
         yield "its results were not delivered: " + record.delivery_error
         yield f"fetch them with: leoronic_get {record.shown} [DEST]"
@@ -95,15 +97,46 @@ def explanation(core: Core, record: Record) -> Iterator[str]:
     retry = lookup.retry_of(core, record)
     if retry is not None:
         yield f"retried as {retry.shown}, which is {retry.state.value}"
-    if record.state is not State.WAITING:
-        return
+    if record.state is State.WAITING:
+        yield from _requirements(core, record, is_grouped)
+
+
+def _requirements(core: Core, record: Record, is_grouped: bool) -> Iterator[str]:
     blocker = hopeless(core, record)
     if blocker:
         yield "can't start as things are: " + blocker
-    checks = [*_cluster_checks(core, record), *_node_checks(core, record)]
-    for check in [*checks, *_absent_nodes(core)]:
+    nodes = [*_node_checks(core, record), *_absent_nodes(core)]
+    if is_grouped:
+        nodes = list(_grouped(nodes))
+    for check in [*_cluster_checks(core, record), *nodes]:
         line = f"{'ok' if check.is_met else 'not yet':7}  {check.subject}: {check.text}"
         yield f"{line}; {check.remedy}" if check.remedy else line
+
+
+def _grouped(checks: list[Requirement]) -> Iterator[Requirement]:
+    """Yield one check for all nodes that say the same."""
+    groups: dict[Requirement, list[str]] = {}
+    for check in checks:
+        groups.setdefault(check._replace(subject=""), []).append(check.subject)
+    for check, names in groups.items():
+        is_all = len(names) == len(checks) > 1
+        yield check._replace(subject="every node" if is_all else listed(names, 3))
+
+
+def measurements(records: list[Record]) -> Iterator[str]:
+    """Yield a line on the time and memory of finished tasks, if they were measured."""
+    runs = [run for run in map(detail, records) if "took" in run]
+    if not runs:
+        return
+    times = sorted(run["took"] for run in runs)
+    ends = dict.fromkeys(map(_precise, (times[0], times[-1])))
+    text = "took " + " to ".join(ends) + (" each" if runs[1:] else "")
+    peak = max(run.get("peak", 0) for run in runs)
+    yield f"{text}, peak memory {format_size(peak) if peak else 'not measured'}"
+
+
+def _precise(seconds: float) -> str:
+    return f"{seconds:.2f}s" if seconds < PRECISE_S else format_duration(seconds)
 
 
 def _repeats(record: Record) -> Iterator[str]:
@@ -161,7 +194,7 @@ def cause(record: Record) -> str:
     return record.given_up or detail(record).get("cause", "")
 
 
-def _memory_advice(record: Record) -> str:
+def memory_advice(record: Record) -> str:
     """Suggest a size if a task was killed for lack of memory, or return ""."""
     if classify(cause(record)) is not CauseKind.OUT_OF_MEMORY:
         return ""
@@ -183,7 +216,7 @@ def failure(record: Record, machines: str) -> str:
     text, run = f"failed on {machines}" if machines else "failed", detail(record)
     if "exit" in run:
         text += f" (exit {run['exit']})"
-    return f"{text}: {cause(record)}{_memory_advice(record)}" if cause(record) else text
+    return f"{text}: {cause(record)}{memory_advice(record)}" if cause(record) else text
 
 
 def ending(record: Record) -> str:

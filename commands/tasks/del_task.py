@@ -6,14 +6,15 @@ and the other words still take effect.
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Iterable
 
 from commands.following import lookup, reasons
 from commands.following.lookup import Match, title
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import Refused, UsageError
-from commands.port.wording import counted
+from commands.port.wording import counted, listed
 from node.futures import from_callback
 from records.record import UNFINISHED, Record, State
 
@@ -22,21 +23,59 @@ if TYPE_CHECKING:
 
 
 DELETE_BATCH = 2000  # tasks in one transaction, which takes about 0.1 s
+OWNERS_SHOWN, JOBS_SHOWN = 4, 3  # the jobs are those of one owner
+
+
+class Ownership:
+    """Counts tasks by owner and job."""
+
+    def __init__(self, call: Call) -> None:
+        # Tasks from before version 1.3 name only their node.
+        self._caller = call.owner, "?@" + call.owner.partition("@")[2]
+        self._jobs: dict[str, Counter[str]] = defaultdict(Counter)
+
+    def add(self, records: Iterable[Record]) -> None:
+        """Count some more tasks."""
+        for record in records:
+            self._jobs[record.owner][record.label.name] += 1
+
+    @property
+    def own(self) -> list[str]:
+        """The owners that are the caller."""
+        return [owner for owner in self._jobs if owner in self._caller]
+
+    @property
+    def others(self) -> list[str]:
+        """The other owners."""
+        return [owner for owner in self._jobs if owner not in self._caller]
+
+    def describe(self, owners: list[str]) -> str:
+        """Return "ann@old1 (resize: 48 tasks, 1 unnamed task)", largest jobs first."""
+        parts = []
+        for owner in owners:
+            jobs = [
+                f"{name}: {counted(count)}" if name else counted(count, "unnamed task")
+                for name, count in self._jobs[owner].most_common()
+            ]
+            parts.append(f"{owner} ({listed(jobs, JOBS_SHOWN)})")
+        return listed(parts, OWNERS_SHOWN)
 
 
 async def del_task(call: Call) -> int:
     """leoronic_del_task [--yes] ID|NAME...|all: delete waiting or running tasks.
 
     A running task is stopped, wherever it runs. For a job, its unfinished tasks
-    are deleted. "all" deletes every unfinished task, after asking.
+    are deleted. "all" deletes every unfinished task, after asking. Tasks of other
+    owners are deleted too; the question or a message says whose they were.
 
     --yes   do not ask; needed with "all" where there is no terminal
     """
     options, words = call.parse(1, ANY_NUMBER, "yes")
     problems: list[str] = []
+    is_asked = "all" in words and "yes" not in options
     if "all" in words:
         chosen = list(call.core.scheduler.unfinished)
-        if chosen and "yes" not in options:
+        if chosen and is_asked:
             await _confirm(call, chosen)
         keys = [record.key for record in chosen]
     else:
@@ -46,13 +85,17 @@ async def del_task(call: Call) -> int:
             if set(found.records.states()).isdisjoint(UNFINISHED):
                 problems.append(_already_finished(found))
     keys = list(dict.fromkeys(keys))
+    deleted = Ownership(call)
     for start in range(0, len(keys), DELETE_BATCH):
         batch = keys[start : start + DELETE_BATCH]
         # Tasks may have finished while the user or the disk was answering.
         batch = [key for key in batch if lookup.is_open(call.core, key)]
         if batch:
+            deleted.add(call.core.queue.records[key] for key in batch)
             acked: Acked = await from_callback(partial(call.core.delete, batch))
             problems += not_durable(acked)
+    if deleted.others and not is_asked:
+        call.err(f"deleted the work of {deleted.describe(deleted.others)}")
     return reasons.report(call, problems, "all")
 
 
@@ -63,22 +106,25 @@ async def count_all(call: Call) -> None:
     """
     unfinished = list(call.core.scheduler.unfinished)
     if unfinished:
-        call.line(_describe(unfinished))
+        call.line(_describe(call, unfinished))
 
 
 async def _confirm(call: Call, records: list[Record]) -> None:
     if not call.caller.is_interactive:
         raise UsageError(
-            f"this would delete {_describe(records)}. "
+            f"this would delete {_describe(call, records)}. "
             "To confirm, type: leoronic_del_task --yes all"
         )
-    if not await call.caller.confirm(f"delete {_describe(records)}?"):
+    if not await call.caller.confirm(f"delete {_describe(call, records)}?"):
         raise Refused("nothing was deleted")
 
 
-def _describe(records: list[Record]) -> str:
+def _describe(call: Call, records: list[Record]) -> str:
     running = sum(record.state is State.RUNNING for record in records)
-    return f"{counted(len(records))}, {running} of them running"
+    ownership = Ownership(call)
+    ownership.add(records)
+    whose = ownership.describe(ownership.others + ownership.own)
+    return f"{counted(len(records))}, {running} of them running, of {whose}"
 
 
 def _already_finished(found: Match) -> str:

@@ -63,6 +63,7 @@ class Row(TypedDict):
     cpu_seconds: float | None
     peak_memory: int | None
     delivered: bool | None
+    owner: str
 
 
 FIELDS = list(Row.__annotations__)
@@ -217,6 +218,7 @@ def _row(core: Core, record: Record, reason: str) -> Row:
         "cpu_seconds": run.get("cpu"),
         "peak_memory": run.get("peak"),
         "delivered": not record.is_away if has_delivery else None,
+        "owner": record.owner,
     }
 
 

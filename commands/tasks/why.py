@@ -2,25 +2,61 @@
 
 from __future__ import annotations
 
+from itertools import accumulate
+from typing import Iterator
+
 from commands.following import lookup
 from commands.following.lookup import title
-from commands.following.reasons import explanation, headline
+from commands.following.reasons import explanation, headline, measurements
 from commands.port.call import Call
+from commands.port.columns import width_of
+from node.terminal import printable
+from records.record import UNFINISHED, Record
+
+RESERVED_LINES = 3  # the command as typed, the pointer to the rest, and the next prompt
 
 
 async def why(call: Call) -> None:
-    """leoronic_why ID|NAME: explain why a task is waiting, or how it ended.
+    """leoronic_why [--all] ID|NAME: explain why a task is waiting, or how it ended.
 
     For a waiting task, each condition and each node is listed with "ok" or
-    "not yet". For a job, each of its tasks is explained.
+    "not yet". A finished task has its machine, time and peak memory.
+    On a terminal, tasks and nodes with equal reasons are grouped into one screen.
+
+    --all   list every task and every node, as without a terminal
     """
-    _, words = call.parse(1, 1)
-    for record in await lookup.select(call, words[0]):
-        # Scripts read the id at the start of the first line.
-        name = title(record) if call.width else record.shown
-        call.line(headline(name, record))
-        if name != title(record):
-            call.line("  job " + lookup.short_title(record.label.name, record.value))
-        for line in explanation(call.core, record):
-            call.line("  " + line)
-        await call.checkpoint()
+    options, words = call.parse(1, 1, "all")
+    tasks = await lookup.select(call, words[0])
+    if "all" in options or not call.width:
+        for record in tasks:
+            for line in _explain_task(call, record, is_grouped=False):
+                call.line(line)
+            await call.checkpoint()
+        return
+    if len(tasks) > 1:
+        from commands.overview.job_explanation import explain_job
+
+        lines = await explain_job(call, tasks)
+    else:
+        lines = list(_explain_task(call, tasks[0], is_grouped=True))
+    heights = (-(-width_of(printable(line)) // call.width) for line in lines)
+    room = call.caller.lines - RESERVED_LINES
+    count = max(sum(total <= room for total in accumulate(heights)), 1)
+    for line in lines[:count]:
+        call.line(line)
+    if lines[count:] or len(tasks) > 1:
+        from shlex import quote
+
+        rest = "the rest" if lines[count:] else "each task"
+        call.line(f"For {rest}: leoronic_why --all {quote(words[0])}")
+
+
+def _explain_task(call: Call, record: Record, is_grouped: bool) -> Iterator[str]:
+    # Scripts read the id at the start of the first line.
+    name = title(record) if call.width else record.shown
+    yield headline(name, record)
+    if name != title(record):
+        yield "  job " + lookup.short_title(record.label.name, record.value)
+    yield from ("  " + line for line in explanation(call.core, record, is_grouped))
+    if record.state not in UNFINISHED:
+        yield from ("  " + line for line in measurements([record]))

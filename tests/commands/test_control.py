@@ -93,7 +93,7 @@ def test_each_verb_has_its_help_and_does_nothing_else(option):
 )
 def test_wrong_arguments_show_the_usage(words, problem):
     answer = OfflineComrade().ask("why", *filter(None, words.split(" ")))
-    message = f"leoronic: {problem}. Usage: leoronic_why ID|NAME"
+    message = f"leoronic: {problem}. Usage: leoronic_why [--all] ID|NAME"
     assert answer == (2, b"", [message], [])
 
 

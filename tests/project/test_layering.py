@@ -48,7 +48,7 @@ LAYERS = {
         bash machines
         following software
         inputs
-        adding tasks
+        adding overview tasks
         submit
         seven_fields pool web
         verbs old_shells attaching completion control

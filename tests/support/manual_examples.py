@@ -26,7 +26,8 @@ def normal(text):
     text = re.sub(r"\bleoronic-[0-9a-f]{12}-", "leoronic-HEX-", text)
     text = re.sub(r"\b\d+ cores?\b", "N cores", text)
     text = re.sub(r"\b[\d.]+[KMGT]\b", "SIZE", text)
-    text = re.sub(r"\b\d+s\b", "Ns", text)
+    text = re.sub(r"\b\d+(\.\d+)?s\b", "Ns", text)
+    text = text.replace("peak memory not measured", "peak memory SIZE")
     # bash 5.1 counts from 1 or 0 here, and prints one more line
     text = re.sub(r"\bline [01]:", "line N:", text)
     text = re.sub(r".*syntax error: unexpected end of file\n", "", text)

@@ -98,10 +98,10 @@ def test_the_live_view_fits_the_screen_and_is_drawn_each_second(comrade):
     frames = client.answer.out.decode().split("\033[H")[1:]
     assert len(frames) == 4
     lines = frames[-1].replace("\033[J\n", "").split("\033[K\n")
-    assert len(lines) == 23 and max(map(width_of, lines)) <= 70
-    assert lines[0] == "40 tasks: 36 waiting, 4 running"
-    assert [lines[n].split()[0] for n in (2, 3, 5)] == ["ADDRESS", "127.0.0.2", "ID"]
-    assert lines[6].split()[:2] == ["1-aaaaaaaa", "running"]
+    assert len(lines) <= 23 and max(map(width_of, lines)) <= 70
+    assert lines[0] == "1 job running; 4 of 4 cores busy; 1 machine"
+    assert [lines[n].split()[0] for n in (2, 5, 8)] == ["JOB", "MACHINE", "TASK"]
+    assert lines[9].startswith("echo 0") and "1-aaaaaaaa" in lines[9]
     assert len(comrade.ask("top").lines) == 6 + 28 + 1
 
 

@@ -193,7 +193,8 @@ def test_deleting_everything_asks_first(cluster, user):
     task = node.add("true", "worker:tag nobody")
     for typed, code, state in (("\n", 1, "waiting"), ("y\n", 0, "deleted")):
         with on_terminal(*user, "leoronic_del_task all") as terminal:
-            terminal.expect("delete 1 task, 0 of them running? [y/N]")
+            terminal.expect("delete 1 task, 0 of them running, of ")
+            terminal.expect("(1 unnamed task)? [y/N]")
             terminal.type(typed)
             terminal.expect(f"code {code}")
         assert node.state(task) == state
@@ -201,7 +202,7 @@ def test_deleting_everything_asks_first(cluster, user):
 
 def test_q_quits_top_and_other_keys_do_not(user):
     with on_terminal(*user, "leoronic_top") as terminal:
-        terminal.expect("ADDRESS")
+        terminal.expect("MACHINE")
         terminal.type("x")
         terminal.type("q")
         terminal.expect("code 0")

@@ -27,7 +27,10 @@ def test_waiting_and_running_tasks_are_deleted_and_finished_ones_reported(mixed)
 def test_deleting_all_needs_yes_and_is_answered_once_it_is_on_disk(comrade):
     assert comrade.ask("add_tasks", "1K 1 1K true '' '' x\n" * 400).code == 0
     answer = comrade.ask("del_task", "all")
-    assert answer.code == 2 and "400 tasks, 1 of them running. To con" in answer.err[0]
+    assert answer.code == 2
+    assert (
+        "1 of them running, of user@old1 (400 unnamed tasks). To con" in answer.err[0]
+    )
     comrade.disk = "later"
     client = comrade.client("del_task", "--yes", "all")
     comrade.settle()

@@ -3,6 +3,7 @@
 import csv
 import io
 import json
+import re
 
 import pytest
 
@@ -11,6 +12,7 @@ from commands.tasks.doctor import health_of_core
 from records.checks import canonical
 from records.record import Phase
 from tests.support.offline_comrade import OfflineComrade
+from tests.support.sample_members import facts
 
 WRITER = "b" * 16
 DIGEST = "d" * 64
@@ -92,7 +94,7 @@ def test_a_whole_id_beats_a_name_and_a_name_beats_a_prefix(comrade):
     comrade.add(ID="sync-db", CORES="9")
     merge(comrade, 11, job="sync", end=0)
     merge(comrade, 12, job="sync")
-    assert comrade.ask("del_task", "sync") == (0, b"", [], [])
+    assert comrade.ask("del_task", "sync")[:2] == (0, b"")
     assert comrade.states() == ["waiting", "done", "deleted"]
     assert "the job sync has already finished" in comrade.ask("del_task", "sync").err[0]
     merge(comrade, 13, job="sync-db")
@@ -104,7 +106,10 @@ def test_a_lack_of_memory_comes_with_a_suggestion(comrade):
     merge(comrade, 1, end=137)
     advice = "out of memory after using 600M. Ask for more, such as -m 1.1G"
     assert comrade.ask("wait", "resize").err[0].endswith(advice)
-    assert comrade.ask("why", "resize").lines[-1] == "  " + advice
+    assert comrade.ask("why", "resize").lines[-2:] == [
+        "  " + advice,
+        "  took 5.00s, peak memory 600M",
+    ]
 
 
 def test_the_time_left_follows_from_finished_tasks(comrade):
@@ -149,8 +154,18 @@ def test_the_new_fields_follow_the_old_ones(comrade):
         ("cpu_seconds", 1.5),
         ("peak_memory", 4096),
         ("delivered", True),
+        ("owner", "?@"),
     ]
-    assert [value for _, value in plain] == [None, None, 60.0, None, None, None]
+    assert [value for _, value in plain] == [
+        None,
+        None,
+        60.0,
+        None,
+        None,
+        None,
+        "user@old1",
+    ]
+    assert list(jobs(comrade)["resize"])[-1] == "owner"
 
 
 @pytest.mark.parametrize("text", ["=1+1", "+x", "-x", "@SUM(A1)", " =1", "\t=1", "\rx"])
@@ -195,18 +210,48 @@ def test_a_result_that_was_delivered_later_is_no_failure(comrade):
     ]
 
 
-def test_top_shows_jobs_and_the_reason_of_a_failure_at_80_by_24(comrade):
-    merge(comrade, 1, value="broken.jpg", end=1)
-    for number in range(2, 60):
-        merge(
-            comrade, number, job=("resize", "encode")[number % 2], value=f"{number}.jpg"
-        )
-    client = comrade.client("top", tty="1")
-    comrade.settle()
-    screen = client.answer.out.decode()[len("\033[H") : -len("\033[J\n")]
-    lines = screen.split("\033[K\n")
-    assert len(lines) == 23 and max(map(width_of, lines)) <= 80
-    first_words = [line.split()[0] for line in lines if line]
-    assert {"127.0.0.2", "resize", "encode", "resize[broken.jpg]"} <= set(first_words)
-    assert "  convert: no decode delegate for this image format" in lines
-    assert lines[-1].startswith(".. and ")
+def screen(comrade, *words):
+    """Return what a command shows on a terminal, which must fit 80 x 24."""
+    text = re.sub(r"\033\[[HJK]", "", comrade.ask(*words, tty="1").out.decode())
+    lines = text.splitlines()
+    assert len(lines) <= 23 and max(map(width_of, lines)) <= 80, text
+    return text
+
+
+@pytest.mark.parametrize("machines", [4, 30])
+@pytest.mark.parametrize("verb", ["top", "jobs"])
+def test_running_jobs_and_all_machines_fit_after_fifty_jobs(comrade, verb, machines):
+    comrade.add("sleep 9")
+    for number in range(1, 51):
+        merge(comrade, number, job=f"past{number}", end=number % 2, who="ann@pc")
+    for number in range(51, 70):
+        merge(comrade, number, end=1 if number == 51 else None, who="ann@pc")
+    names = [f"lab{number:02}" for number in range(1, machines)]
+    for number, name in enumerate(names, 3):
+        node = f"{number:02}" * 8
+        comrade.core.on_link(node, node)
+        sent = dict(facts(node, name=name, links=["id"]), writer=node, lasting_id=node)
+        sent.update(address=f"127.0.0.{number}", version=comrade.core.me.version)
+        comrade.core.on_frame(node, "MEMBER", sent)
+    text = screen(comrade, verb)
+    assert all(name in text for name in names) and "2/2 busy" in text, text
+    assert re.search(r"resize +ann@pc +/photos +0/19", text) and "(sleep 9)" in text
+    assert "1 failed on old2: convert: no decode delegate" in text
+    assert text.endswith("with failures: leoronic_jobs --all\n")
+    assert comrade.ask("jobs", "--all", tty="1").out.count(b"past") == 50
+
+
+def test_why_groups_the_tasks_of_a_job_on_a_terminal(comrade):
+    for number in range(1, 97):
+        merge(comrade, number, value=f"{number}.jpg", end=(0, 1, None)[number % 3])
+    text = screen(comrade, "why", "resize")
+    assert "32 failed on old2" in text and text.count("needs 1, 0 free") == 1
+    assert comrade.ask("why", "--all", "resize", tty="1").out.count(b"resize[") == 96
+
+
+@pytest.mark.parametrize("words", [["--yes", "all"], ["resize"]])
+def test_deleting_the_job_of_another_owner_says_whose_it_was(comrade, words):
+    merge(comrade, 1, who="ann@pc")
+    comrade.add()
+    notice = "leoronic: deleted the work of ann@pc (resize: 1 task)"
+    assert comrade.ask("del_task", *words) == (0, b"", [notice], [])

@@ -1,0 +1,211 @@
+"""Jobs as a terminal shows them: a table of unfinished ones, and one of the others.
+
+A job has one row. Notes below it say why it waits or has failed, and are the first
+thing to go when room is short. Only the jobs that are shown have records unpacked.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Iterable, Sequence
+
+from commands.following import causes, reasons
+from commands.overview.tally import Tally, count_safe, tally_jobs, time_left
+from commands.port.call import Call
+from commands.port.columns import GAP, cut, table_lines, width_of
+from commands.port.wording import counted, listed
+from node.terminal import printable
+from node.units import format_duration
+from records.compat import NamedTuple
+from records.record import Record, State
+
+ELASTIC = ("JOB", "FINISHED", "OWNER", "DIRECTORY", "RESULT")
+ELASTIC_COLUMNS_MIN = 9
+RESULT_COLUMNS_MIN = 24  # for a count of failures and two machines
+EXAMINED_MAX = 100  # of a job's tasks in one state, to find machines, causes and ends
+MACHINES_SHOWN = 3
+
+
+class JobRow(NamedTuple):
+    """The cells of a job by their headings, and its notes."""
+
+    cells: dict[str, str]
+    notes: list[str]
+
+
+async def census(call: Call, labels: Iterable[str]) -> tuple[list[Tally], list[Tally]]:
+    """Return the unfinished jobs, running first, and the finished ones, latest first.
+
+    The unfinished tasks without a name form one job for each owner and directory.
+    """
+    named = await tally_jobs(call, labels)
+    unnamed: dict[tuple[str, str], Tally] = {}
+    for record in call.core.scheduler.unfinished:
+        if not record.label:
+            source = record.owner, record.home
+            if source not in unnamed:
+                unnamed[source] = Tally("", record.key, record.order)
+            unnamed[source].keys[record.state].append(record.key)
+    active = [tally for tally in (*named, *unnamed.values()) if tally.is_active]
+    active.sort(key=lambda tally: (not tally.count(State.RUNNING), tally.age))
+    finished = [tally for tally in named if not tally.is_active]
+    return active, sorted(finished, key=lambda tally: -tally.rank)
+
+
+def activity(active: list[Tally]) -> str:
+    """Return "2 jobs running, 1 waiting"."""
+    running = sum(bool(tally.count(State.RUNNING)) for tally in active)
+    text = f"{counted(running, 'job') if running else 'no job'} running"
+    return f"{text}, {len(active) - running} waiting" if active[running:] else text
+
+
+def folded(tallies: list[Tally], noun: str) -> str:
+    """Count jobs that are not shown, and say how to see them."""
+    failed = sum(bool(tally.count(State.FAILED)) for tally in tallies)
+    failures = f", {failed} with failures" if failed else ""
+    return f"{counted(len(tallies), noun)}{failures}: leoronic_jobs --all"
+
+
+async def job_rows(
+    call: Call, tallies: list[Tally], has_safety: bool = False
+) -> list[JobRow]:
+    """Describe some jobs. `has_safety` adds SAFE, which examines every open task."""
+    rows = []
+    for tally in tallies:
+        first = call.core.queue.records.get(tally.first)
+        if first is not None:
+            describe = _active_row if tally.is_active else _finished_row
+            rows.append(describe(call, tally, first))
+            if has_safety:
+                safe = await count_safe(call, tally)
+                rows[-1].cells["SAFE"] = "all" if safe == tally.total else str(safe)
+        await call.checkpoint()
+    return rows
+
+
+def _active_row(call: Call, tally: Tally, first: Record) -> JobRow:
+    now, notes = time.time(), []
+    left = time_left(call, tally, now)
+    if not tally.count(State.RUNNING):
+        waiting = call.core.queue.records.get(tally.keys[State.WAITING][0])
+        reason = reasons.reason(call.core, waiting) if waiting else ""
+        notes += ["waiting: " + reason] if reason else []
+    if tally.count(State.FAILED):
+        notes.append(": ".join(_failures(call, tally)))
+    name, done = first.label.name, f"{tally.count(State.DONE)}/{tally.total}"
+    if not name:
+        name = f"({first.command if tally.total == 1 else counted(tally.total)})"
+        done = "-"
+    cells = {
+        "JOB": name,
+        **_source(first),
+        "DONE": done,
+        "RUNNING": str(tally.count(State.RUNNING)),
+        "FAILED": str(tally.count(State.FAILED) or "-"),
+        "TIME": format_duration(now - first.added),
+        "LEFT": "?" if left is None else format_duration(left),
+    }
+    return JobRow(cells, notes)
+
+
+def _finished_row(call: Call, tally: Tally, first: Record) -> JobRow:
+    latest = (x for state in State for x in tally.latest(call, state, EXAMINED_MAX))
+    end = max((reasons.detail(x).get("end", 0.0) for x in latest), default=0.0)
+    states = filter(tally.count, (State.DONE, State.DELETED))
+    result = ", ".join(f"{tally.count(state)} {state.value}" for state in states)
+    notes = []
+    if tally.count(State.FAILED):
+        result, *notes = _failures(call, tally)
+    cells = {
+        "FINISHED": first.label.name,
+        **_source(first),
+        "TIME": format_duration(end - first.added) if end else "-",
+        "ENDED": ago(end) if end else "-",
+        "RESULT": result,
+    }
+    return JobRow(cells, notes)
+
+
+def ago(moment: float) -> str:
+    """Return "4m ago"."""
+    text = format_duration(time.time() - moment)
+    unit = next(index for index, char in enumerate(text) if char.isalpha())
+    return text[: unit + 1] + " ago"
+
+
+def _source(record: Record) -> dict[str, str]:
+    user, directory = record.owner.partition("@")[0], record.home.directory
+    home = "/root" if user == "root" else "/home/" + user
+    if (directory + "/").startswith(home + "/"):
+        directory = "~" + directory[len(home) :]
+    return {"OWNER": record.owner, "DIRECTORY": directory or "-"}
+
+
+def _failures(call: Call, tally: Tally) -> list[str]:
+    """Say how many tasks failed and where, and then why, if that is known."""
+    count = tally.count(State.FAILED)
+    failed = tally.latest(call, State.FAILED, EXAMINED_MAX)
+    text = f"{count} failed" if tally.is_active else f"{count}/{tally.total} failed"
+    where = listed(causes.machines_of(failed), MACHINES_SHOWN)
+    if where:
+        text += f" on {where}" if len(failed) == count else f", lately on {where}"
+    if not failed:
+        return [text]
+    why = reasons.reason(call.core, failed[-1])
+    kinds = len(set(map(causes.cause_of, failed)))
+    return [text, why if kinds == 1 else f"{kinds} causes, such as {why}"]
+
+
+def lines_needed(rows: list[JobRow]) -> int:
+    """Return the height of a table with all its notes."""
+    return bool(rows) + sum(1 + len(row.notes) for row in rows)
+
+
+def job_lines(rows: list[JobRow], width: int, room: int) -> list[str]:
+    """Format all rows, and as many notes as fit into `room` lines with them."""
+    if not rows:
+        return []
+    are_failures_told = lines_needed(rows) <= room or all(
+        row.cells.get("FAILED") == "-" for row in rows
+    )
+    headings = [x for x in rows[0].cells if x != "FAILED" or not are_failures_told]
+    columns = {x: [printable(row.cells[x]) for row in rows] for x in headings}
+    for heading, size in _widths(columns, width).items():
+        shorten = keep_end if heading == "DIRECTORY" else cut
+        columns[heading] = [shorten(cell, size) for cell in columns[heading]]
+    heading, *texts = table_lines(headings, list(zip(*columns.values())), width)
+    lines, spare = [heading], max(room - 1 - len(rows), 0)
+    for text, row in zip(texts, rows):
+        notes = [cut(GAP + printable(note), width) for note in row.notes[:spare]]
+        lines += [text, *notes]
+        spare -= len(notes)
+    return lines
+
+
+def _widths(columns: dict[str, list[str]], width: int) -> dict[str, int]:
+    """Narrow the widest elastic column until the table fits."""
+    sizes = {x: min(_widest([x, *cells]), width) for x, cells in columns.items()}
+
+    def slack(heading: str) -> int:
+        least = RESULT_COLUMNS_MIN if heading == "RESULT" else ELASTIC_COLUMNS_MIN
+        return sizes.get(heading, 0) - least
+
+    for _ in range(sum(sizes.values()) + len(GAP) * (len(sizes) - 1) - width):
+        widest = max(ELASTIC, key=slack)
+        if slack(widest) > 0:
+            sizes[widest] -= 1
+    return sizes
+
+
+def _widest(texts: Sequence[str]) -> int:
+    return max(map(width_of, texts))
+
+
+def keep_end(text: str, width: int) -> str:
+    """Shorten a path or a machine's name at its start, since they differ at the end."""
+    if width_of(text) <= width:
+        return text
+    text = text[-width:]
+    while text and width_of(".." + text) > width:
+        text = text[1:]
+    return ".." + text
