@@ -81,7 +81,7 @@ class Access:
         is_address = self.is_lan and re.fullmatch(r"[0-9.]+", name)
         if name not in ("127.0.0.1", "localhost") and not is_address:
             raise HttpRefusal(
-                403, "open this page at the address that leoronic_web prints"
+                403, "open this page at the address that leoronic web prints"
             )
         if self.is_lan and request.is_change:
             raise HttpRefusal(403, "the page is read-only with --lan")
@@ -91,7 +91,7 @@ class Access:
             and socket_owner.user_of(request.client, request.server) != os.geteuid()
         ):
             raise HttpRefusal(
-                403, "this page belongs to another user; run leoronic_web"
+                403, "this page belongs to another user; run leoronic web"
             )
         if request.route == KEY_ROUTE:
             self._use_ticket(request.query.get("ticket", ""))
@@ -104,7 +104,7 @@ class Access:
             keys.append(request.query.get("key", ""))
         if not any(_is_same(key, self.key) for key in keys):
             raise HttpRefusal(
-                403, "the key is missing or wrong; run leoronic_web again"
+                403, "the key is missing or wrong; run leoronic web again"
             )
 
     def _use_ticket(self, ticket: str) -> None:
@@ -117,7 +117,7 @@ class Access:
             )
             if not is_valid:
                 raise HttpRefusal(
-                    403, "this address has expired; run leoronic_web again"
+                    403, "this address has expired; run leoronic web again"
                 )
             self._used_tickets.add(ticket)
 

@@ -6,12 +6,22 @@ from commands.following import lookup, reasons
 from commands.port.call import Call
 from commands.port.errors import Refused
 from commands.port.wording import quoted
-from commands.tasks import get_queue, jobs
-from commands.web.task_views import SQUARES_MAX, number, rows, squares
+from commands.tasks import jobs
+from commands.web.job_colours import colour_of
+from commands.web.outcomes import Outcomes
+from commands.web.task_views import (
+    SQUARES_MAX,
+    attempts,
+    failed_on,
+    number,
+    rows,
+    squares,
+)
 from node.contents.manifest import BadManifest, Kind, Source, read_manifest
-from records.record import Record, State
+from records.record import Label, Record, State
 
 FAILURES_SHOWN = 50
+FAILURES_EXAMINED = 200  # of one job, for the names of their machines
 IMAGES_MAX = 48
 IMAGE_BYTES_MAX = 16 << 20  # of all of a task's results, which a thumbnail fetches
 IMAGE_SUFFIXES = (".png", ".jpg", ".jpeg", ".gif", ".webp", ".bmp")
@@ -20,46 +30,73 @@ IMAGE_SUFFIXES = (".png", ".jpg", ".jpeg", ".gif", ".webp", ".bmp")
 async def recent_jobs(call: Call, most: str = "30") -> object:
     """List the newest jobs as leoronic_jobs does: running, waiting, finished."""
     labels = _newest(call, jobs.current_labels(call), number("most", most))
-    summaries = (await jobs.summarize(call, labels))[::-1]
-    summaries.sort(key=lambda job: (not job.running, not job.waiting))
-    failures = await _failures(call, labels, 1)
-    return [
-        {
-            **job._asdict(),
-            "failures": rows(call, failures.get(job.name, [])),
-            **_details(call, job),
-        }
-        for job in summaries
-    ]
-
-
-def _details(call: Call, job: jobs.Job) -> dict[str, str]:
-    """Return a job's first command, and why it waits if none of its tasks runs."""
-    table = call.core.queue
-    keys = table.labels.get(table.last_under(job.name), [])
-    first = table.records.get(keys[0]) if keys else None
-    reason = ""
-    if job.waiting and not job.running:
-        live = filter(None, map(table.records.live.get, keys))
-        waiting = next((r for r in live if r.state is State.WAITING), None)
-        reason = reasons.reason(call.core, waiting) if waiting else ""
-    return {"command": first.command[:200] if first else "", "reason": reason}
+    found = list((await summaries(call, labels)).items())[::-1]
+    found.sort(key=lambda pair: (not pair[1].running, not pair[1].waiting))
+    outcomes = await Outcomes.read(call)
+    return [await describe(call, label, job, outcomes, 1) for label, job in found]
 
 
 async def job(call: Call, name: str) -> object:
     """Describe the newest job of a name."""
     label = _label_of(call, name)
-    summaries = await jobs.summarize(call, {label})
-    if not summaries:
+    summary = (await summaries(call, {label})).get(label)
+    if summary is None:
         raise Refused(f"the job {quoted(name)} has been cleaned")
-    failures = await _failures(call, {label}, FAILURES_SHOWN)
     keys = call.core.queue.labels.get(label, [])[:SQUARES_MAX]
     tries = await lookup.load(call, lookup.newest_tries(call, keys).keys)
+    outcomes = await Outcomes.read(call)
+    return await describe(
+        call, label, summary, outcomes, FAILURES_SHOWN, squares=squares(tries)
+    )
+
+
+async def summaries(call: Call, labels: set[str]) -> dict[str, jobs.Job]:
+    """Summarize jobs by label. A summary has only a name, so namesakes take turns."""
+    found = {}
+    while labels:
+        by_name = {Label(label).name: label for label in sorted(labels)}
+        for summary in await jobs.summarize(call, set(by_name.values())):
+            found[by_name[summary.name]] = summary
+        labels = labels.difference(by_name.values())
+    return found
+
+
+async def describe(
+    call: Call,
+    label: str,
+    summary: jobs.Job,
+    outcomes: Outcomes,
+    most_failures: int,
+    **more: object,
+) -> dict[str, object]:
+    """Add to a job's summary whose it is, when it ran, and where it failed."""
+    failed = outcomes.failed_keys(label)
+    failures = await lookup.load(call, failed[:FAILURES_EXAMINED])
+    is_over = not (summary.waiting or summary.running)
+    end = await outcomes.end(label) if is_over else None
+    queue = call.core.queue
+    keys = outcomes.keys(label)
+    first = queue.records[keys[0]] if keys else Record()  # It has just been cleaned.
+    live = list(filter(None, map(queue.records.live.get, keys)))
+    waiting = next((record for record in live if record.state is State.WAITING), None)
+    stuck = None if summary.running else waiting
+    starts = (attempt.at for attempt in attempts(first))
     return {
-        **summaries[0]._asdict(),
-        "failures": rows(call, failures.get(name, [])),
-        "squares": squares(tries),
-        **_details(call, summaries[0]),
+        **summary._asdict(),
+        "failures": rows(call, failures[:most_failures]),
+        **more,
+        "command": first.command[:200],
+        "reason": reasons.reason(call.core, stuck) if stuck else "",
+        "owner": first.owner,
+        "directory": first.home.directory or None,
+        "added": first.added,
+        "started": min(filter(None, starts), default=None),
+        "finished": end,
+        "colour": colour_of(call, summary.name),
+        "failed_on": sorted({node for one in failures for node in failed_on(one)}),
+        "failures_unread": len(failed) - len(failures),
+        "unfinished_owners": sorted({record.owner for record in live}),
+        "is_newest": queue.last_under(summary.name) == label,
     }
 
 
@@ -94,25 +131,6 @@ def _newest(call: Call, labels: set[str], most: int) -> set[str]:
     active = jobs.active_labels(call)
     in_order = [label for label in call.core.queue.labels if label in labels][::-1]
     return set(sorted(in_order, key=lambda label: label not in active)[:most])
-
-
-async def _failures(call: Call, labels: set[str], most: int) -> dict[str, list[Record]]:
-    """Return some tasks of each job that failed and were not retried, by job name."""
-    table = call.core.queue
-    failed = {key for _, key, state in table.records.heads() if state is State.FAILED}
-    failed.update(record.key for record in await get_queue.load_undelivered(call))
-    found: dict[str, list[Record]] = {}
-    for label in labels:
-        keys = [key for key in table.labels.get(label, ()) if key in failed]
-        for record in filter(None, map(table.records.get, keys)):
-            listed = found.setdefault(record.label.name, [])
-            if len(listed) >= most:
-                break
-            is_retried = lookup.retry_of(call.core, record) is not None
-            if reasons.is_unsuccessful(record) and not is_retried:
-                listed.append(record)
-            await call.checkpoint()
-    return found
 
 
 def _first_image(manifest: Source) -> str:

@@ -10,6 +10,7 @@ from commands.machines.nodes import node_rows
 from commands.port.call import Call
 from commands.port.errors import parse_argument
 from commands.tasks import get_queue
+from commands.web.job_colours import colour_of
 from commands.web.task_views import COMMAND_CHARS, attempts, rows
 from node.links.services import Service
 
@@ -24,11 +25,14 @@ async def nodes(call: Call) -> object:
     core.refresh()
     await call.wait_for_room()
     runs = defaultdict(list)
+    run_jobs = defaultdict(list)  # apart, because programs unpack a run's four values
     for writer, living in core.scheduler.runs.items():
         for run_key, record in living.items():
             began = record.runs[run_key].detail.get("at")
             run = record.shown, record.command[:200], began, record.needs.cores
-            runs[core.members.present.get(writer, "")].append(run)
+            node_id, job = core.members.present.get(writer, ""), record.label.name
+            runs[node_id].append(run)
+            run_jobs[node_id].append((job, colour_of(call, job)))
     return [
         {
             **row,
@@ -36,6 +40,7 @@ async def nodes(call: Call) -> object:
             "id": node_id,
             "draining": core.members.facts_of(node_id)["draining"],
             "paused": core.members.facts_of(node_id)["paused"],
+            "run_jobs": run_jobs[node_id],
         }
         for node_id, row in node_rows(core).items()
     ]
@@ -69,6 +74,7 @@ async def timeline(call: Call, since: str = "") -> object:
     begin = parse_argument("since", since or default, float, "Write seconds since 1970")
     records = call.core.queue.records
     runs: list[tuple[object, ...]] = []
+    colours = {}
     for _, key, _ in sorted(records.heads(), reverse=True):
         record = records.get(key)
         if record is None:
@@ -77,10 +83,16 @@ async def timeline(call: Call, since: str = "") -> object:
         for attempt in attempts(record):
             if attempt.at and (attempt.end or time.time()) >= begin:
                 runs.append((record.shown, command, *attempt, job))
+                colours[job] = colour_of(call, job)
         if len(runs) >= RUNS_MAX or record.added < begin - DAY_S:
             break
         await call.checkpoint()
-    return {"at": time.time(), "runs": runs, "transfers": await _transfers(call, begin)}
+    return {
+        "at": time.time(),
+        "runs": runs,
+        "transfers": await _transfers(call, begin),
+        "colours": colours,
+    }
 
 
 async def _transfers(call: Call, since: float) -> list[tuple[object, ...]]:

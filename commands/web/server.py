@@ -28,7 +28,7 @@ from commands.web.uploads import Uploads, job_directory
 from commands.web.web import token_path
 from leoronic.control import ask
 
-IDLE_S = 600.0  # An open page sends a request every second.
+IDLE_S = 600.0  # An open page sends a request every few seconds.
 LINGER_S = 5.0  # for a refused client to finish sending
 CHUNK_BYTES = 1 << 20
 JSON_BYTES_MAX = 16 << 20  # of a POST

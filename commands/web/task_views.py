@@ -12,8 +12,9 @@ from commands.port.call import Call
 from commands.port.errors import parse_argument
 from commands.port.wording import counted
 from commands.tasks import get_queue
+from commands.web.job_colours import colour_of
 from records.compat import NamedTuple
-from records.record import Record, State
+from records.record import Phase, Record, State
 
 TASKS_MAX = 200  # in one answer
 SQUARES_MAX = 2000
@@ -55,12 +56,27 @@ def attempts(record: Record) -> Iterator[Attempt]:
         )
 
 
+def failed_on(record: Record) -> list[str]:
+    """Return the machines on which a failed task's attempts failed or were lost."""
+    if record.state is not State.FAILED:
+        return []
+    runs = (run for run in record.runs.values() if run.phase is not Phase.RETURNED)
+    return sorted({run.detail["node"] for run in runs if "node" in run.detail})
+
+
 def rows(call: Call, records: list[Record]) -> list[dict[str, object]]:
-    """Return the rows of `get_queue --json`, with the reason for a failed delivery."""
+    """Return the rows of `get_queue --json`, with what else the page shows."""
     records = [record for record in records if record.key in call.core.queue.records]
     plain = get_queue.rows(call.core, [record.key for record in records])
     return [
-        {**row, "undelivered": record.delivery_error}
+        {
+            **row,
+            "undelivered": record.delivery_error,
+            "owner": record.owner,
+            "directory": record.home.directory or None,
+            "colour": colour_of(call, record.label.name),
+            "failed_on": failed_on(record),
+        }
         for row, record in zip(plain, records)
     ]
 
@@ -88,6 +104,7 @@ async def tasks(
         "count": len(keys),
         "tasks": rows(call, await lookup.load(call, page)),
         "squares": squares(await lookup.load(call, job[::-1][:SQUARES_MAX])),
+        "colour": colour_of(call, text),
     }
 
 
@@ -168,6 +185,7 @@ async def waits(call: Call) -> object:
         "next": rows(call, ready[:WAITING_SHOWN]),
         "steps": steps.boxes,
         "links": list(steps.links),
+        "colours": {box: colour_of(call, job) for box, job in steps.jobs.items()},
     }
 
 
@@ -179,6 +197,7 @@ class _Steps:
         # A box's route on the page -> its title, its state, and a line of text.
         self.boxes: dict[str, tuple[str, str, str]] = {}
         self.links: dict[tuple[str, str], None] = {}  # the waiting box, the awaited one
+        self.jobs: dict[str, str] = {}  # the job of each box
 
     def add(self, record: Record, awaited: list[Record]) -> None:
         """Note what a task waits for."""
@@ -201,6 +220,7 @@ class _Steps:
             title = title if count == 1 else record.shown
         if route not in self.boxes or record.state is not State.WAITING:
             self.boxes[route] = title, record.state.value, text
+        self.jobs[route] = record.label.name
         return route
 
 

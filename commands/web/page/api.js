@@ -1,6 +1,8 @@
 // Requests to the page's server. The address brings the key, or a ticket that buys it
 // once. The key is then kept for this tab, and out of the address bar.
 
+import { spelt } from "./format.js";
+
 const given = new URLSearchParams(location.search);
 if (location.search) history.replaceState(null, "", location.pathname + location.hash);
 if (given.get("key")) sessionStorage.setItem("key", given.get("key"));
@@ -23,7 +25,7 @@ export async function request(route, options = {}) {
 	await started;
 	const response = await fetch("/api/" + route, { headers: { "X-Leoronic-Key": key() }, ...options });
 	isLan = response.headers.has("X-Leoronic-Lan");
-	if (!response.ok) throw Object.assign(new Error(await response.text()), { status: response.status });
+	if (!response.ok) throw Object.assign(new Error(spelt((await response.text()).replace(/^leoronic[_ ]\w+: /, ""))), { status: response.status });
 	return response.json();
 }
 

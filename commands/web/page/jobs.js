@@ -1,18 +1,9 @@
-// The first view, with a card for each job, and the view of one job.
+// A job's entry in a list, and the view of one job.
 
 import { fileAddress, path, request } from "./api.js";
 import { html } from "./dom.js";
-import { count, duration } from "./format.js";
-import { nodeList } from "./nodes.js";
-import { action, empty, jobLink, progress, squares, tally, taskTable, titleOf } from "./parts.js";
-import { activity } from "./timeline.js";
-
-const JOBS_SHOWN = 30;
-const JOBS_WITH_IMAGES = 5; // Each thumbnail is a result file that the node has to fetch.
-const FAILURES_SHOWN = 3;
-const ACTIVITY_TASKS_MAX = 5000; // With more, the node would spend its time on the chart.
-
-const section = (key, heading, ...content) => html("section", { "data-key": key }, html("h2", {}, heading), ...content);
+import { count, dated, duration, listed, spelt } from "./format.js";
+import { action, causeOf, directory, failedOn, jobLink, progress, section, squares, swatch, tally, taskTable, titleOf } from "./parts.js";
 
 function thumbnails(images) {
 	return images.length > 0 && html("div.thumbs", {}, images.map(([id, name]) =>
@@ -20,40 +11,49 @@ function thumbnails(images) {
 			html("img", { src: fileAddress("image", id, name), alt: name, loading: "lazy" }))));
 }
 
-function jobCard(job, images) {
-	const unfinished = job.waiting + job.running;
-	const question = `Delete the ${count(unfinished, "unfinished task")} of ${job.name}? Running ones will be stopped.`;
-	const failure = job.failures[0];
-	return html("div.card.job", { "data-key": job.name },
-		html("div.row", {},
-			html("b.cut", {}, jobLink(job.name)),
-			html("code.soft.cut.grow", { title: job.command }, job.command),
-			job.failed > 0 && action("Retry all", ["retry", job.name]),
-			unfinished > 0 && action("Delete", ["del_task", job.name], question)),
-		job.waiting < job.tasks && progress(job),
-		html("div.row.wrap.soft", {},
-			tally(job), html("span.grow"),
-			job.reason && html("span.prose", {}, job.reason),
-			job.running > 0 && job.time_left !== null && html("span.fixed", {}, `about ${duration(job.time_left)} left`)),
-		failure && html("div.soft.bad.cut", { title: failure.reason }, `${titleOf(failure)}: ${failure.reason}`),
-		thumbnails(images));
+/** Whose a job or task is, and where and when it was added. */
+export const origin = (work, now) => html("div.row.soft.origin", {},
+	html("span.cut", { title: "Added by " + work.owner }, work.owner), directory(work),
+	html("span.fixed", { title: "When it was added" }, dated(work.added, now)));
+
+/** "2 failed on old1 and old2", or that results did not arrive. */
+export function failuresOf(job) {
+	const isDelivery = job.undelivered > 0 && job.failed_on.length === 0;
+	return `${job.failed.toLocaleString("en")} ${isDelivery ? "not delivered" : failedOn(job)}`;
 }
 
-export async function overview(now) {
-	const jobs = await request("jobs?most=" + JOBS_SHOWN);
-	const images = await Promise.all(jobs.map((job, index) =>
-		index < JOBS_WITH_IMAGES && job.done ? request(path("images", job.name) + "?most=8") : []));
-	const hint = ["No jobs yet. Start one with ", html("code", {}, "leoronic map"), ", or under ", html("a", { href: "#add" }, "Add"), "."];
-	const total = Object.values(now.counts).reduce((sum, number) => sum + number);
-	const [nodes, chart] = await Promise.all([nodeList(now), total <= ACTIVITY_TASKS_MAX && activity(now)]);
-	return [html("div.columns", {},
-		html("div", {},
-			html("div.row.wrap.heading", {}, html("h1.grow", {}, "Jobs"), html("span.row.wrap.soft", { title: "All tasks" }, tally(now.counts))),
-			html("div.stack", {}, jobs.length ? jobs.map((job, index) => jobCard(job, images[index])) : empty(...hint)),
-			now.failed.length > 0 && section("failed", "Recent failures", taskTable(now.failed.slice(0, FAILURES_SHOWN), now.at))),
-		html("div", {},
-			html("div.row.heading", {}, html("h1", {}, count(now.nodes.length, "node"))), nodes,
-			chart && section("activity", "The last ten minutes", chart)))];
+export const took = (work) => work.started && work.finished >= work.started ? duration(work.finished - work.started) : "";
+
+function timing(job, now) {
+	if (job.waiting + job.running === 0) return job.finished && `finished ${dated(job.finished, now)}${took(job) && " after " + took(job)}`;
+	if (!job.running) return "";
+	const soFar = job.started && `${duration(now - job.started)} so far`;
+	if (!job.time_left) return soFar;
+	return [soFar && html("span.extra", {}, soFar + ", "), `about ${duration(Math.max(job.time_left, 1))} left`];
+}
+
+function actions(job) {
+	if (!job.is_newest) return []; // Its name would act on a newer job, perhaps someone else's.
+	const unfinished = job.waiting + job.running;
+	const question = `Delete the ${count(unfinished, "unfinished task")} of ${job.name}, added by ${listed(job.unfinished_owners)}` +
+		`${job.directory ? " in " + job.directory : ""}?${job.running ? " Running tasks will be stopped." : ""}`;
+	return [job.failed > 0 && action("Retry failed", ["retry", job.name]), unfinished > 0 && action("Delete", ["del_task", job.name], question)];
+}
+
+/** One job. page.css arranges the parts for the room that there is. */
+export function jobEntry(job, images, now) {
+	const [failure] = job.failures;
+	const example = failure && `${titleOf(failure)}: ${causeOf(failure)}`;
+	const state = [tally(job, ["done", "running", "waiting", "deleted"]), spelt(job.reason)].filter(Boolean).join(": ");
+	return html("div.job", { "data-key": job.name },
+		html("div.row.name", {}, html("b.cut", {}, swatch(job.colour), job.is_newest ? jobLink(job.name) : job.name + " (earlier)"),
+			html("code.soft.cut.grow.extra", { title: job.command }, job.command)),
+		origin(job, now),
+		html("div.row.buttons", {}, actions(job)),
+		job.waiting < job.tasks && progress(job),
+		html("div.row.soft.status", {}, html("span.cut.prose.grow", { title: state }, state), html("span.fixed", {}, timing(job, now))),
+		failure && html("div.soft.cut.prose.failure", { title: `${failuresOf(job)}\n${example}` }, html("span.bad", {}, failuresOf(job)), " · " + example),
+		thumbnails(images));
 }
 
 export async function job(now, name) {
@@ -62,7 +62,7 @@ export async function job(now, name) {
 	const memory = running.length ? await request("memory") : {};
 	const more = found.failed - found.failures.length;
 	return [
-		html("div.stack", {}, jobCard(found, images), squares(found.squares)),
+		html("div.stack", {}, html("div.card", {}, jobEntry(found, images, now.at)), squares(found.squares, found.colour)),
 		found.failures.length > 0 && section("failures", "Failures", taskTable(found.failures, now.at)),
 		running.length > 0 && section("running", "Running", taskTable(running, now.at, memory)),
 		html("p.soft", {}, more > 0 && `${more} more failed. `, html("a", { href: "#" + path("tasks", "", name) }, "List all of its tasks")),

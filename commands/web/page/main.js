@@ -7,15 +7,17 @@
 import { add } from "./add.js";
 import { request } from "./api.js";
 import { html, update } from "./dom.js";
-import { job, overview } from "./jobs.js";
+import { job } from "./jobs.js";
 import { nodes } from "./nodes.js";
+import { finished, overview } from "./overview.js";
 import { task, tasks } from "./tasks.js";
 import { timeline } from "./timeline.js";
+import { refreshTitle } from "./title.js";
 import { waits } from "./waits.js";
 
-const VIEWS = { jobs: overview, now: overview, job, nodes, tasks, task, timeline, waits, add };
+const VIEWS = { jobs: overview, now: overview, finished, job, nodes, tasks, task, timeline, waits, add };
 const TABS = { jobs: "Jobs", nodes: "Nodes", tasks: "Tasks", timeline: "Timeline", waits: "Waiting", add: "Add" };
-const TAB_OF = { now: "jobs", job: "jobs", task: "tasks" };
+const TAB_OF = { now: "jobs", finished: "jobs", job: "jobs", task: "tasks" };
 const REFRESH_MS = 1000;
 const REST_FACTOR = 4; // After a slow answer, rest so many times as long: it costs the node.
 
@@ -41,7 +43,7 @@ function problemText(error) {
 	const me = lastNow ? lastNow.me : "This node";
 	const others = (lastNow ? lastNow.nodes : []).filter((node) => node.name !== me && node.state !== "lost");
 	const where = others.map((node) => node.name).join(" or ") || "another machine";
-	return `${me} does not answer. To continue, run leoronic_web on ${where}.`;
+	return `${me} does not answer. To continue, run "leoronic web" on ${where}.`;
 }
 
 async function show() {
@@ -74,4 +76,5 @@ addEventListener("hashchange", show);
 addEventListener("refresh", show);
 matchMedia("(max-width: 700px)").addEventListener("change", show);
 document.addEventListener("visibilitychange", show);
+new Worker("/page/ticker.js").onmessage = refreshTitle;
 show();

@@ -3,11 +3,12 @@
 
 import { request } from "./api.js";
 import { html } from "./dom.js";
-import { count, duration, size } from "./format.js";
-import { action, badge, taskLink } from "./parts.js";
+import { count, duration, size, spelt } from "./format.js";
+import { action, badge, paint, swatch, taskLink } from "./parts.js";
 
 const RUNS_SHOWN = 6;
-const ROWS_SHOWN = 8;
+const ROOMY_NODES_MAX = 6; // With more, each has one line in the first view.
+const CELLS_MAX = 16; // With more cores, the gaps between them would fill the bar.
 const SAMPLE_S_MIN = 0.5; // A shorter interval gives a noisy rate.
 const samples = new Map(); // node id -> { usage, rates }
 
@@ -25,7 +26,7 @@ function ratesOf(id, usage) {
 	return rates;
 }
 
-const bar = (share) => html("div.bar", {}, html("div.running", { style: `width: ${Math.round(100 * Math.min(share, 1))}%` }));
+const bar = (share) => html("div.bar", {}, html("div.used", { style: `width: ${Math.round(100 * Math.min(share, 1))}%` }));
 
 function meter(label, share, text) {
 	return html("div.meter", {},
@@ -55,19 +56,33 @@ function actions(node) {
 	];
 }
 
-const pauseNote = (node) => html("div.soft.warning.prose", {}, node.paused && "Paused: " + node.paused);
+const pauseNote = (node) => html("div.soft.warning.prose", {}, node.paused && "Paused: " + spelt(node.paused));
+
+function coresText(node) {
+	const all = count(node.cores, "core");
+	return node.state === "lost" ? `${all} offline` : `${node.cores - node.cores_free} of ${all} busy`;
+}
+
+/** A cell for each core, in the colour of the job that uses it. */
+function coreCells(node) {
+	const busy = node.runs.flatMap(([, , , cores], index) => Array(cores).fill(node.run_jobs[index])).sort();
+	// A task that runs alone holds more cores than it asked for.
+	while (busy.length > 0 && busy.length < node.cores - node.cores_free) busy.push(busy[0]);
+	const cell = (job) => html("span", job ? { title: job[0] || "no job", style: `background-color: ${paint(job[1])}` } : {});
+	return html("div.cores" + (node.cores > CELLS_MAX ? ".many" : ""), {}, Array.from({ length: node.cores }, (_, index) => cell(busy[index])));
+}
 
 function nodeCard(node, usage, memory, now) {
 	const role = node.clairvoyant ? `ghost of ${node.clairvoyant}` : node.role;
-	const busy = `${node.cores - node.cores_free} of ${count(node.cores, "core")}`;
-	const runs = node.runs.slice(0, RUNS_SHOWN).map(([id, command, began]) =>
+	const runs = node.runs.slice(0, RUNS_SHOWN).map(([id, command, began], index) =>
 		html("div.row.soft", { "data-key": id },
-			html("span.cut.grow", { title: command }, taskLink(id, command)),
+			html("span.cut.grow", { title: command }, swatch(node.run_jobs[index][1]), taskLink(id, command)),
 			html("span.fixed", { title: "The memory that it uses now" }, memory[id] ? size(memory[id]) : ""),
 			html("span.fixed.elapsed", {}, node.paused ? "frozen" : began ? duration(now - began) : "")));
 	return html("div.card.node" + (usage ? "" : ".away"), { "data-key": node.id },
 		html("div.row", {}, html("b.cut.grow", { title: node.name }, node.name), badge(node.state)),
-		html("div.soft.prose", { title: "Address, role, and cores in use" }, `${node.address}, ${role}, ${busy}`),
+		html("div.soft.prose", {}, `${node.address}, ${role}`),
+		html("div.row", {}, coreCells(node), html("span.soft.fixed", {}, coresText(node))),
 		html("div", {}, usage && meters(node, usage)),
 		pauseNote(node),
 		html("div", {}, runs),
@@ -77,20 +92,22 @@ function nodeCard(node, usage, memory, now) {
 
 function nodeRow(node, usage) {
 	const rates = usage && ratesOf(node.id, usage);
-	const gauge = (label, share) => html("div.gauge", {}, html("span.soft.fixed", {}, label), bar(share));
-	return html("div" + (usage ? "" : ".away"), { "data-key": node.id },
-		html("div.row", {}, html("b.cut", { title: node.name }, node.name), badge(node.state),
-			html("span.soft.cut.grow", {}, `${node.cores - node.cores_free} of ${count(node.cores, "core")}`), actions(node).slice(0, 1)),
-		usage && html("div.row", {}, gauge("Processor", rates ? rates.processor : 0), gauge("Memory", 1 - usage.memory_free / usage.memory)),
-		pauseNote(node));
+	const load = usage && `processor ${rates ? Math.round(100 * rates.processor) + "%" : "…"}, ${size(usage.memory_free)} of memory free`;
+	const note = node.paused ? spelt(node.paused) : load;
+	return html("div.machine" + (usage ? "" : ".away"), { "data-key": node.id },
+		html("div.row", {}, html("b.cut", { title: node.name }, node.name),
+			node.state !== "ready" && badge(node.state), coreCells(node), html("span.soft.fixed", {}, coresText(node))),
+		html("div.row.extra", {}, html("span.soft.cut.grow", { title: note }, note), actions(node).slice(0, 1)));
 }
 
-/** A short row for each of the first nodes, for the first view. */
+/** A short row for every node, under a heading, for the first view. */
 export async function nodeList(now) {
 	const usage = await request("usage");
-	const more = now.nodes.length - ROWS_SHOWN;
-	return html("div.card.list", {}, now.nodes.slice(0, ROWS_SHOWN).map((node) => nodeRow(node, usage[node.id])),
-		more > 0 && html("div", {}, html("a", { href: "#nodes" }, `and ${more} more`)));
+	const sum = (field) => now.nodes.filter((node) => node.state !== "lost").reduce((total, node) => total + node[field], 0);
+	return html("section", { id: "machines", "data-key": "machines" },
+		html("div.row.heading", {}, html("h1.grow", {}, count(now.nodes.length, "node")),
+			html("span.soft.fixed", {}, coresText({ cores: sum("cores"), cores_free: sum("cores_free") }))),
+		html("div.card.list" + (now.nodes.length > ROOMY_NODES_MAX ? ".dense" : ""), {}, now.nodes.map((node) => nodeRow(node, usage[node.id]))));
 }
 
 export async function nodes(now) {

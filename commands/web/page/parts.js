@@ -2,7 +2,7 @@
 
 import { path, post } from "./api.js";
 import { html } from "./dom.js";
-import { duration, size } from "./format.js";
+import { dated, duration, listed, size, spelt } from "./format.js";
 
 export const STATES = ["done", "failed", "running", "waiting", "deleted"];
 
@@ -11,6 +11,19 @@ export const badge = (state) => html("span.state." + state, {}, state);
 export const empty = (...text) => html("div.card.empty", {}, ...text);
 export const taskLink = (id, text = id) => html("a", { href: "#" + path("task", id), title: id }, text);
 export const jobLink = (name) => html("a", { href: "#" + path("job", name), title: name }, name);
+export const section = (key, heading, ...content) => html("section", { "data-key": key }, html("h2", {}, heading), ...content);
+
+/** The CSS colour of a job, from the number that the node gave it. Grey without a job. */
+export const paint = (colour) => Number.isInteger(colour) ? `var(--job-${colour})` : "var(--waiting)";
+export const swatch = (colour) => html("span.swatch.of-job", { style: `background-color: ${paint(colour)}` });
+
+/** The directory of a job or task. If it is too long, its end stays visible. */
+export function directory({ owner, directory: whole }) {
+	if (!whole) return html("span.path");
+	const home = "/home/" + owner.split("@")[0];
+	const short = (whole + "/").startsWith(home + "/") ? "~" + whole.slice(home.length) : whole;
+	return html("span.cut.path", { title: whole }, html("bdi", { dir: "ltr" }, short));
+}
 
 /** Ask main.js to draw the current view again now. */
 export const refresh = () => dispatchEvent(new Event("refresh"));
@@ -31,15 +44,24 @@ export function choices(options, chosen, choose) {
 		html("button", { onclick: () => choose(value), "aria-pressed": String(value === chosen) }, label));
 }
 
-/** A bar with one coloured part for each state. */
-export function progress(counts) {
-	return html("div.bar", {}, STATES.filter((state) => counts[state]).map((state) =>
-		html("div." + state, { title: `${counts[state]} ${state}`, style: `flex: ${counts[state]}` })));
+/** A job's bar, with one part for each state. */
+export function progress(job) {
+	return html("div.bar.progress", { style: `--job: ${paint(job.colour)}` }, STATES.filter((state) => job[state]).map((state) =>
+		html("div." + state, { title: `${job[state]} ${state}`, style: `flex: ${job[state]}` })));
 }
 
-/** The number of tasks in each state, in the colours of the bar. */
-export const tally = (counts) => STATES.filter((state) => counts[state]).map((state) =>
-	html("span.tally", { "data-key": state }, html("span.swatch." + state), `${counts[state].toLocaleString("en")} ${state}`));
+/** The number of tasks in each of some states, as text. */
+export const tally = (counts, states = STATES) =>
+	states.filter((state) => counts[state]).map((state) => `${counts[state].toLocaleString("en")} ${state}`).join(", ");
+
+/** "failed on old1 and old2", for a task or a job. */
+export function failedOn({ failed_on: nodes, failures_unread: unread }) {
+	return nodes.length ? "failed on " + listed(unread ? [...nodes, "perhaps others"] : nodes) : "failed";
+}
+
+/** Why a task waits, or where and why it failed. */
+export const reasonOf = (task) => task.state === "failed" ? `${failedOn(task)}: ${causeOf(task)}` : spelt(task.reason);
+export const causeOf = (task) => task.reason || `exit ${task.exit}`;
 
 /** Name a task as the command line does: by its job and value, if it has them. */
 export const titleOf = (task) => task.value ? `${task.name}[${task.value}]` : task.name || task.id;
@@ -47,7 +69,7 @@ export const titleOf = (task) => task.value ? `${task.name}[${task.value}]` : ta
 export function taskAction(task) {
 	if (!isUnfinished(task)) return action("Retry", ["retry", task.id]);
 	const warning = task.state === "running" ? " It is running and will be stopped." : "";
-	return action("Delete", ["del_task", task.id], `Delete ${task.id}?${warning}`);
+	return action("Delete", ["del_task", task.id], `Delete ${titleOf(task)}, added by ${task.owner}?${warning}`);
 }
 
 /** Show a finished task whose results did not come home as a problem, not as done. */
@@ -57,13 +79,14 @@ function taskRow(task, now, memory) {
 	const use = task.state === "running" && memory[task.id] && `uses ${size(memory[task.id])}`;
 	const elapsed = task.started ? duration((task.finished || now) - task.started) : "";
 	return html("tr", { "data-key": task.id },
-		html("td.col-task.cut", {}, taskLink(task.id, titleOf(task))),
+		html("td.col-task.cut", {}, swatch(task.colour), taskLink(task.id, titleOf(task))),
 		html("td.col-state", {}, badge(shownState(task))),
 		html("td.col-node.cut", { title: task.node }, task.node),
+		html("td.col-date.fixed", { title: "by " + task.owner }, dated(task.added, now)),
 		html("td.col-time.fixed", {}, elapsed),
 		html("td.col-detail", {},
 			html("div.cut", { title: task.command }, html("code", {}, task.command)),
-			html("div.soft.prose", {}, [use, task.reason].filter(Boolean).join("; "))),
+			html("div.soft.prose", {}, [use, reasonOf(task)].filter(Boolean).join("; "))),
 		html("td.col-action", {}, (task.state === "failed" || isUnfinished(task)) && taskAction(task)));
 }
 
@@ -74,12 +97,12 @@ export function table(columns, rows) {
 }
 
 export function taskTable(tasks, now, memory = {}) {
-	const columns = [["task", "Task"], ["state", "State"], ["node", "Node"], ["time", "Time"], ["detail", "Command"], ["action", ""]];
+	const columns = [["task", "Task"], ["state", "State"], ["node", "Node"], ["date", "Added"], ["time", "Time"], ["detail", "Command"], ["action", ""]];
 	return table(columns, tasks.map((task) => taskRow(task, now, memory)));
 }
 
-/** One small square for each task: [id, state]. */
-export function squares(tasks) {
-	return html("div.card", {}, html("div.squares", {}, tasks.map(([id, state]) =>
+/** One small square for each task of a job, [id, state], coloured like its bar. */
+export function squares(tasks, colour) {
+	return html("div.card", {}, html("div.squares.progress", { style: `--job: ${paint(colour)}` }, tasks.map(([id, state]) =>
 		html("a." + state, { "data-key": id, title: `${id}: ${state}`, href: "#" + path("task", id) }))));
 }

@@ -2,8 +2,8 @@
 
 import { fileAddress, path, request } from "./api.js";
 import { html } from "./dom.js";
-import { duration, size } from "./format.js";
-import { STATES, badge, choices, empty, jobLink, refresh, shownState, squares, table, taskAction, taskTable, titleOf } from "./parts.js";
+import { dated, duration, size, spelt } from "./format.js";
+import { STATES, badge, choices, directory, empty, jobLink, refresh, shownState, squares, swatch, table, taskAction, taskTable, titleOf } from "./parts.js";
 
 const LISTED_MAX = 200; // The server sends no more in one answer.
 const OUTPUT_CHARS_MAX = 2e6;
@@ -18,7 +18,7 @@ export async function tasks(now, state = "", text = "", most = "50") {
 	return [html("div.stack", {},
 		html("input", { type: "search", id: "search", value: text, placeholder: "An id, a job, or part of a command", onchange: (event) => go(state, event.target.value) }),
 		html("div.row.wrap", {}, choices(filters, state, (chosen) => go(chosen, text)), html("span.soft", {}, `${found.count} found`)),
-		found.squares.length > 0 && squares(found.squares),
+		found.squares.length > 0 && squares(found.squares, found.colour),
 		found.tasks.length ? taskTable(found.tasks, now.at, memory) : empty("No task matches."),
 		found.count > found.tasks.length && most < LISTED_MAX && html("button", { onclick: () => go(state, text, LISTED_MAX) }, "Show more"))];
 }
@@ -42,7 +42,7 @@ async function readOutput(id, which) {
 
 function output(id, which, heading) {
 	const stream = fetched[which];
-	const cut = stream.chars >= OUTPUT_CHARS_MAX && `For the rest, run: leoronic_get_output ${id}`;
+	const cut = stream.chars >= OUTPUT_CHARS_MAX && `For the rest, run: leoronic get_output ${id}`;
 	return (stream.chars > 0 || stream.problem) && html("section", { "data-key": which },
 		html("h2", {}, heading), stream.chars > 0 && html("pre", { id: which }, stream.pieces), html("div.soft.prose", {}, stream.problem || cut));
 }
@@ -77,10 +77,13 @@ function attempts(runs, now) {
 		table([["task", "Attempt"], ["state", "Outcome"], ["time", "Time"], ["detail", "Reason"]], rows));
 }
 
-function facts(found, memory) {
+function facts(found, memory, now) {
 	const pairs = [
 		["Id", found.id],
-		["Job", found.name && jobLink(found.name)],
+		["Job", found.name && [swatch(found.colour), jobLink(found.name)]],
+		["Owner", found.owner],
+		["Directory", found.directory && directory(found)],
+		["Added", dated(found.added, now)],
 		["Node", found.node],
 		["Exit code", found.exit !== null && String(found.exit)],
 		["Results", found.brought === "home" ? "delivered" : !found.undelivered && found.brought],
@@ -102,12 +105,14 @@ export async function task(now, id, shown) {
 	if (found.runs.length) await Promise.all([readOutput(found.id, "out"), readOutput(found.id, "err")]);
 	if (shown === "files" && found.left > 0 && !fetched.files) fetched.files = await request(path("files", found.id));
 	const memory = found.state === "running" ? (await request("memory"))[found.id] : 0;
-	const why = found.told.slice(1).map((line) => html("div.prose", {}, line.trim().replace(/^(ok|not yet) +/, "$1: ")));
+	const isOwnText = (index) => index === 0 && found.state === "failed"; // the end of its stderr
+	const why = found.told.slice(1).map((line, index) => isOwnText(index) ? line : spelt(line))
+		.map((line) => html("div.prose", {}, line.trim().replace(/^(ok|not yet) +/, "$1: ")));
 	return [
 		html("div.row", {}, html("h1.cut", {}, titleOf(found)), badge(shownState(found)), html("span.grow"), taskAction(found)),
 		html("pre", { "data-key": "command" }, found.command),
 		html("div.stack", {}, why.length > 0 && html("div.card.why", { "data-key": "why", style: `border-left-color: var(--${found.state})` }, why),
-			facts(found, memory)),
+			facts(found, memory, now.at)),
 		found.runs.length > 0 && attempts(found.runs, now.at),
 		output(found.id, "out", "Output"),
 		output(found.id, "err", "Error output"),

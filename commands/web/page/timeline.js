@@ -3,14 +3,14 @@
 import { path, request } from "./api.js";
 import { html } from "./dom.js";
 import { duration, size } from "./format.js";
-import { choices, empty } from "./parts.js";
+import { choices, empty, jobLink, paint } from "./parts.js";
 
 const RANGES = [["0.1667", "10 minutes"], ["1", "1 hour"], ["6", "6 hours"], ["24", "1 day"]];
-// No red, which marks a failure.
-const COLOURS = ["#2f7ed8", "#2a9d8f", "#e9a23b", "#8e6cd0", "#6aa84f", "#d177b0", "#4bb3d9", "#a3794f"];
-const NO_JOB = "var(--waiting)";
+const LEGEND_JOBS = 24;
+const SMALL_LEGEND_JOBS = 6;
 const RUN_PX = 26;
-const SMALL_RUN_PX = 14;
+const SMALL_RUN_PX = 12;
+const SMALL_NODE_PX = 36; // for all runs of one node
 const TICKS_S = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200];
 const TRANSFER_PX = 6;
 const MARGIN_PX = 4;
@@ -50,14 +50,16 @@ function markOf(run) {
 	return run.exit ? "run-failed" : "";
 }
 
-function nodeLanes(name, runs, transfers, { position, colourOf, lanePx, ticks }) {
-	const runsPx = assignLanes(runs) * lanePx;
+function nodeLanes(name, runs, transfers, { position, colourOf, isSmall, ticks }) {
+	const lanes = assignLanes(runs);
+	const lanePx = isSmall ? Math.min(SMALL_RUN_PX, SMALL_NODE_PX / lanes) : RUN_PX;
+	const runsPx = lanes * lanePx;
 	const height = runsPx + assignLanes(transfers) * TRANSFER_PX + 2 * MARGIN_PX;
 	const runBar = (run) => html("a.run." + markOf(run), {
 		"data-key": `${run.id} ${run.at}`,
 		href: "#" + path("task", run.id),
 		title: `${run.job || run.id}, attempt ${run.attempt}, ${duration(run.end - run.at)}${run.why ? ": " + run.why : ""}\n${run.command}`,
-		style: `${position(run)}; top: ${MARGIN_PX + run.lane * lanePx}px; height: ${lanePx - 2}px; background-color: ${colourOf(run.job)}`,
+		style: `${position(run)}; top: ${MARGIN_PX + run.lane * lanePx}px; height: ${0.9 * lanePx}px; background-color: ${colourOf(run.job)}`,
 	});
 	const transferBar = (transfer) => html("span.transfer", {
 		title: `${size(transfer.bytes)} from ${transfer.source}`,
@@ -68,11 +70,13 @@ function nodeLanes(name, runs, transfers, { position, colourOf, lanePx, ticks })
 		html("div.lanes", { style: `height: ${height}px` }, lines, runs.map(runBar), transfers.map(transferBar)));
 }
 
-function legend(jobs, colourOf) {
+/** Name the jobs that ran last, and explain the marks. */
+function legend(jobs, colourOf, most) {
 	const entry = (swatch, label) => html("span.row", {}, swatch, html("span.cut", {}, label));
 	return [
-		html("div.row.wrap.soft.legend", {}, jobs.map((job) =>
-			entry(html("span.swatch", { style: `background: ${colourOf(job)}` }), job || "no job"))),
+		html("div.row.wrap.soft.legend", {}, jobs.slice(0, most).map((job) =>
+			entry(html("span.swatch", { style: `background: ${colourOf(job)}` }), job ? jobLink(job) : "no job")),
+			jobs.length > most && html("span.fixed", {}, `and ${jobs.length - most} earlier`)),
 		html("div.row.wrap.soft.legend", {}, entry(html("span.swatch.transfer", { style: "height: 5px" }), "receiving a file"),
 			MARKS.map(([mark, label]) => entry(html("span.swatch.sample." + mark), label))),
 	];
@@ -92,17 +96,17 @@ async function chart(since, isSmall) {
 	const found = await request("timeline?since=" + since);
 	const runs = readRuns(found.runs, found.at);
 	if (!runs.length) return null;
-	const transfers = found.transfers.map(([node, source, at, end, bytes]) => ({ node, source, at, end: end || found.at, bytes }));
+	const transfers = (isSmall ? [] : found.transfers).map(([node, source, at, end, bytes]) => ({ node, source, at, end: end || found.at, bytes }));
 	const all = [...runs, ...transfers];
 	const first = Math.max(since, Math.min(...all.map((bar) => bar.at)));
 	const last = Math.max(first + 1, ...all.map((bar) => bar.end));
 	const percent = (at) => 99.5 * (Math.max(at, first) - first) / (last - first);
-	const jobs = Array.from(new Set(runs.slice().sort((a, b) => a.at - b.at).map((run) => run.job)));
+	const jobs = Array.from(new Set(runs.slice().sort((a, b) => b.end - a.end || a.job.localeCompare(b.job)).map((run) => run.job)));
 	const ticks = ticksBetween(first, last, isSmall || innerWidth < 700 ? 3 : 10).map(([at, label]) => [percent(at), label]);
 	const scale = {
 		position: (bar) => `left: ${percent(bar.at).toFixed(2)}%; width: ${(percent(bar.end) - percent(bar.at)).toFixed(2)}%`,
-		colourOf: (job) => job ? COLOURS[jobs.indexOf(job) % COLOURS.length] : NO_JOB,
-		lanePx: isSmall ? SMALL_RUN_PX : RUN_PX,
+		colourOf: (job) => paint(found.colours[job]),
+		isSmall,
 		ticks,
 	};
 	const on = (bars, name) => bars.filter((bar) => bar.node === name);
@@ -111,7 +115,7 @@ async function chart(since, isSmall) {
 	return html("div.card", {},
 		names.map((name) => nodeLanes(name, on(runs, name), on(transfers, name), scale)),
 		html("div.track", {}, html("span"), html("div.axis.soft", {}, labels)),
-		legend(jobs, scale.colourOf).slice(0, isSmall ? 1 : 2));
+		legend(jobs, scale.colourOf, isSmall ? SMALL_LEGEND_JOBS : LEGEND_JOBS).slice(0, isSmall ? 1 : 2));
 }
 
 /** The chart of the last ten minutes, for the first view. */

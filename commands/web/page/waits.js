@@ -2,10 +2,10 @@
 
 import { request } from "./api.js";
 import { html, svg } from "./dom.js";
-import { empty, taskTable } from "./parts.js";
+import { empty, paint, taskTable } from "./parts.js";
 
-const BOX = { width: 144, height: 42, chars: 19 };
-const STEP = { x: 172, y: 54 };
+const BOX = { width: 144, height: 58, chars: 19 };
+const STEP = { x: 172, y: 70 };
 
 /** Return each box's column: one more than that of the last box it waits for. */
 function columnsOf(ids, arrows) {
@@ -22,7 +22,7 @@ function columnsOf(ids, arrows) {
 	return columns;
 }
 
-function graph({ steps, links: arrows }) {
+function graph({ steps, links: arrows, colours }) {
 	const ids = Object.keys(steps);
 	const columns = columnsOf(ids, arrows);
 	const filled = [];
@@ -41,9 +41,10 @@ function graph({ steps, links: arrows }) {
 		const [x, y] = corners.get(id), [title, state, text] = steps[id];
 		return svg("a", { "data-key": id, href: "#" + id },
 			svg("title", {}, `${title}: ${state}`),
-			svg("rect", { x, y, width: BOX.width, height: BOX.height, rx: 6, style: `stroke: var(--${state})` }),
+			svg("rect", { x, y, width: BOX.width, height: BOX.height, rx: 6, style: `stroke: ${paint(colours[id])}` }),
 			svg("text", { x: x + 8, y: y + 17, "font-weight": "bold" }, shorten(title)),
-			svg("text", { x: x + 8, y: y + 33 }, shorten(text)));
+			svg("text", { x: x + 8, y: y + 33 }, shorten(text)),
+			svg("text", { x: x + 8, y: y + 49, class: state === "failed" ? "bad" : "soft" }, state));
 	});
 	const size = { width: (filled.length - 1) * STEP.x + BOX.width + 4, height: Math.max(...filled.filter(Boolean)) * STEP.y - 8 };
 	return html("div.card.graph", {}, svg("svg", size, lines, boxes));
