@@ -74,7 +74,8 @@ def test_a_failed_task_is_red_and_a_click_runs_it_again(cluster, browser):
     gate = cluster.ledger.gate
     first.add("test -e '%s'" % gate, name="red")
     first.wait("red")
-    browser.show("now", "red", "failed", "3 nodes")
+    browser.show("now", "red", "failed on ", "3 nodes", "0 of 12 cores busy")
+    browser.show("task/red", "Attempts")
     colour = "return getComputedStyle(document.querySelector('.state.failed'))"
     assert browser.run(colour + ".backgroundColor") == "rgb(214, 69, 69)"
     gate.write_text("")
@@ -91,7 +92,7 @@ def test_output_is_shown_as_text_and_result_files_can_be_downloaded(
     id_ = first.call("leoronic_add", 'echo "%s"; seq 3 > "a b"' % script).strip()
     first.wait(id_)
     browser.show("task/" + id_, script, "Result files")
-    assert browser.run("return document.title") == "Leoronic"
+    assert browser.run("return document.title").endswith("Leoronic")
     assert not browser.run("return document.querySelectorAll('main img').length")
     browser.click("Show")
     until(
@@ -131,12 +132,13 @@ def test_a_job_shows_failures_and_thumbnails_and_retries_them_all(cluster, brows
     line = "test {} -lt 3 -o -e '%s' || { echo too big >&2; exit 1; }; " % gate
     line += GIF + " >{}.gif"
     assert first.ask("map", "--name", "pics", line, "--", *"1234")[0] == 1
-    browser.show("jobs", "pics", "2 done", "2 failed", "too big")
+    browser.show("jobs", "pics", "2 done", "2 failed on ")
+    browser.show("job/pics", "too big")
     loaded = "return Array.from(document.images).filter(i => i.naturalWidth).length"
     until("two thumbnails", lambda: browser.run(loaded) == 2)
     gate.write_text("")
     browser.show("job/pics", "Failures")
-    browser.click("Retry all")
+    browser.click("Retry failed")
     until("all done", lambda: "4 done" in browser.text())
     until("all thumbnails", lambda: browser.run(loaded) == 4)
     browser.run("document.querySelector('.thumbs a').click()")
@@ -196,7 +198,8 @@ def test_nothing_overflows_and_no_word_is_broken(cluster, browser, width):
     running = first.add("sleep 60 # " + "w" * 200, name=name)
     waiting = first.add("true", "queue:done " + running)
     views = {
-        "jobs": "Recent failures",
+        "jobs": "cores busy",
+        "finished": "with failures",
         "job/" + job: "Failures",
         "nodes": "Network",
         "tasks": "found",
@@ -242,7 +245,7 @@ def test_pause_really_pauses_a_node(cluster, browser):
     browser.show("nodes", "Pause")
     browser.click("Pause")
     until("paused", lambda: states() == ["paused", "ready", "ready"])
-    browser.show("nodes", "Paused:", "Resume")
+    browser.show("nodes", "Paused: leoronic pause", "Resume")
     browser.click("Resume")
     until("resumed", lambda: states() == ["ready"] * 3)
 
@@ -253,13 +256,52 @@ def test_delete_asks_first(cluster, browser):
     first.add("sleep 60", name="precious")
     browser.show("task/precious", "running")
     browser.click("Delete")
-    assert "precious" in browser.answer(is_yes=False)
+    assert "precious, added by " in browser.answer(is_yes=False)
     browser.show("tasks", "precious")
     assert first.state("precious") == "running"
     browser.show("task/precious", "Attempts")
     browser.click("Delete")
     browser.answer(is_yes=True)
     until("deleted", lambda: first.state("precious") == "deleted")
+
+
+@pytest.mark.slow
+def test_running_jobs_and_all_nodes_fit_one_screen_and_delete_names_the_owner(
+    cluster, browser, address
+):
+    names = ["wide1", "wide2", "wide3"]
+    for node, name in zip(cluster.nodes, names):
+        node.call("leoronic_add", "--name", name, "sleep 600")
+    browser.show("jobs", *names, "3 of 12 cores busy", "working directory")
+    bottom = "return document.getElementById(arguments[0]).getBoundingClientRect()"
+    for width in (390, 1280):
+        browser.set_viewport(width, 700)
+        for part in ("unfinished", "machines"):
+            assert browser.run(bottom + ".bottom + scrollY", part) <= 700
+    owner = json.loads(request(address[0] + "api/job/wide2")[1])["owner"]
+    assert owner.endswith(cluster.nodes[1].address)
+    browser.show("job/wide2", "List all of its tasks")
+    browser.click("Delete")
+    assert "wide2, added by " + owner in browser.answer(is_yes=False)
+    cluster.nodes[0].call("leoronic_del_task", "--yes", *names)
+
+
+@pytest.mark.slow
+def test_the_title_of_a_hidden_tab_follows_a_job(cluster, browser):
+    def has_title(start):
+        return browser.run("return document.title").startswith(start)
+
+    first, gate = cluster.nodes[0], cluster.nodes[0].top / "title"
+    hide = "Object.defineProperty(document, 'hidden', {value: 1, configurable: true})"
+    line = "[ {} = 1 ] && exit; until [ -e '%s' ]; do sleep 0.1; done; false" % gate
+    browser.run(hide)
+    try:
+        first.call("leoronic_map", "--no-wait", "--name", "half", line, "--", "1", "2")
+        until("progress", lambda: has_title("50% half"))
+        gate.touch()
+        until("the outcome", lambda: has_title("1 failed: half"))
+    finally:
+        browser.run("delete document.hidden")
 
 
 @pytest.mark.slow
@@ -417,5 +459,5 @@ def test_a_killed_node_is_lost_and_the_page_says_where_to_continue(cluster, brow
     third.kill9()
     until("lost", lambda: "lost" in browser.text())
     first.stop()
-    until("gone", lambda: "To continue, run leoronic_web on" in browser.text())
+    until("gone", lambda: 'To continue, run "leoronic web" on' in browser.text())
     assert "@127.0.0.92" in browser.text()
