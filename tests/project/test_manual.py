@@ -23,7 +23,12 @@ PATHS = [CHECKOUT / "README.md", CHECKOUT / "tests/README.md"]
 PATHS += sorted(CHECKOUT.glob("docs/*.md"))
 PAGES = {str(p.relative_to(CHECKOUT)): p.read_text(encoding="utf-8") for p in PATHS}
 README_LINES_MAX = 150
-DEVELOPERS_PAGES = "docs/contributing.md", "docs/internals.md", "docs/running.md"
+DEVELOPERS_PAGES = "docs/contributing.md", "docs/internals.md"
+FUNCTIONS_SHOWN = {
+    "docs/install.md": ["leoronic_run"],  # where the functions are explained
+    "docs/upgrading.md": ["leoronic_stop"],  # typed in version 1.0
+    "docs/contributing.md": ["leoronic_count"] * 3,  # source code
+}
 EXAMPLE_FILES = {"commands/tasks/count.py", "leoronic.py", "re.py", "train.py"}
 
 
@@ -59,13 +64,28 @@ def test_the_conditions_are_the_grammar():
     assert sorted(shown) == sorted(conditions.HELP)
 
 
-def test_every_function_that_is_mentioned_exists():
+@pytest.mark.parametrize("page", PAGES)
+def test_commands_have_one_spelling(page):
+    functions = re.findall(r"(?<![.\w])leoronic_(?!utilities)[a-z]\w*", PAGES[page])
+    assert functions == FUNCTIONS_SHOWN.get(page, [])
+
+
+def test_every_verb_that_is_mentioned_exists():
     source = (CHECKOUT / "leoronic_utilities").read_text()
-    real = set(re.findall(r"^(leoronic_[a-z]\w*)\(\)", source, re.MULTILINE))
+    real = set(re.findall(r"^leoronic_([a-z]\w*)\(\)", source, re.MULTILINE))
     text = "".join(PAGES.values())
-    mentioned = set(re.findall(r"(?<![.\w])leoronic_[a-z]\w*", text))
-    assert mentioned - real <= {"leoronic_utilities", "leoronic_count"}  # an example
-    assert real <= mentioned
+    mentioned = set(re.findall(r"(?m)(?:^ *|`|[$|;] )leoronic ([a-z]\w*)", text))
+    assert mentioned - real <= {"help", "join", "update", "borrow"}  # the launcher's
+    assert real - mentioned <= set(re.findall(r"\| \[(\w+)\]", text))  # other names
+
+
+def test_the_readme_starts_with_two_commands_and_a_job_in_plain_words():
+    readme = PAGES["README.md"]
+    screen = "\n".join(readme.splitlines()[:24])
+    assert "\nbash leoronic map " in screen and "\nbash tests/run " in screen
+    opening = "".join(readme.split("\n## ")[:2])
+    assert "leoronic join" in opening and "--notify" in opening
+    assert not re.findall(r"(?i)\b(node|comrade|ghost|cookie|view)s?\b", opening)
 
 
 def test_links_lead_somewhere():

@@ -13,6 +13,7 @@ from tests.support.helpers import CHECKOUT
 PACKAGES = {  # on Debian, where the name differs
     **{"cc": "gcc", "ip": "iproute2", "getfacl": "acl", "setfacl": "acl"},
     **{"mkfs.exfat": "exfatprogs", "mount.exfat-fuse": "exfat-fuse"},
+    "convert": "imagemagick",
 }
 
 

@@ -1,0 +1,168 @@
+"""The recipes and the README's job, typed as the pages have them, on tiny inputs."""
+
+import gzip
+import http.server
+import os
+import zipfile
+
+import pytest
+
+from tests.support import requires
+from tests.support.helpers import CHECKOUT
+from tests.support.manual_examples import fenced
+from tests.support.nodes import PATIENCE_S, Member
+
+pytestmark = pytest.mark.slow
+
+SECTIONS = (CHECKOUT / "docs/recipes.md").read_text("utf-8").split("\n## ")[1:]
+RECIPES = dict(section.split("\n", 1) for section in SECTIONS)
+README = fenced("sh", (CHECKOUT / "README.md").read_text("utf-8"))
+
+
+def recipe(title, kind="sh"):
+    (block,) = fenced(kind, RECIPES[title])
+    return block
+
+
+@pytest.fixture(scope="module")
+def node():
+    with Member(env={"LEORONIC_CORES": "2"}) as member:
+        yield member
+
+
+@pytest.fixture
+def home(tmp_path):
+    (tmp_path / "leoronic").symlink_to(CHECKOUT)
+    return tmp_path
+
+
+@pytest.fixture
+def folder(home):
+    (home / "work").mkdir()
+    return home / "work"
+
+
+@pytest.fixture
+def bash(node, home, folder):
+    """Return a function that types lines, which must succeed, and gives their output."""
+    python = os.path.dirname(os.environ["LEORONIC_PYTHON"])
+    shell = {"HOME": str(home), "PATH": f"{home}/bin:{python}:{os.environ['PATH']}"}
+
+    def type_lines(lines, **env):
+        code, out, err = node.sh("set -e\n" + lines, cwd=folder, env={**shell, **env})
+        assert code == 0, (lines, out, err)
+        return out.decode()
+
+    return type_lines
+
+
+def test_every_recipe_has_a_test():
+    names = {"test_" + title.lower().replace(" ", "_") for title in RECIPES}
+    assert names and names <= set(globals())
+
+
+def test_the_readmes_first_command(bash):
+    printed = bash("cd ~/leoronic\n" + README[0].splitlines()[0])
+    assert printed == bash("cd ~/leoronic; for f in docs/*.md; do wc -l $f; done")
+
+
+def test_the_readmes_photos(bash, home):
+    requires.programs("convert")
+    bash("mkdir ~/bin ~/photos; convert -size 8x4 xc:red xc:blue ~/photos/%d.jpg")
+    desktop = home / "bin/notify-send"  # The real one needs a desktop.
+    desktop.write_text('#!/bin/sh\necho "$1" >>~/shown\n')
+    desktop.chmod(0o755)
+    (job,) = [block for block in README if "--notify" in block]
+    bash(job + "until [ -s ~/shown ]; do sleep 0.1; done")
+    assert (home / "shown").read_text() == "2 photos done, 0 failed\n"
+    assert bash("identify -format '%wx%h ' ~/photos/small/*") == "4x2 4x2 "
+
+
+def test_photos(bash, folder):
+    requires.programs("convert")
+    bash("convert -size 3200x8 xc:red 'a b.jpg'\n" + recipe("Photos"))
+    first = (folder / "small/a b.jpg").stat().st_mtime_ns
+    bash("convert -size 8x4 xc:blue new.jpg\n" + recipe("Photos"))
+    assert bash("identify -format '%wx%h ' small/*") == "1600x4 8x4 "
+    assert (folder / "small/a b.jpg").stat().st_mtime_ns == first
+
+
+def test_video(bash):
+    requires.programs("ffmpeg")
+    bash("ffmpeg -f lavfi -i testsrc=d=1:r=3:s=32x32 -c:v mjpeg 'a b.mov'")
+    bash(recipe("Video"))
+    probe = "ffprobe -show_entries stream=width,nb_frames -of csv=p=0 'a b.mp4'"
+    assert bash(probe) == "32,3\n"
+
+
+def test_a_venv(bash, folder):
+    wheel = "adder-1-py3-none-any.whl"
+    metadata = {
+        "METADATA": "Metadata-Version: 2.1\nName: adder\nVersion: 1\n",
+        "WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n",
+        "RECORD": "",
+    }
+    with zipfile.ZipFile(folder / wheel, "w") as archive:
+        archive.writestr("adder.py", "def add(path): return sum(map(int, open(path)))")
+        for name, text in metadata.items():
+            archive.writestr("adder-1.dist-info/" + name, text)
+    (folder / "requirements.txt").write_text("./" + wheel)
+    (folder / "analyse.py").write_text("import adder, sys; print(adder.add(sys.argv[1]))")
+    bash("mkdir data; seq 3 >data/a.csv; seq 4 >data/b.csv")
+    bash(recipe("A venv"), PIP_NO_INDEX="1", PIP_DISABLE_PIP_VERSION_CHECK="1")
+    assert bash("cat data/a.out data/b.out") == "6\n10\n"
+
+
+def test_a_sweep(bash, folder):
+    (folder / "train.py").write_text("import sys; print(*sys.argv[2::2])")
+    bash(recipe("A sweep"))
+    scores = [f"{rate} {seed}" for rate in (0.1, 0.01) for seed in (1, 2, 3)]
+    assert (folder / "scores.txt").read_text().splitlines() == scores
+
+
+def test_a_chain(bash, folder):
+    (folder / "a.txt").write_text("pear\nfig\n")
+    (folder / "b.txt").write_text("pear\n")
+    bash(recipe("A chain"))
+    assert (folder / "counts").read_text().split() == ["1", "fig", "2", "pear"]
+
+
+def test_a_nightly_job(bash, folder):
+    (folder / "a.log").write_text("today\n")
+    line = recipe("A nightly job")
+    # In this zone it is about noon, so 22:00 cannot arrive during the test.
+    noon = "export TZ=ZZZ$(($(date -u +%-H) - 12))\n"
+    assert "it starts in" in bash(noon + line + "leoronic why tonight")
+    bash("leoronic del_task tonight")
+    assert not (folder / "a.log.gz").exists()
+    bash(line.replace("22:00", "+1s").replace("tonight", "soon") + "leoronic wait soon")
+    assert bash("zcat a.log.gz") == "today\n"
+
+
+def test_a_nightly_job_from_cron(bash):
+    line = recipe("A nightly job", "crontab").split(None, 5)[5]
+    assert "%" not in line  # cron would end the command there
+    for day in ("Monday", "Tuesday"):
+        bash(f"mkdir -p ~/logs; echo {day} >~/logs/a.log")
+        bash('PATH=/usr/bin:/bin /bin/sh -c "$LINE"', LINE=line)
+        assert bash("zcat ~/logs/*.gz*") == day + "\n"
+
+
+def test_a_notification(bash, folder):
+    requires.programs("curl")
+    posted = []
+
+    class Webhook(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            posted.append(self.rfile.read(int(self.headers["Content-Length"])))
+            self.send_response(204)
+            self.end_headers()
+
+    for name in ("a.gz", "b.gz"):
+        (folder / name).write_bytes(gzip.compress(b"whole"))
+    (folder / "c.gz").write_bytes(b"damaged")
+    with http.server.HTTPServer(("127.0.0.1", 0), Webhook) as server:
+        server.timeout = PATIENCE_S
+        bash(recipe("A notification"), WEBHOOK=f"http://127.0.0.1:{server.server_port}")
+        server.handle_request()
+    assert posted == [b"check: 2 good, 1 bad"]
