@@ -44,7 +44,7 @@ def folder(home):
 
 @pytest.fixture
 def bash(node, home, folder):
-    """Return a function that types lines, which must succeed, and gives their output."""
+    """Return a function that types lines, which must succeed, for their output."""
     python = os.path.dirname(os.environ["LEORONIC_PYTHON"])
     shell = {"HOME": str(home), "PATH": f"{home}/bin:{python}:{os.environ['PATH']}"}
 
@@ -107,7 +107,9 @@ def test_a_venv(bash, folder):
         for name, text in metadata.items():
             archive.writestr("adder-1.dist-info/" + name, text)
     (folder / "requirements.txt").write_text("./" + wheel)
-    (folder / "analyse.py").write_text("import adder, sys; print(adder.add(sys.argv[1]))")
+    (folder / "analyse.py").write_text(
+        "import adder, sys; print(adder.add(sys.argv[1]))"
+    )
     bash("mkdir data; seq 3 >data/a.csv; seq 4 >data/b.csv")
     bash(recipe("A venv"), PIP_NO_INDEX="1", PIP_DISABLE_PIP_VERSION_CHECK="1")
     assert bash("cat data/a.out data/b.out") == "6\n10\n"
