@@ -115,8 +115,8 @@ class ConditionKind(Enum):
         "REGEX",
         "all other tasks whose command matches REGEX are complete with exit 0",
     )
-    DONE = "queue:done", "ID", "the task ID is complete"
-    AFTER = "queue:after", "ID", "the task ID is complete with exit 0"
+    DONE = "queue:done", "ID", "the task or job ID is complete"
+    AFTER = "queue:after", "ID", "the task or job ID is complete with exit 0"
     TAG = "worker:tag", "TAG", "the node has the tag TAG"
     HAS_FILE = (
         "worker:has_file",
@@ -180,8 +180,8 @@ class Condition(str):
 
     @property
     def is_on_job(self) -> bool:
-        """Whether it waits for the success of a job. The argument is then a label."""
-        return "/" in self and self.kind is ConditionKind.AFTER
+        """Whether it waits for a whole job. The argument is then a label."""
+        return "/" in self and self.kind in ON_ONE_TASK
 
     @property
     def placed_name(self) -> str:

@@ -83,7 +83,7 @@ class Core(Node):
         self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
         self.ghosts = self._clairvoyance.ghosts
         self._dead_ends = DeadEnds(self.scheduler, self.members, self)
-        self._adder = Adder(queue, self.disk, me.writer, me.name, self)
+        self.adder = Adder(queue, self.disk, me.writer, me.name, self)
         self._releases = Releases(self.pausing, self.scheduler, self)
         self._races: Races | None = None  # until a task has --race
         self._awaited: dict[str, float] = {}  # a comrade's id -> until when
@@ -108,7 +108,7 @@ class Core(Node):
             self.scheduler.lose(writer)
         self._await(set(known) or self.queue.writers.keys() - set(former), START_S)
         # Continuing the numbers keeps short prefixes of ids unique across restarts.
-        self._adder.count = min(self.queue.lamport, NUMBER_MAX // 2)
+        self.adder.count = min(self.queue.lamport, NUMBER_MAX // 2)
         self.refresh()
 
     def _await(self, others: Iterable[str], seconds: float) -> None:
@@ -149,7 +149,7 @@ class Core(Node):
         self._look_around()
         if self.scheduler.scan():
             self.turn_by(self.now)
-        self._adder.step()
+        self.adder.step()
         local = {ghost.writer: link for link, ghost in self.ghosts.items()}
         local[self.me.writer] = ""
         self._releases.step(local, self.scheduler.workers, self.members.facts_of)
@@ -313,12 +313,12 @@ class Core(Node):
                 tracker = adding if wait_for_files else None
                 self.safety.secure_added(callback, keys, are_all_new, tracker)
 
-        self._adder.add(tasks, wall, account, on_added)
+        self.adder.add(tasks, wall, account, on_added)
         return adding
 
     def is_being_added(self, name: str) -> bool:
         """Return whether a task with this id is on its way into the queue."""
-        return self._adder.is_reserved(name)
+        return self.adder.is_reserved(name)
 
     def delete(self, keys: Iterable[str], callback: OnAcked | None = None) -> None:
         """Delete tasks, which stops those that are running."""

@@ -89,6 +89,7 @@ class NewTask(NamedTuple):
     origin: str = ""  # of a retry: the key of the first try
     home: str = ""  # NODE:DIRECTORY
     value: str = ""  # of a map: the value that this task is for
+    key: str = ""  # from Adder.reserve, if it must be known before the task is added
 
 
 class Detail(TypedDict, total=False):

@@ -88,6 +88,13 @@ class Records(Mapping[str, Record]):
         if len(self._recent) > RECENT_MAX:
             del self._recent[next(iter(self._recent))]
 
+    def head(self, key: str) -> tuple[int, str, State]:
+        """Return a record's order, key and state, without unpacking it."""
+        if key in self.live:
+            return self.live[key].order, key, self.live[key].state
+        order, state, _ = _HEAD.unpack_from(self.packed[key])
+        return order, key, _STATES[state]
+
     def heads(self) -> Iterator[tuple[int, str, State]]:
         """Yield the order, key and state of each record, without unpacking any."""
         for key, packed in self.packed.items():

@@ -42,6 +42,7 @@ from records.ended import Ended
 from roles.machine_sharing import Sharing
 from roles.node_files import TaskFiles
 from roles.node_requests import Requests
+from roles.notice_services import NoticeServices
 from roles.output_readers import serve_pieces
 
 CoreT = TypeVar("CoreT", bound=Node)
@@ -64,6 +65,7 @@ class Machine(Generic[CoreT]):
         self.is_detached = False  # True once stderr is the log
         self.stop_by: float | None = None  # the deadline, once it is stopping
         self._stuck = ""  # why this node takes no tasks, as the user was last told
+        self._notices: NoticeServices | None = None  # A pilot has none.
         notices = [
             node_settings.place_notice(config),
             *self.store.open(config.former_homes),
@@ -143,6 +145,7 @@ class Machine(Generic[CoreT]):
         """Start accepting commands and signals."""
         keep_sources(self.config.home)
         self.task_files.try_views()
+        self._notices = NoticeServices(self.control, self.tell)
         self.control.open(self.config.home)
         address = self.core.executor.offer["address"]
         self.loop.in_thread(resume_metrics, self.config, address)
@@ -270,6 +273,7 @@ class Machine(Generic[CoreT]):
             "wall": time.time(),
             "stuck": self.core.executor.offer["stuck"],
             "problems": self.store.problems()
+            + (self._notices.problems() if self._notices else [])
             + self.keyring.problems()
             + self.sharing.problems(),
         }

@@ -42,12 +42,37 @@ class Adder:
         self._writer, self._name = writer, name
         self._lists: list[Iterator[bool]] = []
         self._reserved: dict[str, str] = {}  # own ids in those lists -> their keys
+        self._growing: list[str] = []  # see `hold`
 
     def add(
         self, tasks: list[NewTask], wall: float, account: str, then: OnAdded
     ) -> None:
         """Start adding tasks. The list is emptied, which saves 10 MiB for 100,000."""
-        self._lists.append(self._add(tasks, wall, account, then))
+        job = tasks[0].label or tasks[0].key if tasks else ""
+
+        def on_added(keys: list[str], are_new: bool, error: ValueError | None) -> None:
+            self.release(job)
+            then(keys, are_new, error)
+
+        self.hold(job)
+        self._lists.append(self._add(tasks, wall, account, on_added))
+
+    def reserve(self, count: int) -> list[str]:
+        """Return unused keys, for tasks that are about to be added."""
+        first, self.count = self.count + 1, self.count + count
+        return ["%d-%s" % (first + n, self._writer) for n in range(count)]
+
+    def hold(self, job: str) -> None:
+        """Note that a job is getting tasks; `job` is its label, or its first key."""
+        self._growing.append(job)
+
+    def release(self, job: str) -> None:
+        """Undo one `hold`."""
+        self._growing.remove(job)
+
+    def is_growing(self, job: str) -> bool:
+        """Return whether this comrade is adding tasks to a job, or is about to."""
+        return job in self._growing
 
     def is_reserved(self, name: str) -> bool:
         """Return whether a task with this id is in one of the lists."""
@@ -123,8 +148,7 @@ class Adder:
                 text = "ID is %s; it belongs to another task; choose another"
                 raise IdConflict(text % task.name)
         else:
-            self.count += 1
-            key = "%d-%s" % (self.count, self._writer)
+            key = task.key or self.reserve(1)[0]
         split_key(key)  # A misbehaving peer may have used up all numbers.
         return self._queue.new(key, task, self._name, wall)
 

@@ -11,7 +11,7 @@ from commands.following import lookup, reasons
 from commands.port.call import Call
 from commands.port.errors import CommandError, IdTaken, Refused, UsageError
 from commands.port.wording import amount
-from conditions import ON_ONE_TASK, Condition, ConditionKind
+from conditions import ON_ONE_TASK, Condition
 from node.futures import LoopFuture, spawn
 from records.keys import is_name
 from records.record import NewTask, Record
@@ -43,7 +43,7 @@ def resolve_condition(
     try:
         return kind.of(keys.get(name) or lookup.find_task(core, name).root)
     except CommandError as error:
-        label = core.queue.last_under(name) if kind is ConditionKind.AFTER else ""
+        label = core.queue.last_under(name)
         if label and name in core.deliveries.growing_jobs():
             raise Refused(
                 f"the tasks of {name} are still being added. Try again when all are"
@@ -71,12 +71,13 @@ async def add_to_queue(
     wait_for_files: bool = True,
     is_tied: bool = False,
     is_quiet: bool = False,
+    is_followed: bool = False,
 ) -> list[Record]:
     """Add tasks, all or none, and return their records. The list is used up.
 
     With `wait_for_files`, it returns once their inputs are on a second machine. Tasks
     that are `is_tied` to the caller are deleted if it leaves before that. `is_quiet`
-    omits the warnings.
+    omits the warnings. If the add `is_followed` by a wait, that names the obstacles.
     """
     core = call.core
     if not tasks:
@@ -103,11 +104,13 @@ async def add_to_queue(
         call.err(acked.note)
     call.unwaited.update(acked.keys)
     added = [record for record in map(core.queue.records.get, acked.keys) if record]
-    if is_tied or is_quiet:
+    if is_tied or is_quiet or is_followed:
         return added
+    said = {""}
     for record in added[-CHECKED_MAX:]:
         obstacle = reasons.impossible(core, record)
-        if obstacle:
+        if obstacle not in said:
+            said.add(obstacle)
             call.err(f"{record.shown} can't start as things are: {obstacle}")
     return added
 

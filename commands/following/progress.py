@@ -6,22 +6,31 @@ line every few seconds, if the counts have changed.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
+from typing import TYPE_CHECKING
 
 from commands.following import reasons
 from commands.following.lookup import awaited, is_open, title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
+from commands.port.columns import cut
 from commands.port.errors import Refused
 from commands.port.wording import counted
 from node.futures import NEVER
 from node.units import format_duration, format_size
 from records.record import Record, State
 
+if TYPE_CHECKING:
+    from cluster.departure import Departure
+
 UPDATE_S = 0.5
 TASKS_PER_EXTRA_S = 50000  # counting takes time, so a long list is counted less often
 LOG_S = 5.0
-BAR_CHARS = 20
+BAR_CHARS, BAR_CHARS_MIN = 20, 5
+TEXT_CHARS_MIN = 20  # before the advice, on a narrow terminal
+EXPLAINED_MAX = 10  # lines of waiting tasks that are examined in one update
+MAY_LEAVE, MUST_STAY = "this machine may be switched off", "keep this machine on"
 
 
 class Progress:
@@ -33,18 +42,22 @@ class Progress:
         self._total = len(records)
         self._left_at_start = len(awaited(core, records))
         self._started_at = core.now
-        self._seen_version = -1
+        self._seen_version = -1, -1
         # Output may be about to appear, so only a silent wait draws its line at once.
         self._update_at = core.now + (0.0 if is_logged else UPDATE_S)
         self._is_logged = is_logged and not call.caller.is_terminal(2)
         self._log_at = core.now + LOG_S
         self._counts = self._logged_counts = ""
         self._has_explained = False
+        self._departure: Departure | None = None
 
     @property
     def due_at(self) -> float:
         """When `update` has something to do."""
-        is_stale = self._seen_version != self._call.core.queue.version
+        core = self._call.core
+        is_stale = self._seen_version != (core.queue.version, core.members.version)
+        # The advice also depends on copies, which arrive without a change of either.
+        is_stale |= self._departure is not None and len(core.scheduler.workers) > 1
         update_at = self._update_at if is_stale else NEVER
         has_news = self._is_logged and self._counts != self._logged_counts
         return min(update_at, self._log_at if has_news else NEVER)
@@ -55,7 +68,7 @@ class Progress:
         Raise Refused if none of the remaining tasks can ever start.
         """
         call, core = self._call, self._call.core
-        self._seen_version = core.queue.version
+        self._seen_version = core.queue.version, core.members.version
         self._update_at = core.now + UPDATE_S + len(records) / TASKS_PER_EXTRA_S
         left = awaited(core, records)
         states = Counter(records.states())
@@ -70,14 +83,31 @@ class Progress:
         await self._check_hope(left)
 
     def _explain_standstill(self, left: list[Record]) -> None:
-        """Say once if the next task waits for a machine with its programs or size."""
-        if left and left[-1].state is State.WAITING and not self._has_explained:
-            why = reasons.unequipped(self._call.core, left[-1])
-            if not why and self._call.name == "run":  # The others say it when they add.
-                why = reasons.too_large(self._call.core, left[-1])
+        """Say once if a task waits for a machine with its programs or size."""
+        if self._has_explained:
+            return
+        core = self._call.core
+        # The list is in reverse, so this keeps the first task of each line.
+        firsts = {id(r.line): r for r in left if r.state is State.WAITING}
+        for record in sorted(firsts.values())[:EXPLAINED_MAX]:
+            why = reasons.unequipped(core, record) or reasons.too_large(core, record)
             if why:
                 self._has_explained = True
-                self._call.err(f"{title(left[-1])} waits for another machine. {why}")
+                self._call.err(f"{title(record)} waits for another machine. {why}")
+                return
+
+    def _advice(self, unfinished: list[Record]) -> str:
+        """Say whether the caller's machine may be switched off, if there are others."""
+        from cluster.departure import Departure, Leave
+
+        call = self._call
+        self._departure = self._departure or Departure(call.core, own_writer(call))
+        leave = self._departure.decide(unfinished)
+        if leave is Leave.ALONE:
+            return ""
+        if leave is Leave.NO or call.bookmark.is_tied:
+            return MUST_STAY
+        return MAY_LEAVE if leave is Leave.YES else f"{MUST_STAY} for now"
 
     def _line(self, left: list[Record], is_running: bool) -> str:
         core = self._call.core
@@ -85,18 +115,30 @@ class Progress:
         if not unfinished:
             size = format_size(sum(_result_bytes(record) for record in left))
             return f"receiving the results of {counted(len(left))}: {size}"
+        advice = self._advice(unfinished)
+        tail = advice and f"  {advice}"
+        room = max(self._call.caller.columns - 1 - len(tail), TEXT_CHARS_MIN)
         if self._total == 1 or not is_running:
             next_task = unfinished[-1]
             text, why = reasons.ending(next_task), reasons.reason(core, next_task)
             text += f": {why}" if why else ""
-            return text if self._total == 1 else f"{self._counts}; {text}"
+            text = text if self._total == 1 else f"{self._counts}; {text}"
+            # Why nothing runs matters more than a reminder to change nothing.
+            if len(text) > room and advice != MAY_LEAVE:
+                return text
+            return cut(text, room) + tail
         text = self._counts
         finished_here = self._left_at_start - len(left)
         if finished_here > 0:
             seconds_each = (core.now - self._started_at) / finished_here
             text += f", {format_duration(seconds_each * len(left))} left"
-        filled = BAR_CHARS * (self._total - len(left)) // self._total
-        return f"{text}  [{('#' * filled).ljust(BAR_CHARS, '.')}]"
+        if len(text) > room:
+            text = re.sub(r", \d+ running", "", text)
+        width = min(BAR_CHARS, room - len(f"{text}  []"))
+        if width >= BAR_CHARS_MIN:
+            filled = width * (self._total - len(left)) // self._total
+            text += f"  [{('#' * filled).ljust(width, '.')}]"
+        return cut(text, room) + tail
 
     def _log(self) -> None:
         now = self._call.core.now
@@ -119,6 +161,11 @@ class Progress:
                 f"{counted(len(left))} can't start: {blocker}. "
                 f"See: leoronic_why {left[-1].shown}"
             )
+
+
+def own_writer(call: Call) -> str:
+    """Return the writer of the node on the caller's machine."""
+    return call.ghost or call.core.me.writer
 
 
 def _result_bytes(record: Record) -> int:

@@ -242,7 +242,8 @@ def shown_condition(core: Core, condition: Condition) -> str:
     if kind is ConditionKind.ON:
         return f"--on {argument}"
     if condition.is_on_job:
-        return "--after " + Label(argument).name
+        name = Label(argument).name
+        return f"--after {name}" if kind is ConditionKind.AFTER else kind.of(name)
     record = core.queue.records.get(argument) or core.queue.newest(argument)
     return kind.of(record.shown) if record is not None else condition
 

@@ -73,6 +73,11 @@ class Bookmark:
         """Say which function takes over after a restart, and with which arguments."""
         self._ending, self._facts = ending, facts
 
+    @property
+    def is_tied(self) -> bool:
+        """Whether the call's tasks are deleted if its caller leaves."""
+        return self._ending in ("run", "everywhere")
+
     def save(self, nodes: Sequence[str]) -> Saved | None:
         """Return the bookmark, if the call could continue from it right now."""
         place = self.place() if self._ending and self.place else WaitPosition()

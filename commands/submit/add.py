@@ -5,6 +5,7 @@ from __future__ import annotations
 from commands.adding.enqueue import add_and_print_ids
 from commands.adding.options import Options
 from commands.port.call import Call
+from commands.submit.notifying import Notification
 from commands.submit.steps import build_single
 
 
@@ -14,6 +15,10 @@ async def add(call: Call) -> None:
     Like leoronic_run, but it does not wait: the results come back on their own,
     even if you log out. The options are those of leoronic_run.
     """
-    built = await build_single(call, Options(call, "add"))
+    options = Options(call, "add")
+    notification = Notification(call, options)
+    built = await build_single(call, options)
     if built is not None:
-        await add_and_print_ids(call, built.tasks)
+        with notification:
+            await notification.arrange(built.tasks, built.tasks[0].label)
+            await add_and_print_ids(call, built.tasks)

@@ -11,6 +11,7 @@ from commands.following.unread_outputs import UnreadOutputs
 from commands.machines.nodes import node_rows
 from commands.port.call import Call
 from commands.port.errors import Refused
+from commands.submit.notifying import Notification
 from commands.tasks import wait
 from conditions import ConditionKind
 from node.futures import Cancelled
@@ -19,7 +20,7 @@ from records.record import NewTask, Record
 LINE_BYTES_MAX = 1 << 20  # A longer line is split, so that memory stays bounded.
 
 
-async def run_everywhere(call: Call, task: NewTask) -> int:
+async def run_everywhere(call: Call, task: NewTask, notification: Notification) -> int:
     """Run a task once on each machine. Return 0 only if it succeeded on all of them."""
     places, problems = _places(call)
     copies = [
@@ -31,7 +32,9 @@ async def run_everywhere(call: Call, task: NewTask) -> int:
         )
         for place, name in places.items()
     ]
-    records = await add_to_queue(call, copies, wait_for_files=False, is_tied=True)
+    with notification:
+        await notification.arrange(copies, task.label)
+        records = await add_to_queue(call, copies, wait_for_files=False, is_tied=True)
     return await _collect(call, records, problems)
 
 

@@ -12,11 +12,12 @@ from commands.port.call import Call
 from commands.port.errors import CommandError, Refused
 from commands.port.wording import counted
 from commands.submit.building import Builder
+from commands.submit.notifying import Notification
 from records.record import UNFINISHED, Label, NewTask, Record, State
 
 
 async def add_while_reading(
-    call: Call, first: list[NewTask], rest: Builder
+    call: Call, first: list[NewTask], rest: Builder, notification: Notification
 ) -> list[Record]:
     """Add the first tasks, which have their label, and the rest as they are made."""
     name, total = Label(first[0].label).name, len(first) + rest.remaining
@@ -26,14 +27,14 @@ async def add_while_reading(
     hold = call.core.deliveries.hold(first[0].home, name)
     try:
         call.on_interrupt(f"only the first tasks of {name} were added. {remedy}")
-        added = await add_to_queue(call, first, wait_for_files=False)
+        added = await add_to_queue(call, first, wait_for_files=False, is_followed=True)
         while rest.remaining:
             call.progress(f"reading the input files: {len(added)} of {counted(total)}")
             try:
                 tasks = await rest.more_tasks()
                 if _was_stopped(call, added):
                     break
-                tasks = [task._replace(label=added[0].label) for task in tasks]
+                tasks = [notification.mark(task, added[0].label) for task in tasks]
                 added += await add_to_queue(call, tasks, False, is_quiet=True)
             except CommandError as error:
                 part = f"Only the first {len(added)} of {counted(total)} were added"

@@ -15,6 +15,7 @@ from commands.port.call import Call
 from commands.port.wording import counted, listed
 from commands.submit import building, growing, resuming, values
 from commands.submit.building import Built
+from commands.submit.notifying import Notification
 from commands.submit.resuming import Continuation
 from commands.submit.steps import announce, give_hint, print_dry_run
 from commands.tasks import wait
@@ -41,6 +42,7 @@ async def map_(call: Call) -> int:
     The other options are those of leoronic_run.
     """
     options = Options(call, "map")
+    notification = Notification(call, options)
     sweep = await values.read_values(call, options)
     home = building.home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
@@ -69,7 +71,9 @@ async def map_(call: Call) -> int:
         return 0
     try:
         with resuming.attending(call):
-            return await _run_job(call, options, built, continuation, label)
+            return await _run_job(
+                call, options, built, continuation, label, notification
+            )
     finally:
         if built.rest is not None:
             built.rest.close()
@@ -89,7 +93,12 @@ async def _earlier_tasks(
 
 
 async def _run_job(
-    call: Call, options: Options, built: Built, continuation: Continuation, label: str
+    call: Call,
+    options: Options,
+    built: Built,
+    continuation: Continuation,
+    label: str,
+    notification: Notification,
 ) -> int:
     """Add the tasks that are needed, and wait for the whole job."""
     count, name = len(built.tasks), Label(label).name
@@ -97,24 +106,30 @@ async def _run_job(
     built.tasks.clear()
     waits = "--no-wait" not in options
     added: list[Record] = []
-    if built.rest is not None:
-        added = await growing.add_while_reading(call, new, built.rest)
-        count = len(added)
-    if waits and count:
-        _say_on_interrupt(call, name)
-    if built.rest is None and (new or not count):
-        added = await add_to_queue(call, new, not waits)
+    earlier, reused, replaced = continuation[:3]
+    with notification:
+        kept = (earlier.keys[index] for index in reused.values())
+        later = 0 if built.rest is None else built.rest.remaining
+        await notification.arrange(new, label, kept, later)
+        if built.rest is not None:
+            added = await growing.add_while_reading(call, new, built.rest, notification)
+            count = len(added)
+        if waits and count:
+            _say_on_interrupt(call, name)
+        if built.rest is None and (new or not count):
+            added = await add_to_queue(call, new, not waits, is_followed=waits)
     if not waits:
         if count:
             call.line(name)
         return 0
     # Earlier successes are silent when resuming. Attaching prints the whole output.
-    earlier, reused, replaced = continuation[:3]
     records = _in_order(call, count, continuation, added, "--resume" in options)
     keys = [record.key for record in added]
     keys += [earlier.keys[index] for index in (*reused.values(), *replaced.values())]
     del added
-    return await _finish_map(call, records, name, count, keys, built)
+    code = await _finish_map(call, records, name, count, keys, built)
+    await notification.report()
+    return code
 
 
 async def resume_map(call: Call, records: TaskList, name: str, count: int) -> int:

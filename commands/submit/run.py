@@ -8,12 +8,14 @@ from commands.adding.option_help import lists_options
 from commands.adding.options import Options
 from commands.following import causes, lookup, reasons
 from commands.following.printing import BOTH
+from commands.following.progress import own_writer
 from commands.following.task_list import TaskList
 from commands.inputs import hints
 from commands.port.call import Call
 from commands.port.errors import NoSuchProgram, Refused, UsageError
 from commands.submit.building import Built
 from commands.submit.everywhere import run_everywhere
+from commands.submit.notifying import Notification
 from commands.submit.steps import build_single, give_hint
 from commands.tasks import wait
 from node.futures import Cancelled
@@ -36,6 +38,7 @@ async def run(call: Call) -> int:
         raise UsageError("--everywhere and --on exclude each other. Give only one")
     if "--everywhere" in options and options.get("--programs") == MINE:
         raise UsageError("--everywhere uses each machine's programs. Drop --programs")
+    notification = Notification(call, options)
     try:
         built = await build_single(call, options)
     except NoSuchProgram as error:
@@ -44,9 +47,16 @@ async def run(call: Call) -> int:
     if built is None:
         return 0
     if "--everywhere" in options:
-        return await run_everywhere(call, built.tasks[0])
-    records = await add_to_queue(call, built.tasks, wait_for_files=False, is_tied=True)
-    return await finish_run(call, lookup.listing(call, records), built)
+        code = await run_everywhere(call, built.tasks[0], notification)
+    else:
+        with notification:
+            await notification.arrange(built.tasks, built.tasks[0].label)
+            records = await add_to_queue(
+                call, built.tasks, wait_for_files=False, is_tied=True
+            )
+        code = await finish_run(call, lookup.listing(call, records), built)
+    await notification.report()
+    return code
 
 
 async def finish_run(call: Call, records: TaskList, built: Built | None = None) -> int:
@@ -69,8 +79,11 @@ async def finish_run(call: Call, records: TaskList, built: Built | None = None) 
 
 
 def _end_run(call: Call, record: Record) -> None:
-    """Say why the task of a run was unsuccessful, unless its own message says all."""
+    """Say why and where a run was unsuccessful, unless its own message says all."""
     detail, advice = reasons.detail(record), causes.next_step(call.core, [record])
     has_message = detail.get("err", (0, ""))[0] and record.state is State.FAILED
     if not has_message or advice or record.delivery_error:
         call.err(causes.describe(call.core, [record]))
+    elif record.runs[record.telling_run() or ""].worker != own_writer(call):
+        where = f"on {detail.get('node')} (exit {detail.get('exit')})"
+        call.err(f"{lookup.title(record)} failed {where}")

@@ -14,10 +14,13 @@ from commands.following.unread_outputs import unread_tasks
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.wording import counted
 from commands.tasks.del_task import matches, not_durable
+from node.links.services import Service
 from records.record import UNFINISHED, Record, State
 
 if TYPE_CHECKING:
     from cluster.core import Core
+
+ANSWER_S = 2.0  # for each comrade
 
 
 async def clean(call: Call) -> int:
@@ -41,7 +44,7 @@ async def clean(call: Call) -> int:
     else:
         keys, by_id = _all_tries(core, await matches(call, words, problems))
     if "force" not in options:
-        keys = await _without_unread(call, keys)
+        keys = await _without_watched(call, await _without_unread(call, keys))
     for key in dict.fromkeys(keys):
         await call.checkpoint()
         record = core.queue.records.get(key)
@@ -84,6 +87,21 @@ async def _without_unread(call: Call, keys: list[str]) -> list[str]:
     if kept:
         why = "because a running command has yet to print the output"
         call.err(f"kept {counted(len(kept))}, {why}")
+    return [key for key in keys if key not in kept]
+
+
+async def _without_watched(call: Call, keys: list[str]) -> list[str]:
+    """Leave out the finished tasks that a --notify has yet to count, and say so."""
+    core, watched = call.core, set()
+    for comrade in sorted(core.members.component):
+        answer = await call.role.streams.ask(comrade, Service.WATCHED, ANSWER_S)
+        for job in answer.get("jobs", ()):
+            watched.update(core.queue.labels.get(job) or core.scheduler.tries_of([job]))
+    kept = {key for key in watched.intersection(keys) if not lookup.is_open(core, key)}
+    if kept:
+        call.err(
+            f"kept {counted(len(kept))}, because a --notify command is still to run"
+        )
     return [key for key in keys if key not in kept]
 
 

@@ -85,6 +85,17 @@ class Service(str, Enum):
     # On a comrade: say which of some tasks have ended.
     ENDED = "ended"
 
+    # --- notifications ----------------------------------------------------------------
+
+    # Keep a --notify command that was typed on this machine.
+    NOTICE = "notice"
+    # Report how such a command has ended.
+    NOTIFIED = "notified"
+    # On a comrade: report how a job has ended, once it has.
+    JOB_END = "job_end"
+    # On a comrade: list the jobs that it is being asked about.
+    WATCHED = "watched"
+
     # --- the state of a node ----------------------------------------------------------
 
     # On a comrade: list the nodes of the cluster.

@@ -199,6 +199,12 @@ TASK_OPTIONS = (
         SHELL, OTHER, V1_2,
     ),
     TaskOption(
+        "--notify COMMAND",
+        "run this here when the job has ended, however it ended; it\n"
+        "sees $LEORONIC_JOB, $LEORONIC_DONE and $LEORONIC_FAILED",
+        ("run", "map", "add"), OTHER, V1_3,
+    ),
+    TaskOption(
         "--dry-run", "print the command and its files, and add nothing",
         SHELL, OTHER, V1_2,
     ),

@@ -30,7 +30,8 @@ LAYERS = {
         scheduling
         working
         base attachment clairvoyance
-        core ghostcore""",
+        core ghostcore
+        departure job_ends""",
     "node": """__init__ disk errors futures log loop patterns program terminal text tls
         units version wire
         config kept_sources
@@ -57,6 +58,7 @@ LAYERS = {
     "roles": """result_locations
         deliveries node_files output_readers machine_sharing shared_inputs
         starting updating node_requests
+        job_watch notices notice_services
         machine
         pilot""",
     "python": """leoronic snakemake_executor_plugin_leoronic""",

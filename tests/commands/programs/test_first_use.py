@@ -128,3 +128,9 @@ def test_only_a_start_that_succeeds_turns_the_temporary_node_off(tmp_path):
         other_program.listen()
         assert user.run()[0] == 111
     assert user.run("run", "true")[0] == 3
+
+
+def test_the_temporary_node_stays_for_the_notification(user):
+    command = "sleep 0.2; echo $LEORONIC_DONE $LEORONIC_FAILED >told"
+    assert user.run("map", "--notify", command, "exit {}", "--", "0", "0", "1")[0] == 1
+    assert (user.work / "told").read_text() == "2 1\n"

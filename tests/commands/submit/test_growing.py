@@ -53,8 +53,8 @@ class Job:
                 file.truncate(BATCH_BYTES_MIN)
         (directory / "c.hold").touch()
 
-    def start(self, command="head -1 {} | tee {}.out"):
-        line = MAP % (self.name, command)
+    def start(self, command="head -1 {} | tee {}.out", options=""):
+        line = MAP % (f"{self.name} {options}", command)
         self.process = subprocess.Popen(
             ["bash", "-c", 'source "$0"; ' + line]
             + [str(self.node.program / "leoronic_utilities")],
@@ -113,6 +113,14 @@ def test_the_first_tasks_run_during_the_adding_and_their_results_wait(job):
     job.release()
     assert job.end()[:2] == (0, "a\nb\nc\n")
     assert (job.ran(), job.results(), job.count("done")) == ("abc", "abc", 3)
+
+
+@on_both
+def test_the_notification_waits_for_the_last_task(job):
+    job.start("head -1 {}", "--notify 'echo notified of $LEORONIC_DONE'")
+    job.await_first()
+    job.release()
+    assert job.end()[2].endswith("notified of 3\n")
 
 
 @on_both

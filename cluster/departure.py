@@ -1,0 +1,204 @@
+"""Whether some tasks would finish if one machine were switched off. Pure (D6).
+
+They would if all of these hold for each of them:
+
+1. A comrade on another machine has its record, its inputs and its job's trace.
+2. It waits for no other task, whose needs and results are not known yet.
+3. The table of rules lets another machine run it while this one is away. That machine
+   takes tasks, and is not borrowed.
+4. If it was added here, it may need files or programs that its line does not name. So a
+   task of its job has already succeeded in the way in which it would run, and it may be
+   repeated, since a run that is waiting for one of this machine's files becomes void.
+
+A task that needs more than the earlier ones did cannot be foreseen. It waits.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from itertools import islice
+from typing import TYPE_CHECKING, Iterable, cast
+
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.eligibility import FIT, SOFTWARE, Board, Pairing, asks_of
+from cluster.scheduling.scheduler import Scheduler
+from records.record import SMALL_BYTES, Checking, Content, Record, State
+from records.ways import Way, way_of
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+
+DISK_STEP_BYTES = 64 << 20  # tasks whose inputs differ by less fit on the same disks
+UNPACKED_MAX = 50  # finished tasks of a job that are examined in one look: a few ms
+
+
+class Leave(Enum):
+    """Whether a machine may be switched off."""
+
+    ALONE = "there is no other machine"
+    NO = "a task needs it, or no other machine holds the queue"
+    NOT_YET = "copies or first results are still missing"
+    YES = "the other machines can finish"
+
+
+class _BoardWithout:
+    """The scheduler, as the rules would see it if only some workers remained."""
+
+    def __init__(self, scheduler: Scheduler, staying: dict[str, Worker]) -> None:
+        self._scheduler, self._staying = scheduler, staying
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._scheduler, name)
+
+    def caller_of(self, record: Record) -> Worker | None:
+        caller = self._scheduler.caller_of(record)
+        return caller if caller and caller.writer in self._staying else None
+
+
+class _Precedents:
+    """How the finished tasks of one job have succeeded."""
+
+    def __init__(self) -> None:
+        self._examined: set[str] = set()
+        self._successes: set[tuple[Way, str]] = set()  # with the worker's name
+        self._has_missed = False  # a plain workspace was not enough for one of them
+
+    def learn(self, core: Core, label: str) -> None:
+        records, keys = core.queue.records, core.queue.labels.get(label, ())
+        new = (k for k in keys if k in records.packed and k not in self._examined)
+        for key in islice(new, UNPACKED_MAX):
+            self._examined.add(key)
+            for run in records[key].runs.values():
+                self._has_missed |= "missed" in run.detail
+                if run.is_good:
+                    node = run.detail.get("node", "")
+                    self._successes.add((way_of(run.detail), node))
+
+    def cover(self, pairing: Pairing) -> bool:
+        way = pairing.choice.way
+        if way is Way.FULL:  # It is the same on every machine.
+            return any(each is way for each, _ in self._successes)
+        if way is Way.PLAIN and self._has_missed:
+            return False
+        return (way, pairing.worker.name) in self._successes
+
+
+class Departure:
+    """Answers repeatedly for the machine of a writer: this comrade or its ghost."""
+
+    def __init__(self, core: Core, writer: str) -> None:
+        self._core, self._writer = core, writer
+        self._staying: dict[str, Worker] = {}  # by writer
+        self._keepers: set[str] = set()  # the comrades among them
+        # The tasks that a keeper has. Their later changes may still be on the way.
+        self._copied: set[str] = set()
+        self._precedents: dict[str, _Precedents] = {}  # by label
+
+    def decide(self, unfinished: Iterable[Record]) -> Leave:
+        """Return whether the machine may be switched off, as far as these tasks go."""
+        self._look_around()
+        if not self._keepers:
+            return Leave.NO if self._staying else Leave.ALONE
+        answer = Leave.YES
+        jobs: set[str] = set()
+        kinds: set[object] = set()
+        for record in unfinished:
+            label = record.label
+            if label not in jobs:
+                jobs.add(label)
+                precedents = self._precedents.setdefault(label, _Precedents())
+                precedents.learn(self._core, label)
+            if answer is Leave.YES and not self._is_copied(record):
+                answer = Leave.NOT_YET
+            kind = _kind_of(record)
+            if kind not in kinds:
+                kinds.add(kind)
+                own = self._could_run(record)
+                if own is Leave.NO:
+                    return own
+                answer = answer if own is Leave.YES else own
+        return answer
+
+    def _look_around(self) -> None:
+        workers = self._core.scheduler.workers
+        own = workers.get(self._writer)
+        self._staying = {
+            writer: worker
+            for writer, worker in workers.items()
+            if own and not (worker.is_stopping or _share_machine(own, worker))
+        }
+        staying = self._staying.values()
+        keepers = {w.writer for w in staying if not (w.clairvoyant or w.stuck)}
+        if not keepers >= self._keepers:
+            self._copied.clear()
+        self._keepers = keepers
+
+    def _is_copied(self, record: Record) -> bool:
+        core = self._core
+        if record.key not in self._copied and not self._has_keeper(record):
+            return False
+        self._copied.add(record.key)
+        contents = [
+            Content(file.size, file.digest)
+            for file in core.inputs.bulky.get(record.key, ())
+        ]
+        contents += filter(None, [core.scheduler.traces.of(record)])
+        return not any(
+            self._keepers.isdisjoint(core.inventory.holders(digest))
+            for size, digest in contents
+            if size > SMALL_BYTES
+        )
+
+    def _has_keeper(self, record: Record) -> bool:
+        """Return whether a comrade that stays has a record and its small inputs."""
+        core = self._core
+        if core.me.writer in self._keepers:
+            return not core.missing_files(record)
+        ids = (self._staying[writer].node_id for writer in self._keepers)
+        boxes = filter(None, map(core.replicas.boxes.get, ids))
+        has_record = any(box.was_equal and not box.lacks(record.key) for box in boxes)
+        return has_record and core.safety.is_safe(record)
+
+    def _could_run(self, record: Record) -> Leave:
+        scheduler, submitter = self._core.scheduler, record.needs.submitter
+        board = cast(Board, _BoardWithout(scheduler, self._staying))
+        loses_caller = submitter is not None and board.caller_of(record) is None
+        if submitter and loses_caller and not (submitter.may_repeat and record.label):
+            return Leave.NO
+        fitting = self._fitting(board, record)
+        if not fitting:  # With a trace, they may fit as they do while the caller is on.
+            return Leave.NOT_YET if self._fitting(scheduler, record) else Leave.NO
+        if record.state is State.WAITING and record.line is None:
+            return Leave.NOT_YET
+        if not loses_caller:
+            return Leave.YES
+        is_proven = any(map(self._precedents[record.label].cover, fitting))
+        is_checked = fitting[0].standing.check is Checking.NONE
+        return Leave.YES if is_proven and is_checked else Leave.NOT_YET
+
+    def _fitting(self, board: Board, record: Record) -> list[Pairing]:
+        """Return a task's pairings with the staying workers that could run it."""
+        running = {record.runs[key].worker for key in record.living()}
+        fitting = []
+        for worker in self._staying.values():
+            if worker.is_open and not worker.lease:
+                pairing = Pairing(board, worker, record, self._core.now)
+                # A worker stops reporting the conditions of a task once that runs.
+                if pairing.passes(SOFTWARE if worker.writer in running else FIT):
+                    fitting.append(pairing)
+        return fitting
+
+
+def _share_machine(one: Worker, other: Worker) -> bool:
+    return other in one.machine or bool(one.site and one.site == other.site)
+
+
+def _kind_of(record: Record) -> object:
+    """Return what is equal for tasks that the same workers could run."""
+    needs = record.needs
+    asks: object = record.line
+    if record.state is State.RUNNING:
+        is_usual = len(record.runs) == 1 and not needs.worker_conditions
+        asks = (asks_of(record), needs.submitter) if is_usual else record.key
+    may_repeat = needs.submitter and needs.submitter.may_repeat
+    return record.label, asks, needs.disk // DISK_STEP_BYTES, may_repeat

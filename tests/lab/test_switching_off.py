@@ -1,0 +1,78 @@
+"""Switching the caller off when the progress line allows it, and being notified."""
+
+import os
+import pty
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from commands.following.progress import MAY_LEAVE, MUST_STAY
+from tests.support.bare_lan import CALLER, Setup, bare_lan
+from tests.support.helpers import until
+from tests.support.nodes import Member
+
+pytestmark = pytest.mark.timeout(1200)  # with debootstrap
+COUNT = 24
+TELL = "echo $LEORONIC_DONE $LEORONIC_FAILED $(ls *.out | wc -l) >>../told"
+MAP = f"leoronic_map --notify '{TELL}' 'figures {{}} >{{.}}.out; sleep 2' -- *.in"
+
+
+@contextmanager
+def on_a_terminal(machine, line, folder):
+    """Start a line, and yield the descriptor from which its screen is read."""
+    screen, terminal = pty.openpty()
+    utilities = str(machine.program / "leoronic_utilities")
+    process = subprocess.Popen(
+        [*machine.prefix, "bash", "-c", 'source "$0"; ' + line, utilities],
+        cwd=str(folder),
+        env={**machine.env, "TERM": "xterm"},
+        stdin=subprocess.DEVNULL,
+        stdout=terminal,
+        stderr=terminal,
+    )
+    os.close(terminal)
+    try:
+        yield screen
+    finally:
+        process.kill()
+        process.wait()
+        os.close(screen)
+
+
+@pytest.mark.parametrize("is_ghost", [False, True])
+def test_a_map_finishes_without_its_caller_which_is_notified_on_its_return(is_ghost):
+    laptop = CALLER._replace(is_ghost=is_ghost)
+    with bare_lan(laptop, first=Setup(), is_drained=False) as lan:
+        worker, caller = lan.all
+        folder, told = caller.folder("work"), caller.user_home / "told"
+        for number in range(COUNT):
+            (folder / f"{number}.in").write_bytes(os.urandom(200_000))
+        caller.own(folder)
+        with on_a_terminal(caller, MAP, folder) as screen:
+            shown = b""
+            while MAY_LEAVE.encode() not in shown:
+                shown += os.read(screen, 4096)
+            lan.cut_power(caller)
+        print(shown.decode().replace("\r", "\n"))
+        assert MUST_STAY.encode() in shown and "waiting" in worker.states().values()
+        until("all are done", lambda: set(worker.states().values()) == {"done"}, 300)
+        assert not told.exists()
+
+        lan.plug(caller)
+        caller.start()
+        until("it is notified", lambda: told.exists() and told.read_text(), 120)
+        for path in folder.glob("*.in"):
+            assert path.with_suffix(".out").read_bytes() == path.read_bytes()
+        caller.restart()
+        assert not list(caller.home.glob("notify/*"))
+        assert told.read_text() == f"{COUNT} 0 {COUNT}\n"
+
+
+def test_a_command_that_hangs_is_named_and_holds_nothing_up():
+    with Member() as node:
+        code, _, err = node.ask("run", "--notify", "sleep 600", "true")
+        remedy = err.decode().partition("is still running. To stop it: ")[2].strip()
+        assert code == 0 and remedy and remedy.encode() in node.ask("doctor")[1]
+        assert node.ask("run", "--notify", "echo next", "true") == (0, b"", b"next\n")
+        assert node.stop() == 0 and node.sh(remedy)[0] == 0

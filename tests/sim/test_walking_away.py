@@ -1,0 +1,144 @@
+"""Notifications under faults, and the advice that a machine may be switched off.
+
+LEORONIC_SIM_SEEDS=n runs n seeds of each.
+"""
+
+import os
+import random
+
+import pytest
+
+from cluster.contents.due_results import DueResults
+from cluster.departure import Departure, Leave
+from cluster.replication.adding import Adder
+from records.record import State
+from tests.sim.faults import large_files
+from tests.sim.judge import Broken
+from tests.sim.notices import simulate_notices
+from tests.sim.views import equip, served_by
+from tests.sim.world import World
+
+SEEDS = range(int(os.environ.get("LEORONIC_SIM_SEEDS", 20)))
+TASKS = 24
+# None has the word `rare`: a task that reads more than the trace cannot be foreseen.
+JOBS = [
+    "",
+    "",
+    "+convert",
+    "+convert",
+    "unsent",
+    "private",
+    "set-id",
+    "new",
+    "unlisted",
+]
+FAULTS = ["loss 0.05", "delay 0.1", "1 break_links a b", "1 kill b; 1 start b"]
+FAULTS += ["disk b slow", "partition a; 1 mend", "crash_views b 1; 1 crash_views b 0"]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_each_job_notifies_once_it_has_ended(seed):
+    assert all(sum(end) in (0, 3, 6) for end in simulate_notices(seed))
+
+
+@pytest.mark.parametrize(
+    "owner, rule", [(Adder, "is_growing"), (DueResults, "due_among")]
+)
+def test_an_early_notification_is_noticed(monkeypatch, owner, rule):
+    monkeypatch.setattr(owner, rule, lambda *_: set())
+    with pytest.raises(Broken, match="never early"):
+        for seed in range(20):
+            simulate_notices(seed)
+
+
+class Laptop:
+    """A caller with a map, among other machines. x and y are ghosts."""
+
+    def __init__(self, kinds, seed=1, caller="a"):
+        names = sorted({caller, *kinds})
+        ghosts = [name for name in names if name in "xy"]
+        self.world = world = World(seed, [n for n in names if n not in ghosts], ghosts)
+        for name, host in world.machines.items():
+            equip(host, kinds.get(name, "new"))
+            world.start(name)
+        self.caller, self.core = caller, world.node("a")
+        assert world.until(lambda: len(self.core.scheduler.workers) == len(names), 10)
+        assert world.until(world.is_agreed, 5)
+        self.departure = Departure(self.core, world.node(caller).me.writer)
+        self.said = set()
+
+    def map(self, words="", files=(), conditions=(), **wishes):
+        needs = served_by(self.world.hosts["a"].process, **wishes)
+        needs["submitter"] = needs["submitter"]._replace(
+            node=self.caller, site=self.caller
+        )
+        needs["files"] += files
+        self.world.add(
+            "a", TASKS, "1 0 " + words, label="job", conditions=conditions, **needs
+        )
+        assert self.world.until(lambda: self.core.scheduler.unfinished, 5)
+
+    def may_leave(self):
+        """Follow the job until it is over, or until the caller may be switched off."""
+        unfinished = self.core.scheduler.unfinished
+
+        def is_decided():
+            self.said.update([self.departure.decide(unfinished)] if unfinished else [])
+            return Leave.YES in self.said or not unfinished
+
+        assert self.world.until(is_decided, 200)
+        return Leave.YES in self.said
+
+    def finishes_after(self, fault):
+        world = self.world
+        getattr(world, fault)(self.caller)
+        others = [name for name in world.hosts if name != self.caller]
+
+        def done():
+            nodes = [p.node for p in world.comrades() if p.host.name in others]
+            return [node.queue.counts[State.DONE] for node in nodes]
+
+        return world.until(lambda: TASKS in done(), 200)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_once_it_is_said_the_job_finishes_without_the_caller(seed):
+    rng = random.Random(seed)
+    caller = rng.choice("aay")
+    names = {"a", "b", *rng.sample("cx", rng.randint(0, 2))} - {caller}
+    kinds = ["old", "old", "new", "foreign", "viewless"]
+    laptop = Laptop({name: rng.choice(kinds) for name in sorted(names)}, seed, caller)
+    laptop.world.play(rng.choice(FAULTS))
+    wishes = rng.choice([{}, {}, {}, {"programs": "mine"}, {"programs": "node"}])
+    laptop.map(rng.choice(JOBS), rng.choice([(), large_files(9)]), **wishes)
+    if laptop.may_leave():
+        assert laptop.finishes_after(rng.choice(["power_off", "suspend", "stop"]))
+    else:
+        assert laptop.core.queue.counts[State.DONE] == TASKS
+
+
+@pytest.mark.parametrize("caller, other", ["ab", "ya"])
+@pytest.mark.parametrize("kind, words", [("old", "+convert"), ("viewless", "")])
+def test_it_is_said_after_a_first_success_elsewhere(caller, other, kind, words):
+    laptop = Laptop({other: kind}, caller=caller)
+    laptop.map(words, large_files(1))
+    assert laptop.may_leave() and laptop.said == {Leave.NOT_YET, Leave.YES}
+    assert laptop.finishes_after("power_off")
+
+
+@pytest.mark.parametrize(
+    "kinds, job, answer",
+    [
+        ({}, {}, Leave.ALONE),
+        ({"x": "new"}, {}, Leave.NO),
+        ({"b": "viewless"}, {"words": "+convert"}, Leave.NO),
+        ({"b": "viewless"}, {"words": "unsent"}, Leave.NOT_YET),
+        ({"b": "new"}, {"words": "private"}, Leave.NO),
+        ({"b": "new"}, {"may_repeat": False}, Leave.NO),
+        ({"b": "new"}, {"conditions": ("worker:tag a",)}, Leave.NO),
+    ],
+)
+def test_it_is_never_said_to_a_caller_that_is_needed(kinds, job, answer):
+    laptop = Laptop(kinds)
+    laptop.map(**job)
+    assert not laptop.may_leave() and answer in laptop.said
