@@ -443,7 +443,10 @@ class Sandbox:
         difference = run.workspace.difference or difference
         cold = run.workspace.waited_s > COLD_SHARE * ended.took or None
         return ended._replace(
-            difference=difference, traced=run.workspace.trace, cold=cold
+            difference=difference,
+            traced=run.workspace.trace,
+            cold=cold,
+            untraced=run.workspace.is_untraced or None,
         )
 
     async def _was_crowded_out(self, record: Record) -> bool:

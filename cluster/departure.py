@@ -7,8 +7,9 @@ They would if all of these hold for each of them:
 3. The table of rules lets another machine run it while this one is away. That machine
    takes tasks, and is not borrowed.
 4. If it was added here, it may need files or programs that its line does not name. So a
-   task of its job has already succeeded in the way in which it would run, and it may be
-   repeated, since a run that is waiting for one of this machine's files becomes void.
+   task of its job has already succeeded in the way in which it would run, and none has
+   needed more than was sent or traced. It may also be repeated, since a run that is
+   waiting for one of this machine's files becomes void.
 
 A task that needs more than the earlier ones did cannot be foreseen. It waits.
 """
@@ -62,6 +63,7 @@ class _Precedents:
         self._examined: set[str] = set()
         self._successes: set[tuple[Way, str]] = set()  # with the worker's name
         self._has_missed = False  # a plain workspace was not enough for one of them
+        self._has_strayed = False  # nor was the trace
 
     def learn(self, core: Core, label: str) -> None:
         records, keys = core.queue.records, core.queue.labels.get(label, ())
@@ -70,16 +72,18 @@ class _Precedents:
             self._examined.add(key)
             for run in records[key].runs.values():
                 self._has_missed |= "missed" in run.detail
-                if run.is_good:
+                if "untraced" in run.detail:
+                    self._has_strayed |= "trace" in run.detail
+                elif run.is_good:
                     node = run.detail.get("node", "")
                     self._successes.add((way_of(run.detail), node))
 
     def cover(self, pairing: Pairing) -> bool:
         way = pairing.choice.way
+        if self._has_missed if way is Way.PLAIN else self._has_strayed:
+            return False
         if way is Way.FULL:  # It is the same on every machine.
             return any(each is way for each, _ in self._successes)
-        if way is Way.PLAIN and self._has_missed:
-            return False
         return (way, pairing.worker.name) in self._successes
 
 

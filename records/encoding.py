@@ -118,6 +118,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "trace": _content,
     "traced": _content,
     "cold": flag,
+    "untraced": flag,
     "lack": _message,
     "void": _message,
     "missed": parse_path,

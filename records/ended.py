@@ -91,6 +91,7 @@ class Ended(NamedTuple):
     peak: int | None = None  # bytes of memory
     traced: Content | None = None
     cold: bool | None = None
+    untraced: bool | None = None
     # For verdicts.py, which decides what they mean.
     lack: str = ""  # a program or a file; for the other kinds, a whole clause
     lack_kind: Lack = Lack.PROGRAM

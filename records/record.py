@@ -116,6 +116,7 @@ class Detail(TypedDict, total=False):
     trace: Content  # the job's
     traced: Content  # the trace that this run made
     cold: bool  # it waited for the caller's files, so it says nothing about speed
+    untraced: bool  # its view has served data files that are not in the job's trace
     # The evidence of void runs and suspect failures; see verdicts.py.
     lack: str  # the program that it lacked
     void: str  # any other reason why it does not count

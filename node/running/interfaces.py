@@ -63,6 +63,7 @@ class RunWorkspace(Protocol):
     difference: str  # a sign that its view made it fail
     trace: Content | None  # of its job, if it has made one
     waited_s: float  # for the caller's files, at most
+    is_untraced: bool  # see Detail
 
     async def prepare(self) -> Prepared:
         """Put the inputs in place. OSError and ValueError refuse the run.

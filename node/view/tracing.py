@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from itertools import islice
 from typing import Iterator, Sequence
 
 from node.view import entries, places
 from node.view.directory_index import Scope
 from node.view.entries import CHUNK_BYTES, FileRow, Folder
 from node.view.mirror import Mirror
-from node.view.trace_file import write_trace
+from node.view.trace_file import TraceFile, write_trace
 from records.compat import NamedTuple
 
 PROGRAM_BYTES_MAX = 192 << 20  # of whole programs; of larger ones, only what was used
@@ -30,6 +31,31 @@ class Traced(NamedTuple):
     row: FileRow
 
 
+def _is_program(path: str, scope: Scope) -> bool:
+    return places.is_system(path) or places.is_within_any(path, scope.prefixes)
+
+
+class Coverage:
+    """Notices whether a job has read data of the caller that its trace lacks."""
+
+    def __init__(self, scope: Scope) -> None:
+        self._scope = scope
+        self._covered: dict[Mirror, int] = {}  # how many of its first `read_files`
+
+    def has_gap(self, mirrors: Sequence[Mirror], trace: TraceFile | None) -> bool:
+        """Return whether it has. Without a trace, any file but a program counts."""
+        for mirror in mirrors:
+            start = self._covered.setdefault(mirror, 0)
+            for path, row in islice(mirror.read_files.items(), start, None):
+                if not _is_program(path, self._scope):
+                    key = entries.version_key(path, row)
+                    names = (f"{key}.{number}" for number in range(row.chunks))
+                    if trace is None or not all(map(trace.has, names)):
+                        return True
+                self._covered[mirror] += 1
+        return False
+
+
 class Tracing:
     """A trace in the making. Call `advance` until it returns True."""
 
@@ -41,9 +67,7 @@ class Tracing:
         read = (Traced(m, *each) for m in mirrors for each in m.read_files.items())
         program_bytes = data_bytes = 0
         for file in sorted(read, key=lambda file: file.row.size):
-            if places.is_system(file.path) or places.is_within_any(
-                file.path, scope.prefixes
-            ):
+            if _is_program(file.path, scope):
                 program_bytes += file.row.size
                 self._files.append(file)
                 if program_bytes <= PROGRAM_BYTES_MAX:

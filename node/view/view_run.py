@@ -240,7 +240,9 @@ class ViewRun(GuardedRun):
             ended, layers = self._end(), None
             if not self._witness.lack:  # The server answers meanwhile.
                 layers = self._slot.thread.submit(self._read_layers, self._slot)
-            waited_s = real((await ended)["waited"])
+            answer = await ended
+            waited_s = real(answer["waited"])
+            self.is_untraced = self._way is not Way.LOCAL and bool(answer["untraced"])
             self.waited_s += waited_s
             self._admission = self._admission._replace(waited_s=waited_s)
             self._look_for_signs(has_succeeded, errors)

@@ -37,7 +37,7 @@ from node.view.mirror import Mirror, OnAnswer, Supply
 from node.view.mount_plan import MountPlan, MountPlanner, NodeFolders
 from node.view.mounted_trees import MountedTrees, ShownTree
 from node.view.trace_file import TraceFile
-from node.view.tracing import Tracing
+from node.view.tracing import Coverage, Tracing
 from node.view.view_frames import Head, framed, take_messages
 from records.checks import flag, mapping, string
 from records.compat import NamedTuple
@@ -64,6 +64,7 @@ class ViewJob:
         self.mirrors: list[Mirror] = []
         self.directory = ""  # where it is mounted
         self.machine: MachineTree | None = None
+        self.coverage = Coverage(index.scope)
         self.runs = 0
         self.is_stale = False  # A file has changed, so a next run starts anew.
         self.waiting: list[Callable[[], None]] | None = []  # None once it is ready
@@ -187,7 +188,9 @@ class ViewServer:
             tracing = Tracing(job.mirrors, job.index.scope, string(head["trace"]))
             self._tracings[tracing] = head["id"]
         else:
-            self._send({"id": head["id"], "waited": self._trees.waited_s})
+            has_gap = job and job.coverage.has_gap(job.mirrors, job.supply.trace)
+            waited_s = self._trees.waited_s
+            self._send({"id": head["id"], "waited": waited_s, "untraced": has_gap})
 
     def _drop(self, job: ViewJob) -> None:
         for mirror in job.mirrors:

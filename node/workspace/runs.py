@@ -96,6 +96,7 @@ class UnguardedRun:
     difference = ""
     trace: Content | None = None
     waited_s = 0.0
+    is_untraced = False
 
     def drain(self) -> None:
         """Do nothing."""

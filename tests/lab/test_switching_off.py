@@ -54,7 +54,6 @@ def test_a_map_finishes_without_its_caller_which_is_notified_on_its_return(is_gh
             while MAY_LEAVE.encode() not in shown:
                 shown += os.read(screen, 4096)
             lan.cut_power(caller)
-        print(shown.decode().replace("\r", "\n"))
         assert MUST_STAY.encode() in shown and "waiting" in worker.states().values()
         until("all are done", lambda: set(worker.states().values()) == {"done"}, 300)
         assert not told.exists()
@@ -67,6 +66,21 @@ def test_a_map_finishes_without_its_caller_which_is_notified_on_its_return(is_gh
         caller.restart()
         assert not list(caller.home.glob("notify/*"))
         assert told.read_text() == f"{COUNT} 0 {COUNT}\n"
+
+
+def test_tasks_that_each_fetch_a_file_of_their_own_need_the_caller():
+    with bare_lan(Setup()) as lan:
+        data, folder = lan.first.folder("data"), lan.first.folder("work")
+        for number in range(1, 9):
+            (data / str(number)).write_bytes(os.urandom(1000))
+        for name, may_leave in ("1", True), ("{}", False):
+            command = f"cksum $(printf ../da%s/ ta){name}; sleep 1"
+            line = f"leoronic_map '{command}' -- {{1..8}} >/dev/null; echo exit $?."
+            with on_a_terminal(lan.first, line, folder) as screen:
+                shown = b""
+                while b"exit 0." not in shown:
+                    shown += os.read(screen, 4096)
+            assert (MAY_LEAVE.encode() in shown) == may_leave, shown
 
 
 def test_a_command_that_hangs_is_named_and_holds_nothing_up():

@@ -20,7 +20,7 @@ FIELDS = {
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace",
     "Detail": "node at why original exit cause end took out err left large borrowed "
-    "cpu peak way caller trace traced cold lack void missed beyond sign blame",
+    "cpu peak way caller trace traced cold untraced lack void missed beyond sign blame",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "Layer": "manifest only",

@@ -21,7 +21,7 @@ from node.relay import FRESH_S
 from records.ended import Ended
 from records.needs import File
 from records.submitter import PROGRAM, requirement
-from records.ways import way_of
+from records.ways import Way, way_of
 from tests.sim.contents import RATE, Store
 from tests.sim.views import NEW, NO_VIEWS, NOTHING, OLD, Views
 
@@ -482,6 +482,8 @@ class Worker(Process, Store, Views):
             ended = Ended(run, code, cause, *times, *outputs)
             ended = ended._replace(traced=traced, lack=lack, lack_kind=kind)
             ended = ended._replace(cold="cold" in words or None)
+            if "rare" in words and way_of(grant) in (Way.FULL, Way.DIRECTORY):
+                ended = ended._replace(untraced=True)
             self.tell(self.node.executor.on_ended, ended)
 
     def output_of(self, run):

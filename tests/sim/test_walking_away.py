@@ -20,9 +20,8 @@ from tests.sim.world import World
 
 SEEDS = range(int(os.environ.get("LEORONIC_SIM_SEEDS", 20)))
 TASKS = 24
-# None has the word `rare`: a task that reads more than the trace cannot be foreseen.
 JOBS = [
-    "",
+    "rare +convert",
     "",
     "+convert",
     "+convert",
@@ -133,6 +132,7 @@ def test_it_is_said_after_a_first_success_elsewhere(caller, other, kind, words):
         ({"x": "new"}, {}, Leave.NO),
         ({"b": "viewless"}, {"words": "+convert"}, Leave.NO),
         ({"b": "viewless"}, {"words": "unsent"}, Leave.NOT_YET),
+        ({"b": "old"}, {"words": "rare"}, Leave.NOT_YET),
         ({"b": "new"}, {"words": "private"}, Leave.NO),
         ({"b": "new"}, {"may_repeat": False}, Leave.NO),
         ({"b": "new"}, {"conditions": ("worker:tag a",)}, Leave.NO),
