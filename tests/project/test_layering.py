@@ -30,10 +30,11 @@ LAYERS = {
         scheduling
         working
         base attachment clairvoyance
-        core ghostcore""",
+        core ghostcore
+        departure job_ends""",
     "node": """advice
         __init__ disk errors futures log loop patterns program terminal text tls
-        units version wire
+        version wire
         config kept_sources
         links
         contents
@@ -58,6 +59,7 @@ LAYERS = {
     "roles": """result_locations
         deliveries node_files output_readers machine_sharing shared_inputs
         starting updating node_requests
+        job_watch notices notice_services
         machine
         pilot""",
     "python": """leoronic snakemake_executor_plugin_leoronic""",
