@@ -56,8 +56,8 @@ from node.running import resources
 from node.state.state_directory import mark_used
 from node.terminal import SPELLING, say, show
 from node.transfer.cleaning import Sweeper
-from node.units import format_size
 from node.version import VERSION
+from records.units import format_size
 from roles.machine import Machine
 from roles.output_readers import serve_readers
 from roles.starting import Startup

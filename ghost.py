@@ -47,9 +47,9 @@ from node.store import InUse
 from node.terminal import SPELLING, show
 from node.transfer.cleaning import serve_sweeps
 from node.transfer.serving import RELAY
-from node.units import format_size
 from records.ended import Ended
 from records.record import Record
+from records.units import format_size
 from roles.machine import Machine
 from roles.starting import Startup
 

@@ -39,10 +39,10 @@ from node.running.resources import read_kernel_file
 from node.running.slots import Inherited, Slot
 from node.running.supervisor import Supervisor
 from node.software.sentry import Sentry, Watch
-from node.units import format_size
 from records.compat import Protocol
 from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, was_returned
 from records.record import NO_CONTENT, Content, Record
+from records.units import format_size
 
 COLD_SHARE = 0.1  # of a run's time, spent in waiting for the caller's files
 # `wait` knows only bash's own children. Descriptor 9 reaches all that they start too.

@@ -12,9 +12,9 @@ from typing import Callable, Sequence, cast
 
 from commands.port.call import Call, Verb
 from commands.port.respelling import Stdout
-from node.units import is_duration
 from records.compat import NamedTuple
 from records.record import UNFINISHED, State
+from records.units import is_duration
 
 FINISHED = tuple(state for state in State if state not in UNFINISHED)
 

@@ -33,7 +33,6 @@ from node.links.services import Service
 from node.loop import clock
 from node.terminal import say
 from node.transfer.serving import RELAY
-from node.units import format_duration
 from records.ended import LEASE_ENDED, Ended
 from records.lease import (
     BORROWED,
@@ -44,6 +43,7 @@ from records.lease import (
     usable_s,
 )
 from records.record import SMALL_BYTES
+from records.units import format_duration
 from roles.machine import STOP_SIGNALS
 from roles.shared_inputs import CACHE_BYTES_MAX, SHARED_BYTES_MIN, SharedInputs
 

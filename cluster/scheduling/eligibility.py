@@ -35,12 +35,12 @@ from cluster.scheduling.peaks import Peaks
 from cluster.scheduling.speeds import Speeds
 from cluster.scheduling.verdicts import ELSEWHERE, Verdicts, full_view_on
 from cluster.scheduling.way_choice import NO_VIEWS, choose_way
-from node.units import format_duration, format_size
 from records.compat import NamedTuple, Protocol
 from records.ended import CauseKind, was_returned
 from records.needs import File, Needs
 from records.record import Checking, Content, Record
 from records.submitter import MINE, shown_requirement
+from records.units import format_duration, format_size
 from records.ways import Way
 
 LEASES_MAX = 2  # borrowed nodes that left during a task, before it avoids them

@@ -18,9 +18,9 @@ from leoronic.task_options import (
     options_of,
 )
 from node import text
-from node.units import parse_size
 from records.compat import NamedTuple
 from records.needs import NO_NEEDS, Needs
+from records.units import parse_size
 
 OPTION_WORDS_MAX = 4000  # getopt copies its words for each option that it finds
 BY_FIELD = {option.field: option for option in TASK_OPTIONS if option.field}

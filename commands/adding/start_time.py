@@ -8,8 +8,8 @@ from commands.inputs.caller_clock import REMEDY, seconds_until
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import invalid_argument, parse_argument
-from node.units import format_duration, parse_duration
 from records.needs import StartTime
+from records.units import format_duration, parse_duration
 
 TEXT_CHARS_MAX = 40
 

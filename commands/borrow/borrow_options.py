@@ -7,8 +7,8 @@ import re
 from typing import Callable, Sequence, TypeVar
 
 from commands.port.errors import UsageError, invalid_argument, parse_argument
-from node.units import parse_duration, parse_size
 from records.compat import NamedTuple
+from records.units import parse_duration, parse_size
 
 T = TypeVar("T")
 PILOTS_MAX = 500  # A cluster knows 1,000 nodes at most.

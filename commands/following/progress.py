@@ -18,8 +18,8 @@ from commands.port.columns import cut
 from commands.port.errors import Refused
 from commands.port.wording import counted
 from node.futures import NEVER
-from node.units import format_duration, format_size
 from records.record import Record, State
+from records.units import format_duration, format_size
 
 if TYPE_CHECKING:
     from cluster.departure import Departure

@@ -31,12 +31,12 @@ from commands.machines.nodes import node_state
 from commands.port.call import Call
 from commands.port.wording import counted, listed
 from conditions import Condition, ConditionKind
-from node.units import format_duration, format_size
 from records.compat import NamedTuple
 from records.ended import CauseKind, classify
 from records.keys import run_order
 from records.record import UNFINISHED, Detail, Label, Phase, Record, State
 from records.submitter import DIRECTORY_NAME
+from records.units import format_duration, format_size
 from records.ways import way_of
 
 if TYPE_CHECKING:

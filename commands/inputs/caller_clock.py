@@ -8,7 +8,7 @@ from typing import Mapping
 
 from commands.port import remote_work
 from commands.port.errors import invalid_argument
-from node.units import DURATION_S_MAX
+from records.units import DURATION_S_MAX
 
 REMEDY = 'Write 22:00, "2027-01-05 8:00" or +2h'
 _DAY = r"[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}"

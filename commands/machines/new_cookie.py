@@ -7,7 +7,7 @@ from commands.port.call import Call
 from commands.port.errors import invalid_argument, parse_seconds
 from node.links.keyring import GRACE_S_MAX
 from node.links.services import Service
-from node.units import format_duration
+from records.units import format_duration
 
 GRACE_S_MIN = 10.0  # every linked node has the new cookie by then
 SPREAD_S = 5.0  # to wait for one node; it normally takes milliseconds

@@ -17,10 +17,10 @@ from commands.port.errors import NoComrade, Refused
 from commands.port.wording import quoted
 from node.links.services import Service
 from node.terminal import printable
-from node.units import format_size
 from node.wire import Why
 from records.compat import TypedDict
 from records.lease import is_borrowed
+from records.units import format_size
 
 if TYPE_CHECKING:
     from cluster.core import Core

@@ -8,7 +8,7 @@ from commands.port.errors import Refused, UsageError, invalid_argument, parse_se
 from commands.port.wording import counted, quoted
 from net import Fields
 from node.links.services import Service
-from node.units import format_duration, is_duration
+from records.units import format_duration, is_duration
 
 
 async def pause(call: Call) -> None:

@@ -15,9 +15,9 @@ from commands.port.call import Call
 from commands.port.columns import GAP, cut, table_lines, width_of
 from commands.port.wording import counted, listed
 from node.terminal import printable
-from node.units import format_duration
 from records.compat import NamedTuple
 from records.record import Record, State
+from records.units import format_duration
 
 ELASTIC = ("JOB", "FINISHED", "OWNER", "DIRECTORY", "RESULT")
 ELASTIC_COLUMNS_MIN = 9

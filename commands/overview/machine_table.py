@@ -10,7 +10,7 @@ from commands.overview.job_tables import keep_end
 from commands.port.columns import GAP, table_lines, width_of
 from commands.port.wording import counted
 from node.terminal import printable
-from node.units import format_size
+from records.units import format_size
 
 if TYPE_CHECKING:
     from cluster.core import Core

@@ -20,8 +20,8 @@ from commands.port.columns import cut, table_lines
 from commands.port.wording import counted
 from commands.tasks import get_queue
 from node.terminal import printable
-from node.units import format_duration, format_size
 from records.record import Record, State
+from records.units import format_duration, format_size
 
 TASK_HEADINGS = ("TASK", "ID", "MACHINE", "TIME", "")
 TASK_ELASTIC = {"TASK": 20, "MACHINE": 10, "": 10}

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Callable, Sequence, TypeVar
 
 from commands.port.wording import quoted
-from node.units import parse_duration
+from records.units import parse_duration
 
 TIMED_OUT = 124  # the exit code of timeout(1)
 

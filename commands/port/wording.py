@@ -6,7 +6,7 @@ from typing import Mapping, Sequence
 
 from commands.port.columns import cut
 from node.terminal import printable
-from node.units import format_size
+from records.units import format_size
 
 QUOTED_CHARS_MAX = 200  # of a user's text, within a message
 

@@ -17,10 +17,10 @@ from commands.machines.nodes import WAIT_S, KnownNode, known_nodes
 from commands.port.call import Call
 from commands.port.wording import counted
 from node.links.services import Service
-from node.units import format_duration
 from node.view import abilities
 from records.compat import NamedTuple
 from records.lease import is_borrowed
+from records.units import format_duration
 
 if TYPE_CHECKING:
     from cluster.core import Core

@@ -11,7 +11,7 @@ from commands.following.unread_outputs import UnreadOutputs, catch_up
 from commands.port.call import Call
 from commands.port.errors import Refused, WrongOutput
 from commands.tasks.wait import attend
-from node.units import format_size
+from records.units import format_size
 
 
 async def get_output(call: Call) -> int:

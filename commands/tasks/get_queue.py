@@ -18,9 +18,9 @@ from commands.port.columns import GAP, TextTable, cut, width_of
 from commands.port.errors import invalid_argument
 from commands.port.wording import counted, quoted
 from node.terminal import harmless, printable
-from node.units import format_duration
 from records.compat import TypedDict
 from records.record import UNFINISHED, Record, State
+from records.units import format_duration
 
 if TYPE_CHECKING:
     from cluster.core import Core

@@ -15,9 +15,9 @@ from commands.overview.tally import current_labels as current_labels
 from commands.port.call import Call
 from commands.port.columns import table_lines
 from commands.port.wording import counted
-from node.units import format_duration
 from records.compat import NamedTuple
 from records.record import Label, State
+from records.units import format_duration
 
 HEADINGS = ("NAME", "WAITING", "RUNNING", "DONE", "FAILED", "LEFT", "SAFE", "DELETED")
 

@@ -12,8 +12,8 @@ from typing import Mapping
 from commands.machines import live, nodes
 from commands.port.call import Call
 from commands.tasks import get_queue
-from node.units import format_size
 from records.record import State
+from records.units import format_size
 
 REFRESH_S = 1.0
 PAUSE_PER_WORK = 10  # A huge queue is redrawn less often, to leave the node its time.

@@ -21,8 +21,8 @@ from node.config.cookie import cookie_places
 from node.config.counted_resources import CUDA, GPU, parse_resources, visible_devices
 from node.config.hours import Hours, parse_hours
 from node.errors import Misuse
-from node.units import SIZE_BYTES_MAX, format_size, parse_size
 from records.compat import NamedTuple
+from records.units import SIZE_BYTES_MAX, format_size, parse_size
 
 T = TypeVar("T")
 

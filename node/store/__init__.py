@@ -30,9 +30,9 @@ from node.state.state_directory import InUse as InUse
 from node.state.writer import Change, DatabaseWriter, OnWritten
 from node.store import migrations
 from node.store.output_store import Outputs
-from node.units import format_size
 from records.compat import Protocol
 from records.estimates import Estimates
+from records.units import format_size
 
 if TYPE_CHECKING:
     from taskqueue import Queue

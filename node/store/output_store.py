@@ -26,7 +26,7 @@ from node.futures import NEVER, spawn
 from node.loop import Loop, clock
 from node.state.archive import Archive
 from node.state.writer import BALLAST_BYTES, DatabaseWriter, Surplus
-from node.units import format_size
+from records.units import format_size
 
 TIGHT_BYTES = 40 << 20
 LAST_BYTES = 16 << 20

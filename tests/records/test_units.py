@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from node import units
+from records import units
 
 
 def test_sizes_and_durations_are_parsed_and_formatted_and_bad_ones_refused():
