@@ -7,9 +7,10 @@ They would if all of these hold for each of them:
 3. The table of rules lets another machine run it while this one is away. That machine
    takes tasks, and is not borrowed.
 4. If it was added here, it may need files or programs that its line does not name. So a
-   task of its job has already succeeded in the way in which it would run, and none has
+   task of its job has already succeeded in each way in which it may run, and none has
    needed more than was sent or traced. It may also be repeated, since a run that is
    waiting for one of this machine's files becomes void.
+5. No ghost of this machine may run it: that would lose the trace with its link.
 
 A task that needs more than the earlier ones did cannot be foreseen. It waits.
 """
@@ -176,7 +177,9 @@ class Departure:
             return Leave.NOT_YET
         if not loses_caller:
             return Leave.YES
-        is_proven = any(map(self._precedents[record.label].cover, fitting))
+        if any(pairing.worker.clairvoyant == self._writer for pairing in fitting):
+            return Leave.NO
+        is_proven = all(map(self._precedents[record.label].cover, fitting))
         is_checked = fitting[0].standing.check is Checking.NONE
         return Leave.YES if is_proven and is_checked else Leave.NOT_YET
 

@@ -87,11 +87,11 @@ class StartTime(NamedTuple):
     """--at, as the comrade that added a task saw it; see countdowns.py."""
 
     text: str  # as typed
-    delay_s: float
-    writer: str
-    due: float  # by the monotonic clock of that process
-    node: str
-    wall: float  # by the wall clock of that node
+    delay_s: float = 0.0
+    writer: str = ""
+    due: float = 0.0  # by the monotonic clock of that process
+    node: str = ""
+    wall: float = 0.0  # by the wall clock of that node
 
     @property
     def name(self) -> str:

@@ -18,6 +18,8 @@ from cluster.scheduling.eligibility import (
     HARDWARE,
     HISTORY,
     OPEN,
+    PACING,
+    RESOURCES,
     ROOM,
     SIZE,
     SOFTWARE,
@@ -293,6 +295,9 @@ def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
         check = _condition_check(core, record, condition)
         yield check._replace(is_about_tasks=not condition.kind.is_worker)
     yield from _oversized(core, record)
+    for worker in islice(core.scheduler.workers.values(), 1):
+        for text in _pairing(core, worker, record).objections(PACING):
+            yield Requirement("its job", False, text, is_about_tasks=True)
     missing = [file.shown for file in core.missing_files(record)]
     if missing:
         text = f"no reachable node has {listed(missing)} yet; added at {record.adder}"
@@ -348,6 +353,11 @@ def _oversized_for(
             needed = getattr(record.needs, resource)
             shown = str(needed) if resource == "cores" else format_size(needed)
             yield Requirement(resource, False, f"no node has {shown}")
+    if record.needs.resources and all(map(RESOURCES.forbids, pairings)):
+        shown = " ".join(f"{name}={count}" for name, count in record.needs.resources)
+        yield Requirement(
+            "--needs", False, f"no node has {shown} in LEORONIC_RESOURCES"
+        )
 
 
 def _pairing(core: Core, worker: Worker, record: Record) -> Pairing:
@@ -449,7 +459,8 @@ def _obstacles(core: Core, worker: Worker, record: Record) -> Iterator[str]:
     pairing = _pairing(core, worker, record)
     yield from pairing.objections(OPEN)
     unfit = [_shown_objection(core, text) for text in pairing.objections(FIT)]
-    texts = unfit or list(pairing.objections((*ROOM, *HISTORY)))
+    own = (rule for rule in (*ROOM, *HISTORY) if rule not in PACING)
+    texts = unfit or list(pairing.objections(own))
     yield from texts or islice(pairing.objections(TIMING), 1)
     yield from pairing.objections(FAVOUR)
 

@@ -24,7 +24,7 @@ from commands.submit.building import Built
 from commands.submit.values import Values
 from leoronic.task_options import OUTCOME, TASK_OPTIONS
 from records.compat import NamedTuple
-from records.needs import Needs, Workspace
+from records.needs import Needs, StartTime, Workspace
 from records.record import UNFINISHED, Label, NewTask, Record, State
 from records.submitter import Submitter
 
@@ -237,7 +237,8 @@ class _Comparison:
 def _without_inputs(needs: Needs) -> Needs:
     workspace = needs.workspace or Workspace()
     kept = Workspace(stdin=workspace.stdin, env=workspace.env, mirror=workspace.mirror)
-    needs = needs._replace(typed="", merges_output=False)
+    start = needs.start and StartTime(needs.start.text)
+    needs = needs._replace(typed="", merges_output=False, start=start)
     return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))
 
 

@@ -100,7 +100,7 @@ class Laptop:
         return world.until(lambda: TASKS in done(), 200)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", sorted({*SEEDS, 82, 264, 283}))  # mixed machines
 def test_once_it_is_said_the_job_finishes_without_the_caller(seed):
     rng = random.Random(seed)
     caller = rng.choice("aay")
