@@ -84,6 +84,10 @@ def _end_run(call: Call, record: Record) -> None:
     has_message = detail.get("err", (0, ""))[0] and record.state is State.FAILED
     if not has_message or advice or record.delivery_error:
         call.err(causes.describe(call.core, [record]))
-    elif record.runs[record.telling_run() or ""].worker != own_writer(call):
+        return
+    is_remote = record.runs[record.telling_run() or ""].worker != own_writer(call)
+    if is_remote and call.caller.is_terminal(
+        2
+    ):  # A script gets the command's own stderr.
         where = f"on {detail.get('node')} (exit {detail.get('exit')})"
         call.err(f"{lookup.title(record)} failed {where}")

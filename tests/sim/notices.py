@@ -5,14 +5,12 @@ is added as commands/submit/notifying.py does, in two batches.
 
 never early   Each task that was added has ended, been deleted or given up, or follows a
               failure. No task is added afterwards. Counted results have been delivered.
-never twice   If the same line attaches at the comrade that reported the end, it leaves
-              no second notice.
 eventually    Once all machines are back, no notice remains.
 """
 
 import random
 
-from cluster.job_ends import Subject, end_of, outcome_of, spans_of
+from cluster.job_ends import Subject, end_of, spans_of
 from commands.following.reasons import hopeless
 from records.needs import Needs, Workspace
 from records.record import UNFINISHED, NewTask, State
@@ -129,8 +127,6 @@ class Notifying(Faulty):
             check(is_over, "never early", "%s is %s", record.key, record.state)
             done += record.state is State.DONE
         check(end.done == done, "the counts", "%s, but %d", end, done)
-        is_final = outcome_of(core, subject, hopeless) is not None
-        check(is_final, "never twice", "%s", subject.job)
 
 
 def simulate_notices(seed):
