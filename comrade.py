@@ -337,7 +337,8 @@ class Comrade(Machine[Core]):
 
     async def _on_nodes(self, stream: Stream) -> net.Fields:
         found = nodes.node_rows(self.core).items()
-        return {"nodes": [dict(row, id=node_id) for node_id, row in found]}
+        facts = self.core.members.facts_of
+        return {"nodes": [dict(row, id=i, user=facts(i)["user"]) for i, row in found]}
 
 
 # --- the program ----------------------------------------------------------------------

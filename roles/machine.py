@@ -273,6 +273,7 @@ class Machine(Generic[CoreT]):
             "problems": self.store.problems()
             + self.keyring.problems()
             + self.sharing.problems(),
+            "may_sleep": self.sharing.may_sleep(),
         }
 
     # --- stopping ---------------------------------------------------------------------
@@ -290,6 +291,7 @@ class Machine(Generic[CoreT]):
         """End all tasks and finish writing, without waiting long for a hanging disk."""
         self.control.close()
         self.sandbox.close()
+        self.sharing.close()
         self.task_files.close_views()
         self.store.close(CLOSE_S)
         self.log.write("stopped")

@@ -1,4 +1,4 @@
-"""Connects pausing.py with this machine: its clock, sensors and tasks.
+"""Connects pausing.py and wakefulness.py with this machine and its tasks.
 
 A node without any of the settings measures nothing and loads no psutil.
 """
@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Callable
 
 from cluster.base import Node
 from cluster.working.pausing import SensorReading
+from cluster.working.wakefulness import Wakefulness
 from net import Fields
 from node.config.node_settings import Settings
 from node.futures import spawn
@@ -20,6 +21,7 @@ from node.running import battery
 from sandbox import Sandbox
 
 if TYPE_CHECKING:
+    from node.running.inhibitor import Inhibitor
     from node.running.sensors import OtherLoad
 
 BUSY_S, IDLE_S = 2.0, 10.0  # between two readings, with and without tasks
@@ -41,6 +43,8 @@ class Sharing:
         self._reason = ""
         self._problem: tuple[str, str] | None = None
         self._load: OtherLoad | None = None
+        self._wakefulness = Wakefulness(core.executor, core)
+        self._inhibitor: Inhibitor | None = None  # until the first task
         wanted = {
             "LEORONIC_YIELD": config.yields,
             "LEORONIC_MAX_TEMP": config.max_temp is not None,
@@ -52,12 +56,28 @@ class Sharing:
             spawn(self._watch())
 
     def apply(self) -> None:
-        """Freeze or continue the tasks, if the core's decision has changed."""
+        """Freeze or continue the tasks, and allow or prevent sleep, as decided."""
         reason = self._core.executor.offer["paused"]
         if reason != self._reason:
             self._reason = reason
             self._sandbox.pause(reason)
             self._tell("this node is paused: " + reason if reason else "resumed")
+        stays_awake = self._wakefulness.decide()
+        if stays_awake and self._inhibitor is None:
+            from node.running.inhibitor import Inhibitor
+
+            self._inhibitor = Inhibitor(self._loop)
+        if self._inhibitor is not None:
+            self._inhibitor.want(stays_awake)
+
+    def may_sleep(self) -> bool:
+        """Return whether systemd has refused to keep this machine awake."""
+        return self._inhibitor is not None and self._inhibitor.is_refused
+
+    def close(self) -> None:
+        """Let the machine sleep again."""
+        if self._inhibitor is not None:
+            self._inhibitor.close()
 
     async def on_pause(self, stream: Stream, seconds: float | None) -> Fields:
         """Serve Service.PAUSE; 0 seconds resumes."""

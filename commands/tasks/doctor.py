@@ -7,7 +7,9 @@ versions. To add a check, put what it needs into a node's `health()` and into
 
 from __future__ import annotations
 
+import json
 import re
+import shlex
 import time
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Iterator, cast
@@ -27,16 +29,21 @@ if TYPE_CHECKING:
 
 CLOCK_TOLERANCE_S = 2.0
 TASKS_EXAMINED = 200  # of the waiting ones, and of those whose results are not home
+POLKIT_FILE = "/etc/polkit-1/rules.d/50-leoronic.rules"
+# Older versions of systemd check a combined request against the action for the lid.
+POLKIT_ACTIONS = "/login1.inhibit-(block-sleep|block-idle|handle-lid-switch)$/"
 
 
 class NodeReport(KnownNode, total=False):
     """A node's row, and what it answered. Only comrades send the second half."""
 
+    user: str  # the account that it runs as
     wall: float  # its wall clock; missing if it did not answer
     ahead: float  # by how many seconds that is ahead of ours
     stuck: str  # why it takes no tasks
     problems: list[tuple[str, str]]  # of its state directory, each with its remedy
     refused: str  # why it has last set aside a record from another node
+    may_sleep: bool  # systemd has refused to keep its machine awake
 
     port: int
     hears: list[str]  # the ids of the comrades that it has links to
@@ -91,17 +98,11 @@ async def doctor(call: Call) -> int:
         for finding in findings(report, reports):
             count += 1
             call.line(f"{report['name']}: {finding.problem}")
-            if finding.remedy:
-                call.line(f"    {finding.remedy}")
-    for report in reports:  # This is no problem: such a node only does less.
-        why = report.get("no_view")
-        if why and why != abilities.IS_OFF and not is_borrowed(report["tags"]):
-            call.line(f"{report['name']} has no views: {why}")
-            call.line("    It uses only its own programs.")
-            if why in abilities.REMEDIES:
-                call.line("    To change that, do this there, and restart the node:")
-            for line in abilities.REMEDIES.get(why, ()):
-                call.line("        " + line)
+            for line in finding.remedy.splitlines():
+                call.line("    " + line)
+    for report in reports:  # These are not problems: such a node only does less.
+        for line in chain(_note_on_views(report), _note_on_sleep(report)):
+            call.line(line)
     verdict = counted(count, "problem") if count else "all is well"
     call.line(f"{counted(len(reports), 'node')}, {verdict}")
     if len(reports) == 1 and "port" in reports[0]:
@@ -110,6 +111,31 @@ async def doctor(call: Call) -> int:
             f"If you expect more, check that port {port} is open and the cookies match."
         )
     return 1 if count else 0
+
+
+def _note_on_views(node: NodeReport) -> Iterator[str]:
+    why = node.get("no_view")
+    if why and why != abilities.IS_OFF and not is_borrowed(node["tags"]):
+        yield f"{node['name']} has no views: {why}"
+        yield "    It uses only its own programs."
+        if why in abilities.REMEDIES:
+            yield "    To change that, do this there, and restart the node:"
+            yield from ("        " + line for line in abilities.REMEDIES[why])
+
+
+def _note_on_sleep(node: NodeReport) -> Iterator[str]:
+    if node.get("may_sleep"):
+        rule = (
+            "polkit.addRule(function (action, subject) {\n"
+            f"  if (subject.user == {json.dumps(node['user'])} && action.id.match(\n"
+            f"      {POLKIT_ACTIONS}))\n"
+            "    return polkit.Result.YES;\n"
+            "});"
+        )
+        command = f"echo {shlex.quote(rule)} | sudo tee -a {POLKIT_FILE}"
+        yield f"{node['name']} may sleep during tasks: systemd refused to keep it awake"
+        yield "    If it is set to suspend when idle, do this there:"
+        yield from ("        " + line for line in command.splitlines())
 
 
 async def _ask_for_report(call: Call, node: KnownNode) -> NodeReport:
@@ -129,17 +155,26 @@ def findings(node: NodeReport, nodes: list[NodeReport]) -> list[Problem]:
             if node["address"] in other.get("strange", ()):
                 return [Problem(*other["strange"][node["address"]])]
         dials = dict(chain.from_iterable(other.get("failing", ()) for other in nodes))
-        return [_unreachable(node["address"], dials.get(node["address"], ""))]
+        outcome = dials.get(node["address"], "")
+        return [_unreachable(node["address"], outcome, node)]
     return [finding for check in CHECKS for finding in check(node, nodes)]
 
 
-def _unreachable(address: str, outcome: str) -> Problem:
+def _unreachable(address: str, outcome: str, node: NodeReport | None = None) -> Problem:
+    """Advise commands to type here: that machine may have no leoronic on its PATH."""
+    user = node.get("user") if node else None
+    host = shlex.quote(f"{user}@{address}" if user else address)
     if outcome == "wrong_cookie":
-        copy = f"scp .leoronic_cookie {address}:leoronic/"
+        copy = f"scp .leoronic_cookie {host}:leoronic/"
         return Problem("it has a different cookie", copy)
+    ping = f"is it switched on? ping -c 3 {address}"
+    if node and is_borrowed(node.get("tags", ())):
+        return Problem("it does not answer", ping)
+    role = "--ghost " if node and node.get("role") == "ghost" else ""
+    join = f"leoronic_join {role}{host}  # with --install, it also starts at boot"
     if outcome == "refused":
-        return Problem("Leoronic is not running there", f"on {address}: bash leoronic")
-    return Problem("it does not answer", f"is it switched on? ping -c 3 {address}")
+        return Problem("Leoronic is not running there", join)
+    return Problem("it does not answer", f"{ping}\nif it is: {join}")
 
 
 def _check_links(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]:

@@ -83,6 +83,8 @@ class Member:
             "LEORONIC_PEERS": " ".join(peers),
             "LEORONIC_DISCOVERY": "off",
             "LEORONIC_COOKIE_FILE": str(cookie),
+            # A real systemd-inhibit must not reach this machine's systemd.
+            "DBUS_SYSTEM_BUS_ADDRESS": "unix:path=/dev/null/bus",
             **(env or {}),
         }
         self.process = None

@@ -135,7 +135,7 @@ def node(number):
             "failing",
             [["10.0.0.9", "refused"]],
             "9: Leoronic is not running",
-            "bash leo",
+            "leoronic_join 10.0.0.9",
         ),
         (
             "strange",

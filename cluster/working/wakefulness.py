@@ -1,0 +1,32 @@
+"""When a node keeps its machine from sleeping. Pure (D6).
+
+It does so while it has runs, and for LINGER_S after the last. A paused node does not,
+because its tasks are frozen. A borrowed machine is left to its administrators.
+"""
+
+from __future__ import annotations
+
+from cluster.owner import NEVER, Owner
+from cluster.working.worker import RunKeeper
+from records.lease import is_borrowed
+
+LINGER_S = 3.0  # so that a series of short tasks needs only one request
+
+
+class Wakefulness:
+    """Decides whether this machine must stay awake."""
+
+    def __init__(self, executor: RunKeeper, owner: Owner) -> None:
+        self._executor, self._owner = executor, owner
+        self._until = -NEVER
+
+    def decide(self) -> bool:
+        """Return whether to stay awake now. Call it after every turn."""
+        offer = self._executor.offer
+        if offer["paused"] or is_borrowed(offer["tags"]):
+            self._until = -NEVER
+        elif self._executor.mine:
+            self._until = NEVER
+        else:
+            self._until = min(self._until, self._owner.now + LINGER_S)
+        return not self._owner.is_due(self._until)
