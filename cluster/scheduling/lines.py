@@ -27,7 +27,7 @@ SEVEN_FIELDS = ""  # as the name of a party and of a job
 
 # -priority, is_foreign; cores and last turn, of the owner and of the job; order, key
 Rank = Tuple[int, bool, int, int, int, int, int, str]
-Party = List[Tuple[Rank, "Line"]]
+Party = List[Tuple[Rank, "TaskLine"]]
 
 
 def party_of(record: Record) -> str:
@@ -62,13 +62,13 @@ class Lane:
 
     __slots__ = "line job tasks place".split()
 
-    def __init__(self, line: Line, job: Share) -> None:
+    def __init__(self, line: TaskLine, job: Share) -> None:
         self.line, self.job = line, job
         self.tasks: deque[Record] = deque()
         self.place: Rank | None = None  # in its line; None while it is closed
 
 
-class Line:
+class TaskLine:
     """The waiting tasks of one shape."""
 
     __slots__ = "shape lanes open".split()
@@ -107,7 +107,7 @@ class Lines:
     """All lines, and the shares that decide their order."""
 
     def __init__(self) -> None:
-        self.by_shape: dict[Shape, Line] = {}
+        self.by_shape: dict[Shape, TaskLine] = {}
         self.parties: dict[str, Party] = {}  # the lines with an open lane, sorted
         self.count = 0  # of the tasks in all lines
         self.version = 0  # grows with every change of a line
@@ -150,7 +150,7 @@ class Lines:
             for name, party in self.parties.items()
         )
 
-    def in_turn(self) -> list[Line]:
+    def in_turn(self) -> list[TaskLine]:
         """Return the lines that have an open lane, best first."""
         each = ([line for _, line in party] for party in self.parties.values())
         return list(merge(*each, key=lambda line: self.rank(line.first)))
@@ -208,9 +208,11 @@ class Lines:
             self._leave(self.by_shape[former], record)
         if shape is not None:
             line = self.by_shape.get(shape)
-            self._enter(line or self.by_shape.setdefault(shape, Line(shape)), record)
+            self._enter(
+                line or self.by_shape.setdefault(shape, TaskLine(shape)), record
+            )
 
-    def _enter(self, line: Line, record: Record) -> None:
+    def _enter(self, line: TaskLine, record: Record) -> None:
         job = job_for_turns(record)
         lane = line.lanes.get(job)
         if lane is None:
@@ -222,7 +224,7 @@ class Lines:
         if lane.tasks[0] is record:
             self._sort(lane)
 
-    def _leave(self, line: Line, record: Record) -> None:
+    def _leave(self, line: TaskLine, record: Record) -> None:
         job = job_for_turns(record)
         lane = line.lanes[job]
         remove_by_age(lane.tasks, record)

@@ -43,7 +43,7 @@ from cluster.scheduling.eligibility import (
     Pairing,
     asks_of,
 )
-from cluster.scheduling.lines import Line, Party, job_for_turns
+from cluster.scheduling.lines import Party, TaskLine, job_for_turns
 from cluster.scheduling.speeds import Speeds, job_of
 from records.ended import CauseKind, was_returned
 from records.keys import run_order
@@ -250,7 +250,7 @@ class Scheduler(Backlog):
         is_ready = task and task.line and not self.lines.is_at_limit(task)
         return task if is_ready else None
 
-    def _may_pass(self, line: Line, kept: Record) -> bool:
+    def _may_pass(self, line: TaskLine, kept: Record) -> bool:
         """Return whether a line may use a machine that is kept free for a task."""
         first = line.first
         if line.shape == kept.line or first.needs.priority > kept.needs.priority:
@@ -260,7 +260,7 @@ class Scheduler(Backlog):
         is_starving = not (is_same_job or self.lines.running(kept))
         return not is_starving and self.lines.is_before(first, kept)
 
-    def _first_for(self, worker: Worker, line: Line, now: float) -> Record | None:
+    def _first_for(self, worker: Worker, line: TaskLine, now: float) -> Record | None:
         """Return the first task of a line that may go to a worker."""
         shape = line.shape
         is_doubted = self.is_failing(worker) and (worker.runs or now < worker.next_at)
@@ -289,7 +289,7 @@ class Scheduler(Backlog):
                 break
         return None
 
-    def _at_hand(self, worker: Worker, line: Line, now: float) -> Iterator[Record]:
+    def _at_hand(self, worker: Worker, line: TaskLine, now: float) -> Iterator[Record]:
         """Yield tasks whose inputs a worker has: job by job, the least copied first."""
         inventory, shape = self.inventory, line.shape
         versions = self.lines.version, inventory.version

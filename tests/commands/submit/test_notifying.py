@@ -155,9 +155,15 @@ def test_a_borrowed_node_has_no_part_in_it():
     assert {service.pilot for service in services} == {PilotAccess.NONE}
 
 
-@pytest.mark.parametrize(
-    "line", ["run %s", "map %s -- 1 2", "add %s; leoronic_wait $JOB"]
-)
+@pytest.mark.parametrize("line", ["map %s -- 1 2", "add %s; leoronic_wait $JOB"])
 def test_a_failure_names_its_machine(user, nodes, line):
     err = user.sh("leoronic_" + line % "--name $JOB 'echo no {} >&2; exit 3'")[2]
     assert re.search(rf"failed on \S+@{nodes['worker'].address} \(exit 3\)", err)
+
+
+def test_a_run_names_its_machine_only_on_a_terminal(user, nodes):
+    line = "leoronic_run 'echo no >&2; exit 3'"
+    assert user.sh(line) == (3, "", "no\n")
+    user.env.update(SHELL="/bin/bash", LINE='source "$UTILITIES"; ' + line)
+    shown = user.sh('UTILITIES=$0 script -qc "$LINE" /dev/null')[1]
+    assert f"@{nodes['worker'].address} (exit 3)" in shown
