@@ -1,20 +1,22 @@
 """The half of `leoronic join` that runs on the new machine, from a temporary folder.
 
-On success it answers (ssh.py) with the addresses of the nodes that it now sees, and a
-line for the user. A machine that has another cluster's cookie is left untouched.
+It answers (ssh.py) with a JoinReport. A machine that has another cluster's cookie is
+left untouched, and a running node is never restarted, since it may have tasks.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shutil
+import socket
 import subprocess
 import time
 from typing import Mapping, Sequence
 
 from commands.port.errors import CommandError, Refused
-from commands.programs import client
+from commands.programs import client, join_settings
 from node import program
 from node.config.cookie import COOKIE_NAME
 from node.disk import write_atomically
@@ -29,6 +31,7 @@ WORK = os.path.expanduser("~/leoronic-work")
 BACKUP = os.path.join(FOLDER, ".leoronic_previous")
 GHOST_LOG = os.path.join(FOLDER, ".leoronic_ghost.log")
 LAUNCHER = ("bash", os.path.join(FOLDER, "leoronic"))
+BOOT_MARK = b"# leoronic --install"  # MARK in autostart.bash
 JOIN_S = 30.0
 POLL_S = 0.2
 
@@ -42,26 +45,104 @@ class JoinPlan(NamedTuple):
     discovery: str
     peers: list[str]
     mark: str
+    settings: dict[str, str]  # from --set
+
+
+class JoinReport(NamedTuple):
+    """The state of a machine whose node is in the cluster."""
+
+    addresses: list[str]  # of the nodes that it sees
+    outcome: str  # for the user
+    is_ghost: bool = False
+    starts_at_boot: bool = False
+    is_refused: bool = False
 
 
 def join_here(arguments: Sequence[str]) -> int:
     """Install the program, start a node unless one is running, and wait for it."""
     plan = JoinPlan(**json.loads(program.read(os.path.join(program.FOLDER, PLAN_NAME))))
+    return show(f"\n{plan.mark} {JOINED} {json.dumps(_join(plan))}\n")
+
+
+def _join(plan: JoinPlan) -> JoinReport:
     was_running = _is_running()
     if was_running and not _cluster(plan):
         raise Refused("a node of another cluster is running there. Stop it first")
+    kept = join_settings.load(FOLDER)
+    settings = {name: text for name, text in {**kept, **plan.settings}.items() if text}
+    environment = {**os.environ, **_settings(plan), **settings}
+    wanted = join_settings.checked(environment)
+    if wanted.address and not _is_local(wanted.address):
+        raise Refused(
+            f"that machine lacks the address {wanted.address}. "
+            "Correct it with --set ADDRESS=..."
+        )
+    if was_running and plan.settings:
+        config = client.ask_rows("config", "--json")
+        is_set = join_settings.are_in_force(list(plan.settings), wanted, config)
+        if settings != kept or not is_set:
+            return _ask_for_stop()
     if not was_running or not os.path.exists(LAUNCHER[1]):
         _copy_program()
     os.makedirs(WORK, exist_ok=True)
-    environment = {**os.environ, **_settings(plan)}
-    has_unit = plan.starts_at_boot and _start_at_boot(plan, environment)
+    if settings != kept:
+        join_settings.save(FOLDER, settings)
+    starts_at_boot = plan.starts_at_boot or _is_installed()
+    # A unit or a line for cron has its own copy of the settings.
+    is_outdated = starts_at_boot and bool(plan.settings) and not was_running
+    has_unit = (plan.starts_at_boot or is_outdated) and _start_at_boot(
+        plan, environment
+    )
     if not was_running:
         _start(plan, environment, has_unit)
     addresses = sorted(_await_cluster(plan))
     role = "ghost" if plan.is_ghost else "comrade"
+    if was_running:
+        role = _own_node().get("role", role)
     outcome = "has joined already" if was_running else f"joined as a {role}"
     outcome += ", and starts at boot" if plan.starts_at_boot else ""
-    return show(f"\n{plan.mark} {JOINED} {json.dumps([addresses, outcome])}\n")
+    return JoinReport(addresses, outcome, role == "ghost", starts_at_boot)
+
+
+def _ask_for_stop() -> JoinReport:
+    outcome = (
+        "was not changed, because a node reads its settings only when it starts. "
+        "Stop it, which requeues its tasks, and repeat this command. "
+        f"To stop it: leoronic_stop {_own_node().get('address', 'NODE')}"
+    )
+    return JoinReport([], outcome, is_refused=True)
+
+
+def _own_node() -> Mapping[str, str]:
+    """Return this machine's row of `leoronic nodes`; it is empty if none matches."""
+    config = {row["name"]: row["value"] for row in client.ask_rows("config", "--json")}
+    for row in client.present_nodes():
+        address = row["address"]
+        if config[join_settings.ADDRESS] in ("", address) and _is_local(address):
+            return row
+    return {}
+
+
+def _is_local(address: str) -> bool:
+    with contextlib.suppress(OSError), socket.socket() as probe:
+        probe.bind((address, 0))
+        return True
+    return False
+
+
+def _is_installed() -> bool:
+    """Return whether --install has arranged for a node to start in WORK at boot."""
+    entries = []
+    config = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    with contextlib.suppress(OSError):
+        unit = f"{config}/systemd/user/default.target.wants/leoronic.service"
+        entries.append(program.read(unit))
+    with contextlib.suppress(OSError):
+        crontab = subprocess.run(["crontab", "-l"], input=b"", capture_output=True)
+        lines = crontab.stdout.splitlines()
+        entries += [line for line in lines if line.startswith(b"@reboot ")]
+    work = os.fsencode(os.path.basename(os.path.realpath(WORK)))
+    return any(BOOT_MARK in entry and work in entry for entry in entries)
 
 
 def _is_running() -> bool:

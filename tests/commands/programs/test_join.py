@@ -4,6 +4,7 @@ Each sshd gives its sessions a HOME of their own, and a PATH with stand-ins for 
 and systemctl, so nothing of this machine's is read or changed.
 """
 
+import json
 import shutil
 import subprocess
 
@@ -21,7 +22,8 @@ pytestmark = [
 STAND_INS = {
     "systemctl": "exit 1",
     "loginctl": "exit 1",
-    "crontab": '[ "$1" = - ] && exec cat >~/crontab; echo no crontab for >&2; exit 1',
+    "crontab": '[ "$1" = - ] && exec cat >~/crontab\n'
+    "cat ~/crontab && exit; echo no crontab for >&2; exit 1",
 }
 SERVER = """
 HostKey {keys}/key
@@ -87,7 +89,7 @@ def network(lab, tmp_path, request):  # noqa: F811
 def test_a_comrade_and_a_ghost_join_and_run_tasks(network):
     join, first, (second, third) = network
     host = "root@" + second.address
-    assert join(host) == (0, f"{host}: joined as a comrade\n", "")
+    assert join(host)[:2] == (0, f"{host}: joined as a comrade\n")
     code, out, err = join("--ghost", "--install", third.address)
     assert (code, err) == (0, "") and "joined as a ghost, and starts at boot" in out
     roles = [row["role"] for row in first.members().values()]
@@ -101,11 +103,60 @@ def test_a_comrade_and_a_ghost_join_and_run_tasks(network):
     assert "--ghost" in line and first.address in line
     assert not (second.top / "crontab").exists()
 
-    assert join(host) == (0, f"{host}: has joined already\n", "")
+    assert join(host)[:2] == (0, f"{host}: has joined already\n")
     first.call("leoronic_stop", second.address)
     until("it has stopped", lambda: not (second.home / "control").exists())
     until("it is lost", lambda: second.address not in first.ready())
-    assert join(host) == (0, f"{host}: joined as a comrade\n", "")
+    assert join(host)[:2] == (0, f"{host}: joined as a comrade\n")
+
+
+def settings_at(first, machine):
+    """Return a node's CORES and RESOURCES."""
+    code, out, err = first.ask("config", "--json", "--node", machine.address)
+    assert code == 0, err
+    values = {row["name"]: row["value"] for row in json.loads(out)}
+    return values["LEORONIC_CORES"], values["LEORONIC_RESOURCES"]
+
+
+def follow(first, advice):
+    """Run the command at the end of a one-line message."""
+    assert advice.count("\n") == 1
+    code, _, err = first.sh(advice.rpartition(": ")[2], timeout=200)
+    assert code == 0 and b"reboots" not in err, err
+
+
+@pytest.mark.parametrize("role", [[], ["--ghost"]], ids=["comrade", "ghost"])
+def test_settings_last_and_the_advice_brings_a_machine_back(network, role):
+    join, first, (second, _) = network
+    host, resources = second.address, "gpu=2 scanner=1"
+    code, _, err = join("--set", "ADDRESS=" + first.address, host)
+    assert code == 1 and "lacks the address" in err
+    assert not (second.top / "leoronic").exists()
+    settings = ["--set", "LEORONIC_CORES=3", "--set", "RESOURCES=" + resources]
+    code, _, advice = join(*role, *settings, host)
+    assert code == 0 and " ".join(["join --install", *role, host]) in advice
+    assert settings_at(first, second) == ("3", resources)
+    assert join(*settings, host) == (0, f"{host}: has joined already\n", advice)
+    follow(first, advice)
+    installed = (second.top / "crontab").read_text()
+
+    code, out, err = join(*role, "--set", "CORES=5", host)
+    assert (code, out) == (1, "") and "was not changed" in err
+    assert (second.top / "crontab").read_text() == installed
+    follow(first, err)
+    code, _, err = join(*role, "--set", "CORES=5", host)
+    assert (code, err) == (0, "")
+    assert settings_at(first, second) == ("5", resources)
+    assert "CORES='5'" in (second.top / "crontab").read_text()
+
+    first.call("leoronic_stop", host)
+    second.power_off()
+    until("it is lost", lambda: host not in first.ready())
+    cron = [*second.prefix, "env", "-i", f"HOME={second.top}", "setsid", "--fork"]
+    subprocess.run([*cron, "sh", "-c", installed.partition(" ")[2]], check=True)
+    until("it is back", lambda: host in first.ready())
+    assert settings_at(first, second) == ("3", resources)
+    assert first.members()[host]["role"] == ("ghost" if role else "comrade")
 
 
 @pytest.mark.parametrize(
