@@ -19,6 +19,7 @@ from node.update.sources import Sources
 
 # The installer of version 1.2 removes only obsolete Python files.
 SCRIPTS_OF_1_2 = "commands/autostart.bash", "commands/demo", "commands/temporary.bash"
+PAGES_OF_1_2 = "docs/sending.md", "docs/state.md"
 
 
 def main(arguments: Sequence[str]) -> None:
@@ -27,8 +28,8 @@ def main(arguments: Sequence[str]) -> None:
     previous = f"{home}/{FOLDER}/{PREVIOUS}"
     if BY_RELEASE_1_2 in names:
         _restore_users_modules(previous)
-        for script in SCRIPTS_OF_1_2:
-            discard(f"{program.FOLDER}/{script}")
+        for name in (*SCRIPTS_OF_1_2, *PAGES_OF_1_2):
+            discard(f"{program.FOLDER}/{name}")
     switching.drop(journal_of(program.FOLDER, previous))
     for path in (f"{home}/{FOLDER}/{name}" for name in names):
         if os.path.isdir(path):
