@@ -31,6 +31,11 @@ async def why(call: Call) -> None:
         for record in tasks:
             for line in _explain_task(call, record, is_grouped=False):
                 call.line(line)
+            for line in _measured(record):
+                if "all" in options:
+                    call.line(line)
+                elif len(tasks) == 1:  # Scripts read the cause from the last line.
+                    call.err(line.strip())
             await call.checkpoint()
         return
     if len(tasks) > 1:
@@ -38,7 +43,7 @@ async def why(call: Call) -> None:
 
         lines = await explain_job(call, tasks)
     else:
-        lines = list(_explain_task(call, tasks[0], is_grouped=True))
+        lines = [*_explain_task(call, tasks[0], is_grouped=True), *_measured(tasks[0])]
     heights = (-(-width_of(printable(line)) // call.width) for line in lines)
     room = call.caller.lines - RESERVED_LINES
     count = max(sum(total <= room for total in accumulate(heights)), 1)
@@ -58,5 +63,8 @@ def _explain_task(call: Call, record: Record, is_grouped: bool) -> Iterator[str]
     if name != title(record):
         yield "  job " + lookup.short_title(record.label.name, record.value)
     yield from ("  " + line for line in explanation(call.core, record, is_grouped))
+
+
+def _measured(record: Record) -> Iterator[str]:
     if record.state not in UNFINISHED:
         yield from ("  " + line for line in measurements([record]))

@@ -13,7 +13,7 @@ GPU, CUDA = "gpu", "CUDA_VISIBLE_DEVICES"
 def parse_resources(text: str, taken: Container[str]) -> dict[str, int]:
     """Read "gpu=2 scanner", or raise ValueError.
 
-    A resource gets the variable LEORONIC_NAME, so its name must not be in `taken`.
+    A resource gets a variable like LEORONIC_GPU, so its name must not be in `taken`.
     """
     counts: dict[str, int] = {}
     for word in re.findall(r"[^\s,]+", text.lower()):

@@ -84,7 +84,13 @@ def test_each_function_is_still_a_verb(old, new):
     launch = f"bash {quote(str(CHECKOUT / 'leoronic'))} %s --help"
     verbs = [function[len("leoronic_") :] for function in helps(old)]
     found = answers(new, [launch % verb for verb in verbs])
-    assert list(found.values()) == [(0, helps(new)[f]) for f in helps(old)]
+
+    def words(text):  # Help spells commands as they were called, and wraps to suit.
+        text = " ".join(text.split()).replace(launch.partition(" %s")[0], "leoronic")
+        return text.replace("leoronic_", "leoronic ")
+
+    expected = [(0, words(helps(new)[f])) for f in helps(old)]
+    assert [(code, words(text)) for code, text in found.values()] == expected
 
 
 def spelled_out(node, pairs):

@@ -96,6 +96,6 @@ MALFORMED += [
     broken("n", json.dumps("[" * 100000)),
     broken("n.if", json.dumps(["queue:is_first"] * 11001)),
     broken("n.if", '["queue:is_first "]'),
-    broken("n.if", '["queue:done x/1-%s"]' % ("a" * 16)),
+    broken("n.if", '["queue:done x/y-%s"]' % ("a" * 16)),
     broken("runs", '{"%s.1.%s.1":[]}' % ("9" * 100000, W)),
 ]

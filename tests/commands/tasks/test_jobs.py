@@ -106,7 +106,10 @@ def test_a_lack_of_memory_comes_with_a_suggestion(comrade):
     merge(comrade, 1, end=137)
     advice = "out of memory after using 600M. Ask for more, such as -m 1.1G"
     assert comrade.ask("wait", "resize").err[0].endswith(advice)
-    assert comrade.ask("why", "resize").lines[-2:] == [
+    piped = comrade.ask("why", "resize")
+    assert piped.lines[-1] == "  " + advice
+    assert piped.err == ["leoronic: took 5.00s, peak memory 600M"]
+    assert comrade.ask("why", "resize", tty="1").lines[-2:] == [
         "  " + advice,
         "  took 5.00s, peak memory 600M",
     ]

@@ -22,6 +22,7 @@ from tests.support.updates import (
 
 pytestmark = pytest.mark.timeout(300)
 REAL = "leoronic leoronic_utilities node/__init__.py node/errors.py node/terminal.py"
+REAL += " node/advice.py"
 REAL += " node/tls/__init__.py node/tls/openssl.py"
 ROLE = """from node import become
 if __name__ == "__main__":
