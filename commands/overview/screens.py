@@ -74,7 +74,7 @@ class LiveScreen:
 
     def __init__(self, call: Call) -> None:
         self._call, self._version = call, -1
-        self._census: tuple[list[Tally], list[Tally]] = [], []
+        self._census: tuple[list[Tally], list[Tally]] = ([], [])
 
     async def frame(
         self, width: int, height: int, memory: Mapping[str, int]
