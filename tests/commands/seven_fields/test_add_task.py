@@ -433,7 +433,7 @@ def test_a_retry_is_a_new_task_and_dependent_tasks_wait_for_it(comrade):
     assert comrade.states()[2:] == ["failed", "running"]
     assert comrade.ask("retry", "p").lines == ["p.r2"]  # Its newest attempt counts.
     assert "p.r2 is running already" in refused(comrade, "retry", "p", code=1)
-    assert comrade.ask("why", "p").lines[-2] == "  retried as p.r2, which is running"
+    assert comrade.ask("why", "p").lines[-1] == "  retried as p.r2, which is running"
 
 
 def test_retry_repeats_each_named_task_but_only_the_failures_of_a_job_or_all(comrade):
