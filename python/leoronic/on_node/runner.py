@@ -28,7 +28,7 @@ from ..messages import (
     Whose,
     identity_of,
 )
-from ..pickling.process_state import Ambience
+from ..pickling.process_state import Ambience, adopt_variables
 from ..source import PYTHON
 from .file_watch import FileWatch
 from .importer import Importer
@@ -174,7 +174,7 @@ class Runner:
                 os.environ[name] = own
         for name in variables:
             self._node_variables.setdefault(name, os.environ.get(name))
-        os.environ.update(variables)
+        adopt_variables(variables)
 
     # --- the call ---------------------------------------------------------------------
 

@@ -14,7 +14,7 @@ import time
 import types
 import warnings
 from importlib.machinery import ModuleSpec
-from typing import TYPE_CHECKING, Callable, Iterable, cast
+from typing import TYPE_CHECKING, Callable, Iterable, Mapping, cast
 
 from .. import restore
 from ..messages import IN_CALL, Filter, Setup
@@ -91,6 +91,13 @@ def _name_of(cls: type) -> str:
 # --- on a node ------------------------------------------------------------------------
 
 
+def adopt_variables(variables: Mapping[str, str]) -> None:
+    """Set the script's variables, but keep the GPUs that the node has granted."""
+    for name, value in variables.items():
+        if name != "CUDA_VISIBLE_DEVICES" or "LEORONIC_GPU" not in os.environ:
+            os.environ[name] = value
+
+
 class ByName(type):
     """The type of a stand-in for a category of warnings, which needs no import."""
 
@@ -123,7 +130,7 @@ class Ambience:
         self._is_deferring = True
         if self._waiting:
             sys.meta_path.insert(0, self)
-        os.environ.update(setup.variables)
+        adopt_variables(setup.variables)
         time.tzset()
         os.environ[IN_CALL] = "1"
         for name in THREAD_LIMITS:

@@ -94,3 +94,21 @@ def test_tasks_that_run_together_get_different_gpus(tmp_path):
         assert answer == (0, b"0,1 5,7 0\n", b"")
         (row,) = json.loads(node.call("leoronic_nodes", "--json"))
         assert row["resources"] == {"gpu": 2, "scanner": 1}
+
+
+POOL = """
+import os
+from leoronic import Cluster
+os.environ["CUDA_VISIBLE_DEVICES"] = "9"
+with Cluster(needs="gpu") as pool:
+    print(pool.submit(lambda: os.environ["CUDA_VISIBLE_DEVICES"]).result())
+    print(pool.shell("echo $CUDA_VISIBLE_DEVICES").result().stdout.decode())
+"""
+
+
+def test_a_call_of_a_pool_sees_its_own_gpu_and_not_the_scripts(tmp_path):
+    (tmp_path / "script.py").write_text(POOL)
+    with Member("127.0.0.62", env={"LEORONIC_RESOURCES": "gpu"}) as node:
+        env = {"PYTHONPATH": str(node.program / "python")}
+        _, out, err = node.sh('"$LEORONIC_PYTHON" script.py', cwd=tmp_path, env=env)
+        assert out.split() == [b"0", b"0"], err
