@@ -6,11 +6,13 @@
     format 3   the file `format`; the table is `records`, and `rows` is a fence that
                keeps earlier versions out (database.py); records may have more fields
     format 4   records may have a submitter, void runs and suspect failures
+    format 5   records may have more fields; manifests mark the results that lie outside
+               the task's directory
 
-Format 2 gets the tables of format 3 in one transaction. A record of format 3 is also
-one of format 4, so only the number changes, before any new record is written. A format
-1 database is *imported* into the current one (format1_import.py), because by then there
-may be tasks in both.
+Format 2 gets the tables of format 3 in one transaction. The records and manifests of
+formats 3 and 4 are read as they are, so only the number changes, before anything new is
+written. A format 1 database is *imported* into the current one (format1_import.py),
+because by then there may be tasks in both.
 
 Every step is one rename or one transaction, and what it replaces stays until it is
 complete. After a crash the next start therefore sees which steps remain, and does them.
