@@ -18,36 +18,48 @@ CLONE_NEWNS = 0x20000
 DISK_BYTES = 256 << 20
 
 
+def _run(*words):
+    return subprocess.run(words, check=True, capture_output=True, text=True).stdout
+
+
+def _require_exfat():
+    devices = "/dev/fuse", "/dev/loop-control"
+    requires.as_root(all(map(os.path.exists, devices)), "needs FUSE and loop devices")
+    requires.programs("mkfs.exfat", "mount.exfat-fuse")
+
+
 def on_exfat(function):
     """Call a function with the disk's path, in a thread with its own mounts."""
-    if os.geteuid() or not all(map(os.path.exists, ["/dev/fuse", "/dev/loop-control"])):
-        pytest.skip("needs root, FUSE and loop devices")
-    requires.programs("mkfs.exfat", "mount.exfat-fuse")
+
+    def in_thread(disk):
+        assert ctypes.CDLL(None).unshare(CLONE_NEWNS) == 0
+        _run("mount", "--make-rprivate", "/")
+        with exfat_disk(disk):
+            return function(disk)
+
+    _require_exfat()
     with tempfile.TemporaryDirectory(dir="/dev/shm") as top:
         with ThreadPoolExecutor(1) as thread:
-            return thread.submit(_mounted, Path(top), function).result()
+            return thread.submit(in_thread, Path(top, "disk")).result()
 
 
-def _mounted(top, function):
-    def run(*words):
-        return subprocess.run(words, check=True, capture_output=True, text=True).stdout
-
-    image, disk = top / "image", top / "disk"
-    disk.mkdir()
-    with image.open("wb") as file:
-        file.truncate(DISK_BYTES)
-    run("mkfs.exfat", str(image))
-    assert ctypes.CDLL(None).unshare(CLONE_NEWNS) == 0
-    run("mount", "--make-rprivate", "/")
-    device = run("losetup", "--find", "--show", str(image)).strip()
+@contextmanager
+def exfat_disk(folder, uid=0):
+    """Mount a user's empty disk on a new folder. The mounts must be private already."""
+    _require_exfat()
+    folder.mkdir()
+    with tempfile.NamedTemporaryFile(dir="/dev/shm") as image:
+        image.truncate(DISK_BYTES)
+        _run("mkfs.exfat", image.name)
+        device = _run("losetup", "--find", "--show", image.name).strip()
     try:
-        run("mount.exfat-fuse", device, str(disk))
+        _run("mount.exfat-fuse", "-o", f"uid={uid},gid={uid}", device, str(folder))
     finally:
-        run("losetup", "--detach", device)  # once it is unmounted
+        _run("losetup", "--detach", device)  # once it is unmounted
     try:
-        return function(disk)
+        yield folder
     finally:
-        run("umount", "--lazy", str(disk))
+        _run("umount", "--lazy", str(folder))
 
 
 @contextmanager

@@ -29,14 +29,23 @@ class Ghost:
         self.env.update(LEORONIC_ADDRESS=self.address, LEORONIC_CORES="2")
         self.env.update(LEORONIC_TAGS="ghost%d spooky" % number)
         self.env["LEORONIC_PEERS"] = " ".join(peers)
+        self.program = CHECKOUT
+        self.prefix: List[str] = []
         self.process: Optional[subprocess.Popen[bytes]] = None
 
     def start(self, *args: str, redirection: str = "") -> None:
         """Start it without waiting until it is attached."""
-        words = [self.env["LEORONIC_PYTHON"], str(CHECKOUT / "ghost.py"), *args]
+        words = [self.env["LEORONIC_PYTHON"], str(self.program / "ghost.py"), *args]
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                ["bash", "-c", 'exec "$@" ' + redirection, "ghost", *words],
+                [
+                    *self.prefix,
+                    "bash",
+                    "-c",
+                    'exec "$@" ' + redirection,
+                    "ghost",
+                    *words,
+                ],
                 env=self.env,
                 cwd=str(self.directory),
                 stdin=subprocess.DEVNULL,

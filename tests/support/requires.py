@@ -14,6 +14,8 @@ PACKAGES = {  # on Debian, where the name differs
     **{"cc": "gcc", "ip": "iproute2", "getfacl": "acl", "setfacl": "acl"},
     **{"mkfs.exfat": "exfatprogs", "mount.exfat-fuse": "exfat-fuse"},
     "convert": "imagemagick",
+    "/usr/bin/python3": "python3",
+    **{"getfattr": "attr", "setfattr": "attr"},
 }
 
 
@@ -32,6 +34,18 @@ def history():
     programs("git")
     if not (CHECKOUT / ".git").exists():
         _skip("needs a git clone, and this folder has no .git")
+
+
+def as_root(holds, reason):
+    """Skip the current test unless root runs it and a condition holds.
+
+    In CI, only another user may skip it.
+    """
+    __tracebackhide__ = True
+    if os.geteuid() != 0:
+        pytest.skip("needs root")
+    if not holds:
+        _skip(reason)
 
 
 def _skip(reason):

@@ -1,0 +1,162 @@
+"""The fixture `caller`, which repeats a test in each way in which a task can run.
+
+    def test_a_result_comes_home(caller):
+        (caller.folder / "a").write_text("1")
+        code, out, err = caller.sh("leoronic_run cp a b")
+        assert (code, (caller.folder / "b").read_text()) == (0, "1"), err
+
+    @in_ways(Way.FULL, Way.LOCAL)
+    def test_only_in_some_ways(caller): ...
+
+The nodes belong to ordinary users (user_cluster.py), and last for one file of tests.
+The test fails unless a task has run, and all tasks have run in `caller.way`; a test
+that expects otherwise calls `caller.expect_ways`. The caller's machine is drained
+except in Way.LOCAL, so a task that needs it waits for a `leoronic_undrain`.
+
+Only the plain workspace is in the quick tier, and only it is tested without root.
+"""
+
+import os
+import re
+import tempfile
+from contextlib import ExitStack
+from functools import lru_cache
+from pathlib import Path
+
+import pytest
+
+from records.ways import Way
+from tests.support.distant_worker import distant_cluster
+from tests.support.exfat import exfat_disk
+from tests.support.helpers import until
+from tests.support.user_cluster import give_to, user_cluster
+
+VIEWS = Way.FULL, Way.DIRECTORY, Way.LOCAL
+
+
+class Caller:
+    """A user's shell during one test.
+
+    way       the way under test
+    folder    an empty folder, where scripts start
+    top       its parent, which is also this test's own
+    home      the user's home directory, which the tests of one file share
+    shared    a folder that all machines see and all users may write, for gates
+    node      the user's comrade, a nodes.Member
+    worker    the comrade that runs the tasks
+    """
+
+    def __init__(self, way, cluster, stack):
+        self.way, self._cluster, self._stack = way, cluster, stack
+        self.node, self.worker, self.home = cluster.home, cluster.worker, cluster.top
+        self.uid = self.home.stat().st_uid
+        self.top = Path(tempfile.mkdtemp(prefix="case", dir=str(self.home)))
+        self.top.chmod(0o755)
+        self.folder = self.top / "work"
+        self.folder.mkdir()
+        self.shared = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.shared.chmod(0o777)
+        self._expected = {way}
+        self._earlier = set(self.node.states())
+
+    def sh(self, script, cwd=None, from_ghost=False, env=None, **more):
+        """Run a script; return its exit code, and its stdout and stderr as text.
+
+        First the user gets the files that the test has made below `top`.
+        """
+        give_to(self.uid, self.top)
+        env = {**(self._cluster.at_ghost if from_ghost else {}), **(env or {})}
+        code, out, err = self.node.sh(script, cwd=cwd or self.folder, env=env, **more)
+        return code, out.decode(errors="surrogateescape"), err.decode(errors="replace")
+
+    def check(self, script, cwd=None, **more):
+        """Run a script in which every command must succeed; return its stdout."""
+        code, out, err = self.sh("set -e\n" + script, cwd, **more)
+        assert code == 0, f"{script}\n{err}"
+        return out
+
+    def exfat_folder(self):
+        """Return the top of an empty exFAT disk of the user's."""
+        return self._stack.enter_context(exfat_disk(self.top / "disk", self.uid))
+
+    def expect_ways(self, *ways):
+        """Expect exactly these ways in `ways_used` at the end; none if no task runs."""
+        self._expected = set(ways)
+
+    def ways_used(self):
+        """Return the ways of the runs that count, for this test's tasks."""
+        rows = [row for row in self.node.rows() if row["id"] not in self._earlier]
+        script = "".join(f"leoronic_why {row['id']}; printf '\\0'\n" for row in rows)
+        texts = self.node.sh(script)[1].decode(errors="replace").split("\0")
+        return {self._way_in(*pair) for pair in zip(rows, texts)} - {None}
+
+    def _way_in(self, row, why):
+        found = re.search(r"(?m)^\W*in a (full|directory|plain) (view|workspace)", why)
+        if found is None:
+            return None
+        way = Way(found[1])
+        is_at_home = self.node is self.worker or self.worker.address not in row["node"]
+        return Way.LOCAL if way is Way.DIRECTORY and is_at_home else way
+
+    def finish(self):
+        """Check the ways, and leave the cluster as the next test needs it."""
+        try:
+            assert self.ways_used() == self._expected
+        finally:
+            self._reset()
+
+    def _reset(self):
+        left = [
+            row["id"]
+            for row in self.node.rows()
+            if row["state"] in ("waiting", "running")
+        ]
+        self.node.sh("".join(f"leoronic_cancel {x}\n" for x in left) + "leoronic_clean")
+        ready = [self.worker.address]
+        if self.node.ready() != ready:
+            self.node.sh(f"leoronic_drain; leoronic_undrain {self.worker.address}")
+            until(
+                "only the worker is ready",
+                lambda: self.node.ready() == self.worker.ready() == ready,
+            )
+
+
+def _parameters(ways):
+    return [
+        pytest.param(way, id=way.value, marks=[pytest.mark.slow] * (way in VIEWS))
+        for way in ways
+    ]
+
+
+def in_ways(*ways):
+    """Return a mark that restricts a test with `caller` to these ways."""
+    return pytest.mark.parametrize("way", _parameters(ways))
+
+
+@pytest.fixture(params=_parameters(Way))
+def way(request):
+    """The way under test, unless the test has a parameter of this name."""
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def clusters(tmp_path_factory):
+    """A function that returns the cluster for a way, and starts it on first use."""
+    with ExitStack() as stack:
+
+        @lru_cache(maxsize=None)
+        def cluster_for(way):
+            if way is Way.PLAIN and os.geteuid() != 0:
+                return stack.enter_context(distant_cluster(tmp_path_factory, 101))
+            return stack.enter_context(user_cluster(way))
+
+        yield cluster_for
+
+
+@pytest.fixture
+def caller(way, clusters):
+    """A `Caller` whose tasks run in one way."""
+    with ExitStack() as stack:
+        user = Caller(way, clusters(way), stack)
+        yield user
+        user.finish()
