@@ -48,6 +48,15 @@ def status_of(path: str) -> os.stat_result | None:
         return None
 
 
+def outline(path: str) -> str:
+    """Return a text that is equal for all spellings which any disk may confuse."""
+    if not path.isascii():
+        from unicodedata import normalize
+
+        path = normalize("NFD", path)
+    return "/".join(name.rstrip(". ") for name in path.upper().split("/"))
+
+
 def has_size_and_time(path: str, size: int, time_ns: int) -> bool:
     """Return whether a regular file has this size and time, as far as its disk can."""
     try:

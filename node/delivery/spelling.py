@@ -10,6 +10,8 @@ import os
 from itertools import count
 from typing import Iterator
 
+from node.contents.filesystem import outline
+
 BACKUP, OTHER = ".~{}~", ".{}"  # the endings for a previous version and for a result
 NAME_BYTES_MAX = 255
 
@@ -41,11 +43,11 @@ class Spellings:
 
     def add(self, full: str) -> None:
         """Add a path without links."""
-        self._by_outline.setdefault(_outline(full), []).append(full)
+        self._by_outline.setdefault(outline(full), []).append(full)
 
     def find(self, full: str) -> str:
         """Return the member that has the same name as a path without links; or ''."""
-        members = self._by_outline.get(_outline(full), ())
+        members = self._by_outline.get(outline(full), ())
         return next((each for each in members if _is_same_name(each, full)), "")
 
 
@@ -57,18 +59,9 @@ def respell(full: str) -> None:
         # Linux ignores a rename between two spellings. The name in between is visible,
         # so that a crash hides nothing.
         between = next(free_names(full, OTHER))
-        old = next((each for each in listed if _outline(each) == _outline(name)), name)
+        old = next((each for each in listed if outline(each) == outline(name)), name)
         os.rename(os.path.join(directory, old), between)
         os.rename(between, full)
-
-
-def _outline(path: str) -> str:
-    """Return a text that is equal for all spellings which any disk may confuse."""
-    if not path.isascii():
-        from unicodedata import normalize
-
-        path = normalize("NFD", path)
-    return "/".join(name.rstrip(". ") for name in path.upper().split("/"))
 
 
 def _is_same_name(one: str, other: str) -> bool:

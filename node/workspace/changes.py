@@ -24,6 +24,7 @@ from node.contents.filesystem import (
     COARSEST_NS,
     Signature,
     has_signature,
+    outline,
     set_mode,
     signature,
     status_of,
@@ -111,7 +112,26 @@ class Comparison:
             changes.entries.append(
                 Entry(path, Kind.REMOVED, base=gone.version, reach=reach)
             )
+        if changes.gone:
+            changes.entries.extend(list(self._other_spellings(changes)))
         return changes
+
+    def _other_spellings(self, changes: Changes) -> Iterator[Entry]:
+        """Yield the unchanged inputs that may be the same file at home as one removed.
+
+        From a disk that ignores case, `mv a.JPG a.jpg` is sent both names. Its result
+        must list the one that remains, or the removal would take the only copy.
+        """
+
+        def look(entry: Entry) -> tuple[str, int, int]:
+            return outline(entry.path), entry.size, entry.time_ns
+
+        gone = {look(self._placed[path].entry) for path in changes.gone}
+        changed = {entry.path for entry in changes.entries}.union(changes.special)
+        for path, placed in self._placed.items():
+            given = placed.entry
+            if given.kind is Kind.FILE and path not in changed and look(given) in gone:
+                yield self._change(path, os.lstat(self._full(path)), placed)
 
     def _fold_logs(self, present: dict[str, os.stat_result]) -> None:
         """Make one file of each database that the task left with a log."""
