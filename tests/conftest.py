@@ -12,7 +12,7 @@ import pytest
 
 pytest.register_assert_rewrite("tests.support.as_local", "tests.support.every_way")
 
-from tests.support.every_way import caller, clusters, way  # noqa: E402, F401
+from tests.support.every_way import Caller, caller, clusters, way  # noqa: E402, F401
 
 # What tests/run tells the tests; everything else is the user's own.
 TOLD = "PYTHON SIM_SEEDS SIM_FIRST SEED LAB_ROUNDS FUZZ_INPUTS".split()
@@ -40,6 +40,14 @@ def pytest_configure(config):
     if sys.version_info >= (3, 8) and hasattr(config, "cache"):
         sys.pycache_prefix = str(config.cache.mkdir("bytecode"))
         sys.dont_write_bytecode = False
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_call(item):
+    """After a test has passed, check in which ways its tasks ran."""
+    user = item.funcargs.get("caller")
+    if isinstance(user, Caller):
+        user.check_ways()
 
 
 @pytest.fixture(autouse=True)

@@ -56,8 +56,14 @@ class Caller:
         self.folder.mkdir()
         self.shared = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.shared.chmod(0o777)
+        (self.shared / ".mark").touch()  # A view shows the caller's for an empty one.
         self._expected = {way}
         self._earlier = set(self.node.states())
+
+    @property
+    def at_ghost(self):
+        """The variables that lead commands to a ghost on the user's machine."""
+        return self._cluster.at_ghost
 
     def sh(self, script, cwd=None, from_ghost=False, env=None, **more):
         """Run a script; return its exit code, and its stdout and stderr as text.
@@ -65,7 +71,7 @@ class Caller:
         First the user gets the files that the test has made below `top`.
         """
         give_to(self.uid, self.top)
-        env = {**(self._cluster.at_ghost if from_ghost else {}), **(env or {})}
+        env = {**(self.at_ghost if from_ghost else {}), **(env or {})}
         code, out, err = self.node.sh(script, cwd=cwd or self.folder, env=env, **more)
         return code, out.decode(errors="surrogateescape"), err.decode(errors="replace")
 
@@ -98,14 +104,12 @@ class Caller:
         is_at_home = self.node is self.worker or self.worker.address not in row["node"]
         return Way.LOCAL if way is Way.DIRECTORY and is_at_home else way
 
-    def finish(self):
-        """Check the ways, and leave the cluster as the next test needs it."""
-        try:
-            assert self.ways_used() == self._expected
-        finally:
-            self._reset()
+    def check_ways(self):
+        """Fail unless the tasks ran as expected. This follows each test that passes."""
+        assert self.ways_used() == self._expected
 
-    def _reset(self):
+    def reset(self):
+        """Leave the cluster as the next test needs it."""
         left = [
             row["id"]
             for row in self.node.rows()
@@ -159,4 +163,4 @@ def caller(way, clusters):
     with ExitStack() as stack:
         user = Caller(way, clusters(way), stack)
         yield user
-        user.finish()
+        user.reset()
