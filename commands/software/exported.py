@@ -21,20 +21,45 @@ _OF_A_LOGIN = re.compile(
     r"|_(?:[a-z]\w*)?|(?:BASH_FUNC_)?leoronic_.*|BASH_FUNC_leoronic%%"
 )
 _SECRET_NAME = re.compile(
-    r"SECRET|PASSWORD|PASSWD|PASSPHRASE|CREDENTIAL|(?:API|ACCESS|PRIVATE)KEY"
-    r"|(?:TOKEN|SSHPASS)(?:_|$)|(?:_|^)(?:KEYS?|PASS|PWD?|PAT|AUTH|COOKIE|JWT)\d*(?:_|$)"
-    r"|WEBHOOK|_DSN$",
+    r"SECRET|PASS(?:WORD|WD|PHRASE|CODE)|CREDENTIAL|AUTHORI[SZ]ATION|WEBHOOK|_DSN$"
+    r"|(?:API|ACCESS|PRIV|PRIVATE|AUTH|APP|MASTER|LICEN[CS]E|SIGNING|ENCRYPTION)KEY"
+    r"|(?:TOKEN|PASS|PWD|(?:DB|SQL|ROOT|ADMIN|USER|BIND)PW)\d*(?:_|$)"
+    r"|(?:_|^)(?:KEYS?|PW|PAT|O?AUTH|BEARER|CREDS|COOKIE|JWT|MNEMONIC)\d*(?:_|$)"
+    r"|^(?:BW|OP|FASTLANE)_SESSION",
     re.IGNORECASE,
 )
-_SECRET_VALUE = re.compile(
-    r"://[^/@\s]*:[^/\s]*@|(?:password|passwd|pwd|token|secret)=|PRIVATE KEY-----",
+# These parts of a name only resemble the above.
+_ORDINARY_WORD = re.compile(
+    r"(?<![^_])(?:(?:SORT|GROUP|JOIN|PARTITION|CACHE)_KEYS?"
+    r"|(?:BY|COM|OVER|LOW|HIGH|BAND|ONE|TWO|FIRST|SECOND|SINGLE|MULTI|N|RENDER|ASK)PASS"
+    r")(?![^_])",
     re.IGNORECASE,
+)
+# Most sessions are numbered or named. One with a long random value is a login.
+_SESSION_NAME = re.compile(r"SESS(?:ION)?_?(?:ID)?$", re.IGNORECASE)
+_RANDOM_WORD = re.compile(r"[A-Za-z0-9+]{20}")
+_SECRET_VALUE = re.compile(
+    # an address with a password, or with a token in place of a short user name
+    r"://[^/@\s:]*:[^/\s]*@"
+    r"|(?i:https?|wss?|nats|rediss?)://(?![a-z]{1,8}@|\$)[^/@\s?#]+@"
+    r"|://(?:token|secret|[A-Za-z0-9]{20,})@"
+    r"|(?i:(?:password|passwd|pwd|token|secret|api[_-]?key)="
+    r"|[?&;](?:key|auth|sig|(?:x-\w+-)?signature|(?:account|sharedaccess)key)=[^$])"
+    # a header, but neither `Basic setup` nor a function's `Bearer $TOKEN`
+    r"""|(?i:authorization["']? ?[:=] ?["']?\w+ +\w|(?:api-key|-token): ?\w)"""
+    r"""|(?:^|[:="'])\s?(?:(?i:bearer) +[^\s$"']+"""
+    r"""|(?i:basic) +(?![A-Z]?[a-z]+\b(?![-=+/]))[\w+/=-]{4,}) ?(?:$|["',;\r\n])"""
+    r"|PRIVATE KEY(?: BLOCK)?-----|AGE-SECRET-KEY-"
 )
 
 
 def looks_secret(name: str, value: str) -> bool:
     """Return whether a variable may be a token, a key or a password, or contain one."""
-    return bool(_SECRET_NAME.search(name) or _SECRET_VALUE.search(value))
+    return bool(
+        _SECRET_NAME.search(_ORDINARY_WORD.sub("", name))
+        or (_SESSION_NAME.search(name) and _RANDOM_WORD.search(value))
+        or _SECRET_VALUE.search(value)
+    )
 
 
 def travelling(exported: Mapping[str, str]) -> dict[str, str]:

@@ -51,6 +51,8 @@ def test_the_programs_that_a_line_calls_are_found(line, expected):
 @pytest.mark.parametrize(
     "name",
     "GITHUB_TOKEN AWS_SECRET_ACCESS_KEY api_key OPENAI_APIKEY PGPASSWORD MYSQL_PWD "
+    "BW_SESSION OP_SESSION_ann DBPASS SMTPPASS dbpwd ROOTPW AUTHORIZATION TS_AUTHKEY "
+    "HTTP_AUTHORIZATION BYPASS_TOKEN SORT_KEY_SECRET "
     "DB_PASS SSHPASS SSH_AUTH_SOCK DISPLAY TMPDIR LEORONIC_HOME PWD _".split(),
 )
 def test_secrets_and_variables_of_a_login_are_not_sent(name):
@@ -58,14 +60,54 @@ def test_secrets_and_variables_of_a_login_are_not_sent(name):
 
 
 @pytest.mark.parametrize(
-    "value", ["postgres://ann:p@ss@db/x", "redis://:hush@db", "Server=a;Password=b"]
+    "value",
+    [
+        "postgres://ann:p@ss@db/x",
+        "redis://:hush@db",
+        "Server=a;Password=b",
+        "https://TOKEN@host",
+        "git+https://ghp_a1b2@host/r.git",
+        "https://host/a?x=1&api_key=a1",
+        "https://host/a?sig=a1",
+        "Bearer a1.b2",
+        "Basic YTpi",
+        "basic dXNlcjpwdw==",
+        "-H 'Authorization: token a1'",
+        '{"h": "Bearer a1"}',
+        "-----BEGIN EC PRIVATE KEY-----\na",
+        "-----BEGIN PGP PRIVATE KEY BLOCK-----",
+    ],
 )
 def test_a_value_with_a_password_is_not_sent(value):
     assert travelling({"WHERE": value}) == {}
 
 
+@pytest.mark.parametrize(
+    "value",
+    [
+        "5f1d" * 10,
+        "Basic setup",
+        "Bearer of bad news",
+        "ssh://git@host/r.git",
+        "postgres://app_user@db/x",
+        "https://host/@ann",
+        "https://host?to=a@b.org",
+        "--key=2",
+        '() { curl -H "Authorization: Bearer $T"; }',
+        "-----BEGIN CERTIFICATE-----",
+    ],
+)
+def test_an_ordinary_value_is_sent(value):
+    assert travelling({"WHERE": value}) == {"WHERE": value}
+
+
+def test_a_session_with_a_random_value_is_not_sent():
+    assert travelling({"APP_SESSION": "5f1d" * 10}) == {}
+
+
 def test_variables_that_only_resemble_secrets_are_sent():
     names = "PATH AUTHOR KEYBOARD MONKEY PASSES TOKENIZERS_PARALLELISM _JAVA_OPTIONS"
+    names += " SESSION MRI_SESSION BYPASS_CACHE LOWPASS COMPASS SORT_KEY MAX_TOKENS"
     variables = dict.fromkeys(names.split(), "https://ann@example.org:8080/a")
     assert travelling(variables) == variables
 
