@@ -6,10 +6,10 @@ them once, however many jobs name them. Borrowed nodes get only the catalog.
 
 from __future__ import annotations
 
-import json
 import zlib
 from typing import Mapping, Sequence
 
+from node import packed_json
 from records.checks import canonical, mapping, sequence, string
 from records.compat import NamedTuple
 
@@ -58,11 +58,7 @@ def read_variables(path: str) -> Variables:
 
 def _load(path: str) -> Sequence[object]:
     with open(path, "rb") as file:
-        try:
-            text = zlib.decompressobj().decompress(file.read(), EXPANDED_BYTES_MAX)
-        except zlib.error:
-            raise ValueError("the caller's stored profile is damaged") from None
-    return sequence(json.loads(text))
+        return sequence(packed_json.load(file.read(), EXPANDED_BYTES_MAX))
 
 
 def _texts(value: object) -> list[str]:

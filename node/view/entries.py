@@ -9,11 +9,13 @@ import zlib
 from hashlib import sha256
 from typing import Dict, Sequence
 
+from node import packed_json
 from records.checks import flag, mapping, sequence, string
 from records.compat import NamedTuple
 
 CHUNK_BYTES = 128 << 10  # of a file; the kernel reads this much at a time
-EXPANDED_BYTES_MAX = 256 << 20  # of a listing: about two million names
+EXPANDED_BYTES_MAX = 64 << 20  # of a listing: about 500,000 names
+OWN_BYTES_MAX = 256 << 20  # ... if this machine has made it
 SIGNED_MAX, UNSIGNED_MAX = 2**63 - 1, 2**64 - 1
 
 # Why a caller does not answer a request.
@@ -21,6 +23,7 @@ WITHHELD = "withheld"
 CHANGED = "changed"  # It is no longer as it was at the add.
 FORBIDDEN = "forbidden"  # The caller may not read it either.
 SET_ID = "set-id"  # The server says this: such a program cannot work in a view.
+TOO_LARGE = "too large"  # The server says this of a listing.
 AWAY = "away"  # There was no answer.
 
 
@@ -118,12 +121,9 @@ def pack(value: object) -> bytes:
     return zlib.compress(json.dumps(value, separators=(",", ":")).encode("ascii"), 1)
 
 
-def unpack(data: bytes) -> object:
-    """Undo `pack`. Raises ValueError."""
-    try:
-        return json.loads(zlib.decompressobj().decompress(data, EXPANDED_BYTES_MAX))
-    except (zlib.error, RecursionError):
-        raise ValueError("a listing is damaged") from None
+def unpack(data: bytes, is_own: bool = False) -> object:
+    """Undo `pack`. Raises OverLimit or ValueError."""
+    return packed_json.load(data, OWN_BYTES_MAX if is_own else EXPANDED_BYTES_MAX)
 
 
 def short_hash(data: bytes) -> str:

@@ -11,6 +11,7 @@ import os
 import struct
 from typing import Iterable, Mapping
 
+from node import packed_json
 from node.view import entries
 from node.view.entries import FileRow, Folder
 from records.checks import mapping, sequence
@@ -24,13 +25,14 @@ def write_trace(
     seen: Mapping[str, FileRow | None],
     chunks: Iterable[tuple[str, bytes]],
 ) -> None:
-    """Write a trace. Raises OSError."""
+    """Write a trace. Raises OSError, or OverLimit if no node would read it."""
     spans = {}
     with open(path, "wb") as file:
         for name, stored in chunks:
             spans[name] = file.tell(), len(stored)
             file.write(stored)
         table = entries.pack([folders, seen, spans])
+        packed_json.expand(table, entries.EXPANDED_BYTES_MAX)
         file.write(table + LENGTH.pack(len(table)))
 
 

@@ -11,6 +11,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Iterator, Sequence
 
+from node.packed_json import OverLimit
 from node.view import entries, places
 from node.view.directory_index import Scope
 from node.view.entries import CHUNK_BYTES, FileRow, Folder
@@ -98,7 +99,7 @@ class Tracing:
         try:
             write_trace(self._path, folders, seen, self._chunks())
             self.is_written = True
-        except OSError:  # The job can do without.
+        except (OSError, OverLimit):  # The job can do without.
             with suppress(OSError):
                 os.unlink(self._path)
         return True
