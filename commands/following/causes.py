@@ -143,8 +143,8 @@ def _moved(blame: str, finding: Finding, home: str) -> str:
     if blame != ELSEWHERE:
         return f"the job ran in plain workspaces: {finding.void}"
     remedy, withheld = "add: --programs node", _WITHHELD.fullmatch(finding.void)
-    if withheld and withheld["outside"]:  # No view is served credentials.
-        remedy = f"name the file with --send (unless it holds credentials), or {remedy}"
+    if withheld and withheld["outside"]:
+        remedy = f"name the file with --send, or {remedy}"
     elif withheld:  # The directory is the caller's with the node's programs too.
         remedy = "name the file with --send"
     return (

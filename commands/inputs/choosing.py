@@ -27,6 +27,12 @@ from commands.port.wording import quoted
 from commands.software import code_variables
 from commands.software.survey import Shell, Survey, Surveyor
 from leoronic.inputs.file_choice import FileChoice, Omission, Reason
+from leoronic.inputs.privacy import (
+    Consent,
+    PrivacyFilter,
+    credentials_around,
+    is_private_umask,
+)
 from leoronic.inputs.tree import Outside, Tree
 from node.contents.manifest import Reach
 from node.software.job_setting import OF_ONE_MACHINE
@@ -38,6 +44,7 @@ from records.needs import File, Layer
 
 NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier results
 UNLISTED = "leoronic_unlisted"  # a variable of --env, which the Snakemake plugin sets
+GUESSED = "leoronic_guessed"  # another: how many of the last --send are its guesses
 UNSENDABLE = [reason for reason in Reason if not reason.can_be_sent]
 INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row
 
@@ -62,6 +69,7 @@ class InputRequest(NamedTuple):
     may_split: bool = False  # whether the inputs may be stored in several batches
     shell: Shell | None = None  # None: the tasks have their nodes' software, as it is
     staged: str = ""  # the folder in which a pool has put its own choice
+    umask: int | None = None  # the caller's, if it is known
 
     def known_variables(self) -> dict[str, str]:
         """Return the variables with which the command's words are expanded."""
@@ -177,6 +185,7 @@ def _survey(
     large = {each.path for each in omitted if each.reason is Reason.LARGE_DIRECTORY}
     sent = {path for part in parts for path in part.paths}
     claims = Claims(plan.beyond, sent, large, given.get(UNLISTED, ""))
+    claims = claims._replace(consent=plan.privacy.consent, withheld=plan.withheld())
     environ = {**site.environ, **shell.variables, **given}
     return with_index(survey, site, tree, claims, environ, stores)
 
@@ -240,13 +249,22 @@ class _Plan:
         self, request: InputRequest, tree: Tree, has_views: bool = False
     ) -> None:
         self._request, self._tree, self._has_views = request, tree, has_views
-        self._selector = Selector(tree, request.commands)
+        home = Shell(*request.shell or ()).variables.get("HOME") or os.path.expanduser(
+            "~"
+        )
+        consent = Consent(ignores_modes=is_private_umask(request.umask))
+        self.privacy = PrivacyFilter(credentials_around(tree.top, home), consent)
+        is_guarded = request.shell is not None and not request.no_send
+        privacy = self.privacy if is_guarded else None
+        self._selector = Selector(tree, request.commands, privacy, home)
         self._shared = FileChoice()
         self._shared_wanted: list[str] | None = []
         self.parts: dict[InputPart, int] = {}
         self.indexes: list[int] = []
-        for path in request.sends:
-            self._send(path)
+        guessed = request.variables.get(GUESSED, "")
+        given = len(request.sends) - (int(guessed) if guessed.isdecimal() else 0)
+        for number, path in enumerate(request.sends):
+            self._send(path, is_guess=number >= given)
         if request.no_send:
             self._shared_wanted = None
             self.parts[InputPart((), (), (), None)] = 0
@@ -273,6 +291,17 @@ class _Plan:
         """The paths and patterns outside the tree that the call names."""
         return self._selector.beyond
 
+    def withheld(self) -> set[str]:
+        """Return the files that some task would have been sent, but for the filter."""
+        omitted = (
+            o for part in (self.shared_part(), *self.parts) for o in part.omitted
+        )
+        return {
+            path
+            for path, reason, is_named in omitted
+            if reason is Reason.CREDENTIAL or (reason is Reason.PRIVATE and is_named)
+        }
+
     def reach(self, path: str) -> Reach:
         """Return whether the command would follow the links that lead to a path."""
         return self._selector.reach(path, self._shared.runs_code)
@@ -286,20 +315,23 @@ class _Plan:
         command, nearby = self._request.commands[0], sorted(self.small_files)
         return code_variables.search(self._tree, command, named, nearby)
 
-    def _send(self, path: str) -> None:
+    def _send(self, path: str, is_guess: bool) -> None:
         try:
-            if not self._selector.force(self._shared, path or "/"):
+            if not self._selector.force(self._shared, path or "/", is_guess):
                 raise UsageError(
                     f"cannot --send {quoted(path)}: No such file or directory"
                 )
         except Outside:
             full = os.path.join(self._tree.top, os.path.expanduser(path))
             if self._has_views and (os.path.exists(full) or glob.glob(full)):
-                return self._selector.beyond.add(path)
+                return self._selector.force_outside(path)
             remedy = "Name something in this directory, or link to it from here"
             raise invalid_argument("--send", path, remedy) from None
         for omission in self._shared.omitted:
-            if omission.path == os.path.normpath(path):
+            if (
+                omission.path == os.path.normpath(path)
+                and not omission.reason.is_withheld
+            ):
                 raise UsageError(
                     f"cannot --send {quoted(path)}: {omission.reason.value}"
                 )
@@ -390,7 +422,13 @@ class _Plan:
 def _part_of(choice: FileChoice, wanted: Sequence[str] | None) -> InputPart:
     names = None if wanted is None else tuple(dict.fromkeys(wanted))
     paths = tuple(sorted(choice.paths))
-    return InputPart(paths, tuple(choice.named), tuple(choice.omitted), names)
+    # The line may name a file after the directory that it is in.
+    omitted = tuple(
+        o
+        for o in choice.omitted
+        if not (o.reason.is_withheld and o.path in choice.paths)
+    )
+    return InputPart(paths, tuple(choice.named), omitted, names)
 
 
 def _of_values(row: Sequence[str], known: Sequence[Mention] = ()) -> list[Mention]:

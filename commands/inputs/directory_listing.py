@@ -40,7 +40,7 @@ def with_index(
     can_be_mounted = as_task_sees(tree.top) != "/" and (parent is not None or not root)
     serves = survey.submitter.serves_views and site.serves_views and can_be_mounted
     files = list(survey.files)
-    if stores and (serves or index.is_complete):
+    if stores and (serves or index.is_complete or index.withheld):
         files.append(keep_profile(site.contents, DIRECTORY_NAME, entries.pack(index)))
     submitter = survey.submitter._replace(serves_views=serves, listed_us=listed_us)
     return survey._replace(

@@ -7,11 +7,13 @@
    opens files that the command line never mentions.
 5. Whatever --send names, without limits.
 
+All of it passes the filter of leoronic/inputs/privacy.py.
 Anything that exists here, could matter, and is not sent becomes an `Omission`.
 """
 
 from __future__ import annotations
 
+import glob
 import os
 import re
 import stat
@@ -22,6 +24,7 @@ from typing import Collection, Iterable
 from commands.bash import known_programs
 from commands.bash.mentions import Extent, Mention, fragments
 from leoronic.inputs.file_choice import FileChoice, Reason
+from leoronic.inputs.privacy import PrivacyFilter
 from leoronic.inputs.small_files import add_small_files
 from leoronic.inputs.tree import SHELL_OPTIONS, Location, Outside, Tree, join
 from node.contents.manifest import Reach, parents
@@ -50,10 +53,19 @@ class _TooLarge(Exception):
 
 
 class Selector:
-    """Applies the rules to one tree, for some commands."""
+    """Applies the rules to one tree, for some commands. `home` is what ~ stands for.
 
-    def __init__(self, tree: Tree, commands: Collection[str] = ()) -> None:
-        self.tree = tree
+    Without `privacy` nothing is withheld, as for tasks that could not notice the lack.
+    """
+
+    def __init__(
+        self,
+        tree: Tree,
+        commands: Collection[str] = (),
+        privacy: PrivacyFilter | None = None,
+        home: str = "",
+    ) -> None:
+        self.tree, self._privacy, self._home = tree, privacy, home
         lines = "\n".join(commands)
         self._shell_options = [option for option in SHELL_OPTIONS if option in lines]
         self._tests_for_links = bool(_LINK_TEST.search(lines))
@@ -76,9 +88,10 @@ class Selector:
             return Reach.UNLIKELY
         return Reach.POSSIBLE
 
-    def force(self, choice: FileChoice, path: str) -> bool:
+    def force(self, choice: FileChoice, path: str, is_guess: bool = False) -> bool:
         """Add what --send names, a path or a pattern; return whether it exists.
 
+        A program's guess, unlike the user's word, releases no withheld file.
         Raises Outside.
         """
         locations = [self.tree.locate(path)]
@@ -87,6 +100,8 @@ class Selector:
             locations = list(filter(self._may_exist, matches))
         for location in locations:
             self._asked.add(location.path)
+            if self._privacy and not is_guess:
+                self._privacy.allow(self.tree.full(location.path), is_sent=True)
             if location.is_directory:
                 self._forced.append(join(location.path, ""))
                 choice.named[location.path or "."] = None
@@ -94,6 +109,22 @@ class Selector:
             else:
                 self._add_file(choice, location)
         return bool(locations)
+
+    def force_outside(self, path: str) -> None:
+        """Note a path or a pattern outside the tree that --send names."""
+        self.beyond.add(path)
+        self._allow_outside(path, is_pattern=False, is_sent=True)
+        self._allow_outside(path, is_pattern=True, is_sent=True)
+
+    def _allow_outside(self, name: str, is_pattern: bool, is_sent: bool) -> None:
+        if self._privacy is None or "\0" in name:
+            return
+        start = self.tree.top
+        if (name + "/").startswith("~/"):
+            start, name = self._home, "." + name[1:]
+        path = os.path.join(glob.escape(start) if is_pattern else start, name)
+        for each in glob.glob(path) if is_pattern else [path]:
+            self._privacy.allow(each, is_sent)
 
     def _may_exist(self, location: Location) -> bool:
         return location.status is not None or location.path in self.tree.unexamined
@@ -104,11 +135,13 @@ class Selector:
             if mention.is_pattern:
                 self._add_matches(choice, mention)
             else:
-                self._add_location(choice, self.tree.locate(mention.path), mention)
+                self._add_mentioned(choice, self.tree.locate(mention.path), mention)
         except Outside:
             full = os.path.join(self.tree.top, os.path.expanduser(mention.path))
             if mention.extent is Extent.WHOLE or not os.path.isdir(full):
                 self.beyond.add(mention.path)
+            if _is_spelled_out(mention):
+                self._allow_outside(mention.path, mention.is_pattern, is_sent=False)
             if self._is_missed(mention):
                 reason = Reason.WRITTEN_OUTSIDE if mention.is_output else Reason.OUTSIDE
                 choice.omit(mention.path, reason)
@@ -139,11 +172,21 @@ class Selector:
                 choice.omit(mention.path, Reason.LARGE_DIRECTORY)
                 return
         for match in filter(self._may_exist, matches):
-            self._add_location(choice, match, mention)
+            self._add_mentioned(choice, match, mention)
         parent = re.split(r"[*?\[]", mention.path)[0].rpartition("/")[0]
         with suppress(Outside):
             location = self.tree.locate(parent)
             choice.add([*location.via, location.path] if location.is_directory else ())
+
+    def _add_mentioned(
+        self, choice: FileChoice, location: Location, mention: Mention
+    ) -> None:
+        if self._privacy and location.status and _is_spelled_out(mention):
+            self._note_links(location)
+            self._privacy.allow_file(
+                *self.tree.names_of(location.path), location.status
+            )
+        self._add_location(choice, location, mention)
 
     def _add_location(
         self, choice: FileChoice, location: Location, mention: Mention
@@ -184,9 +227,24 @@ class Selector:
         elif location.is_file and not os.access(self.tree.full(location.path), os.R_OK):
             choice.omit(location.path, Reason.UNREADABLE)
         else:
-            choice.add([location.path])
-            return True
+            reason = self._reason_to_withhold(location)
+            if reason is None:
+                choice.add([location.path])
+                return True
+            choice.omit(location.path, reason)
         return False
+
+    def _reason_to_withhold(self, location: Location) -> Reason | None:
+        if not (self._privacy and location.status and location.is_file):
+            return None
+        self._note_links(location)
+        names = self.tree.names_of(location.path)
+        return self._privacy.reason_to_withhold(*names, location.status)
+
+    def _note_links(self, location: Location) -> None:
+        if self._privacy and (location.via or location.path in self.tree.followed):
+            way = map(self.tree.full, [*location.via, location.path])
+            self._privacy.credentials.note_links(way)
 
     def _add_directory(self, choice: FileChoice, location: Location) -> None:
         path = location.path
@@ -217,16 +275,17 @@ class Selector:
     def _walk(self, choice: FileChoice, start: Location, is_limited: bool) -> None:
         """Add a directory with all that is in it, and what its links point to."""
         pending, seen = deque([start]), set()
-        size = 0
+        size, files = 0, []
         while pending:
             location = pending.popleft()
             choice.add(location.via)
+            self._note_links(location)
             if location.path in seen:
                 continue
             seen.add(location.path)
             size += location.size
             if not location.is_directory:
-                self._add_entry(choice, location)
+                files.append(location)
                 continue
             choice.add([location.path])
             names = choice.list_directory(self.tree, location.path)
@@ -236,6 +295,8 @@ class Selector:
             pending += self._children(choice, location.path, names)
         if is_limited and size > DIRECTORY_BYTES_MAX:
             raise _TooLarge
+        for location in files:  # Only now are all links known that lead to them.
+            self._add_entry(choice, location)
 
     def _children(
         self, choice: FileChoice, directory: str, names: Iterable[str]
@@ -280,7 +341,12 @@ class Selector:
     def add_small_files(self, choice: FileChoice, skipped: Collection[str]) -> None:
         """Add the small files of the tree, nearest the top first."""
         if not (self.tree.is_home and "" in self._forced):
-            add_small_files(self.tree, choice, skipped)
+            add_small_files(self.tree, choice, skipped, self._privacy)
+
+
+def _is_spelled_out(mention: Mention) -> bool:
+    """Return whether the line names the files, unlike ~/.ssh/$name."""
+    return not (mention.is_pattern and mention.extent is Extent.GUESS)
 
 
 def _written_directory(mention: Mention) -> list[str]:

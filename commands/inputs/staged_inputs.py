@@ -10,7 +10,7 @@ import json
 import os
 import time
 from contextlib import suppress
-from typing import Iterator
+from typing import Iterable, Iterator
 
 from commands.inputs.choosing import ChosenInputs, InputPart, InputRequest
 from commands.inputs.directory_listing import with_index
@@ -21,6 +21,7 @@ from commands.software import exported
 from commands.software.code_variables import Code
 from commands.software.survey import Shell, Survey, Surveyor
 from leoronic.inputs.handover import DESCRIPTION, FILES, PoolHandover
+from leoronic.inputs.privacy import Consent, PrivacyFilter, credentials_around
 from leoronic.inputs.tree import Outside, Tree, join
 from node.contents import sqlite_files
 from node.view.indexing import Claims
@@ -76,6 +77,22 @@ def _sources(tree: Tree, copies: str) -> dict[str, str]:
     return sources
 
 
+def _consent(tree: Tree, handover: PoolHandover, home: str) -> Consent:
+    given = Consent(ignores_modes=handover.ignores_modes)
+    privacy = PrivacyFilter(credentials_around(tree.top, home), given)
+    for path in handover.sent_outside:
+        privacy.allow(path, is_sent=True)
+    for path in handover.outside:
+        privacy.allow_if_private(path)
+    return privacy.consent
+
+
+def _located(tree: Tree, paths: Iterable[str]) -> Iterator[str]:
+    for path in paths:
+        with suppress(Outside):
+            yield tree.locate("./" + path).path
+
+
 def _survey(
     site: WorkSite,
     tree: Tree,
@@ -95,5 +112,9 @@ def _survey(
     environ = {**site.environ, **shell.variables, **request.variables}
     environ["PYTHONPATH"] = os.pathsep.join(handover.prefixes)
     claims = Claims(handover.outside, sent, handover.unignored)
+    consent = _consent(tree, handover, environ.get("HOME", ""))
+    claims = claims._replace(
+        consent=consent, withheld=set(_located(tree, handover.withheld))
+    )
     survey = survey._replace(submitter=submitter)
     return with_index(survey, site, tree, claims, environ, stores=True)

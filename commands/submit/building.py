@@ -277,6 +277,7 @@ def _request(
         has_after=bool(needs.after),
         is_dry_run="--dry-run" in options,
         staged=options.get("--staged"),
+        umask=call.caller.umask,
     )
 
 

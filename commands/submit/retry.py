@@ -152,6 +152,7 @@ async def _renew(
         has_after=any(record.needs.after for record in records),
         wants_versions=True,
         shell=await _stored_shell(call, group, records[0]),
+        umask=(records[0].needs.workspace or Workspace()).umask,
     )
     reply, survey = await chosen_files.choose_inputs(call, node, request)
     submitter = group.submitter

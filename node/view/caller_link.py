@@ -43,6 +43,7 @@ class CallerLink:
     ) -> None:
         self.node = ""  # the caller's id, as the latest grant has it
         self._streams, self._at_home = streams, at_home
+        self.is_here = at_home is not None
         self._about = {
             "index": (claim.index_file.size, claim.index_file.digest),
             "job": claim.job,

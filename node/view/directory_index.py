@@ -11,6 +11,7 @@ import json
 import os
 from typing import Iterator, Mapping, Sequence
 
+from leoronic.inputs.privacy import Consent
 from leoronic.inputs.tree import as_task_sees
 from node.view import entries, places
 from node.view.entries import FileRow, Folder, parse_absolute
@@ -34,10 +35,12 @@ class Scope(NamedTuple):
     prefixes: Sequence[str]  # of the programs on the PATH, and of modules
     mounts: Mapping[str, str]  # a file system's mount point -> its source
     unignored: Sequence[str]  # named directories that were too large to be sent
+    consent: Consent | None = None  # None in a scope of version 1.3
 
     def signature(self, key: bytes) -> str:
         """Return the caller's proof that it has made this scope."""
-        return hmac.new(key, json.dumps(self).encode("ascii"), "sha256").hexdigest()
+        fields = self[:-1] if self.consent is None else self
+        return hmac.new(key, json.dumps(fields).encode("ascii"), "sha256").hexdigest()
 
     def is_data(self, path: str) -> bool:
         """Return whether a file must be as it was at the add, unlike a program."""
@@ -84,6 +87,7 @@ class DirectoryIndex(NamedTuple):
     followed: Sequence[str]  # links that the workspace has a copy of the target for
     mode: int  # the permissions of the directory itself
     outer: Outer | None = None
+    withheld: Mapping[str, FileRow] = {}  # from the prefetch; by path, listed or not
 
     def as_mounted(self) -> DirectoryIndex:
         """Return it with the scope that its tasks see."""
@@ -102,6 +106,10 @@ class DirectoryIndex(NamedTuple):
         for path, folder in self.folders.items():
             for name, row in folder.items():
                 yield f"{path}/{name}" if path else name, row
+
+    def guarded_rows(self) -> Iterator[tuple[str, FileRow]]:
+        """Like `rows`, for the entries that a plain workspace has placeholders for."""
+        return self.rows() if self.is_complete else iter(self.withheld.items())
 
     def row(self, path: str) -> FileRow | None:
         """Return the entry for a path in the directory, if it is listed."""
@@ -132,13 +140,14 @@ class DirectoryIndex(NamedTuple):
 
 def parse_index(data: bytes) -> DirectoryIndex:
     """Read what `entries.pack` made of an index. Raises ValueError."""
-    scope, signature, listed, is_complete, followed, mode, outer = sequence(
+    scope, signature, listed, is_complete, followed, mode, outer, *more = sequence(
         entries.unpack(data)
     )
     folders = {
         path and parse_absolute("/" + path)[1:]: entries.parse_folder(folder)
         for path, folder in mapping(listed).items()
     }
+    (withheld,) = more or [{}]  # Version 1.3 has none.
     links = [string(path) for path in sequence(followed)]
     return DirectoryIndex(
         _scope(scope),
@@ -148,6 +157,10 @@ def parse_index(data: bytes) -> DirectoryIndex:
         links,
         entries.whole(mode, 0, 0o777),
         None if outer is None else _outer(outer),
+        {
+            parse_absolute("/" + path)[1:]: entries.parse_row(row)
+            for path, row in mapping(withheld).items()
+        },
     )
 
 
@@ -158,7 +171,10 @@ def read_index(path: str) -> DirectoryIndex:
 
 
 def _scope(value: object) -> Scope:
-    directory, shown, home, uid, gid, *lists, mounts, unignored = sequence(value)
+    fields = sequence(value)
+    if len(fields) < len(Scope._fields):
+        fields = [*fields, None]
+    directory, shown, home, uid, gid, *lists, mounts, unignored, consent = fields
     named, folders, written, prefixes = (_paths(each) for each in lists)
     return Scope(
         parse_absolute(directory),
@@ -172,7 +188,14 @@ def _scope(value: object) -> Scope:
         prefixes,
         {parse_absolute(path): string(each) for path, each in mapping(mounts).items()},
         _paths(unignored),
+        None if consent is None else _consent(consent),
     )
+
+
+def _consent(value: object) -> Consent:
+    *lists, ignores_modes = sequence(value)
+    named, opened = (list(map(string, sequence(each))) for each in lists)
+    return Consent(named, opened, flag(ignores_modes))
 
 
 def _outer(value: object) -> Outer:

@@ -2,7 +2,8 @@
 
 The first rule that applies to a path without links decides:
 
-1. Keys, credentials, the cookie and the state directory are never served.
+1. The node's own files, /proc, /sys and what leoronic/inputs/privacy.py withholds are
+   not served.
 2. The directory, named paths and the prefixes of programs are served, unless they are
    as wide as ~, / or /tmp.
 3. Any other file is served if its mode, and those of its folders, let others read it.
@@ -17,32 +18,35 @@ rules apply to them as its parent sees them.
 from __future__ import annotations
 
 import os
-import re
 import stat
 from typing import Sequence
 
+from leoronic.inputs.privacy import Consent, PrivacyFilter, credentials_around
 from leoronic.inputs.tree import as_task_sees, view_root
 from node.view import places
 from node.view.directory_index import Scope
 
-_SECRET = re.compile(
-    r"/(?:\.(?:ssh|gnupg|aws|azure|kube|oci|boto|s3cfg|netrc|pypirc|npmrc|pgpass|pki"
-    r"|git-credentials|password-store|vault-token|authinfo|Xauthority|leoronic_cookie)"
-    r"|\.config/(?:gcloud|gh|hub|rclone|doctl|git/credentials|pypoetry/auth\.toml)"
-    r"|\.local/share/(?:keyrings|kwalletd|python_keyring)|\.gnome2/keyrings"
-    r"|\.docker/config\.json|\.(?:cargo|gem|terraform\.d)/credentials[^/]*"
-    r"|\.m2/settings[^/]*\.xml|\.gradle/gradle\.properties|\.composer/auth\.json"
-    r"|\.cache/huggingface/token|\.kaggle)(?:/|$)"
-    r"|^/(?:proc|sys)(?:/|$)"
-)
+OF_THE_KERNEL = ("/proc", "/sys")
 NOWHERE = "/proc"  # stands for a path on the wrong side of a view's root
 OPEN_BY_CUSTOM = ("", "/.config", "/.local", "/.local/share")  # within ~
 
 
 class Exposure:
-    """The rules for one scope. `own` are the node's state directory and its cookies."""
+    """The rules for one scope. `own` are the node's state directory and its cookies.
 
-    def __init__(self, scope: Scope, own: Sequence[str]) -> None:
+    The files in the `relayed` directories have passed another machine's filter.
+    """
+
+    def __init__(
+        self, scope: Scope, own: Sequence[str], relayed: Sequence[str] = ()
+    ) -> None:
+        consent = scope.consent or Consent(ignores_modes=True)  # Its umask is unknown.
+        self.credentials = credentials_around(scope.directory, scope.home)
+        self._privacy = PrivacyFilter(
+            self.credentials, consent._replace(named=[*consent.named, *relayed])
+        )
+        above = {os.path.dirname(path) for path in consent.named}
+        self._above_named = {each for path in above for each in places.descent(path)}
         self._own = [os.path.realpath(path) for path in own]
         self._own.append(places.child_of(scope.home, ".leoronic"))
         self._own_files = {_identity(path) for path in self._own}
@@ -61,15 +65,20 @@ class Exposure:
         """Return whether a path belongs to the node itself."""
         return places.is_within_any(self._within(path), self._own)
 
-    def is_secret(self, path: str) -> bool:
-        """Return whether rule 1 applies."""
-        return self.is_own(path) or _SECRET.search(self._within(path)) is not None
+    def may_read(self, given: str, real: str, status: os.stat_result) -> bool:
+        """Return whether a file's bytes, or a directory's names, are served.
 
-    def may_read(self, path: str, status: os.stat_result) -> bool:
-        """Return whether a file's bytes, or a directory's names, are served."""
-        if self.is_secret(path) or (status.st_dev, status.st_ino) in self._own_files:
+        `real` is the `given` path without links.
+        """
+        path = self._within(real)
+        if self.is_own(real) or (status.st_dev, status.st_ino) in self._own_files:
             return False
-        path = self._within(path)
+        if places.is_within_any(path, OF_THE_KERNEL):
+            return False
+        if stat.S_ISDIR(status.st_mode) and real in self._above_named:
+            return True
+        if self._privacy.reason_to_withhold(given, real, status):
+            return False
         *folders, _ = ["/", *places.descent(path)]
         if path in self._granted or not self._granted.isdisjoint(folders):
             return True

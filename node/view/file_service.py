@@ -64,7 +64,7 @@ def answer(
                 list(map(string, sequence(request[name])))
                 for name in ("needed", "optional")
             )
-            return join_message({"files": source.take(asker, needed, optional).files})
+            return join_message(source.take(asker, needed, optional)._asdict())
     except Denied as denial:
         return join_message({"denied": denial.why, "path": denial.path})
     raise ValueError("that is not a request")
@@ -96,7 +96,8 @@ def _read(
         while len(holders) > HOLDERS_MAX:
             holders.popitem(last=False)
     sizes = [(number, len(data)) for number, data in chunks.items()]
-    fields = {"sizes": sizes, "referred": list(referred.items())}
+    stays = asker.is_at_home and bool(chunks) and source.is_withheld(asker, path, row)
+    fields = {"sizes": sizes, "referred": list(referred.items()), "stays": stays}
     return join_message(fields, b"".join(chunks.values()))
 
 

@@ -6,6 +6,7 @@
     take    whole files of the directory, stored like inputs, to replace placeholders
 
 Every path is resolved here and then judged by exposure.py, whatever a request claims.
+The caller's own node may read a withheld file, but is told not to store it.
 """
 
 from __future__ import annotations
@@ -15,11 +16,12 @@ import threading
 import time
 import zlib
 from contextlib import contextmanager, suppress
-from typing import Callable, Iterator, Mapping, Sequence
+from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
 from leoronic.inputs.ignore import IgnoreRules
+from leoronic.inputs.privacy import is_private
 from leoronic.inputs.small_files import ignore_rules
-from leoronic.inputs.tree import Tree, real_path
+from leoronic.inputs.tree import Tree, real_path, view_root
 from node.contents.content_store import ContentStore
 from node.errors import InputError
 from node.view import entries, indexing, places
@@ -35,8 +37,9 @@ from node.view.entries import (
 )
 from node.view.exposure import Exposure
 from node.view.kept_versions import FetchNotes, KeptVersions
-from node.workspace.snapshot import Inputs, Snapshot
+from node.workspace.snapshot import Snapshot
 from records.compat import NamedTuple
+from records.needs import File
 
 SAMPLE_BYTES = 4096  # of a chunk, to see whether compressing it is worth the time
 SHARED_S = 3.0
@@ -61,12 +64,26 @@ class SourceSite(NamedTuple):
     delivered_at: Callable[[str], int]  # when a result was last placed at a path, or 0
 
 
+class TakenFiles(NamedTuple):
+    """The answer to `take`."""
+
+    files: Sequence[File]  # the stored contents
+    withheld: Mapping[str, str]  # path -> where it is; '' unless the asker is at home
+
+
 class FileSource:
     """The answers for the jobs with one index."""
 
     def __init__(self, index: DirectoryIndex, site: SourceSite) -> None:
         self._index, self._scope, self._site = index, index.scope, site
-        self._exposure = Exposure(index.scope, site.own)
+        self._exposure = Exposure(index.scope, site.own, _relayed(index, site))
+        self._note_links(index.scope.directory, index.rows())
+        self._above_withheld: set[str] = set()  # These stay listed, even if ignored.
+        for path, row in index.withheld.items():
+            full = places.child_of(index.scope.directory, path)
+            self._above_withheld.update(places.descent(full))
+            if not is_private(row.mode):  # The link that showed it may be unlisted.
+                self._exposure.credentials.note(full)
         self._noted: set[tuple[str, str]] = set()  # jobs and paths
         self._shared: dict[tuple[Asker, str], bytes] = {}  # see `packed_listing`
         self._shared_until, self._turn = 0.0, threading.Lock()
@@ -101,8 +118,14 @@ class FileSource:
             folder = indexing.list_folder(real) if real else {}
         except OSError as error:
             raise _denial(error, path) from None
+        self._note_links(real, folder.items())
         rows = ((n, self._as_added(asker, real, n, row)) for n, row in folder.items())
         return {name: row for name, row in rows if row is not None}
+
+    def _note_links(self, top: str, rows: Iterable[tuple[str, FileRow]]) -> None:
+        """A full view follows links itself, and asks only for their targets."""
+        links = (places.child_of(top, path) for path, row in rows if row.target)
+        self._exposure.credentials.note_links(links)
 
     def _open_folder(self, asker: Asker, path: str) -> str:
         """Return where a directory is, or '' if it is to seem empty."""
@@ -113,7 +136,7 @@ class FileSource:
                 raise Denied(WITHHELD, path)  # Its names can only be guessed.
             if not os.access(real, os.X_OK):
                 raise Denied(FORBIDDEN, path)
-            is_served = asker.is_at_home or self._exposure.may_read(real, status)
+            is_served = asker.is_at_home or self._exposure.may_read(path, real, status)
         except OSError as error:
             raise _denial(error, path) from None
         if self._exposure.is_own(real):
@@ -128,6 +151,7 @@ class FileSource:
         path, top = places.child_of(folder, name), self._scope.directory
         if self._rules and places.is_within(folder, top):
             is_named = places.is_within_any(path, self._scope.unignored)
+            is_named = is_named or path in self._above_withheld
             relative = os.path.relpath(path, top)
             if not is_named and self._rules.matches(relative, row.is_directory):
                 return None
@@ -188,17 +212,33 @@ class FileSource:
         self._note(asker, {path: row})
         return chunks
 
+    def is_withheld(self, asker: Asker, path: str, row: FileRow) -> bool:
+        """Return whether other nodes may not have a file. Raises Denied."""
+        try:
+            self._locate(asker._replace(is_at_home=False), path, row)
+        except Denied as denial:
+            if denial.why != WITHHELD:
+                raise
+            return True
+        return False
+
     def take(
         self, asker: Asker, needed: Sequence[str], optional: Sequence[str]
-    ) -> Inputs:
-        """Store files of the directory as they were at the add."""
-        top, sources, rows = self._scope.directory, {}, {}
+    ) -> TakenFiles:
+        """Store files of the directory as they were at the add, unless withheld."""
+        top, sources, rows, withheld = self._scope.directory, {}, {}, {}
         for path in dict.fromkeys([*needed, *optional]):
-            row, full = self._index.row(path), places.child_of(top, path)
+            row = self._index.row(path) or self._index.withheld.get(path)
+            full = places.child_of(top, path)
             if row is None or not row.is_file:
                 continue
             try:
-                sources[path], rows[full] = self._locate(asker, full, row), row
+                if not self.is_withheld(asker, full, row):
+                    sources[path], rows[full] = self._locate(asker, full, row), row
+                elif asker.is_at_home:
+                    withheld[path], rows[full] = self._locate(asker, full, row), row
+                else:
+                    withheld[path] = ""
             except Denied:
                 if path in needed:
                     raise
@@ -214,7 +254,7 @@ class FileSource:
             if self._locate(asker, full, rows[full]) != sources[path]:
                 raise BlockingIOError(f"{path} has just been replaced")
         self._note(asker, rows)
-        return inputs
+        return TakenFiles(inputs.files, withheld)
 
     def _locate(self, asker: Asker, path: str, row: FileRow) -> str:
         """Return where a version of a file is, if the asker may have it."""
@@ -236,7 +276,7 @@ class FileSource:
             status = os.stat_result((old.mode, old.inode, -1, *[0] * 7))
         if not os.access(source, os.R_OK):
             raise Denied(FORBIDDEN, path)
-        if not (asker.is_at_home or self._exposure.may_read(real, status)):
+        if not (asker.is_at_home or self._exposure.may_read(path, real, status)):
             raise Denied(WITHHELD, path)
         is_recent = 0 < asker.since_ns < row.changed_ns < time.time_ns() + FUTURE_NS
         if is_recent and self._scope.is_data(real):
@@ -267,6 +307,16 @@ class FileSource:
         own = (p for p in new if not (places.is_system(p) or places.is_cached(p)))
         with suppress(OSError):  # The disk is full.
             self._site.notes.note(asker.job, ((path, files[path]) for path in own))
+
+
+def _relayed(index: DirectoryIndex, site: SourceSite) -> list[str]:
+    """Return the directories of a job that was added in a view of another machine."""
+    outer, directory = index.outer, index.scope.directory
+    if outer is None:
+        return []
+    if outer.signature == outer.scope.signature(indexing.signing_key(site.own[0])):
+        return []
+    return [directory, view_root(directory) + outer.directory]
 
 
 def _denial(error: OSError, path: str) -> Denied:

@@ -15,14 +15,23 @@ from node.running.interfaces import Prepared, Witness
 from node.view import abilities
 from node.view.caller_link import CallerLink, NestedLink
 from node.view.directory_index import DirectoryIndex
-from node.view.entries import AWAY, CHANGED, FORBIDDEN, SET_ID, FileRow
-from node.view.places import is_within
+from node.view.entries import (
+    AWAY,
+    CHANGED,
+    FORBIDDEN,
+    SET_ID,
+    TOO_LARGE,
+    WITHHELD,
+    FileRow,
+)
+from node.view.places import child_of, is_within
+from node.view.withheld_inputs import WithheldInputs
 from node.workspace.layout import Layout
 from node.workspace.placeholder_files import EVERYTHING
 from node.workspace.private_run import PrivateRun
 from node.workspace.snapshot import MANIFEST_NAME
 from node.workspace.workspace_slots import WorkspaceSlots
-from records.checks import sequence, string
+from records.checks import mapping, sequence, string
 from records.compat import Protocol
 from records.ended import Lack
 from records.needs import File, parse_file
@@ -71,6 +80,7 @@ class KnownJob:
         self.is_traced = False
         self.is_local = False  # This node sees the same files as the submitter.
         self.entries: dict[str, Entry] = {}  # for placeholders, made once
+        self.withheld = WithheldInputs()  # for a plain workspace at home
         self.amendment = Amendment({})  # for views; that of the latest run
 
 
@@ -146,6 +156,9 @@ class GuardedRun(PrivateRun):
             self._on_changed(path, shown)
         elif why == SET_ID:
             self._witness.note(f"it runs the set-id program {shown}", Lack.HOME)
+        elif why == TOO_LARGE:
+            limit = "64 MiB or 500,000 names"
+            self._witness.note(f"the listing for {shown} is over {limit}", Lack.HOME)
         elif why == FORBIDDEN:
             self._witness.note(f"it opens {shown}, which cannot be read", Lack.VERSION)
         else:
@@ -173,14 +186,19 @@ class PlaceholderRun(GuardedRun):
     _is_path_unreal = True
     _watched = -1  # the descriptor of its placeholders' events
     _supplied: Sequence[File] = ()  # what the caller has stored in their place
+    _withheld: Mapping[str, str] = {}  # at home: where the withheld files are, by path
+    _copied: Mapping[str, str] = {}  # those of them that the workspace has
 
     async def prepare(self) -> Prepared:
         """Fetch what earlier runs have missed, then build the workspace."""
         job = await self._open_job()
-        if job.index.is_complete and not self._files.is_borrowed:
+        if not self._files.is_borrowed:
             await self._fetch_missed(job)
         task = await super().prepare()
         assert self._slot is not None
+        if self._withheld:
+            for path in await self._slot.thread.submit(self._outdated):
+                self.on_denied(CHANGED, child_of(job.index.scope.directory, path))
         self._watched = self._slot.workspace.placeholders.fd
         if self._watched >= 0:
             self._files.loop.watch(self._watched, self.drain)
@@ -189,14 +207,16 @@ class PlaceholderRun(GuardedRun):
 
     async def _fetch_missed(self, job: KnownJob) -> None:
         own = [path for path in misses_of(self._record) if path != EARLIER_RESULTS]
-        if not (own or job.missed_once):
-            return
-        rows = {path: row for path, row in job.index.rows() if row.is_file}
-        if job.small_files is None and "caller" in self._record.runs[self._key].detail:
-            job.small_files = await self._take(job, (), _small_ones(rows))
-        others = sorted(job.missed_often)
-        if EVERYTHING in own or len(own) >= MISSES_MAX:
-            others = list(rows)
+        # At home, the first run already gets what was withheld from the prefetch.
+        others = _small_ones(job.index.withheld) if job.caller.is_here else []
+        if own or job.missed_once:
+            rows = {path: row for path, row in job.index.guarded_rows() if row.is_file}
+            grant = self._record.runs[self._key].detail
+            if job.small_files is None and "caller" in grant:
+                job.small_files = await self._take(job, (), _small_ones(rows))
+            others += sorted(job.missed_often)
+            if EVERYTHING in own or len(own) >= MISSES_MAX:
+                others = list(rows)
         more = await self._take(job, own, others) if own or others else ()
         for file in (*(job.small_files or ()), *(more or ())):
             self._fetched.append(file.digest)
@@ -212,24 +232,47 @@ class PlaceholderRun(GuardedRun):
     ) -> Sequence[File] | None:
         head, _ = await job.ask({"ask": "take", "needed": needed, "optional": optional})
         if "denied" not in head:
+            self._on_withheld(mapping(head["withheld"]), needed)
             return list(map(parse_file, sequence(head["files"])))
         if needed:
             self.on_denied(string(head["denied"]), string(head["path"]))
         return None
+
+    def _on_withheld(
+        self, sources: Mapping[str, object], needed: Sequence[str]
+    ) -> None:
+        """Note where to copy withheld files from, or void a run that needs one."""
+        job, found = self._job, dict(self._withheld)
+        for path, source in sources.items():
+            full = child_of(job.index.scope.directory, path)
+            if job.caller.is_here:  # A nested task's directory may be on another node.
+                found[path] = string(source) if job.home.is_here else full
+            elif path in needed or EVERYTHING in needed:
+                self.on_denied(WITHHELD, full)
+        self._withheld = found
+
+    def _outdated(self) -> list[str]:
+        """In the thread: return the withheld files that are not as at the add."""
+        assert self._slot is not None
+        left = self._slot.workspace.placeholders.signatures.keys() & self._withheld
+        needed = left.intersection(misses_of(self._record))
+        return [*self._job.withheld.changed(self._copied), *needed]
 
     def _complete(self, layout: Layout) -> None:
         """In the thread: add what was fetched, and placeholders for all the rest."""
         job = self._job
         layout.drop(OUTSIDE)
         self._is_unsent_result = layout.is_unsent
-        if not job.index.is_complete:
+        if not (job.index.is_complete or job.index.withheld):
             return
         for file in self._supplied:
             if file.name == MANIFEST_NAME:
                 layout.add_beneath(self._slots.read_manifest(file.digest))
         if not job.entries:
-            job.entries = {path: _entry_of(path, row) for path, row in job.index.rows()}
+            rows = job.index.guarded_rows()
+            job.entries = {path: _entry_of(path, row) for path, row in rows}
         layout.add_placeholders(job.entries)
+        self._copied = job.withheld.add(layout, self._withheld)
 
     def drain(self) -> None:
         """Take note of the placeholders that have been used."""
@@ -262,7 +305,7 @@ class PlaceholderRun(GuardedRun):
         self._watched = -1
 
 
-def _small_ones(rows: dict[str, FileRow]) -> list[str]:
+def _small_ones(rows: Mapping[str, FileRow]) -> list[str]:
     chosen, size = [], 0
     for path in sorted(rows, key=lambda path: rows[path].size):
         size += rows[path].size
@@ -277,7 +320,7 @@ def _entry_of(path: str, row: FileRow) -> Entry:
     if row.is_directory:
         return entry._replace(kind=Kind.DIRECTORY, size=0, stands_in=bool(row.target))
     return (
-        entry
+        entry._replace(stands_in=bool(row.target))
         if row.is_file
         else entry._replace(kind=Kind.LINK, size=0, target=row.target)
     )

@@ -14,6 +14,7 @@ from collections import deque
 from functools import lru_cache
 from typing import Collection, Iterable, Iterator, Mapping
 
+from leoronic.inputs.privacy import Consent, is_private
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import TRANSIENT, Tree, join, real_path, view_root
 from node.contents import sqlite_files
@@ -42,6 +43,8 @@ class Claims(NamedTuple):
     unignored: Collection[str]  # named directories that are not in it
     unlisted: str = ""  # a path that the tasks are not to see
     outer: Outer | None = None  # if the call is made inside a view
+    consent: Consent = Consent()
+    withheld: Collection[str] = ()  # files that the filter has kept out of the prefetch
 
 
 @lru_cache(maxsize=1)
@@ -109,6 +112,9 @@ def make_index(
         if point != "/" and not places.is_system(point)
         if not places.is_within_any(point, places.NODES_FOLDERS)
     }
+    prefixes = sorted(set(_prefixes(environ, home)))
+    opened = [*claims.consent.opened, *filter(_is_all_private, prefixes)]
+    withheld = dict(walk.withheld())
     scope = Scope(
         directory=tree.top,
         shown=tree.roots[0],
@@ -118,15 +124,23 @@ def make_index(
         named=present,
         named_folders=sorted(filter(os.path.isdir, folders)),
         written=written,
-        prefixes=sorted(set(_prefixes(environ, home))),
+        prefixes=prefixes,
         mounts=mounts,
         unignored=sorted(os.path.normpath(tree.full(p)) for p in claims.unignored),
+        consent=claims.consent._replace(opened=opened),
     )
     signature = scope.signature(signing_key(state))
     followed = sorted(tree.followed.intersection(claims.sent))
     mode = os.stat(tree.top).st_mode & 0o777
     return DirectoryIndex(
-        scope, signature, walk.folders, is_complete, followed, mode, claims.outer
+        scope,
+        signature,
+        walk.folders,
+        is_complete,
+        followed,
+        mode,
+        claims.outer,
+        withheld,
     )
 
 
@@ -158,6 +172,14 @@ def _prefixes(environ: Mapping[str, str], home: str) -> Iterator[str]:
                 yield folder if is_wide(parent, home) else parent
 
 
+def _is_all_private(prefix: str) -> bool:
+    """Return whether a prefix is an environment that was made under a private umask."""
+    marks = (
+        row_at(f"{prefix}/{name}") for name in ("pyvenv.cfg", "conda-meta/history")
+    )
+    return any(mark is not None and is_private(mark.mode) for mark in marks)
+
+
 class _Walk:
     """Lists folders, nearest the top first."""
 
@@ -184,6 +206,23 @@ class _Walk:
             pending += (join(path, n) for n, row in folder.items() if row.is_directory)
         return True
 
+    def withheld(self) -> Iterator[tuple[str, FileRow]]:
+        """Yield the withheld files, wherever `run` has stopped."""
+        for path in sorted(self._claims.withheld):
+            row = row_at(self._tree.full(path))
+            row = self._behind(path, row) if row and row.target else row
+            if row and row.is_file and not self._is_folded(path):
+                yield path, row
+
+    def _is_chosen(self, path: str) -> bool:
+        return path in self._claims.sent or path in self._claims.withheld
+
+    def _is_folded(self, path: str) -> bool:
+        database = sqlite_files.database_of(path)
+        return database in self._claims.sent and sqlite_files.is_database(
+            self._tree.full(database)
+        )
+
     def _entries(self, directory: str) -> Iterator[tuple[str, FileRow]]:
         full, sent = self._tree.full(directory).rstrip("/"), self._claims.sent
         if full == self._state:
@@ -194,18 +233,15 @@ class _Walk:
             path = join(directory, name)
             is_ignored = not is_named and self._rules.matches(path, row.is_directory)
             is_ignored |= path == self._claims.unlisted
-            database = sqlite_files.database_of(path)
-            is_folded = database in sent and sqlite_files.is_database(
-                self._tree.full(database)
-            )
-            if path in sent or not (is_ignored or is_folded):
+            is_ignored &= path not in self._claims.withheld
+            if path in sent or not (is_ignored or self._is_folded(path)):
                 yield name, self._behind(path, row) if row.target else row
 
     def _behind(self, path: str, link: FileRow) -> FileRow:
         """Return what a link leads to, if that is the user's and lies outside."""
         tree, real = self._tree, _real(self._tree.full(path))
         is_plain = not link.target.startswith("/") and places.is_within(real, tree.top)
-        is_copied = path in tree.followed and path in self._claims.sent
+        is_copied = path in tree.followed and self._is_chosen(path)
         is_general = places.is_system(real) or places.is_within_any(real, ("/dev",))
         if not is_copied and (is_plain or is_general):
             return link

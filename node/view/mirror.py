@@ -14,9 +14,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Callable, Collection, Iterable, Mapping, Sequence
 
+from node.packed_json import OverLimit
 from node.view import chunk_cache, entries, places
 from node.view.chunk_cache import OWN_COPY, ChunkCache
-from node.view.entries import AWAY, CHUNK_BYTES, Denied, FileRow, Folder
+from node.view.entries import AWAY, CHUNK_BYTES, TOO_LARGE, Denied, FileRow, Folder
 from node.view.trace_file import TraceFile
 from node.view.view_frames import Head
 from records.checks import sequence, string
@@ -65,6 +66,7 @@ class Mirror:
         self._asked: set[str] = set()  # paths of directories, and names of chunks
         self._denied: dict[str, Denied] = {}  # ... until `forget_denials`
         self._held: OrderedDict[str, bytes] = OrderedDict()  # stored forms, by name
+        self._staying: set[str] = set()  # withheld chunks, which only memory may hold
         self._runs: dict[str, tuple[int, int]] = {}  # a file's last chunks in a row
 
     def forget_denials(self) -> None:
@@ -140,8 +142,12 @@ class Mirror:
         self._asked.discard(path)
         if "denied" in head:
             self._denied[path] = Denied(string(head["denied"]), path)
-        else:
-            self.folders[path] = entries.parse_folder(entries.unpack(body))
+            return
+        try:
+            listing = entries.unpack(body, is_own=self.supply.is_local)
+            self.folders[path] = entries.parse_folder(listing)
+        except OverLimit:
+            self._denied[path] = Denied(TOO_LARGE, path)
 
     def check_request(self) -> tuple[Head, str]:
         """Return the request that tests it for another job, and the right answer."""
@@ -239,7 +245,9 @@ class Mirror:
             yield self.supply.trace.stored(name)
 
     def stored(self, name: str) -> bytes:
-        """Return a chunk in its stored form, or b''."""
+        """Return a chunk in its stored form, for a trace; or b''."""
+        if name in self._staying:
+            return b""
         return next(filter(None, self._copies(name)), b"")
 
     @property
@@ -294,7 +302,10 @@ class Mirror:
             stored = body[offset : offset + size] or OWN_COPY + own[number].encode()
             offset += size
             self._held[f"{key}.{number}"] = stored
-            self._cache.store(f"{key}.{number}", stored)
+            if head.get("stays"):  # Other nodes can read the cache.
+                self._staying.add(f"{key}.{number}")
+            else:
+                self._cache.store(f"{key}.{number}", stored)
         while len(self._held) > HELD_CHUNKS:
             self._held.popitem(last=False)
 

@@ -92,10 +92,16 @@ def _of_python() -> Iterator[Setting]:
     digits = getattr(sys, "get_int_max_str_digits", lambda: USUAL_INT_DIGITS)()
     if digits != USUAL_INT_DIGITS:
         yield _setter("sys", "set_int_max_str_digits", digits)
+    umask = own_umask()
+    if umask not in (None, USUAL_UMASK):
+        yield _setter("os", "umask", umask)
+
+
+def own_umask() -> int | None:
+    """Return this process's umask, if the kernel tells it."""
     with open("/proc/self/status") as file:  # os.umask would change it for all threads.
         found = re.search(r"^Umask:\s*(\d+)", file.read(), re.MULTILINE)
-    if found and int(found[1], 8) != USUAL_UMASK:
-        yield _setter("os", "umask", int(found[1], 8))
+    return int(found[1], 8) if found else None
 
 
 def _of_csv() -> Iterator[Setting]:

@@ -47,7 +47,7 @@ class JobTask(NamedTuple):
     environment: Mapping[str, str]  # of `leoronic run`
     declared: Sequence[str]  # the variables that are sent whatever they look like
     inputs: Sequence[str]
-    extras: Sequence[str]  # are sent if they exist
+    extras: Sequence[str]  # are sent if they exist, and are not withheld
     is_anchored: bool
 
 
@@ -73,6 +73,7 @@ def invocation(task: JobTask) -> Invocation:
         setup = "IFS= read -rd '' && eval \"$REPLY\""
         command = f'bash -c "${SETUP}"'
     variables = {SETUP: setup, "leoronic_unlisted": ".snakemake"}  # Each has its own.
+    variables["leoronic_guessed"] = str(len(set(sent).difference(task.inputs)))
     line = f'bash -c "${SETUP}" || exit; {command}; {_ending()}'
     if is_anchored:  # In a subshell, so that the prologue's trap keeps the workspace.
         variables[ANCHOR] = f"cd {shlex.quote(directory)} && LEORONIC_WORKSPACE=$PWD"

@@ -34,7 +34,7 @@ LAYERS = {
         departure job_ends""",
     "node": """advice
         __init__ disk errors futures log loop patterns program terminal text tls
-        version wire
+        packed_json version wire
         config kept_sources
         links
         contents
@@ -83,6 +83,7 @@ SAME_THING = {
 SHARED = {
     "python.leoronic." + name
     for name in """control inputs.decoding inputs.file_choice inputs.ignore
+        inputs.credentials inputs.privacy
         inputs.handover inputs.small_files inputs.tree task_options""".split()
 }
 # These parts of the core work only through core.py, which decides their order.

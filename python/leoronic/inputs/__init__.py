@@ -2,5 +2,6 @@
 
 call_files, named_paths                the pool's own rules
 small_files, file_choice, tree,        also imported by the node, so they import
-ignore, decoding                       only each other and the standard library
+ignore, decoding, privacy,             only each other and the standard library
+credentials
 """

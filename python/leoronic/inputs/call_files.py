@@ -3,6 +3,8 @@
 A call is sent the paths in `send`, the paths that its strings name, and, if its code
 looks as if it used files, the small files of the directory tree. Together they are a
 `View`. That is only a prefetch: the task gets any other file as a command would.
+It passes the filter of privacy.py, for which `send` counts as --send. A string in the
+code releases the private file that it names, but no credential.
 
 A running worker has the view that it was started with. `Interest.accepts` guesses
 whether that is still good enough for a later call, and pool/file_checks.py makes sure.
@@ -18,14 +20,18 @@ import sys
 import time
 from contextlib import suppress
 from enum import Enum
+from functools import lru_cache
 from typing import FrozenSet, Iterable, Iterator, NamedTuple, Sequence
 
 from ..messages import Root, digest_of
 from ..modules import place_of
 from ..pickling.pickler import is_under
+from ..settings import own_umask
 from . import named_paths
+from .credentials import Credentials
 from .ignore import IgnoreRules
 from .named_paths import CHEAP_ENTRIES, named_entries, walk
+from .privacy import Consent, PrivacyFilter, credentials_around, is_private_umask
 from .small_files import ignore_rules
 from .states import LOGS, status_at
 from .tree import Tree
@@ -88,6 +94,9 @@ class View:
         self.digests.update((place, file.digest) for place, file in files.items())
         self.sent_digest = digest_of(*(p + self.digests[p] for p in sorted(sent)))
         self.unignored: list[str] = []  # the directories that calls name, and a venv
+        self.withheld: list[str] = []  # These three are as in PoolHandover.
+        self.sent_outside: list[str] = []
+        self.ignores_modes = False
         self._rules: IgnoreRules | None = None
         self._compared: tuple[dict[str, str], set[str]] = (self.digests, set())
 
@@ -97,7 +106,8 @@ class View:
 
     def _essence(self) -> object:
         times = [(file.modified_ns, file.mode) for file in self.files.values()]
-        return self.home, self.sent, self.digests, self.unignored, times
+        privacy = self.withheld, self.sent_outside, self.ignores_modes
+        return self.home, self.sent, self.digests, self.unignored, times, privacy
 
     def hides(self, place: str) -> bool:
         """Return whether a path of the directory is meant to be absent for calls."""
@@ -112,7 +122,8 @@ class View:
             with suppress(OSError):
                 self._rules = ignore_rules(Tree(self.home, lambda path: False))
         path = os.path.join(self.home, place)
-        return bool(self._rules) and self._rules.matches(place, os.path.isdir(path))
+        is_ignored = self._rules and self._rules.matches(place, os.path.isdir(path))
+        return bool(is_ignored) and place not in self.withheld
 
     def differences(self, other: View) -> set[str]:
         """Return the paths that are not the same in both views."""
@@ -227,7 +238,9 @@ def check_sendable(path: str) -> str:
 class FileReader:
     """Reads views for one pool, and copies only the files that have changed."""
 
-    def __init__(self) -> None:
+    def __init__(self, withholds: bool = True) -> None:
+        self._withholds = withholds
+        self._credentials: dict[str, Credentials] = {}  # of the current directory
         self._contents: dict[str, FileAtSubmit] = {}
         self._trees: dict[str, tuple[list[str], float]] = {}  # with when it expires
         self._latest: dict[bool, tuple[object, View]] = {}  # by whether it has a tree
@@ -253,19 +266,26 @@ class FileReader:
         inside = (os.path.abspath(path) for path in send if path[0] != "/")
         sent = [entry for path in inside for entry in walk(path)]
         others = [entry for text in named.values() for entry in named_entries(text)]
-        is_fresh = False
+        privacy = self._privacy(send, named.values()) if uses_files or send else None
+        asked_for, is_fresh = [*sent, *others], False
         if uses_files:
             for index, root in enumerate(roots):
                 if index == 0 or "__file__" in names or is_under_any(strings, root):
-                    is_fresh |= self._scan_tree(root.path, is_burst)
+                    is_fresh |= self._scan_tree(root.path, is_burst, privacy)
                     others += self._trees[root.path][0]
         # A large tree that was not scanned again is not looked at again either.
-        asked = os.getcwd(), sent, others
+        asked = os.getcwd(), tuple(send), sent, others
         latest = self._latest.get(uses_files)
         if latest and latest[0] == asked and not (is_fresh or sent or named):
             view = latest[1]
         else:
-            view = self._read_view(sent, others)
+            withheld = _withheld(asked_for, privacy) if privacy else set()
+            view = self._read_view(
+                *([p for p in paths if p not in withheld] for paths in (sent, others))
+            )
+            view.withheld = sorted(map(place_of, withheld))
+            view.sent_outside = [path for path in send if path[0] == "/"]
+            view.ignores_modes = is_private_umask(own_umask())
             view.unignored = sorted(view.directories.intersection(named) - {"."})
             if sys.prefix.startswith(view.home + "/"):
                 view.unignored.append(place_of(sys.prefix))
@@ -279,12 +299,30 @@ class FileReader:
         interest.manners = _manners(names | strings, outside)
         return interest
 
-    def _scan_tree(self, top: str, is_burst: bool) -> bool:
+    def _privacy(
+        self, send: Sequence[str], named: Iterable[str]
+    ) -> PrivacyFilter | None:
+        if not self._withholds:
+            return None
+        here, home = os.getcwd(), os.path.expanduser("~")
+        if here not in self._credentials:
+            self._credentials = {here: credentials_around(here, home)}
+        consent = Consent(ignores_modes=is_private_umask(own_umask()))
+        privacy = PrivacyFilter(self._credentials[here], consent)
+        for path in send:
+            privacy.allow(os.path.abspath(path), is_sent=True)
+        for text in named:
+            privacy.allow_if_private(os.path.abspath(text))
+        return privacy
+
+    def _scan_tree(
+        self, top: str, is_burst: bool, privacy: PrivacyFilter | None
+    ) -> bool:
         """List the small files of a tree, unless that was just done; say if it was."""
         began = time.monotonic()
         if is_burst and top in self._trees and began < self._trees[top][1]:
             return False
-        found = named_paths.small_files_in(top)
+        found = named_paths.small_files_in(top, privacy)
         pause = RESCAN_FACTOR * (time.monotonic() - began)
         is_cheap = len(found) <= CHEAP_ENTRIES
         self._trees[top] = found, 0.0 if is_cheap else began + pause
@@ -335,6 +373,23 @@ class FileReader:
                 data = file.read()
             digest = digest_of(data)
         return FileAtSubmit(digest, data, path, mode, status.st_mtime_ns, signature)
+
+
+def _withheld(paths: Sequence[str], privacy: PrivacyFilter) -> set[str]:
+    """Return the files among some absolute paths that may not leave."""
+    links, withheld = set(filter(os.path.islink, paths)), set()
+    privacy.credentials.note_links(links)
+    resolve = lru_cache(maxsize=None)(os.path.realpath)
+    for path in paths:
+        status = status_at(path)
+        if status is not None and stat.S_ISREG(status.st_mode):
+            folder, name = os.path.split(path)
+            real = (
+                resolve(path) if path in links else os.path.join(resolve(folder), name)
+            )
+            if privacy.reason_to_withhold(path, real, status):
+                withheld.add(path)
+    return withheld
 
 
 def _log_of(path: str) -> os.stat_result | None:

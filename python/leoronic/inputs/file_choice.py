@@ -20,8 +20,14 @@ class Reason(str, Enum):
     SPECIAL = "not a regular file"
     LARGE_FILE = "over 1 MB"
     PRIVATE = "private"
+    CREDENTIAL = "it may hold credentials"
     MANY_FILES = "beyond the first 20 MB or 1,000 files"
     CHANGING = "it keeps changing"
+
+    @property
+    def is_withheld(self) -> bool:
+        """Whether the file is kept on the caller's machine; see privacy.py."""
+        return self in (Reason.PRIVATE, Reason.CREDENTIAL)
 
     @property
     def can_be_sent(self) -> bool:

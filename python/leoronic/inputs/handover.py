@@ -26,3 +26,6 @@ class PoolHandover(NamedTuple):
     uses_views: bool
     is_plain_at_home: bool  # on the script's own machine, it uses none all the same
     outlives_script: bool
+    withheld: Sequence[str] = ()  # files that privacy.py has kept out of the prefetch
+    sent_outside: Sequence[str] = ()  # the paths of `send` outside the directory
+    ignores_modes: bool = False  # as in Consent

@@ -19,6 +19,7 @@ from ..messages import Root
 from ..modules import place_of
 from ..pickling.pickler import is_under
 from .file_choice import FileChoice, Reason
+from .privacy import PrivacyFilter
 from .small_files import CACHES, SMALL_FILES_MAX, SMALL_LOOKS_MAX, add_small_files
 from .tree import Tree, directories_above, join
 
@@ -142,7 +143,7 @@ def walk(top: str, skips_caches: bool = False) -> Iterator[str]:
                 yield path
 
 
-def small_files_in(top: str) -> list[str]:
+def small_files_in(top: str, privacy: PrivacyFilter | None = None) -> list[str]:
     """Return the absolute paths to send from a tree, nearest the top first.
 
     Raises OSError if its .leoronicignore cannot be read.
@@ -152,7 +153,7 @@ def small_files_in(top: str) -> list[str]:
     except OSError:  # It has been removed.
         return []
     choice, prefix = FileChoice(), os.path.join(top, "")
-    add_small_files(tree, choice)
+    add_small_files(tree, choice, (), privacy)
     for path, reason, _ in choice.omitted:
         if reason is Reason.UNEXAMINED:
             _status(prefix + path)  # for its warning

@@ -10,11 +10,13 @@ from __future__ import annotations
 import os
 from collections import deque
 from contextlib import suppress
-from typing import Container
+from typing import Container, Iterator
 
+from .credentials import NAMES
 from .decoding import TextError, decode, split_lines
 from .file_choice import FileChoice, Reason
 from .ignore import FILE_NAME, IgnoreRules
+from .privacy import READ_BY_OTHERS, PrivacyFilter
 from .tree import Location, Outside, Tree, join
 
 SMALL_FILE_BYTES_MAX, SMALL_BYTES_MAX, SMALL_FILES_MAX = 1 << 20, 20 << 20, 1000
@@ -26,7 +28,10 @@ _CACHE_MARKS = ("pyvenv.cfg", "conda-meta", "CACHEDIR.TAG")
 
 
 def add_small_files(
-    tree: Tree, choice: FileChoice, skipped: Container[str] = ()
+    tree: Tree,
+    choice: FileChoice,
+    skipped: Container[str] = (),
+    privacy: PrivacyFilter | None = None,
 ) -> None:
     """Add the small files of a tree, nearest the top first.
 
@@ -35,13 +40,33 @@ def add_small_files(
     if tree.is_home:
         choice.omit("", Reason.HOME, is_named=False)
         return
-    rules = ignore_rules(tree)
     budget = _Budget()
+    # The files are judged last, when all links are known that lead to them.
+    for path, location in list(_candidates(tree, choice, skipped, privacy, budget)):
+        is_new = location.is_file and location.path not in choice.paths
+        reason = _reason_to_omit(tree, location, privacy, budget) if is_new else None
+        if reason is None:
+            choice.add([*location.via, location.path])
+        else:
+            choice.omit(path, reason, is_named=False)
+
+
+def _candidates(
+    tree: Tree,
+    choice: FileChoice,
+    skipped: Container[str],
+    privacy: PrivacyFilter | None,
+    budget: _Budget,
+) -> Iterator[tuple[str, Location]]:
+    """Yield files and directories, with the paths that lead to them."""
+    rules = ignore_rules(tree)
     directories = deque([""])
     while directories:
         directory = directories.popleft()
         for name in choice.list_directory(tree, directory, is_named=False):
             path = join(directory, name)
+            if privacy and name in NAMES:
+                privacy.credentials.note_links([tree.full(path)])
             if name.startswith(".") or path in skipped:
                 continue
             if rules.matches(path, False) and rules.matches(path, True):
@@ -54,37 +79,43 @@ def add_small_files(
                 names = {path, location.path}  # A link would bring its target.
                 if any(rules.matches(n, location.is_directory) for n in names):
                     continue
-                if _add_if_small(tree, choice, location, path, budget):
-                    directories.append(path)
+                if _is_candidate(tree, choice, location, path):
+                    yield path, location
+                    # A link's target is visited by its own name.
+                    if location.is_directory and location.path == path:
+                        directories.append(path)
 
 
-def _add_if_small(
-    tree: Tree, choice: FileChoice, location: Location, path: str, budget: _Budget
+def _is_candidate(
+    tree: Tree, choice: FileChoice, location: Location, path: str
 ) -> bool:
-    """Add one entry; return whether it is a directory to descend into."""
     if location.path in tree.unexamined:
         choice.omit(path, Reason.UNEXAMINED, is_named=False)
     if location.status is None or "/." in "/" + location.path:
         return False
-    is_private = not location.status.st_mode & 0o044
     if location.is_directory:
-        if _is_cache(tree, location.path) or tree.leads_back(location.path):
-            return False
-        choice.add([*location.via, location.path])
-        return location.path == path  # A link's target is visited by its own name.
-    if not location.is_file or location.path in choice.paths:
+        return not (_is_cache(tree, location.path) or tree.leads_back(location.path))
+    if not location.is_file:
         choice.add(location.via)
-    elif is_private:
-        choice.omit(path, Reason.PRIVATE, is_named=False)
-    elif location.size > SMALL_FILE_BYTES_MAX:
-        choice.omit(path, Reason.LARGE_FILE, is_named=False)
-    elif not os.access(tree.full(location.path), os.R_OK):
-        choice.omit(path, Reason.UNREADABLE, is_named=False)
-    elif budget.take(location.size):
-        choice.add([*location.via, location.path])
-    else:
-        choice.omit(path, Reason.MANY_FILES, is_named=False)
-    return False
+    return location.is_file
+
+
+def _reason_to_omit(
+    tree: Tree, location: Location, privacy: PrivacyFilter | None, budget: _Budget
+) -> Reason | None:
+    """Return why a file is left out, or else charge the budget for it."""
+    status = location.status
+    assert status is not None
+    # Nobody has asked for it, so even a private program is not sent ahead.
+    if not (status.st_mode & READ_BY_OTHERS or (privacy and privacy.ignores_modes)):
+        return Reason.PRIVATE
+    if location.size > SMALL_FILE_BYTES_MAX:
+        return Reason.LARGE_FILE
+    if not os.access(tree.full(location.path), os.R_OK):
+        return Reason.UNREADABLE
+    names = tree.names_of(location.path)
+    reason = privacy.reason_to_withhold(*names, status) if privacy else None
+    return reason or (None if budget.take(location.size) else Reason.MANY_FILES)
 
 
 def _is_cache(tree: Tree, directory: str) -> bool:

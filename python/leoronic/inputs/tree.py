@@ -129,6 +129,12 @@ class Tree:
         """Return the absolute name of a path."""
         return f"{self.top}/{path}"
 
+    def names_of(self, path: str) -> tuple[str, str]:
+        """Return the absolute name of a located path, and the same without links."""
+        full = os.path.join(self.top, path)
+        way = (path, *directories_above(path)) if self.followed else ()
+        return full, full if self.followed.isdisjoint(way) else real_path(full)
+
     def relative(self, path: str) -> str:
         """Remove the top's name from an absolute path. Raises Outside."""
         if not path.startswith(("/", "~/")) and path != "~":

@@ -71,7 +71,7 @@ class Capturer:
         self._is_named, self._sends_files = is_named, sends_files
         # Never held while iterating over the user's calls, which may wait for others.
         self._lock = threading.RLock()
-        self._files = FileReader()
+        self._files = FileReader(withholds=sends_files)
         self._provided: set[tuple[str, str]] = set()
         self._snapshots: dict[object, Taken] = {}
         self._roots: tuple[Root, ...] = ()

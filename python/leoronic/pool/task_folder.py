@@ -109,9 +109,15 @@ def write_description(folder: str, errand: Errand, options: PoolOptions) -> None
         uses_views=Manner.WITHOUT_VIEW not in errand.manners,
         is_plain_at_home=Manner.PLAIN_AT_HOME in errand.manners,
         outlives_script=bool(options.name) and not errand.is_for_workers,
+        withheld=errand.files.view.withheld,
+        sent_outside=errand.files.view.sent_outside,
+        ignores_modes=errand.files.view.ignores_modes,
     )
+    # A node of an earlier release refuses fields that it does not know.
+    optional = PoolHandover._field_defaults
+    fields = {k: v for k, v in handover._asdict().items() if v or k not in optional}
     with open(os.path.join(folder, DESCRIPTION), "w") as file:
-        json.dump(handover._asdict(), file)
+        json.dump(fields, file)
 
 
 def _variables() -> dict[str, str]:

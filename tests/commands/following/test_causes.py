@@ -34,8 +34,7 @@ def ending(state, phase, given_up="", **detail):
     [
         (
             "it reads ~/diary, which is private",
-            "name the file with --send (unless it holds credentials), "
-            "or add: --programs node",
+            "name the file with --send, or add: --programs node",
         ),
         ("it reads diary, which is private", "name the file with --send"),
         (

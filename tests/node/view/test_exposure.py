@@ -10,13 +10,20 @@ from pathlib import Path
 
 import pytest
 
+from leoronic.inputs.privacy import Consent
 from leoronic.inputs.tree import Tree
 from node.view import entries, file_service, indexing
 from node.view.file_source import FileSource, SourceSite
 from node.view.kept_versions import FetchNotes, KeptVersions
 from node.view.view_frames import split_message
 
-PRIVATE = {"work/mine": 0o600, "diary": 0o600, "named": 0o600, "tools/lib/x": 0o600}
+PRIVATE = {
+    "work/mine": 0o600,
+    "diary": 0o600,
+    "named": 0o600,
+    "tools/lib/x": 0o600,
+    "tools/lib/program": 0o700,
+}
 PUBLIC = "open closed/x .ssh/id .aws/config work/.netrc .gitconfig state/db cookie"
 
 
@@ -43,6 +50,9 @@ def source_in(home, directory="work", root=""):
     )
     tree = Tree(root + str(home / directory), lambda path: False)
     claims = indexing.Claims(["~/named", "~/.aws/config", "~", "/"], (), ())
+    claims = claims._replace(
+        consent=Consent(named=[f"{home}/named", f"{root}{home}/work/mine"])
+    )
     index = indexing.make_index(tree, claims, environ, state)
     own = [state, str(home / "cookie")]
     site = SourceSite(None, own, KeptVersions(state), FetchNotes(state), lambda path: 0)
@@ -63,7 +73,9 @@ def read(source, path, node="worker"):
     return head.get("denied") or zlib.decompress(body).decode()
 
 
-@pytest.mark.parametrize("name", "work/mine named tools/lib/x open .gitconfig".split())
+@pytest.mark.parametrize(
+    "name", "work/mine named tools/lib/program open .gitconfig".split()
+)
 def test_claimed_and_public_files_are_served(home, name):
     assert read(source_in(home), home / name) == name
 
@@ -71,7 +83,7 @@ def test_claimed_and_public_files_are_served(home, name):
 @pytest.mark.parametrize(
     "name",
     "diary closed/x .ssh/id .aws/config work/.netrc state/db cookie work/key "
-    "work/keys/id work/same".split(),
+    "work/keys/id work/same tools/lib/x".split(),
 )
 def test_other_files_are_withheld_except_from_the_callers_own_node(home, name):
     source = source_in(home)

@@ -1,0 +1,58 @@
+"""Withheld files as the inputs of a plain workspace on the caller's own machine.
+
+They are copied straight from where they lie. In the content store, other nodes could
+fetch them. All of this may block.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import Mapping
+
+from node.contents.content_store import digest_of_all, pieces_of
+from node.contents.manifest import Entry, Manifest
+from node.contents.permissions import with_audience
+from node.workspace.layout import Layout
+
+
+class WithheldInputs:
+    """Those of one job. Each is hashed once."""
+
+    def __init__(self) -> None:
+        self._entries: dict[str, Entry] = {}  # by path
+
+    def add(self, layout: Layout, sources: Mapping[str, str]) -> dict[str, str]:
+        """Replace placeholders with the files at `sources`; return the ones used."""
+        used = {}
+        for path, source in sources.items():
+            if path in layout.placeholders and path not in layout.earlier:
+                with suppress(OSError):  # It stays a placeholder.
+                    entry = self._entry(layout.placeholders[path], source)
+                    # Its manifest is the file itself, so its bytes are at offset 0.
+                    layout.add_beneath(Manifest(source, {path: entry}))
+                    del layout.placeholders[path]
+                    used[path] = source
+        return used
+
+    def _entry(self, listed: Entry, source: str) -> Entry:
+        entry = self._entries.get(listed.path)
+        if entry is None:
+            entry = with_audience(listed, source, os.stat(source))
+            entry = entry._replace(digest=digest_of_all(pieces_of(source)), offset=0)
+        if not _is_unchanged(entry, source):
+            raise OSError(f"{entry.path} has changed")
+        self._entries[entry.path] = entry
+        return entry
+
+    def changed(self, used: Mapping[str, str]) -> list[str]:
+        """Return those of the paths from `add` whose sources have changed since."""
+        return [p for p in used if not _is_unchanged(self._entries[p], used[p])]
+
+
+def _is_unchanged(entry: Entry, source: str) -> bool:
+    try:
+        status = os.stat(source)
+    except OSError:
+        return False
+    return (status.st_size, status.st_mtime_ns) == (entry.size, entry.time_ns)

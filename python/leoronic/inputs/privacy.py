@@ -1,0 +1,114 @@
+"""The one filter for files that leave the caller's machine. May block on the disk.
+
+Sending, serving and traces all ask `PrivacyFilter.reason_to_withhold`:
+
+1. A file that the user has named itself leaves.
+2. Any other known credential stays.
+3. So does a file of mode 0600 or 0400, unless it is in a folder that the user has sent
+   expressly, or the umask makes every file so.
+
+Whoever withholds a file must keep its name visible, so that a task which opens it is
+noticed and runs on the caller's machine.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import suppress
+from typing import NamedTuple, Sequence
+
+from .credentials import Credentials, is_at_or_below
+from .file_choice import Reason
+from .tree import real_path, view_root
+
+READ_BY_OTHERS = 0o044  # in a mode or a umask
+
+
+class Consent(NamedTuple):
+    """What the user has let go. The paths are absolute."""
+
+    named: Sequence[str] = ()  # may leave whatever they are, with all that is in them
+    opened: Sequence[str] = ()  # at or below these, the mode does not count
+    ignores_modes: bool = False  # because of the umask
+
+
+def is_private_umask(umask: int | None) -> bool:
+    """Return whether a umask is known to close every new file to other users."""
+    return umask is not None and umask & READ_BY_OTHERS == READ_BY_OTHERS
+
+
+def is_private(mode: int) -> bool:
+    """Return whether a mode marks a file as a secret. A program is none."""
+    return stat.S_ISREG(mode) and not mode & (READ_BY_OTHERS | stat.S_IXUSR)
+
+
+def credentials_around(directory: str, home: str) -> Credentials:
+    """Return the credentials of a call in a directory. Its HOME may not be ours."""
+    homes = home, os.path.expanduser("~")
+    return Credentials([directory, *(view_root(directory) + each for each in homes)])
+
+
+class PrivacyFilter:
+    """The filter for one call."""
+
+    def __init__(self, credentials: Credentials, consent: Consent) -> None:
+        self.credentials, self.ignores_modes = credentials, consent.ignores_modes
+        self._named, self._opened = set(consent.named), set(consent.opened)
+
+    @property
+    def consent(self) -> Consent:
+        """All that has been allowed so far."""
+        return Consent(sorted(self._named), sorted(self._opened), self.ignores_modes)
+
+    def reason_to_withhold(
+        self, path: str, real: str, status: os.stat_result
+    ) -> Reason | None:
+        """Return why a file, or a directory's names, may not leave; None if they may.
+
+        `path` is the absolute name by which it is reached, `real` the same without
+        links, and `status` that of `real`.
+        """
+        if self.credentials.include(path, real, status):
+            reason, is_allowed = Reason.CREDENTIAL, False
+        elif is_private(status.st_mode):
+            is_opened = any(is_at_or_below(p, self._opened) for p in (path, real))
+            reason, is_allowed = Reason.PRIVATE, self.ignores_modes or is_opened
+        else:
+            return None
+        is_allowed = is_allowed or is_at_or_below(real, self._named)
+        return None if is_allowed and not _is_withheld_by_view(real, status) else reason
+
+    def allow_file(self, path: str, real: str, status: os.stat_result) -> None:
+        """Note that the user has named a path. For a directory, that allows nothing."""
+        if stat.S_ISREG(status.st_mode) and self.reason_to_withhold(path, real, status):
+            folder, name = os.path.split(path)  # A view has to find the link, too.
+            self._named.update([real, os.path.join(real_path(folder), name)])
+
+    def allow_if_private(self, path: str) -> None:
+        """Let a private file leave, unless it is a credential."""
+        with suppress(OSError, ValueError):
+            if is_private(os.stat(path).st_mode):
+                self._opened.add(real_path(path))
+
+    def allow(self, path: str, is_sent: bool) -> None:
+        """Note that the user has named a path, with --send or otherwise."""
+        with suppress(OSError, ValueError):
+            status = os.stat(path)
+            self.allow_file(path, real_path(path), status)
+            if is_sent and stat.S_ISDIR(status.st_mode):
+                self._opened.add(real_path(path))
+                self._opened.add(os.path.normpath(path))  # for the links in it
+
+
+def _is_withheld_by_view(real: str, status: os.stat_result) -> bool:
+    """A task that adds tasks cannot pass on what its own caller withholds."""
+    try:
+        if view_root(real) and stat.S_ISDIR(status.st_mode):
+            os.listdir(real)
+        elif view_root(real):
+            with open(real, "rb", 0) as file:
+                file.read(1)
+    except OSError:
+        return True
+    return False

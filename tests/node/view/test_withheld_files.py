@@ -1,0 +1,356 @@
+"""Credentials and private files, from the choice of inputs to the run."""
+
+import hmac
+import json
+import os
+import subprocess
+import tempfile
+import zlib
+from collections import OrderedDict
+from types import SimpleNamespace
+
+import pytest
+
+from commands.inputs.choosing import GUESSED, InputRequest, choose_in_batches
+from commands.inputs.staged_inputs import store_staged
+from commands.port.remote_work import WorkSite
+from commands.software.survey import Shell
+from leoronic.inputs.call_files import FileReader
+from leoronic.inputs.file_choice import Reason
+from leoronic.inputs.handover import FILES as STAGED
+from leoronic.pool.task_folder import Errand, write_description
+from node.contents.content_store import ContentStore
+from node.futures import spawn
+from node.loop import Loop
+from node.view import entries, file_service, indexing
+from node.view.chunk_cache import ChunkCache
+from node.view.directory_index import Outer, parse_index, read_index
+from node.view.file_service import HOME
+from node.view.file_source import FileSource, SourceSite
+from node.view.guarded_runs import KnownJob, PlaceholderRun
+from node.view.kept_versions import FetchNotes, KeptVersions
+from node.view.mirror import Mirror, Supply
+from node.view.upper_layers import complete_folders
+from node.view.view_frames import split_message
+from node.workspace.runs import RunFiles
+from node.workspace.workspace_slots import WorkspaceSlots
+from records.ended import Lack
+from records.needs import Needs, Workspace
+from records.submitter import DIRECTORY_NAME
+
+PRIVATE = "work/.env work/sub/diary tool/settings data/diary".split()
+CREDENTIALS = """work/.npmrc work/sub/id_rsa work/sub/a-target .ssh/id .my.cnf
+    dotfiles/netrc dotfiles/kube/config dotfiles/aws dotfiles/config/pip/pip.conf
+    .cache/huggingface/stored_tokens .fly/config.yml .pgpass""".split()
+PUBLIC = "work/open work/sub/open tool/bin/open data/open dotfiles/vimrc".split()
+LINKS = {
+    "work/key": "../.ssh/id",
+    "work/sub/z/.pypirc": "../a-target",
+    "work/login": "../dotfiles/netrc",
+    ".netrc": "dotfiles/netrc",
+    ".kube": "dotfiles/kube",
+    ".config": "dotfiles/config",
+    ".aws/credentials": "../dotfiles/aws",
+    ".ssh/up": "..",
+}
+SECRETS = PRIVATE + CREDENTIALS
+
+
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    top = tmp_path / "home"
+    for name in (*SECRETS, *PUBLIC, *LINKS):
+        (top / name).parent.mkdir(parents=True, exist_ok=True)
+        if name in LINKS:
+            (top / name).symlink_to(LINKS[name])
+        else:
+            (top / name).write_text(f"<{name}>")
+            (top / name).chmod(0o600 if name in PRIVATE else 0o644)
+    os.link(str(top / ".pgpass"), str(top / "work/second name"))
+    (top / "work/list").write_text(".env\n.npmrc\nkey\nsub\n")
+    (tmp_path / "state/files").mkdir(parents=True)
+    monkeypatch.setenv("HOME", str(top))
+    monkeypatch.chdir(top / "work")
+    umask = os.umask(0o022)
+    yield top
+    os.umask(umask)
+
+
+class Job:
+    """A line that has been added in ~/work. Keywords are fields of InputRequest."""
+
+    def __init__(self, home, line, **fields):
+        self.home, self.state = home, str(home.parent / "state")
+        self.contents = ContentStore(self.state)
+        # As prefixes, these folders would be served whatever the modes above them are.
+        prefixes = "tool/bin dotfiles data .fly .cache .ssh".split()
+        path = ":".join([*(f"{home}/{each}" for each in prefixes), os.defpath])
+        environ = {"HOME": str(home), "PATH": path}
+        site = WorkSite(
+            self.contents,
+            lambda path: False,
+            environ,
+            "me",
+            "Linux",
+            "here",
+            self.state,
+            True,
+        )
+        request = InputRequest(f"{home}/work", [line], [[]], shell=Shell(environ))
+        generator = store_staged if "staged" in fields else choose_in_batches
+        *surveys, self.chosen = generator(site, request._replace(**fields))
+        self.needs = Needs(workspace=Workspace(layers=self.chosen.inputs[0].layers))
+        for survey in surveys:
+            self.needs = self.needs._replace(
+                files=survey.files, submitter=survey.submitter
+            )
+        file = self.needs.file(DIRECTORY_NAME)
+        if file:
+            self.serve(read_index(self.contents.path(file.digest)))
+
+    def serve(self, index):
+        notes = KeptVersions(self.state), FetchNotes(self.state), lambda path: 0
+        self.index = index
+        self.source = FileSource(index, SourceSite(self.contents, [self.state], *notes))
+
+    def ask(self, request, node="worker"):
+        about = {"job": "", "since": 0, "may_refer": True}
+        request = json.loads(json.dumps({**about, **request}))
+        return split_message(
+            file_service.answer(self.source, request, node, OrderedDict())
+        )
+
+    def stored(self, names=SECRETS):
+        data = b"".join(p.read_bytes() for p in self.home.parent.glob("state/files/*"))
+        return {name for name in names if f"<{name}>".encode() in data}
+
+    def served(self, names=SECRETS, root=""):
+        """Return the files that a view can list and read."""
+        found = set()
+        for name in names:
+            path = f"{root}{self.home}/{name}"
+            head, body = self.ask(
+                {
+                    "ask": "read",
+                    "path": path,
+                    "row": indexing.row_at(path),
+                    "chunks": [(0, "")],
+                }
+            )
+            if head.get("denied") != entries.WITHHELD:
+                assert zlib.decompress(body).decode() == f"<{name}>"
+                assert not self.ask({"ask": "list", "path": os.path.dirname(path)})[0]
+                found.add(name)
+        return found
+
+    def run_plain(self, line, node, missed=()):
+        """Run in a plain workspace; return the output, and the first lack or None."""
+        loop, lacks, printed = Loop(lambda: None, pytest.fail), [], []
+        notes = tempfile.mkdtemp(dir=self.state)
+        files = RunFiles(loop, str(self.home.parent), notes, self.contents, None)
+        files.is_borrowed = node == "pilot"
+
+        async def ask(request):
+            return self.ask(request, node)
+
+        async def job_of(record, key):
+            link = SimpleNamespace(ask=ask, node="", is_here=node == HOME)
+            return KnownJob(self.index, 0, link, link)
+
+        async def find(file, node):
+            return True
+
+        runs = {path: SimpleNamespace(detail={"missed": path}) for path in missed}
+        key = os.urandom(8).hex()
+        runs[key] = SimpleNamespace(detail={"caller": "me"})
+        record = SimpleNamespace(
+            needs=self.needs, runs=runs, label="", command=line, adder="me"
+        )
+        witness = SimpleNamespace(lack="", note=lambda *lack: lacks.append(lack))
+        host = SimpleNamespace(job_of=job_of, find=find)
+        run = PlaceholderRun(WorkspaceSlots(files, None), host, key, record, witness)
+
+        async def perform():
+            task = await run.prepare()
+            printed.append(
+                subprocess.check_output(line, shell=True, cwd=task.directory)
+            )
+            await run.settle(True, "")
+            self.changes = [entry.path for entry in run._changes(run._slot).entries]
+
+        try:
+            activity = spawn(perform())
+            while not activity.is_done:
+                loop.turn(loop.clock() + 0.1)
+        finally:
+            run.discard()
+            files.close(10)
+        return printed[0].decode(), lacks[0] if lacks else None
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "ls",
+        "git status",
+        "tar c . sub ../data ~/.ssh ~",
+        "sh open",
+        "xargs cat <list",
+        "cat sub/d$(x) ~/.ssh/i$(x) sub",
+    ],
+)
+def test_a_line_that_names_no_secret_sends_and_serves_none(home, line):
+    job = Job(home, line)
+    job.ask({"ask": "take", "needed": [], "optional": list(dict(job.index.rows()))})
+    assert job.stored() == job.served() == set()
+    assert job.stored(PUBLIC) == {"work/open", "work/sub/open"}
+    assert job.served(PUBLIC) == set(PUBLIC)
+
+
+@pytest.mark.parametrize(
+    "line, fields, stored, outside",
+    [
+        ("ls; cat .env key", {}, "work/.env .ssh/id", ""),
+        ("cat .n* sub/d*; ls", {}, "work/.npmrc work/sub/diary", ""),
+        ("true", dict(is_map=True, rows=[[".npmrc"], ["sub"]]), "work/.npmrc", ""),
+        (
+            "true",
+            dict(sends=["sub", "../data", "~/.ssh"]),
+            "work/sub/diary",
+            "data/diary",
+        ),
+        (
+            "true",
+            dict(sends=["sub", "sub/id_rsa"]),
+            "work/sub/diary work/sub/id_rsa",
+            "",
+        ),
+        (
+            "cat ~/.netrc ../data/*",
+            dict(sends=["~/.ssh/id"]),
+            "",
+            "dotfiles/netrc data/diary .ssh/id",
+        ),
+        (
+            "ls",
+            dict(umask=0o077),
+            "work/.env work/sub/diary",
+            "tool/settings data/diary",
+        ),
+        ("ls", dict(umask=0o027), "", ""),
+        (
+            "true",
+            dict(sends=[".env", "sub", "key"], variables={GUESSED: "2"}),
+            "work/.env",
+            "",
+        ),
+    ],
+)
+def test_only_what_the_user_has_released_leaves(home, line, fields, stored, outside):
+    job = Job(home, line, **fields)
+    assert job.stored() == set(stored.split())
+    assert job.served() == {*stored.split(), *outside.split()}
+
+
+@pytest.mark.parametrize("fields", [dict(shell=None), dict(no_send=True, sends=["."])])
+def test_a_task_without_views_and_placeholders_is_sent_whole_folders(home, fields):
+    assert Job(home, "ls", **fields).stored() >= {"work/.env", "work/.npmrc"}
+
+
+def test_a_withheld_file_is_an_omission_unless_it_is_named_too(home):
+    (home / "work/sub/a-target").unlink()
+    (part,) = Job(home, "ls sub; cat sub/id_rsa", is_dry_run=True).chosen.parts
+    assert list(part.omitted) == [("sub/diary", Reason.PRIVATE, True)]
+
+
+def test_the_modes_in_an_environment_that_is_all_private_say_nothing(home):
+    (home / "tool/pyvenv.cfg").touch(0o600)
+    assert Job(home, "true").served() == {"tool/settings"}
+
+
+def test_a_view_lists_a_withheld_file_even_if_it_is_ignored(home):
+    (home / "work/.leoronicignore").write_text("diary\n")
+    job = Job(home, "ls sub")
+    assert "diary" in job.index.folders["sub"]
+    assert "diary" in entries.unpack(
+        job.ask({"ask": "list", "path": f"{home}/work/sub"})[1]
+    )
+    sent = dict.fromkeys(job.chosen.parts[0].paths)
+    assert complete_folders(sent, job.index) == {"sub/z"}
+
+
+@pytest.mark.parametrize("entries_max", [3, 5000], ids=["large", "small"])
+def test_a_plain_workspace_has_the_file_only_at_home(home, monkeypatch, entries_max):
+    monkeypatch.setattr(indexing, "ENTRIES_MAX", entries_max)
+    job, local = Job(home, "ls"), subprocess.check_output(["ls", "-AR"]).decode()
+    for node in ("pilot", "worker"):
+        assert job.run_plain("ls -AR", node) == (local, None)
+        assert job.changes == []
+        assert job.run_plain("cat key", node)[1] == ("key", Lack.FILE)
+    private = "it reads key, which is private", Lack.HOME
+    assert job.run_plain("true", "worker", ["key"])[1] == private
+    assert job.run_plain("true", "worker", ["."])[1][1] is Lack.HOME
+    assert job.run_plain("cat key sub/diary; echo >>.env", HOME) == (
+        "<.ssh/id><work/sub/diary>",
+        None,
+    )
+    assert job.changes == [".env"] and job.stored() == set()
+
+
+def test_at_home_a_missed_file_is_supplied_as_it_was_at_the_add(home):
+    job = Job(home, "true")
+    assert job.run_plain("cat .env", HOME, [".env"]) == ("<work/.env>", None)
+    assert job.stored() == set()
+    (home / "work/.env").write_text("another")
+    assert job.run_plain("cat .env", HOME, [".env"])[1][1] is Lack.VERSION
+
+
+@pytest.mark.parametrize("name, is_kept", [("work/.env", False), ("work/open", True)])
+def test_a_view_at_home_neither_caches_nor_traces_a_secret(home, name, is_kept):
+    job, path = Job(home, "ls"), str(home / name)
+    supply = Supply(lambda request, then: then(*job.ask(request, HOME)), False)
+    cache, row = ChunkCache(job.state), indexing.row_at(path)
+    mirror, chunk = Mirror(supply, cache, (), {}), entries.version_key(path, row) + ".0"
+    mirror.fetch(path, row, [0])
+    assert mirror.read(path, row, 0, 99).decode() == f"<{name}>"
+    assert cache.has(chunk) == bool(mirror.stored(chunk)) == is_kept
+
+
+def test_a_nested_job_is_filtered_by_the_machine_that_has_the_files(home):
+    first, root = Job(home, "true").index, f"/proc/{os.getpid()}/root"
+    job = Job(home, "ls", directory=f"{root}{home}/work")
+    assert job.stored() == set()
+    outer = Outer(first.scope, first.signature, 0, first.scope.directory, "me")
+    job.serve(job.index._replace(outer=outer))
+    assert job.served(root=root) == set()
+    job.serve(job.index._replace(outer=outer._replace(signature="another node's")))
+    assert job.served(root=root) == {n for n in SECRETS if n.startswith("work/")}
+
+
+def test_an_index_of_version_1_3_keeps_its_signature_and_its_private_files(home):
+    job = Job(home, "true")
+    scope, key = job.index.scope[:11], indexing.signing_key(job.state)
+    signature = hmac.new(key, json.dumps(scope).encode(), "sha256").hexdigest()
+    job.serve(parse_index(entries.pack([scope, signature, *job.index[2:7]])))
+    assert job.index.scope.signature(key) == signature
+    assert job.served() == set(PRIVATE)
+
+
+@pytest.mark.parametrize(
+    "send, strings, stored, outside",
+    [
+        ([], "sub .npmrc key ~/.ssh/id ../data", "", ""),
+        ([], ".env ../data/diary", "work/.env", "data/diary"),
+        (["sub", ".npmrc", "~/.my.cnf"], "", "work/sub/diary work/.npmrc", ".my.cnf"),
+    ],
+)
+def test_a_pool_has_the_same_filter(home, send, strings, stored, outside):
+    send, folder = list(map(os.path.expanduser, send)), home.parent / "staged"
+    roots = [SimpleNamespace(path=os.getcwd())]
+    interest = FileReader().read(send, {"open"}, set(strings.split()), roots, False)
+    interest.view.write(str(folder / STAGED))
+    options = SimpleNamespace(chooses_python=True, name="")
+    write_description(str(folder), Errand(interest, frozenset(), ()), options)
+    job = Job(home, "true", staged=str(folder))
+    assert job.stored() == set(stored.split())
+    assert job.served() - job.stored() == set(outside.split())
