@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from records.record import Detail
+from records.record import Detail, Run
 
 
 class Way(str, Enum):
@@ -30,6 +30,11 @@ class Way(str, Enum):
         if self is Way.PLAIN:
             return "a plain workspace"
         return "a full view" if self is Way.FULL else "a directory view"
+
+
+def may_write_outside(run: Run) -> bool:
+    """Return whether a run's result can have entries outside its directory."""
+    return way_of(run.detail) is Way.FULL and not run.is_borrowed
 
 
 def way_of(grant: Detail) -> Way:

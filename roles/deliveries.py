@@ -30,7 +30,8 @@ from node.view.kept_versions import KeptVersions
 from records.compat import Protocol
 from records.ended import CauseKind, classify
 from records.record import Record
-from records.ways import way_of
+from records.submitter import DIRECTORY_NAME
+from records.ways import may_write_outside, way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -135,6 +136,7 @@ class ResultDeliveries:
             had_everything=is_in_view or workspace is None or not workspace.withheld,
             mirror=workspace is not None and workspace.mirror,
             is_borrowed=run.is_borrowed,
+            may_write_outside=may_write_outside(run),
             has_others=traces.has_unfinished(
                 submitter.node if submitter else record.home.node
             ),
@@ -143,7 +145,9 @@ class ResultDeliveries:
             origin = origin._replace(umask=workspace.umask)
         manifest, *large = run.results
         holders = [*self._owner.holders(run.worker), self._node_id]
-        return DeliveryRequest(directory, overwrite, manifest, large, holders, origin)
+        index = record.needs.file(DIRECTORY_NAME)
+        contents = manifest, large, index.digest if index else ""
+        return DeliveryRequest(directory, overwrite, *contents, holders, origin)
 
     def _report(self, record: Record, run_key: str, outcome: DeliveryOutcome) -> None:
         status = Delivery[outcome.status.name]

@@ -21,6 +21,7 @@ from typing import Iterable, Iterator, Sequence, Tuple
 from records.compat import NamedTuple
 from records.needs import File
 from records.record import SMALL_BYTES, UNFINISHED, Content, Home, Record, State
+from records.ways import may_write_outside
 from taskqueue import Queue
 
 CACHED_MAX = 64  # sets of conditions whose results are remembered
@@ -42,6 +43,7 @@ class InheritedResult(NamedTuple):
     added: float
     ended: float | None
     is_borrowed: bool
+    may_write_outside: bool
 
 
 def parents_of(record: Record) -> Parents:
@@ -230,4 +232,5 @@ def _result_of(record: Record) -> InheritedResult | None:
         added=record.added,
         ended=run.detail.get("end"),
         is_borrowed=run.is_borrowed,
+        may_write_outside=may_write_outside(run),
     )

@@ -227,13 +227,16 @@ def _parse_part(fields: Json) -> InputPart:
 def existing_paths(site: WorkSite, request: Json) -> Json:
     """A remote function: map the paths that exist in a directory to their plain form.
 
-    If a time is given, only what has not changed since then counts.
+    If a time is given, only what has not changed since then counts. Otherwise absolute
+    paths count anywhere, since they may be results outside the directory.
     """
     directory, paths, since = request
     existing, before = {}, since or math.inf
     with suppress(OSError):
         tree = Tree(directory, site.is_protected)
         for path in paths:
+            if since is None and path.startswith("/") and os.path.lexists(path):
+                existing[path] = path
             with suppress(Outside):
                 location = tree.locate(path)
                 status = location.status

@@ -17,6 +17,7 @@ from leoronic.inputs.tree import Tree, as_task_sees, view_root
 from node.view import entries, places
 from node.view.indexing import Claims, make_index
 from node.view.kept_versions import FetchNotes
+from node.workspace.private_run import POOL_COPIES
 from records.submitter import DIRECTORY_NAME
 
 
@@ -36,6 +37,8 @@ def with_index(
     if parent is not None:
         survey = inherited(survey, site, parent)
         claims = claims._replace(outer=parent.outer)
+    if survey.submitter.is_pool:  # A user's folder must not add to the pool's copies.
+        claims = claims._replace(unlisted=POOL_COPIES)
     index = make_index(tree, claims, environ, site.state)
     can_be_mounted = as_task_sees(tree.top) != "/" and (parent is not None or not root)
     serves = survey.submitter.serves_views and site.serves_views and can_be_mounted

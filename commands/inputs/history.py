@@ -84,11 +84,12 @@ class History:
 
 def _load(source: bytes | str) -> Versions | None:
     try:
-        entries = load_manifest(source).entries.values()
+        manifest = load_manifest(source)
     except (BadManifest, OSError):
         return None
+    outside = (e._replace(path="/" + e.path) for e in manifest.outside.values())
     return {
         entry.path: ABSENT if entry.kind is Kind.REMOVED else entry.version
-        for entry in entries
+        for entry in (*manifest.entries.values(), *outside)
         if entry.kind is not Kind.DIRECTORY
     }

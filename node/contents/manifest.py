@@ -6,6 +6,9 @@ Small files are stored inline, so many of them cost one transfer and one sync. A
 file is a content of its own, and the manifest only names its digest. The index comes
 last so that a manifest can be written in one pass while its files are read.
 
+A result may have a second list in its index, for entries outside the task's directory.
+No name in the first list has a special meaning.
+
 The reader is strict. It either raises BadManifest or returns entries whose paths are
 relative, normalised and unique, and never lead through a file or link of the manifest.
 """
@@ -18,7 +21,7 @@ import os
 import re
 from enum import Enum
 from hashlib import sha256
-from typing import BinaryIO, Callable, Iterable, Iterator, Sequence, Union
+from typing import BinaryIO, Callable, Iterable, Iterator, Mapping, Sequence, Union
 
 from node.contents.content_store import PIECE_BYTES
 from records.compat import NamedTuple
@@ -33,8 +36,6 @@ LARGE_FILES_MAX = 200  # for each task or result: its record lists every one of 
 BUFFER_BYTES = 64 << 10  # neighbouring small files are read together
 NOT_INLINE = -1
 UNKNOWN_MODE = -1
-# In a result, this directory has the new files outside the task's, by absolute path.
-OUTSIDE = ".leoronic_outside"
 DIGEST = re.compile("[0-9a-f]{64}")
 
 Source = Union[bytes, str]  # a content's bytes, or the path of the file that has them
@@ -61,6 +62,14 @@ class Reach(str, Enum):
     UNLIKELY = "unlikely"  # The link is merely in a directory that the line names.
 
 
+class InodeFate(str, Enum):
+    """Whether a result is the very file that the task was given at its path."""
+
+    SAME = "same"  # A local command would have changed its other hard links too.
+    NEW = "new"
+    UNKNOWN = "unknown"
+
+
 class Entry(NamedTuple):
     """One path of a manifest."""
 
@@ -81,6 +90,8 @@ class Entry(NamedTuple):
     reach: Reach = Reach.POSSIBLE
     audience: str = ""  # for which the mode is safe; see permissions.py
     public: int = 0  # the rights that everyone has, if there is an audience
+    inode: InodeFate = InodeFate.UNKNOWN
+    listing: str = ""  # of the git index that the task was given; see git_index.py
 
     @property
     def is_large(self) -> bool:
@@ -129,6 +140,12 @@ class Manifest(NamedTuple):
     notes: Sequence[str] = ()  # what the user should know about a result
     problems: Sequence[str] = ()  # files that are missing from a result
     is_confined: bool = False  # the task was given links that a borrowed node made
+    outside: Mapping[str, Entry] = {}  # by their paths from the root directory
+    is_marked: bool = False  # The index has that list; see legacy/format4.py.
+
+    def outside_part(self) -> Manifest:
+        """Return the entries outside the directory as a result for /."""
+        return Manifest(self.source, dict(self.outside), is_marked=self.is_marked)
 
     def inline_pieces(self, entry: Entry) -> Iterator[bytes]:
         """Yield the bytes of an inline file."""
@@ -202,10 +219,13 @@ def local_times(entries: Iterable[Entry], now_ns: Callable[[], int]) -> dict[str
 
 
 class ManifestWriter:
-    """Produces a manifest piece by piece: MAGIC, any number of `inline`, then `end`."""
+    """Produces a manifest piece by piece: MAGIC, any number of `inline`, then `end`.
 
-    def __init__(self, is_confined: bool = False) -> None:
-        self._is_confined = is_confined
+    In a result, an entry with an absolute path is one outside the directory.
+    """
+
+    def __init__(self, is_confined: bool = False, is_result: bool = False) -> None:
+        self._is_confined, self._is_result = is_confined, is_result
         self.entries: list[Entry] = []
         self.size = len(MAGIC)  # bytes produced so far
 
@@ -225,13 +245,21 @@ class ManifestWriter:
 
     def end(self, notes: Sequence[str] = (), problems: Sequence[str] = ()) -> bytes:
         """Return the last piece: the index and its length."""
-        rows = [_row(entry) for entry in self.entries]
+        rows, outside = [], []
+        for entry in self.entries:
+            if self._is_result and entry.path.startswith("/"):
+                outside.append(_row(entry._replace(path=entry.path[1:])))
+            else:
+                rows.append(_row(entry))
         fields: dict[str, object] = dict(entries=rows, notes=notes, problems=problems)
+        if self._is_result:
+            fields["outside"] = outside
         if self._is_confined:
             fields["confined"] = True
         index = json.dumps(fields, separators=(",", ":")).encode("ascii")
         if len(index) > INDEX_BYTES_MAX:
-            raise BadManifest(f"{len(rows)} files are too many; put them in an archive")
+            count = len(self.entries)
+            raise BadManifest(f"{count} files are too many; put them in an archive")
         self.size += len(index) + TRAILER_BYTES
         return index + b"\n%012d" % len(index)
 
@@ -267,11 +295,16 @@ def read_manifest(source: Source) -> Manifest:
         fields = json.loads(index.decode("ascii"))
         if not isinstance(fields, dict):
             raise ValueError("the index is not an object")
-        entries = [_entry(row, inline_end) for row in _list(fields.get("entries"))]
+        entries, outside = (
+            index_by_path([_entry(row, inline_end) for row in _list(rows)])
+            for rows in (fields.get("entries"), fields.get("outside", []))
+        )
         notes = [_text(note) for note in _list(fields.get("notes"))]
         problems = [_text(problem) for problem in _list(fields.get("problems"))]
         is_confined = _flag(fields.get("confined", False))
-        return Manifest(source, index_by_path(entries), notes, problems, is_confined)
+        return Manifest(
+            source, entries, notes, problems, is_confined, outside, "outside" in fields
+        )
     except (ValueError, RecursionError) as error:
         raise BadManifest(f"a list of files is damaged: {error!s:.200}") from None
 
@@ -354,6 +387,8 @@ def _with_optional(entry: Entry, given: object) -> Entry:
         reach=Reach(_text(values["reach"])),
         audience=_text(values["audience"]),
         public=_number(values["public"], 0, 0o7),
+        inode=InodeFate(_text(values["inode"])),
+        listing=_text(values["listing"]),
     )
 
 

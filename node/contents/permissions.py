@@ -3,8 +3,8 @@
 Only a mode travels with a file, but its meaning depends on the file's group and access
 control list (ACL), which stay at home. Together these are the file's *audience*.
 
-1. A result that replaces a file takes over its owner, audience and mode. Only the bits
-   that the task changed are changed.
+1. A result that replaces a file takes over its owner, audience, extended attributes and
+   mode. Only the bits that the task changed are changed.
 2. A new file gets the task's mode, within the default ACL of its directory.
 3. An input's mode may be safe only with its audience, as 0640 with a private group is.
    A result with that mode may be a copy of it. If the result ends up with another
@@ -30,6 +30,8 @@ ACL_HEADER_BYTES, ACL_ENTRY = 4, struct.Struct("<HHI")  # tag, rights, user or g
 OWNER, OWNING_GROUP, MASK, OTHERS = 0x01, 0x04, 0x10, 0x20  # tags
 READ_WRITE = 0o066  # the rights of the group and of others that protect contents
 SEVERAL = "several"  # the audience of what resembles inputs with different ones
+# These vouch for the contents, or are ACLs, which `inherit` treats separately.
+NOT_INHERITED = ("security.capability", "security.ima", "security.evm", "system.")
 PROGRAM_MAGICS = (b"\x7fELF", b"#!")
 
 
@@ -157,10 +159,11 @@ def creation_limit(directory: str) -> int:
 
 
 def inherit(full: str, replaced: str, status: os.stat_result) -> int:
-    """Give a private file the owner and audience of another.
+    """Give a private file the owner, audience and attributes of another.
 
     Return the widest mode that is safe for it, since this may not be allowed.
     """
+    _copy_attributes(replaced, full)
     with suppress(OSError):
         os.chown(full, -1, status.st_gid)
     with suppress(OSError):
@@ -173,6 +176,14 @@ def inherit(full: str, replaced: str, status: os.stat_result) -> int:
             os.removexattr(full, ACCESS_ACL)  # It came from the directory.
     original = Entry("", Kind.FILE, status.st_mode & 0o777)
     return audience_limit(with_audience(original, replaced, status), full)
+
+
+def _copy_attributes(source: str, full: str) -> None:
+    with suppress(OSError):  # The file system has none.
+        for name in os.listxattr(source):
+            if not name.startswith(NOT_INHERITED):
+                with suppress(OSError):
+                    os.setxattr(full, name, os.getxattr(source, name))
 
 
 def audience_limit(entry: Entry, full: str) -> int:

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import os
+import re
 from typing import Sequence
 
 from node.program import SUBFOLDERS, TOP_FILES
 from records.compat import NamedTuple
 
 PROGRAM_NAMES = frozenset([*TOP_FILES, *SUBFOLDERS, "tests", "__pycache__"])
-OWN_PREFIXES = (".leoronic_", ".leoronic-")  # of the cookie, and of our bookkeeping
+# The cookie, and the files that Leoronic itself puts among the user's.
+BOOKKEEPING = re.compile(
+    r"\.leoronic_(?:cookie.*|(?:part|result)_[0-9a-f_]{2,}(?:[-_].*)?|settings\..*"
+    r"|sent|collected|update|previous|ghost\.log)"
+    r"|\.leoronic-(?:[0-9a-f]{12}.*|borrow-.*|trial-.*|pool)",
+    re.DOTALL,
+)
 
 
 class Protected:
@@ -23,12 +30,18 @@ class Protected:
         """Return whether a path without links must not be written to."""
         return (path + "/").startswith(self._paths().prefixes)
 
+    def is_own(self, path: str) -> bool:
+        """Like `covers`, and also for the state directory and for bookkeeping."""
+        is_state = (path + "/").startswith(self._paths().state + "/")
+        is_bookkeeping = any(map(BOOKKEEPING.fullmatch, path.split("/")))
+        return is_state or is_bookkeeping or self.covers(path)
+
     def is_private(self, directory: str, name: str) -> bool:
         """Return whether a name in a directory without links must not be collected."""
         paths, path = self._paths(), os.path.join(directory, name)
         if path in paths.files or path == paths.state:
             return True
-        if name.startswith(OWN_PREFIXES) or name == ".leoronic":
+        if BOOKKEEPING.fullmatch(name) or name == ".leoronic":
             return True
         # These hold keys, passwords and caches, or the program's own history.
         is_home = directory in paths.homes or os.path.dirname(directory) == "/home"

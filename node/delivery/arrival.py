@@ -16,7 +16,7 @@ from node.contents.delivery_notes import abridged
 from node.contents.filesystem import set_mode
 from node.contents.manifest import Entry, Manifest, Reach
 from node.delivery.conflicts import Action, Origin
-from node.delivery.destination import DeliverySite, has_log
+from node.delivery.destination import DeliverySite, has_log, version_at
 from node.delivery.journal import Delivered, Provenance
 from node.delivery.spelling import Spellings, free_names
 from node.delivery.staging import Staged
@@ -26,7 +26,8 @@ from node.delivery.writers import Writer
 class Arrival:
     """A result on its way into `top`, an existing directory without links.
 
-    With `overwrite` false, every existing file stays as it is.
+    With `overwrite` false, every existing file stays as it is. With `is_outside`, it is
+    the part of a result that lies outside the task's directory.
     """
 
     def __init__(
@@ -36,16 +37,18 @@ class Arrival:
         manifest: Manifest,
         origin: Origin,
         overwrite: bool,
+        is_outside: bool,
     ) -> None:
         if manifest.is_confined:
             origin = origin._replace(is_borrowed=True)
         self.home, self.top, self.manifest = home, top, manifest
-        self.origin, self.overwrite = origin, overwrite
+        self.origin, self.overwrite, self.is_outside = origin, overwrite, is_outside
         self.notes = list(manifest.notes)
         self.problems = list(manifest.problems)
         self.is_whole = True  # false once an entry has been left out
         self.earlier = home.journal.of_run(origin.run) if overwrite else {}
         self.placed = Spellings()  # the paths that hold this result
+        self.changed_folders: set[str] = set()  # to be synced
         self._creation_limits: dict[str, int] = {}  # by directory
         self._lead = "/" if as_task_sees(top) == "/" else ""  # of a path in a note
 
@@ -67,6 +70,23 @@ class Arrival:
         is_plain = stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode)
         is_open = self.overwrite and not self.home.protected.covers(full)
         return is_plain and is_open and self.may_touch(full)
+
+    def may_displace(self, full: str, status: os.stat_result) -> bool:
+        """Outside the directory, a result may change only what its chain has placed."""
+        if not self.is_outside:
+            return True
+        row, origin = self.delivery_at(full, status), self.origin
+        return row is not None and (row.task == origin.task or row.task in origin.after)
+
+    def delivery_at(self, full: str, status: os.stat_result) -> Delivered | None:
+        """Return the delivery that has put a file's present contents there, if any."""
+        row = self.home.journal.at(full)
+        return row if row and row.version == version_at(full, status) else None
+
+    def note_placed(self, full: str) -> None:
+        """Note that a path holds a part of this result."""
+        self.placed.add(full)
+        self.changed_folders.add(os.path.dirname(full))
 
     def writers(self, full: str, status: os.stat_result) -> list[Writer]:
         """Return who would go on writing to a file after it has lost its name."""

@@ -43,6 +43,7 @@ class Origin(NamedTuple):
     umask: int = USUAL_UMASK  # the caller's
     is_borrowed: bool = False  # the worker is not one of the user's machines
     has_others: bool = False  # unfinished tasks that may need a replaced version
+    may_write_outside: bool = False  # It ran in a full view.
 
 
 class Occupant(NamedTuple):

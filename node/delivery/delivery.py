@@ -4,8 +4,8 @@ A comrade delivers to itself, or asks one of its ghosts. The contents are first 
 into the store, several results at once. What does not fit the state disk is instead
 read from another node straight into the destination.
 
-Each destination directory has its own thread, so results are placed there one after
-the other, and a directory on a file server that hangs holds up no other.
+Each destination directory has its own thread (directory_thread.py), so one on a file
+server that hangs holds up no other.
 """
 
 from __future__ import annotations
@@ -13,35 +13,44 @@ from __future__ import annotations
 import json
 import os
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from enum import Enum
 from functools import partial
 from typing import Callable, Iterator, Sequence
 
 from leoronic.inputs.tree import real_path, view_root
-from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore, pieces_of
+from node.contents.content_store import (
+    SMALL_OUTPUT_BYTES,
+    ContentStore,
+    digest_of,
+    pieces_of,
+)
 from node.contents.delivery_notes import join_notes, make_report
-from node.contents.filesystem import make_directories
+from node.contents.filesystem import make_directories, missing_directories
 from node.contents.manifest import BadManifest, Manifest, Source
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
-from node.delivery.outside import outside_note, split_off_outside
+from node.delivery.directory_thread import DirectoryThread, Steps
+from node.delivery.outside import gathered, outside_notes, permitted_part
 from node.delivery.placing import ResultPlacement
 from node.delivery.staging import ContentUnavailable, Pieces, Staging
+from node.delivery.syncing import sync_all
 from node.disk import free_bytes
 from node.errors import words
 from node.futures import NEVER
 from node.legacy.format2 import load_manifest
+from node.legacy.format4 import result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
 from node.transfer.fetching import STALL_S, Transfers
+from node.view.directory_index import parse_index
+from node.view.outside_writes import OutsideWrites
 from records.compat import NamedTuple
 from records.ended import HOME_IS_GONE
 
 ATTEMPTS = 6  # then the result counts as lost; its worker may be restarting meanwhile
 PAUSE_S = 2.0  # between two attempts
-LINGER_S = 1.0  # an idle directory keeps its thread this long
 
 
 class DeliveryStatus(Enum):
@@ -67,6 +76,7 @@ class DeliveryRequest(NamedTuple):
     overwrite: bool  # false for leoronic_get, which also creates the directory
     manifest: tuple[int, str]  # size and digest
     large: Sequence[tuple[int, str]]
+    job_index: str  # the digest of the index that has the job's scope, if any
     holders: Sequence[str]  # the nodes that may have these contents; the worker first
     origin: Origin
 
@@ -85,7 +95,8 @@ class Deliveries:
     ) -> None:
         self._node, self._loop, self._streams = node, loop, streams
         self._transfers, self._contents, self._home = transfers, contents, home
-        self._lanes: dict[str, _Lane] = {}  # by directory
+        self._threads: dict[str, DirectoryThread[DeliveryOutcome]] = {}  # by directory
+        self._latest_rules: tuple[str, OutsideWrites | None] = "", None  # by index
 
     async def deliver(self, node: str, request: DeliveryRequest) -> DeliveryOutcome:
         """Deliver a result on this machine or on a ghost's."""
@@ -136,11 +147,12 @@ class Deliveries:
         self, request: DeliveryRequest, small: Source | None
     ) -> DeliveryOutcome:
         await self._prefetch(request, has_manifest=small is not None)
-        if request.directory not in self._lanes:
-            forget = partial(self._lanes.pop, request.directory)
-            self._lanes[request.directory] = _Lane(self._loop, forget)
+        if request.directory not in self._threads:
+            forget = partial(self._threads.pop, request.directory)
+            self._threads[request.directory] = DirectoryThread(self._loop, forget)
         try:
-            return await self._lanes[request.directory].run(self._place, request, small)
+            thread = self._threads[request.directory]
+            return await thread.run(request.origin.run, self._place(request, small))
         except RuntimeError:  # No thread can be started just now.
             return DeliveryOutcome(DeliveryStatus.UNREACHABLE)
         finally:
@@ -166,24 +178,25 @@ class Deliveries:
 
     def _place(
         self, request: DeliveryRequest, source: Source | None
-    ) -> DeliveryOutcome:
+    ) -> Steps[DeliveryOutcome]:
         """In the directory's thread: place a result."""
-        run = request.origin.run if request.overwrite else "get " + request.origin.run
         try:
             top = _destination(request)
-            with Staging(run, partial(self._copies, request.holders)) as staging:
+            with self._staging(request, "" if request.overwrite else "get") as staging:
                 manifest = load_manifest(
                     source or self._manifest(request, staging, top)
                 )
-                outside = None
-                if request.overwrite and not request.origin.is_borrowed:
-                    manifest, outside = split_off_outside(manifest, _root(request))
+                if request.origin.may_write_outside:
+                    manifest = result_of_full_view(manifest)
+                if not request.overwrite:
+                    manifest = gathered(manifest)
                 placement = ResultPlacement(
                     self._home, top, manifest, request.origin, request.overwrite
                 )
-                placement.run(staging)
-                if outside is not None:
-                    self._place_outside(request, outside, placement)
+                # If this fails, --mirror must keep the files that were moved there.
+                if manifest.outside:
+                    yield from self._place_outside(request, manifest, placement)
+                yield from placement.steps(staging)
             if self._home.kept and request.overwrite and not request.origin.has_others:
                 self._home.kept.clear()
         except ContentUnavailable:
@@ -203,16 +216,39 @@ class Deliveries:
 
     def _place_outside(
         self, request: DeliveryRequest, manifest: Manifest, inside: ResultPlacement
-    ) -> None:
+    ) -> Steps[None]:
         """Place the new files outside the directory, and add them to the report."""
-        origin = request.origin._replace(run=request.origin.run + " outside")
-        with Staging(origin.run, partial(self._copies, request.holders)) as staging:
-            placement = ResultPlacement(
-                self._home, _root(request), manifest, origin, True
-            )
-            placement.run(staging)
-        inside.notes[:0] = [outside_note(manifest), *placement.notes]
+        origin, root = request.origin, _root(request)
+        is_entitled = origin.may_write_outside and not manifest.is_confined
+        rules = self._rules(request) if is_entitled else None
+        part = permitted_part(manifest, root, rules, self._home.protected)
+        origin = origin._replace(run=origin.run + " outside")
+        placement = ResultPlacement(
+            self._home, root, part, origin, True, is_outside=True
+        )
+        with self._staging(request, "outside") as staging:
+            yield from placement.steps(staging)
+        inside.notes[:0] = [*outside_notes(part), *placement.notes]
         inside.problems += placement.problems
+
+    def _rules(self, request: DeliveryRequest) -> OutsideWrites | None:
+        """Return the rules for a job's scope; None if no node has its index."""
+        digest, rules = self._latest_rules
+        if digest == request.job_index:
+            return rules
+        for copy in self._copies(request.holders, request.job_index):
+            with suppress(OSError, ValueError):
+                data = b"".join(copy)
+                if digest_of(data) == request.job_index:
+                    rules = OutsideWrites(parse_index(data).as_mounted().scope)
+                    self._latest_rules = request.job_index, rules
+                    return rules
+        return None
+
+    def _staging(self, request: DeliveryRequest, purpose: str) -> Staging:
+        # No result can contain a name that follows from its own digest.
+        name = f"{purpose} {request.origin.run} {request.manifest[1]}"
+        return Staging(name, partial(self._copies, request.holders))
 
     def _manifest(self, request: DeliveryRequest, staging: Staging, top: str) -> str:
         """Return the path of a large manifest: in the store, or else staged."""
@@ -254,34 +290,11 @@ def _root(request: DeliveryRequest) -> str:
 def _destination(request: DeliveryRequest) -> str:
     """Return the destination without links. A home is never created again."""
     if not request.overwrite:
+        missing = missing_directories(request.directory)
         make_directories(request.directory, 0o755 & ~request.origin.umask)
+        sync_all([os.path.dirname(each) for each in missing])
     try:
         os.stat(request.directory + "/.")
     except (FileNotFoundError, NotADirectoryError):
         raise OSError(HOME_IS_GONE) from None
     return real_path(request.directory)
-
-
-class _Lane:
-    """The thread of one directory. It ends after a short time without work."""
-
-    def __init__(self, loop: Loop, on_end: Callable[[], object]) -> None:
-        self._loop, self._on_end = loop, on_end
-        self._thread = loop.thread()
-        self._pending = 0
-
-    async def run(
-        self, work: Callable[..., DeliveryOutcome], *args: object
-    ) -> DeliveryOutcome:
-        self._loop.timers.pop(self._end, None)
-        self._pending += 1
-        try:
-            return await self._thread.submit(work, *args)
-        finally:
-            self._pending -= 1
-            if not self._pending:
-                self._loop.timers[self._end] = self._loop.clock() + LINGER_S
-
-    def _end(self) -> None:
-        self._on_end()
-        self._thread.close(0)

@@ -67,16 +67,17 @@ class Directories:
             self._linked.add(path)
         if path in self._created:
             self._set_mode(entry, real, arrival.new_mode(entry, real))
-        elif entry is not implied and arrival.overwrite:
+        elif entry is not implied and arrival.overwrite and not arrival.is_outside:
             self._change_mode(entry, real)
         if entry is not implied:
-            arrival.placed.add(real)
+            arrival.note_placed(real)
         return real
 
     def _is_usable(self, entry: Entry, full: str) -> bool:
         """Return whether a name is, or leads to, the directory that the task meant."""
         replaces_link = is_link_version(entry.base) or entry.is_recreated
-        if not os.path.isdir(full) or (replaces_link and os.path.islink(full)):
+        avoids_link = replaces_link or self._arrival.is_outside
+        if not os.path.isdir(full) or (avoids_link and os.path.islink(full)):
             return False
         may_touch = self._arrival.may_touch
         return may_touch(full) and may_touch(real_path(full))
@@ -103,13 +104,15 @@ class Directories:
                 return full
         os.mkdir(full, 0o700)
         self._created.add(entry.path)
+        arrival.changed_folders.update([full, os.path.dirname(full)])
         return full
 
     def _was_input(self, entry: Entry, full: str, status: os.stat_result) -> bool:
         is_meant = entry.base != DIRECTORY_VERSION or entry.is_recreated
         if not (entry.base and is_meant and self._arrival.is_replaceable(full, status)):
             return False
-        return version_as_sent(full, status, entry.base) == entry.base
+        is_as_given = version_as_sent(full, status, entry.base) == entry.base
+        return is_as_given and self._arrival.may_displace(full, status)
 
     def _other_name(self, entry: Entry, full: str) -> str:
         """Return a free name, or the one that the job's other results have taken."""

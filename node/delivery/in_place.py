@@ -1,7 +1,7 @@
-"""Writing a result into a file that is in use, since a rename would strand its writers.
+"""Writing a result into a file, where a rename would strand its writers or hard links.
 
 - A database takes it in one transaction (sqlite_files.py).
-- A result that only extends the file is appended, which destroys nothing.
+- A result that only extends an open file is appended, which destroys nothing.
 - Any other is written over the file. A *mark* beside it says meanwhile that the file
   may be a mixture, so that a delivery repeated after a crash replaces it all the same.
 
@@ -19,7 +19,7 @@ from typing import Sequence
 from node.contents import permissions, sqlite_files
 from node.contents.content_store import PIECE_BYTES, pieces_of
 from node.contents.filesystem import set_mode, set_time, write_all
-from node.contents.manifest import Kind
+from node.contents.manifest import InodeFate, Kind
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action
 from node.delivery.destination import has_log, rename_to_free_name, version_at
@@ -43,6 +43,15 @@ def clean_up(temporary: str) -> None:
     discard(temporary + COPY)
 
 
+def reaches_hard_links(
+    arrival: Arrival, staged: Staged, status: os.stat_result
+) -> bool:
+    """Return whether a file has other names, which are to change with it."""
+    is_shared = stat.S_ISREG(status.st_mode) and status.st_nlink > 1
+    is_confined = arrival.origin.is_borrowed or arrival.is_outside
+    return is_shared and staged.entry.inode is InodeFate.SAME and not is_confined
+
+
 class InPlace:
     """One staged entry, and the regular file with this status that is to take it."""
 
@@ -60,7 +69,8 @@ class InPlace:
 
     def write(self, back_up: bool, time_ns: int) -> Action | None:
         """Write the result, or return why it must be placed beside the file."""
-        is_database = sqlite_files.is_database(
+        is_in_use = bool(self._writers) or has_log(self._full, self._status)
+        is_database = is_in_use and sqlite_files.is_database(
             self._full if self._status.st_size else self._staged.temporary
         )
         refusal = Action.YIELD_IN_USE if is_database else Action.YIELD_TO_WRITER
@@ -78,15 +88,17 @@ class InPlace:
                 set_time(self._full, time_ns)
         except OSError:
             return refusal
-        self._arrival.placed.add(self._full)
+        self._arrival.note_placed(self._full)
         return None
 
     def _is_possible(self, is_database: bool) -> bool:
         entry, status = self._entry, self._status
         if entry.kind is not Kind.FILE:
             return False
-        # A result must not reach a file's other names, or inherit its set-id bits.
-        if status.st_nlink > 1 or status.st_mode & (stat.S_ISUID | stat.S_ISGID):
+        if status.st_nlink > 1:
+            if not reaches_hard_links(self._arrival, self._staged, status):
+                return False
+        if status.st_mode & (stat.S_ISUID | stat.S_ISGID):  # It must not inherit them.
             return has_log(self._full, status)
         ways = {writer.mode for writer in self._writers}
         # A program that touches its mapping beyond the end of the file is killed.
@@ -118,10 +130,10 @@ class InPlace:
     def _write_file(self, note: str) -> None:
         arrival, full, size = self._arrival, self._full, self._status.st_size
         shown, source = arrival.shown(self._entry.path), self._staged.temporary
-        extends = _begin_alike(full, source, size)
+        extends = bool(self._writers) and _begin_alike(full, source, size)
         flags = os.O_RDWR | os.O_NOFOLLOW | (os.O_APPEND if extends else 0)
         with open(os.open(full, flags), "r+b", 0) as file:
-            if not (extends or note):
+            if self._writers and not (extends or note):
                 note = f"{shown} was rewritten while {self._writers[0].who} had it open"
                 arrival.note(note)
             arrival.change_mode(self._staged, self._status)
@@ -142,10 +154,10 @@ def _append(fd: int, source: str, start: int) -> None:
         for piece in iter(partial(file.read, PIECE_BYTES), b""):
             # Whole lines, since another writer's may come between two pieces.
             write_all(fd, piece + file.readline(PIECE_BYTES))
+    os.fsync(fd)
 
 
 def _overwrite(fd: int, source: str) -> None:
-    sync(source)
     os.close(os.open(source + MARK, os.O_CREAT | os.O_NOFOLLOW, 0o600))
     sync(os.path.dirname(source))
     os.ftruncate(fd, os.path.getsize(source))  # From now on, others append after it.

@@ -1,10 +1,12 @@
 """Placing one result in a directory of the user's.
 
 1. Create the directories (directories.py), and write every file under a temporary name.
-2. If the result replaces inputs, sync: they may be the user's only copies.
-3. For each file, decide (conflicts.py), write the journal, then rename. A file that
-   is in use is written into instead (in_place.py).
-4. Carry out or report the removals (removals.py).
+2. Sync those files, so that a power cut leaves none empty under its real name.
+3. Change each repository as a whole, or not at all (repository_change.py).
+4. For each other file, decide (conflicts.py), write the journal, then rename. A file
+   that is in use or has hard links may be written into instead (in_place.py).
+5. Carry out or report the removals (removals.py).
+6. Sync the directories. Only then does the result count as delivered.
 
 A renamed file is under its name whole or not at all. After a crash at any point,
 placing the result again completes it without making a second copy of such a file. A
@@ -20,6 +22,7 @@ import os
 import stat
 import time
 from contextlib import contextmanager
+from functools import partial
 from itertools import chain, takewhile
 from typing import Iterator, Sequence
 
@@ -30,12 +33,14 @@ from node.contents.delivery_notes import listed
 from node.contents.filesystem import set_mode, set_time, signature, status_of
 from node.contents.manifest import (
     Entry,
+    InodeFate,
     Kind,
     Manifest,
     Reach,
     is_link_version,
     local_times,
 )
+from node.contents.protected import BOOKKEEPING
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action, Occupant, Origin, decide
 from node.delivery.destination import (
@@ -47,11 +52,19 @@ from node.delivery.destination import (
     version_as_sent,
 )
 from node.delivery.directories import Directories
-from node.delivery.in_place import InPlace, clean_up, was_interrupted
+from node.delivery.directory_thread import Steps
+from node.delivery.in_place import (
+    InPlace,
+    clean_up,
+    reaches_hard_links,
+    was_interrupted,
+)
 from node.delivery.journal import Provenance
 from node.delivery.removals import Removals
+from node.delivery.repository_change import RepositoryChange, by_repository, set_apart
 from node.delivery.spelling import BACKUP, OTHER, numbered
 from node.delivery.staging import Staged, Staging
+from node.delivery.syncing import sync_all
 from node.delivery.writers import Writer
 from node.disk import discard
 from node.errors import words
@@ -60,6 +73,11 @@ from records.compat import NamedTuple
 SKEW_NS = 3 * 10**9  # a greater difference is another clock, not a coarse one
 LOOKS_MAX = 3  # at a name whose file keeps changing while we look
 REPLACING = (Action.REPLACE, Action.BACK_UP)
+CHANGING = (*REPLACING, Action.REFRESH)
+LINKS_RULE = "a borrowed node's links may not lead out of the directory"
+REFUSED_LINKS = "{} stayed behind: " + LINKS_RULE
+UNLINKED = "the other hard links of {} keep the old contents"
+RESERVED = "later tasks do not see {}: Leoronic uses such names for its own files"
 
 
 class Choice(NamedTuple):
@@ -80,8 +98,12 @@ class ResultPlacement:
         manifest: Manifest,
         origin: Origin,
         overwrite: bool,
+        is_outside: bool = False,
     ) -> None:
-        self._arrival = arrival = Arrival(home, top, manifest, origin, overwrite)
+        manifest = manifest if overwrite else set_apart(manifest, top)
+        self._arrival = arrival = Arrival(
+            home, top, manifest, origin, overwrite, is_outside
+        )
         self.notes, self.problems = arrival.notes, arrival.problems
         self.not_removed: list[str] = []
         self._directories = Directories(arrival)
@@ -89,31 +111,56 @@ class ResultPlacement:
         self._now_ns = time.time_ns()  # by the destination's clock once we have written
         self._skew_ns: int | None = None  # of a file server's clock against ours
         self._refused_links: list[str] = []
+        self._unlinked: list[str] = []  # paths that may wrongly have left their inodes
+        self._numbers = {path: n for n, path in enumerate(sorted(manifest.entries))}
 
     def run(self, staging: Staging) -> None:
+        """Take all `steps` without sharing the syncs."""
+        for paths in self.steps(staging):
+            sync_all(paths)
+
+    def steps(self, staging: Staging) -> Steps[None]:
         """Place everything. Raises ContentUnavailable before any file is replaced."""
-        arrival = self._arrival
-        entries = [entry for _, entry in sorted(arrival.manifest.entries.items())]
+        arrival, manifest = self._arrival, self._arrival.manifest
+        changes = self._repository_changes()
+        apart = {path for change in changes for path in change.entries}
+        entries = [
+            manifest.entries[path] for path in self._numbers if path not in apart
+        ]
         staged = []
-        for number, entry in enumerate(entries):
+        for entry in entries:
             with self._noting_problems(entry):
                 if entry.kind is Kind.DIRECTORY:
                     self._directories.open(entry.path)
                 elif entry.kind is not Kind.REMOVED:
-                    staged += self._stage(entry, number, staging)
-        if self._refused_links:
-            links = listed([self._arrival.shown(path) for path in self._refused_links])
-            why = "a borrowed node's links may not lead out of the directory"
-            arrival.note(f"{links} stayed behind: {why}")
-        if arrival.overwrite and any(map(self._may_destroy, entries)):
-            staging.sync()
-        self._times = local_times(entries, lambda: self._now_ns)
+                    staged += self._stage(entry, staging)
+        changes = [each for each in changes if self._stage_repository(each, staging)]
+        yield staging.files()
+        self._times = local_times(manifest.entries.values(), lambda: self._now_ns)
+        # If one is withheld, the files that the task has stashed there need backups.
+        for change in changes:
+            entries += self._commit_repository(change, staging)
         # New files come first: one of them may hold what a replaced input held.
         for each in sorted(staged, key=lambda each: bool(each.entry.base)):
             with self._noting_problems(each.entry):
                 with arrival.home.locked(each.destination):
                     self._commit(each, staging)
         self._finish(entries)
+        self._note_lists(entries)
+        yield arrival.changed_folders
+
+    def _note_lists(self, entries: list[Entry]) -> None:
+        written = (entry.path for entry in entries if entry.kind is not Kind.REMOVED)
+        reserved = [p for p in written if BOOKKEEPING.fullmatch(p.rpartition("/")[2])]
+        for paths, note in (
+            (self._refused_links, REFUSED_LINKS),
+            (self._unlinked, UNLINKED),
+            (reserved, RESERVED),
+        ):
+            if paths:
+                self.notes.append(
+                    note.format(listed([*map(self._arrival.shown, paths)]))
+                )
 
     def _finish(self, entries: list[Entry]) -> None:
         """Remove names and close directories: each after all that is in it."""
@@ -137,15 +184,88 @@ class ResultPlacement:
         except (OSError, RecursionError) as error:  # in an endless chain of links
             self.problems.append(f"{self._arrival.shown(entry.path)}: {words(error)}")
 
-    def _may_destroy(self, entry: Entry) -> bool:
-        if entry.kind is Kind.REMOVED:
-            return self._arrival.origin.mirror
-        is_changed = entry.base not in ("", entry.version)
-        return entry.kind is not Kind.DIRECTORY and is_changed
+    # --- repositories -----------------------------------------------------------------
+
+    def _repository_changes(self) -> list[RepositoryChange]:
+        """Return those that are more than a removal which will only be reported."""
+        arrival = self._arrival
+        found = (
+            by_repository(arrival.manifest, arrival.top) if arrival.overwrite else {}
+        )
+        may_remove = arrival.origin.mirror and arrival.is_trusted
+        changes = (RepositoryChange(arrival, *each) for each in sorted(found.items()))
+        return [
+            change
+            for change in changes
+            if not change.is_removal
+            or (may_remove and real_path(change.full) == change.full)
+        ]
+
+    def _stage_repository(self, change: RepositoryChange, staging: Staging) -> bool:
+        """Stage its files in one existing folder; return whether it is to go on."""
+        if change.is_trivial or change.is_removal:
+            return change.is_removal
+        parent, _, name = change.root.rpartition("/")
+        try:
+            folder = self._directories.open(parent)
+            change.full = os.path.join(folder, name)
+            real = real_path(change.full)
+            if os.path.isdir(real) and self._arrival.may_touch(real):
+                folder = real
+            for path, entry in change.entries.items():
+                if entry.target and not self._may_link(change.at(path), entry.target):
+                    raise OSError(LINKS_RULE)
+                if entry.kind in (Kind.FILE, Kind.LINK):
+                    change.staged[path] = staging.path(folder, self._numbers[path])
+                    self._write(entry, change.staged[path], staging)
+        except (OSError, RecursionError) as error:
+            self._withhold(change, words(error))
+            return False
+        return True
+
+    def _commit_repository(
+        self, change: RepositoryChange, staging: Staging
+    ) -> list[Entry]:
+        """Change a repository, or report why not. Return the entries for `_finish`."""
+        arrival, entries = self._arrival, list(change.entries.values())
+        with self._noting_problems(Entry(change.root, Kind.DIRECTORY)):
+            with arrival.home.locked(real_path(change.full) + "/"):
+                why = change.objection(arrival.origin.added_ns + (self._skew_ns or 0))
+                if why:
+                    self._withhold(change, why)
+                elif change.is_removal:
+                    return entries
+                else:
+                    change.apply(self._directories, partial(self._put, staging))
+                    return [each for each in entries if each.kind is Kind.DIRECTORY]
+        return []
+
+    def _withhold(self, change: RepositoryChange, why: str) -> None:
+        root = self._arrival.shown(change.root)
+        self.problems.append(f"the repository {root} was left as it is: {why}")
+
+    def _put(self, staging: Staging, staged: Staged, is_there: bool) -> None:
+        """Place a file of a repository. Its hard links belong to other clones."""
+        arrival, full = self._arrival, staged.destination
+        status = status_of(full)
+        if status is not None and is_there:
+            if stat.S_ISREG(status.st_mode) and arrival.may_displace(full, status):
+                arrival.change_mode(staged, status)
+            arrival.note_placed(full)
+        elif status is not None and any(
+            map(os.path.getsize, sqlite_files.logs_beside(full))
+        ):
+            if InPlace(arrival, staged, status, ()).write(False, self._now_ns):
+                raise OSError("its database is in use")
+        else:
+            if status is not None:
+                arrival.keep_version(full, status, is_leaving=True)
+            self._replace(staged, Action.REPLACE, status)
+            staging.placed(staged.temporary)
 
     # --- staging ----------------------------------------------------------------------
 
-    def _stage(self, entry: Entry, number: int, staging: Staging) -> list[Staged]:
+    def _stage(self, entry: Entry, staging: Staging) -> list[Staged]:
         """Write an entry under its temporary name, unless it was placed before."""
         arrival = self._arrival
         parent, _, name = entry.path.rpartition("/")
@@ -159,20 +279,25 @@ class ResultPlacement:
             is_behind_link, real = True, real_path(destination)
             if entry.reach is not Reach.UNLIKELY and arrival.may_touch(real):
                 destination = real
-        temporary = staging.path(os.path.dirname(destination), number)
+        temporary = staging.path(
+            os.path.dirname(destination), self._numbers[entry.path]
+        )
         earlier = arrival.earlier.get(entry.path)
         if earlier is not None and has_entry(earlier.path, entry):
             discard(temporary)
             clean_up(temporary)
-            arrival.placed.add(earlier.path)
+            arrival.note_placed(earlier.path)
             arrival.note(earlier.note)
             return []
-        staging.stage(entry, arrival.manifest, temporary)
+        self._write(entry, temporary, staging)
+        return [Staged(entry, temporary, destination, is_behind_link)]
+
+    def _write(self, entry: Entry, temporary: str, staging: Staging) -> None:
+        staging.stage(entry, self._arrival.manifest, temporary)
         if self._skew_ns is None:
             self._now_ns = os.lstat(temporary).st_mtime_ns
             skew_ns = self._now_ns - time.time_ns()
             self._skew_ns = skew_ns if abs(skew_ns) > SKEW_NS else 0
-        return [Staged(entry, temporary, destination, is_behind_link)]
 
     def _may_link(self, full: str, target: str) -> bool:
         arrival = self._arrival
@@ -192,7 +317,8 @@ class ResultPlacement:
         is_new_file = entry.is_recreated or is_link_version(entry.base)
         if entry.kind is not Kind.FILE or is_new_file or not self._arrival.overwrite:
             return False
-        return os.path.islink(full) and os.path.isfile(full)
+        is_link = os.path.islink(full) and os.path.isfile(full)
+        return is_link and not self._arrival.is_outside
 
     # --- deciding ---------------------------------------------------------------------
 
@@ -209,11 +335,15 @@ class ResultPlacement:
         if sqlite_files.is_database(database) and not arrival.placed.find(database):
             # Another database's log would damage it.
             return Choice(Action.YIELD, status)
+        if arrival.is_outside and self._stray_logs(staged):
+            return Choice(Action.YIELD, status)
         for _ in range(LOOKS_MAX):
             if status is None:
                 return Choice(Action.REPLACE, None)
             before = sqlite_files.state(full)
             action = self._decide(staged, status)
+            if action in CHANGING and not arrival.may_displace(full, status):
+                action = Action.SKIP if has_entry(full, entry) else Action.YIELD
             writers = arrival.writers(full, status) if action in REPLACING else []
             # Hashing takes time, in which the user may save.
             if before[0] == signature(status) and sqlite_files.state(full) == before:
@@ -237,6 +367,7 @@ class ResultPlacement:
         if action is Action.YIELD_TO_USER and was_interrupted(staged.temporary):
             return Action.BACK_UP  # The change is our own, but perhaps not all of it.
         replaces_link = stat.S_ISLNK(status.st_mode) and entry.kind is Kind.FILE
+        replaces_link |= status.st_nlink > 1 and entry.inode is InodeFate.NEW
         return Action.REPLACE if action is Action.REFRESH and replaces_link else action
 
     def _occupant(self, staged: Staged, status: os.stat_result) -> Occupant:
@@ -259,7 +390,7 @@ class ResultPlacement:
         arrival, full = self._arrival, staged.destination
         action, status, writers = self._choose(staged)
         if action is Action.SKIP:
-            arrival.placed.add(full)
+            arrival.note_placed(full)
         elif action is Action.REFRESH:
             assert status is not None
             arrival.keep_version(full, status, is_leaving=False)
@@ -275,13 +406,31 @@ class ResultPlacement:
                 who = listed(sorted({writer.who for writer in writers}))
                 self._place_beside(staged, refusal, status, who)
                 staging.placed(staged.temporary)
-        else:
+        elif status is None or not self._write_shared(staged, action, status):
             if status is not None:
                 arrival.keep_version(full, status, action is Action.REPLACE)
+            self._set_aside_logs(staged)
             self._replace(staged, action, status)
             staging.placed(staged.temporary)
         if status is not None or arrival.earlier:
             clean_up(staged.temporary)
+
+    def _write_shared(
+        self, staged: Staged, action: Action, status: os.stat_result
+    ) -> bool:
+        """Write into a file with hard links if the task did; return whether we did."""
+        arrival, entry = self._arrival, staged.entry
+        if reaches_hard_links(arrival, staged, status):
+            refusal = InPlace(arrival, staged, status, ()).write(
+                action is Action.BACK_UP, self._times[entry.path]
+            )
+            if refusal is Action.YIELD_TO_USER:
+                self._place_beside(staged, refusal, status)
+            if refusal in (None, Action.YIELD_TO_USER):
+                return True
+        if status.st_nlink > 1 and entry.digest and entry.inode is not InodeFate.NEW:
+            self._unlinked.append(entry.path)
+        return False
 
     def _replace(
         self, staged: Staged, action: Action, status: os.stat_result | None
@@ -294,7 +443,6 @@ class ResultPlacement:
         elif status is None and entry.path in arrival.earlier:
             note = arrival.earlier[entry.path].note  # A crash came after the backup.
         self._set_attributes(staged, status)
-        self._set_aside_logs(staged)
         arrival.record(entry, full, note)
         if backup:
             os.rename(full, backup)
@@ -302,21 +450,23 @@ class ResultPlacement:
             rename_to_free_name(staged.temporary, full)
         else:
             os.rename(staged.temporary, full)
-        arrival.placed.add(full)
+        arrival.note_placed(full)
         arrival.note(note)
 
+    def _stray_logs(self, staged: Staged) -> list[str]:
+        """Return the logs that a removed database has left where a new one is to go."""
+        logs = sqlite_files.logs_beside(staged.destination)
+        if not (logs and sqlite_files.is_database(staged.temporary)):
+            return []
+        return [log for log in logs if not self._arrival.placed.find(log)]
+
     def _set_aside_logs(self, staged: Staged) -> None:
-        """Keep the logs that a removed database has left from damaging a new one."""
         arrival = self._arrival
-        for log in sqlite_files.logs_beside(staged.destination):
-            if sqlite_files.is_database(staged.temporary) and not arrival.placed.find(
-                log
-            ):
-                ending = log[len(staged.destination) :]
-                entry = Entry(staged.entry.path + ending, Kind.FILE)
-                backup = arrival.free_name(entry, log, BACKUP)
-                os.rename(log, backup)
-                arrival.note(arrival.describe(Action.BACK_UP, entry, backup))
+        for log in self._stray_logs(staged):
+            entry = Entry(staged.entry.path + log[len(staged.destination) :], Kind.FILE)
+            backup = arrival.free_name(entry, log, BACKUP)
+            os.rename(log, backup)
+            arrival.note(arrival.describe(Action.BACK_UP, entry, backup))
 
     def _place_beside(
         self,
@@ -331,7 +481,7 @@ class ResultPlacement:
         self._set_attributes(staged, status, entry.mode)
         arrival.record(entry, other, note)
         rename_to_free_name(staged.temporary, other)
-        arrival.placed.add(other)
+        arrival.note_placed(other)
         arrival.note(note)
 
     def _refresh(self, staged: Staged, status: os.stat_result) -> None:
@@ -346,7 +496,7 @@ class ResultPlacement:
         if provenance is Provenance.LEFTOVER and arrival.origin.succeeded:
             provenance = Provenance.RESULT
         arrival.record(entry, full, "", provenance)
-        arrival.placed.add(full)
+        arrival.note_placed(full)
 
     def _set_attributes(
         self, staged: Staged, occupant: os.stat_result | None, limit: int = 0o777

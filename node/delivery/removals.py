@@ -19,7 +19,6 @@ import stat
 
 from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
-from node.contents.delivery_notes import abridged
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry, Kind, Reach, parents
 from node.delivery.arrival import Arrival
@@ -53,13 +52,15 @@ class Removals:
                 sqlite_files.database_of(full)
             ):
                 return  # Only SQLite may take a log away from its database.
-            if not arrival.origin.mirror:
+            if not (arrival.origin.mirror or arrival.is_outside):
                 self._staying.add(entry.path)
                 return
             why = self._objection(entry, full, is_behind_link=full != named)
             why = why or self._carry_out(entry, full, status)
             if why:
-                arrival.note(f"{abridged(entry.path)} was not removed here: {why}")
+                arrival.note(f"{arrival.shown(entry.path)} was not removed here: {why}")
+            else:
+                arrival.changed_folders.add(os.path.dirname(full))
 
     def _hides_contents(self, path: str) -> bool:
         """Return whether a directory's own entry accounts for all that was in it."""
@@ -71,6 +72,8 @@ class Removals:
 
     def _objection(self, entry: Entry, full: str, is_behind_link: bool) -> str:
         arrival = self._arrival
+        if arrival.is_outside:
+            return "it is outside the directory"
         if not arrival.is_trusted:
             return "the result is incomplete"
         if arrival.home.protected.covers(full):

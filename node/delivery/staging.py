@@ -1,7 +1,7 @@
 """Writing the files of a result under temporary names, beside their destinations.
 
-The names follow from the run, so a delivery that is repeated after a crash reuses and
-removes what the first one left. Everything here may block, so it runs in a thread.
+The names follow from the result, so a delivery that is repeated after a crash reuses
+and removes what the first one left. Everything here may block.
 """
 
 from __future__ import annotations
@@ -13,10 +13,9 @@ from typing import BinaryIO, Callable, Generator, Iterable
 
 from node.contents.filesystem import PART_PREFIX, create_private, write_all
 from node.contents.manifest import BadManifest, Entry, Kind, Manifest
-from node.disk import discard, sync
+from node.delivery.syncing import SYNC_EACH_MAX
+from node.disk import discard, start_flushing
 from records.compat import NamedTuple
-
-SYNC_EACH_MAX = 8  # for more files, one sync of the whole file system is quicker
 
 Pieces = Generator[bytes, None, None]
 # Given a digest, yields each copy of that content that is worth trying.
@@ -76,13 +75,9 @@ class Staging:
         """Note that a temporary file has been renamed."""
         del self._pending[path]
 
-    def sync(self) -> None:
-        """Make the staged files survive a power cut."""
-        paths = [path for path in self._pending if not os.path.islink(path)]
-        if len(paths) > SYNC_EACH_MAX and _sync_file_systems(paths):
-            return
-        for path in paths:
-            sync(path)
+    def files(self) -> list[str]:
+        """Return the regular files that wait, which are to be synced."""
+        return [path for path in self._pending if not os.path.islink(path)]
 
     def _write(self, pieces: Pieces, digest: str, path: str) -> bool:
         """Write a file, and return whether it has the digest."""
@@ -93,6 +88,8 @@ class Staging:
                 for piece in _until_error(pieces):
                     written.update(piece)
                     write_all(file.fileno(), piece)
+                if len(self._pending) <= SYNC_EACH_MAX:
+                    start_flushing(file.fileno(), 0, file.tell())
         except OSError:
             del self._pending[path]
             with suppress(OSError):
@@ -118,17 +115,3 @@ def _until_error(pieces: Pieces) -> Iterable[bytes]:
     """Yield what arrives. If the source fails, the digest will not match."""
     with suppress(OSError, BadManifest):
         yield from pieces
-
-
-def _sync_file_systems(paths: list[str]) -> bool:
-    """Sync the file systems that hold these files; Python has no call for that."""
-    import subprocess
-
-    directories = {os.path.dirname(path) for path in paths}
-    one_each = {os.stat(directory).st_dev: directory for directory in directories}
-    quiet = subprocess.DEVNULL
-    try:
-        command = ["sync", "-f", *one_each.values()]
-        return subprocess.call(command, stdin=quiet, stdout=quiet, stderr=quiet) == 0
-    except OSError:
-        return False

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import os
 import stat
-from typing import Callable, Mapping, Sequence
+from typing import Callable, Iterable, Mapping, Sequence
 
-from node.contents.manifest import OUTSIDE, Entry, Kind
+from node.contents.manifest import Entry, Item, Kind
 from node.running.interfaces import Prepared, Witness
 from node.view import abilities
 from node.view.caller_link import CallerLink, NestedLink
@@ -26,6 +26,7 @@ from node.view.entries import (
 )
 from node.view.places import child_of, is_within
 from node.view.withheld_inputs import WithheldInputs
+from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import Layout
 from node.workspace.placeholder_files import EVERYTHING
 from node.workspace.private_run import PrivateRun
@@ -128,19 +129,22 @@ class GuardedRun(PrivateRun):
 
     async def _open_job(self) -> KnownJob:
         self._job = await self._host.job_of(self._record, self._key)
+        self._directory = self._job.index.scope.directory
         return self._job
 
-    async def _receive_outside(self, keys: set[str]) -> None:
+    async def _receive_outside(self, received: ReceivedResults) -> Iterable[Item]:
         """Without a full view, only a delivery to this machine can supply that."""
         submitter, files = self._record.needs.submitter, self._files
-        if keys and (submitter is None or submitter.site != abilities.site()):
+        if submitter is None or submitter.site != abilities.site():
             self._notes = [*self._notes, NOT_RECEIVED]
-            return
-        while keys and not self._is_cancelled():
+            return ()
+        keys = received.wrote_outside
+        while not self._is_cancelled():
             links = await self._slots.chains.links(self._record)
             if not any(link.is_due and link.key in keys for link in links):
                 break
             await files.loop.sleep(DELIVERY_LOOK_S)
+        return ()
 
     def on_denied(self, why: str, path: str) -> None:
         """Void the run, because the caller has not supplied a path."""
@@ -261,7 +265,6 @@ class PlaceholderRun(GuardedRun):
     def _complete(self, layout: Layout) -> None:
         """In the thread: add what was fetched, and placeholders for all the rest."""
         job = self._job
-        layout.drop(OUTSIDE)
         self._is_unsent_result = layout.is_unsent
         if not (job.index.is_complete or job.index.withheld):
             return

@@ -19,6 +19,7 @@ from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import TRANSIENT, Tree, join, real_path, view_root
 from node.contents import sqlite_files
 from node.contents.filesystem import write_all
+from node.contents.protected import BOOKKEEPING
 from node.view import abilities, places
 from node.view.directory_index import DirectoryIndex, Outer, Scope
 from node.view.entries import SIGNED_MAX, FileRow, Folder
@@ -88,9 +89,15 @@ def row_at(path: str) -> FileRow | None:
 
 def list_folder(path: str) -> Folder:
     """Return a directory's entries, without workspaces. Raises OSError."""
-    names = (name for name in sorted(os.listdir(path)) if not TRANSIENT.match(name))
+    names = (name for name in sorted(os.listdir(path)) if not _is_ours(name))
     rows = ((name, row_at(places.child_of(path, name))) for name in names)
     return {name: row for name, row in rows if row is not None}
+
+
+def _is_ours(name: str) -> bool:
+    return bool(
+        BOOKKEEPING.fullmatch(name) if name[0] == "." else TRANSIENT.match(name)
+    )
 
 
 def make_index(

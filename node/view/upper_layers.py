@@ -12,15 +12,18 @@ import stat
 from contextlib import contextmanager, suppress
 from typing import Collection, Container, Iterator, Mapping
 
+from node.contents import git_index
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import Signature, remove_tree, status_of
-from node.contents.manifest import Entry, Kind, stat_version
-from node.view import git_index, places
+from node.contents.manifest import Entry, InodeFate, Kind, stat_version
+from node.contents.repositories import is_store
 from node.view.directory_index import DirectoryIndex, Scope
+from node.view.outside_writes import OutsideWrites
 from node.workspace.changes import KINDS, Placed
 from node.workspace.turns import in_turn
 
 OPAQUE = "user.overlay.opaque"  # on a directory that hides the one below it
+ORIGIN = "user.overlay.origin"  # on a file that was copied from the lower layer
 NO_INODE = -1
 
 
@@ -83,10 +86,30 @@ class DirectoryLayer:
         self._lent = lent
         with in_turn(len(placed)):
             self._visit("", hides_lower=False, has_lower=True)
+        self._trace_inodes()
+
+    def _trace_inodes(self) -> None:
+        """Find out which of the caller's files the task has written into.
+
+        The overlay marks a copy, but not with its source. So a copy is known to be
+        under its own name only if no other file can have been moved there.
+        """
+        files = [p for p, each in self.beneath.items() if each.entry.kind is Kind.FILE]
+        for path in files:
+            inode = InodeFate.UNKNOWN
+            with suppress(OSError):
+                names = os.listxattr(f"{self._upper}/{path}", follow_symlinks=False)
+                if ORIGIN not in names:
+                    inode = InodeFate.NEW
+                elif len(files) == 1:
+                    inode = InodeFate.SAME
+            self.beneath[path] = self.beneath[path]._replace(inode=inode)
 
     def _visit(self, prefix: str, hides_lower: bool, has_lower: bool) -> None:
         with _opened_up(f"{self._upper}/{prefix}") as is_opaque:
             hides_lower |= is_opaque
+            if hides_lower and is_store(prefix[:-1]) and prefix[:-1] in self.beneath:
+                self._note(prefix[:-1], os.lstat(f"{self._lower}/{prefix}"), None)
             children = list(os.scandir(f"{self._upper}/{prefix}"))
             if hides_lower and has_lower:
                 hidden = set(os.listdir(f"{self._lower}/{prefix}"))
@@ -139,6 +162,8 @@ class DirectoryLayer:
             if now and digest == stat_version(now.st_size, now.st_mtime_ns):
                 digest = digest_of_all(pieces_of(lower))
             entry = entry._replace(size=before.st_size, digest=digest)
+        if now and kind is Kind.FILE and git_index.is_index(path):
+            entry = entry._replace(listing=git_index.listing_at(lower))
         look = Signature(before.st_mode, inode, before.st_size, before.st_mtime_ns, 0)
         self.beneath[path] = Placed(entry, look)
 
@@ -155,9 +180,7 @@ class OutsideLayer:
         self.dropped: list[str] = []  # writes that the user must hear about
         self.changed = ""  # a path that was there, and that the run changed or removed
         self._upper, self._lower = upper, lower
-        self._scope, self._inherited = scope, inherited
-        named = (*scope.named, *scope.written)
-        self._named = [p for p in named if places.is_hidden_in(p, scope.home)]
+        self._rules, self._inherited = OutsideWrites(scope), inherited
         self.has_new_files = self._visit("", has_lower=True)
 
     def _visit(self, path: str, has_lower: bool) -> bool:
@@ -179,8 +202,8 @@ class OutsideLayer:
             if not is_new and before is not None and before.st_mode != now.st_mode:
                 self._on_change(path)
             has_kept = self._visit(path, was_directory)
-            return has_kept or (is_new and not self._is_dropped(path))
-        if is_new and not self._is_dropped(path):
+            return has_kept or (is_new and not self._rules.is_dropped(path))
+        if is_new and not self._rules.is_dropped(path):
             return not _is_whiteout(now)
         if before is None or not self._is_unchanged(path, before, now):
             self._on_change(path)
@@ -192,23 +215,14 @@ class OutsideLayer:
         copies = self._upper + path, self._lower + path
         if before.st_mode != now.st_mode or not stat.S_ISREG(now.st_mode):
             return False
-        if git_index.is_only_refreshed(path, *copies):
-            return True
+        if git_index.is_index(path):
+            return len(set(map(git_index.listing_at, copies))) == 1
         if (before.st_size, before.st_mtime_ns) != (now.st_size, now.st_mtime_ns):
             return False
         return len({digest_of_all(pieces_of(copy)) for copy in copies}) == 1
 
-    def _is_dropped(self, path: str) -> bool:
-        if places.is_system(path) and not places.is_within(path, self._scope.home):
-            return True
-        if any(
-            places.is_within(path, p) or places.is_within(p, path) for p in self._named
-        ):
-            return False
-        return places.is_hidden_in(path, self._scope.home) or places.is_cached(path)
-
     def _on_change(self, path: str) -> None:
-        if not self._is_dropped(path):
+        if not self._rules.is_dropped(path):
             self.changed = self.changed or path
-        elif not places.is_cached(path):
+        elif not self._rules.is_cache(path):
             self.dropped.append(path)

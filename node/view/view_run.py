@@ -9,19 +9,23 @@ from typing import Callable, Iterable
 
 from leoronic.inputs.handover import WAY_VARIABLE
 from node.contents.delivery_notes import listed
-from node.contents.filesystem import remove_tree, status_of
-from node.contents.manifest import OUTSIDE, Entry, Kind
+from node.contents.filesystem import status_of
+from node.contents.manifest import Entry, Item, Kind
+from node.contents.repositories import root_of
 from node.futures import LoopFuture
 from node.running.interfaces import UNMOUNTED, Prepared, ViewEntry, Witness
 from node.view import lending, upper_layers
 from node.view.directory_index import Outer, ParentTask, Scope
 from node.view.guarded_runs import Amendment, GuardedRun, KnownJob, RunHost
+from node.view.outside_files import OutsideFiles
 from node.view.places import is_within
-from node.view.upper_layers import DirectoryLayer, OutsideLayer
+from node.view.upper_layers import DirectoryLayer
 from node.view.view_frames import Head
 from node.view.view_process import ENDED, ViewProcess
 from node.workspace.changes import Changes
+from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import Layout
+from node.workspace.result_capture import ResultCapture
 from node.workspace.workspace_slots import WorkspaceSlot, WorkspaceSlots
 from records.checks import mapping, real, sequence, string
 from records.compat import NamedTuple, Protocol
@@ -88,6 +92,7 @@ class ViewRun(GuardedRun):
         self._admission: Admission | None = None  # while the server knows this run
         self._scratch = self._lower = self._lower_root = ""
         self._has_dropped = False
+        self._outside = OutsideFiles(self._files.contents)
         self._earlier: dict[str, Entry] = {}  # the results of earlier tasks
         self._staying: set[tuple[str, str, int]] = set()  # from `_looks`
 
@@ -174,13 +179,16 @@ class ViewRun(GuardedRun):
         with suppress(OSError):  # The server has ended, which voids the run.
             await server.ask({"do": "lend", "job": begun.request["job"], "at": files})
 
-    async def _receive_outside(self, keys: set[str]) -> None:
+    async def _receive_outside(self, received: ReceivedResults) -> Iterable[Item]:
         if self._way is not Way.FULL:
-            await super()._receive_outside(keys)
+            return await super()._receive_outside(received)
+        assert self._slot is not None
+        inherit, scope = self._outside.inherit, self._job.index.scope
+        layout = await self._slot.thread.submit(inherit, received.outside, scope)
+        self._notes = [*self._notes, *layout.notes]
+        return layout.items.values()
 
     def _complete(self, layout: Layout) -> None:
-        if self._way is not Way.FULL:
-            layout.drop(OUTSIDE)
         submitter = self._record.needs.submitter
         if self._way.has_callers_programs and submitter is not None:
             for path, _ in submitter.links:  # The environment itself is there.
@@ -200,10 +208,7 @@ class ViewRun(GuardedRun):
             for name in DIRECTORY_SCRATCH + ROOT_SCRATCH * is_full:
                 os.mkdir(f"{scratch}/{name}")
         if is_full:
-            _make_empty(f"{scratch}/outside")
-        if OUTSIDE in workspace.placed:
-            os.rename(f"{workspace.path}/{OUTSIDE}", f"{scratch}/outside")
-            os.chmod(f"{scratch}/outside", 0o755)
+            self._outside.build(f"{scratch}/outside", self._is_cancelled)
         if not self._earlier:
             upper_layers.seal_complete(
                 workspace.path, workspace.placed, self._job.index
@@ -291,11 +296,7 @@ class ViewRun(GuardedRun):
         self._job.written.update(lent.keys() & directory.beneath.keys())
         if self._way is not Way.FULL:
             return ""
-        upper = f"{self._scratch}/outside"
-        inherited = {p[len(OUTSIDE) :] for p in placed if p.startswith(OUTSIDE)}
-        layer = OutsideLayer(upper, self._lower_root, scope, inherited)
-        if layer.has_new_files:
-            os.rename(upper, f"{workspace.path}/{OUTSIDE}")
+        layer = self._outside.read(self._lower_root, scope)
         if layer.dropped:
             paths = listed([scope.shown_path(path) for path in layer.dropped])
             self._notes = [*self._notes, f"what it wrote to {paths} was dropped"]
@@ -307,12 +308,16 @@ class ViewRun(GuardedRun):
             self._notes = [*self._notes, f"what it wrote to {folders} stays on {node}"]
         return layer.changed and scope.shown_path(layer.changed)
 
-    def _changes(self, slot: WorkspaceSlot) -> Changes:
-        changes, given = super()._changes(slot), self._record.needs.workspace
-        kept = [entry for entry in changes.entries if entry.kind is not Kind.REMOVED]
-        if self._has_dropped and given and given.mirror and kept != changes.entries:
-            self._notes = [*self._notes, "so --mirror has removed nothing"]
-            return changes._replace(entries=kept)
+    def _result(self, changes: Changes, capture: ResultCapture) -> Changes:
+        assert self._slot is not None
+        changes, given = super()._result(changes, capture), self._record.needs.workspace
+        changes = self._outside.added_to(changes, self._slot.workspace)
+        capture.root = self._outside.path
+        if self._has_dropped and given and given.mirror:
+            kept = _without_mirrored(changes.entries)
+            if kept != changes.entries:
+                self._notes = [*self._notes, "so --mirror has removed nothing"]
+                return changes._replace(entries=kept)
         return changes
 
     def _wants_trace(self) -> bool:
@@ -353,12 +358,10 @@ def _direct_packages(scope: Scope) -> list[list[str]]:
     return [["bind if there", path, "directory" + path[len(top) :]] for path in inside]
 
 
-def _make_empty(folder: str) -> None:
-    with suppress(FileExistsError):
-        os.mkdir(folder)
-    os.chmod(folder, 0o755)
-    for name in os.listdir(folder):
-        remove_tree(f"{folder}/{name}")
+def _without_mirrored(entries: list[Entry]) -> list[Entry]:
+    """Leave out the removals, except those within a repository that remains."""
+    gone = {"", *(entry.path for entry in entries if entry.kind is Kind.REMOVED)}
+    return [e for e in entries if e.path not in gone or root_of(e.path) not in gone]
 
 
 def _looks(paths: Iterable[tuple[str, object]]) -> set[tuple[str, str, int]]:

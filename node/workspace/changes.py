@@ -29,8 +29,10 @@ from node.contents.filesystem import (
     signature,
     status_of,
 )
-from node.contents.manifest import UNKNOWN_MODE, Entry, Kind, check_path
+from node.contents.manifest import UNKNOWN_MODE, Entry, InodeFate, Kind, check_path
+from node.contents.repositories import is_store
 from node.errors import words
+from node.workspace.inodes import compare_inode
 from node.workspace.stand_ins import StandIns
 from records.compat import NamedTuple
 
@@ -42,6 +44,10 @@ class Placed(NamedTuple):
 
     entry: Entry
     signature: Signature
+    generation: bytes = b""  # see inodes.py
+    inode: InodeFate | None = (
+        None  # for a file of a view's lower layer: what became of it
+    )
 
 
 class Changes(NamedTuple):
@@ -235,6 +241,10 @@ class Comparison:
         if placed is None:
             return entry
         given = placed.entry
+        if kind is Kind.FILE and given.kind is kind:
+            identity = placed.signature.inode, placed.generation
+            inode = placed.inode or compare_inode(self._full(path), status, *identity)
+            entry = entry._replace(inode=inode)
         return entry._replace(
             base=given.version,
             base_mode=given.mode if given.kind is kind else UNKNOWN_MODE,
@@ -258,7 +268,7 @@ class Comparison:
         if now.mode != before.mode or is_replaced:
             return False
         if placed.entry.kind is Kind.DIRECTORY:
-            return True
+            return now.inode == before.inode or not is_store(placed.entry.path)
         if placed.entry.kind is Kind.LINK:
             return os.readlink(full) == placed.entry.target
         if (now.size, now.modified_ns) != (before.size, before.modified_ns):

@@ -15,8 +15,9 @@ from typing import Callable, Sequence
 
 from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES
-from node.contents.manifest import NUMBER_MAX, OUTSIDE, Manifest, Source
+from node.contents.manifest import NUMBER_MAX, Manifest, Source
 from node.legacy.format2 import load_manifest
+from node.legacy.format4 import result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Thread
@@ -46,6 +47,7 @@ class ResultLocation(NamedTuple):
     later_within: str
     is_borrowed: bool  # its worker was not one of the user's machines
     is_due: bool = False  # it has yet to be delivered
+    may_write_outside: bool = False
 
 
 class ChainQueue(NamedTuple):
@@ -60,10 +62,12 @@ class ReceivedResults(NamedTuple):
     """The results behind some tasks, whose manifests have been read."""
 
     links: Sequence[ResultLocation]
+    directory: str  # that of the tasks which receive them
     results: ResultIndex
     manifests: dict[str, Manifest]  # by digest
     origins: dict[Source, ResultLocation]  # by the source of a manifest
-    outside: set[str]  # the keys of the tasks that wrote outside the directory
+    outside: ResultIndex  # what lies outside that directory, by its path from /
+    wrote_outside: set[str]  # the keys of the tasks that have a part in that
 
 
 class _Answer(NamedTuple):
@@ -98,14 +102,14 @@ class EarlierResults:
         return known[name]
 
     async def receive(
-        self, record: Record, thread: Thread, is_pilot: bool
+        self, record: Record, directory: str, thread: Thread, is_pilot: bool
     ) -> ReceivedResults:
         """Return a task's results with their manifests, which a thread reads.
 
         Raises OSError or BadManifest. If a manifest is lost, its task runs again.
         """
         links = await self.links(record)
-        kept, others = self._kept(links), list(self._received)
+        kept, others = self._kept(links, directory), list(self._received)
         if kept is not None:
             return kept
         known: dict[str, Manifest] = {}
@@ -116,15 +120,19 @@ class EarlierResults:
             for link in links
             if link.digest not in known
         }
-        received = await thread.submit(_read, links, sources, known, others, is_pilot)
-        kept = self._kept(links)  # Another run may have read the same meanwhile.
+        received = await thread.submit(
+            _read, links, directory, sources, known, others, is_pilot
+        )
+        kept = self._kept(links, directory)  # Another run may have read them by now.
         if kept is None:
             self._received.append(received)
         return kept or received
 
-    def _kept(self, links: Sequence[ResultLocation]) -> ReceivedResults | None:
+    def _kept(
+        self, links: Sequence[ResultLocation], directory: str
+    ) -> ReceivedResults | None:
         same = (r for r in self._received if r.links is links or r.links == links)
-        return next(same, None)
+        return next((each for each in same if each.directory == directory), None)
 
     def forget(self) -> None:
         """Let go of the lists that were kept."""
@@ -172,6 +180,7 @@ class EarlierResults:
 
 def _read(
     links: Sequence[ResultLocation],
+    directory: str,
     sources: dict[str, Source],
     known: dict[str, Manifest],
     others: list[ReceivedResults],
@@ -179,20 +188,38 @@ def _read(
 ) -> ReceivedResults:
     known.update((digest, load_manifest(each)) for digest, each in sources.items())
     manifests = {link.digest: known[link.digest] for link in links}
-    results = [
-        EarlierResult(
-            manifests[link.digest],
-            link.newer_from_ns if link.newer_until_ns else NUMBER_MAX,
-            link.earlier_within,
-            link.later_within,
-            link.is_borrowed and not is_pilot,
-        )
-        for link in links
-    ]
+    results, outside = [], {}
+    for link in links:
+        manifest = manifests[link.digest]
+        if link.may_write_outside:
+            manifest = result_of_full_view(manifest)
+        newer_ns = link.newer_from_ns if link.newer_until_ns else NUMBER_MAX
+        within = link.earlier_within, link.later_within
+        is_confined = link.is_borrowed and not is_pilot
+        results.append(EarlierResult(manifest, newer_ns, *within, is_confined))
+        if manifest.outside and link.may_write_outside and not manifest.is_confined:
+            near, far = _split(manifest.outside_part(), directory)
+            if near.entries:
+                results.append(EarlierResult(near, newer_ns))
+            if far.entries:
+                outside[link.key] = EarlierResult(far)
     return ReceivedResults(
         links,
+        directory,
         ResultIndex(results, [each.results for each in others]),
         manifests,
         {manifests[link.digest].source: link for link in links},
-        {link.key for link in links if OUTSIDE in manifests[link.digest].entries},
+        ResultIndex([*outside.values()], [each.outside for each in others]),
+        set(outside),
     )
+
+
+def _split(part: Manifest, directory: str) -> tuple[Manifest, Manifest]:
+    """Divide a result for / into one for a later task's directory, and the rest."""
+    prefix, near, far = directory.strip("/") + "/", {}, {}
+    for path, entry in part.entries.items():
+        if part.is_marked and path.startswith(prefix):
+            near[path[len(prefix) :]] = entry._replace(path=path[len(prefix) :])
+        elif not prefix.startswith(path + "/"):
+            far[path] = entry
+    return part._replace(entries=near), part._replace(entries=far)

@@ -6,6 +6,7 @@ that it runs after, oldest first. Nothing here touches a disk.
 
 from __future__ import annotations
 
+import re
 from typing import Iterable, Mapping, Sequence
 
 from node.contents.confinement import resolves_inside
@@ -23,6 +24,8 @@ from node.workspace.result_index import EarlierWrite, Names, ResultIndex
 
 NO_MANIFEST = Manifest(b"", {})
 NO_RESULTS = ResultIndex([])
+# Python's and Numba's compiled code, also under its temporary names.
+_BYTECODE = re.compile(r"(?:^|/)__pycache__/[^/]+\.(?:py[co]|nb[ci])(?:\.[^/]*)?\Z")
 
 
 class Listing:
@@ -136,7 +139,6 @@ class Layout:
         if kinds.isdisjoint((Kind.FILE, Kind.LINK)):
             paths = wanted = set(results.writes)
         else:
-            wanted.update(results.outside())
             above = {parent for path in wanted for parent in parents(path)}
             paths = wanted.union(above, superseded, names.parents)
         conflicts = self._apply(results.writes_at(paths - newer), wanted, names)
@@ -230,4 +232,4 @@ def _without(entries: dict[str, Entry], paths: Iterable[str]) -> dict[str, Entry
 
 def is_cache(path: str) -> bool:
     """Return whether a file is a by-product that any task can make again."""
-    return "__pycache__" in parents(path) or "/__pycache__/" in path
+    return _BYTECODE.search(path) is not None

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 from functools import partial
-from typing import Callable, Sequence
+from typing import Callable, Iterable, Sequence
 
 import conditions
 from leoronic.inputs.handover import WAY_VARIABLE
 from leoronic.inputs.tree import as_task_sees
-from node.contents.manifest import OUTSIDE, BadManifest, Kind
+from node.contents.manifest import BadManifest, Item, Kind
 from node.errors import words
 from node.running.interfaces import Collected, Prepared
 from node.workspace.changes import Changes
@@ -24,7 +24,8 @@ from records.record import Record
 from records.submitter import DIRECTORY_NAME
 from records.ways import Way
 
-POOL_FOLDERS = ".leoronic-"  # begins their names; see python/leoronic/messages.py
+# What a pool's task is sent and then removes; see python/leoronic/messages.py.
+POOL_PROGRAM, POOL_COPIES = ".leoronic-pool", ".leoronic-outside"
 
 
 class PrivateRun(UnguardedRun):
@@ -46,6 +47,7 @@ class PrivateRun(UnguardedRun):
                 "/"
             )
             self._kind = self._inner = f"/root/{path}".rstrip("/")
+        self._directory = as_task_sees(record.home.directory)
         self._takes_all_results = False  # of earlier tasks, whatever it names
         self._slot: WorkspaceSlot | None = None
         self._notes: Sequence[str] = ()
@@ -119,18 +121,23 @@ class PrivateRun(UnguardedRun):
     async def _chained_layout(self, slot: WorkspaceSlot) -> Layout:
         """Fetch what the task receives from earlier tasks, and return the layout."""
         chains, is_pilot = self._slots.chains, self._files.is_borrowed
-        received = await chains.receive(self._record, slot.thread, is_pilot)
+        received = await chains.receive(
+            self._record, self._directory, slot.thread, is_pilot
+        )
         layout = await slot.thread.submit(self._layout, slot, received)
-        await self._receive_outside(received.outside)
-        for entry, manifest in layout.items.values():
+        outside = (
+            await self._receive_outside(received) if received.wrote_outside else ()
+        )
+        for entry, manifest in (*layout.items.values(), *outside):
             if entry.is_large and manifest.source in received.origins:
                 self._fetched.append(entry.digest)
                 link = received.origins[manifest.source]
                 await chains.large_file(link, entry.digest, entry.size)
         return layout
 
-    async def _receive_outside(self, keys: set[str]) -> None:
-        """Get what the earlier tasks with these keys wrote outside the directory."""
+    async def _receive_outside(self, received: ReceivedResults) -> Iterable[Item]:
+        """Get what earlier tasks wrote outside the directory; return what to fetch."""
+        return ()
 
     # --- in the workspace's thread ----------------------------------------------------
 
@@ -153,10 +160,18 @@ class PrivateRun(UnguardedRun):
 
     def _complete(self, layout: Layout) -> None:
         """Make the last changes to the layout."""
-        layout.drop(OUTSIDE)
 
-    def _changes(self, slot: WorkspaceSlot) -> Changes:
-        return slot.workspace.changes()
+    def _result(self, changes: Changes, capture: ResultCapture) -> Changes:
+        """Return what is to go home, given the changes in the workspace."""
+        if not self._record.command.startswith(f"sh {POOL_PROGRAM}/start "):
+            return changes
+        entries = [
+            entry
+            for entry in changes.entries
+            if entry.kind is not Kind.REMOVED
+            or entry.path.partition("/")[0] not in (POOL_PROGRAM, POOL_COPIES)
+        ]
+        return changes._replace(entries=entries)
 
     def _build(self, slot: WorkspaceSlot, make_layout: Callable[[], Layout]) -> None:
         if not slot.is_noted:
@@ -177,15 +192,14 @@ class PrivateRun(UnguardedRun):
         try:
             patterns = conditions.split_list(self._record.needs.results or "")
             if wanted and (patterns or keep):
-                changes = self._changes(slot)
+                changes = workspace.changes()
                 if patterns:
                     capture = ResultCapture(files.contents, workspace.path, files.notes)
                     capture.lasting = files.directory
                     capture.seeks_own_path = self._is_path_unreal
+                    own = self._result(changes, capture)
                     notes, is_confined = self._notes, self._is_confined
-                    result = capture.store(
-                        _of_user(changes), patterns, notes, is_confined
-                    )
+                    result = capture.store(own, patterns, notes, is_confined)
                 is_reusable = keep and workspace.tidy(changes)
         finally:
             workspace.release()
@@ -196,16 +210,6 @@ class PrivateRun(UnguardedRun):
 
     def _is_cancelled(self) -> bool:
         return self._is_discarded or self._files.is_closed
-
-
-def _of_user(changes: Changes) -> Changes:
-    """Leave out that a pool's task has removed its own folders."""
-    entries = [
-        e
-        for e in changes.entries
-        if e.kind is not Kind.REMOVED or not e.path.startswith(POOL_FOLDERS)
-    ]
-    return changes._replace(entries=entries)
 
 
 def _has_inputs(record: Record) -> bool:

@@ -31,6 +31,7 @@ from node.contents.manifest import (
     choose_large,
     parents,
 )
+from node.contents.repositories import root_of
 from node.disk import discard
 from node.workspace.changes import Changes
 from node.workspace.layout import is_cache
@@ -57,6 +58,7 @@ class ResultCapture:
     def __init__(self, contents: ContentStore, top: str, scratch: str) -> None:
         self._contents, self._top, self._scratch = contents, top, scratch
         self.lasting = os.path.dirname(top)  # on the same disk, and outlives it
+        self.root = ""  # where the entries with absolute paths are
         self.seeks_own_path = False  # in small results, which would be wrong at home
         self._with_own_path: dict[str, None] = {}
 
@@ -68,7 +70,7 @@ class ResultCapture:
         is_confined: bool = False,
     ) -> CapturedResult:
         """Store the changes that match the patterns of --results."""
-        entries = [entry for entry in changes.entries if _matches(entry.path, patterns)]
+        entries = _chosen(changes.entries, patterns)
         notes = [*notes, *_omissions(changes, patterns)]
         if not (entries or notes or changes.problems):
             return CapturedResult()
@@ -86,7 +88,7 @@ class ResultCapture:
             introduce(self._contents, large[entry.path], entry.path, given=entry.base)
 
         def pieces() -> Iterator[bytes]:
-            writer = ManifestWriter(is_confined)
+            writer = ManifestWriter(is_confined, is_result=True)
             yield MAGIC
             for entry in entries:
                 if entry.kind is Kind.FILE and entry.path not in large:
@@ -110,8 +112,11 @@ class ResultCapture:
             os.path.getsize(self._contents.path(digest)), digest, files
         )
 
+    def _full(self, path: str) -> str:
+        return self.root + path if path.startswith("/") else f"{self._top}/{path}"
+
     def _read(self, entry: Entry) -> Iterator[bytes]:
-        for piece in pieces_of(f"{self._top}/{entry.path}") if entry.size else ():
+        for piece in pieces_of(self._full(entry.path)) if entry.size else ():
             if self.seeks_own_path and not is_cache(entry.path):
                 if os.fsencode(os.path.basename(self._top)) in piece:
                     self._with_own_path[entry.path] = None
@@ -123,7 +128,7 @@ class ResultCapture:
         return [note] if paths else []
 
     def _store_large(self, path: str) -> str:
-        full = f"{self._top}/{path}"
+        full = self._full(path)
         status = os.stat(full)
         is_same_disk = status.st_dev == os.stat(self._scratch).st_dev
         try:
@@ -177,6 +182,14 @@ def _directories_above(entries: Sequence[Entry], changes: Changes) -> list[Entry
     above = {parent for path in present for parent in parents(path)}
     missing = above.difference(entry.path for entry in entries)
     return [known[path] for path in sorted(missing) if path in known]
+
+
+def _chosen(entries: Sequence[Entry], patterns: Sequence[str]) -> list[Entry]:
+    """Return the entries that match, and with any in a repository all its others."""
+    if patterns == EVERYTHING:
+        return list(entries)
+    units = {root_of(e.path) or e.path for e in entries if _matches(e.path, patterns)}
+    return [e for e in entries if (root_of(e.path) or e.path) in units]
 
 
 def _matches(path: str, patterns: Sequence[str]) -> bool:

@@ -16,7 +16,6 @@ from typing import Iterable, Iterator, Sequence
 from node.contents.manifest import (
     DIRECTORY_VERSION,
     NUMBER_MAX,
-    OUTSIDE,
     Entry,
     Item,
     Kind,
@@ -117,10 +116,6 @@ class ResultIndex:
         paths = (p for prefix in names.prefixes() for p in self._beginning_with(prefix))
         return set(filter(names.match, paths))
 
-    def outside(self) -> Iterator[str]:
-        """Yield the paths that stand for files outside the directory."""
-        return filter(is_outside, self._beginning_with(OUTSIDE))
-
     def writes_at(self, paths: Iterable[str]) -> list[EarlierWrite]:
         """Return the writes at some distinct paths, in order."""
         return sorted([write for path in paths for write in self.writes.get(path, ())])
@@ -170,7 +165,7 @@ class ResultIndex:
         self.latest.pop(path, None)
         self.present.pop(path, None)
         # Of a confined result's links, only those that a layout has checked may appear.
-        if path not in self._unchecked and not is_outside(path):
+        if path not in self._unchecked:
             self.latest[path] = entry
             if entry.kind is not Kind.REMOVED:
                 self.present[path] = entry
@@ -205,8 +200,3 @@ class ResultIndex:
             return result.manifest
         entries = {path: entry._replace(path=path) for path, entry in moved.items()}
         return result.manifest._replace(entries=entries)
-
-
-def is_outside(path: str) -> bool:
-    """Return whether a path of a result stands for one outside the directory."""
-    return path.partition("/")[0] == OUTSIDE

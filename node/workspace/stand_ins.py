@@ -5,7 +5,8 @@ task changes that copy, a local command would have gone through the link. If it 
 the copy or puts something else there, a local command would have done that to the link.
 
 Inode numbers tell the two apart, but many file systems reuse a number at once. So each
-stand-in is held open during the run, which keeps its number taken.
+stand-in is held open during the run, which keeps its number taken. So is the store of
+each repository, since a new one in its place means that the history was removed.
 
 Everything here may block, so it runs in a thread.
 """
@@ -18,6 +19,7 @@ from contextlib import suppress
 from typing import Iterable
 
 from node.contents.manifest import Entry, Kind, Reach, parents
+from node.contents.repositories import is_store
 
 O_PATH: int = getattr(os, "O_PATH", 0o10000000)  # conda's Python 3.7 lacks the name
 DESCRIPTORS_SHARE = 0.5  # of the node's limit; the rest stays free for its other work
@@ -35,8 +37,8 @@ class StandIns:
     def hold(self, entries: Iterable[Entry]) -> None:
         """Hold the stand-ins among the inputs of a run, the most important first."""
         self.release()
-        wanted = [entry for entry in entries if entry.stands_in]
-        self.are_present = bool(wanted)
+        wanted = [e for e in entries if e.stands_in or is_store(e.path)]
+        self.are_present = any(entry.stands_in for entry in wanted)
         wanted.sort(key=lambda e: (e.kind is Kind.FILE, e.reach is not Reach.NAMED))
         most = resource.getrlimit(resource.RLIMIT_NOFILE)[0] * DESCRIPTORS_SHARE
         with suppress(OSError):

@@ -17,7 +17,7 @@ from contextlib import suppress
 from itertools import groupby
 from typing import BinaryIO, Callable, Mapping
 
-from node.contents import permissions
+from node.contents import git_index, permissions
 from node.contents.content_store import ContentStore
 from node.contents.filesystem import (
     COARSE_NS,
@@ -32,6 +32,7 @@ from node.contents.filesystem import (
 from node.contents.manifest import (
     NUMBER_MAX,
     Entry,
+    Item,
     Kind,
     local_times,
     open_source,
@@ -39,6 +40,7 @@ from node.contents.manifest import (
 )
 from node.workspace.changes import Baseline, Changes, Comparison, Placed
 from node.workspace.copying import copy_content, write_pieces
+from node.workspace.inodes import generation_of
 from node.workspace.layout import Layout
 from node.workspace.placeholder_files import PlaceholderFiles
 from node.workspace.stand_ins import StandIns
@@ -62,6 +64,7 @@ class WorkspaceDirectory:
         self.lent: dict[str, Entry] = {}  # the inputs that its view supplies
         self._contents = contents
         self._placed: dict[str, Placed] = {}
+        self._items: Mapping[str, Item] = {}  # of the latest layout
         self._started_ns = 0  # by the file system's clock; 0: not created yet
         self._mode = 0
         self._has_modes = True
@@ -107,7 +110,7 @@ class WorkspaceDirectory:
             self._build(layout, is_cancelled)
 
     def _build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:
-        self.beneath, self.lent = {}, layout.lent
+        self.beneath, self.lent, self._items = {}, layout.lent, layout.items
         try:
             self.placeholders.remove_others(layout.placeholders)
             self._remove_unwanted(layout)
@@ -123,19 +126,31 @@ class WorkspaceDirectory:
         new = [item for path, item in layout.items.items() if path not in self._placed]
         # Links come last, so that nothing can be written through one.
         new.sort(key=lambda item: (item.entry.kind is Kind.LINK, item.entry.path))
+        generations = {}
         for source, items in groupby(new, lambda item: item.manifest.source):
             with open_source(source) as manifest:
-                for item in items:
-                    self._create(item.entry, manifest, is_cancelled)
+                for entry, _ in items:
+                    generations[entry.path] = self._create(
+                        entry, manifest, is_cancelled
+                    )
         self.placeholders.create(layout.placeholders, is_sparse=self._has_modes)
         entries = [item.entry for item in layout.items.values()]
         directories = [entry for entry in entries if entry.kind is Kind.DIRECTORY]
         others = [item.entry for item in new if item.entry.kind is not Kind.DIRECTORY]
         outdated = self._outdated(others)
-        self._set_attributes([*outdated, *others, *sorted(directories, reverse=True)])
+        generations.update((e.path, self._placed[e.path].generation) for e in outdated)
+        directories.sort(reverse=True)
+        self._set_attributes([*outdated, *others, *directories], generations)
         self._stand_ins.hold(entries)
         self._start_clock(sum(entry.size for entry in others))
         self.placeholders.watch()
+
+    def take_over(self, mode: int) -> None:
+        """Empty the existing directory at its path, and use that with this mode."""
+        self.set_top_mode(mode)
+        for name in os.listdir(self.path):
+            remove_tree(self._full(name))
+        self._start_clock(0)
 
     def set_top_mode(self, mode: int) -> None:
         """Give the directory itself a mode; the one above it must then be private."""
@@ -145,7 +160,7 @@ class WorkspaceDirectory:
     def _remove_unwanted(self, layout: Layout) -> None:
         """Remove what the last run left that this one is not to see."""
         unwanted = set(self._disturbed())
-        for path, (old, _) in self._placed.items():
+        for path, (old, _, _, _) in self._placed.items():
             new = layout.items.get(path)
             if old.kind is Kind.DIRECTORY:
                 if not old.mode & 0o200:
@@ -168,7 +183,7 @@ class WorkspaceDirectory:
             return []
         return [
             path
-            for path, (entry, before) in self._placed.items()
+            for path, (entry, before, _, _) in self._placed.items()
             if entry.kind is not Kind.DIRECTORY
             and not has_signature(os.lstat(self._full(path)), before)
         ]
@@ -190,14 +205,15 @@ class WorkspaceDirectory:
 
     def _create(
         self, entry: Entry, manifest: BinaryIO, is_cancelled: Callable[[], bool]
-    ) -> None:
+    ) -> bytes:
+        """Create an entry, and return its generation if it is a file."""
         full = self._full(entry.path)
         if entry.kind is Kind.DIRECTORY:
             os.mkdir(full)
-            return
+            return b""
         if entry.kind is Kind.LINK:
             os.symlink(entry.target, full)
-            return
+            return b""
         fd = os.open(full, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
         try:
             if entry.is_large:
@@ -205,10 +221,13 @@ class WorkspaceDirectory:
                 copy_content(self._contents, stored, fd, is_cancelled)
             else:
                 write_pieces(read_inline(manifest, entry), fd, is_cancelled)
+            return generation_of(fd)
         finally:
             os.close(fd)
 
-    def _set_attributes(self, entries: list[Entry]) -> None:
+    def _set_attributes(
+        self, entries: list[Entry], generations: dict[str, bytes]
+    ) -> None:
         times = local_times(entries, self._now_ns)
         for entry in entries:
             full = self._full(entry.path)
@@ -217,7 +236,11 @@ class WorkspaceDirectory:
                     full, entry.mode | (0o500 if entry.kind is Kind.DIRECTORY else 0)
                 )
             set_time(full, times[entry.path], is_link=entry.kind is Kind.LINK)
-            self._placed[entry.path] = Placed(entry, signature(os.lstat(full)))
+            look, generation = (
+                signature(os.lstat(full)),
+                generations.get(entry.path, b""),
+            )
+            self._placed[entry.path] = Placed(entry, look, generation)
 
     def _start_clock(self, written_bytes: int) -> None:
         """Note the time; if that saves hashing much later, wait for the next tick."""
@@ -251,7 +274,28 @@ class WorkspaceDirectory:
         new = sum(path not in self._placed for path in changes.present)
         self._paths_found = len(self._placed) + new
         self._compared_at = time.monotonic()
-        return changes
+        entries = filter(None, map(self._unless_refreshed, changes.entries))
+        return changes._replace(entries=list(entries))
+
+    def _unless_refreshed(self, entry: Entry) -> Entry | None:
+        """Drop a git index that lists what it listed before; note that in any other."""
+        if not (git_index.is_index(entry.path) and entry.kind is Kind.FILE):
+            return entry
+        listing = self._given_listing(entry.path)
+        if listing == git_index.listing_at(self._full(entry.path)):
+            return None
+        return entry._replace(listing=listing)
+
+    def _given_listing(self, path: str) -> str:
+        if path not in self._items:
+            return self.beneath[path].entry.listing if path in self.beneath else ""
+        given, manifest = self._items[path]
+        with suppress(OSError):  # The store may have dropped an earlier task's result.
+            if given.is_large:
+                return git_index.listing_at(self._contents.path(given.digest))
+            if given.kind is Kind.FILE:
+                return git_index.listing_of(manifest.inline_pieces(given))
+        return ""
 
     def tidy(self, changes: Changes) -> bool:
         """Remove all that the run changed. Return whether the rest can be reused."""

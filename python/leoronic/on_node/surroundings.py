@@ -131,7 +131,7 @@ class Surroundings:
 
     def _inside(self, path: str) -> tuple[str, Whose]:
         place = path[len(self.top) :].lstrip("/") or "."
-        if lies_in(place, OUTSIDE):
+        if lies_in(place, OUTSIDE) and not self.sight.has_scripts_machine:
             return place[len(OUTSIDE) :] or "/", Whose.MISPLACED
         return place, Whose.SCRIPT if self.sight is Sight.IN_PLACE else Whose.COPY
 

@@ -91,7 +91,7 @@ def test_a_file_stays_if_writing_into_it_could_do_harm(machine, home, cause):
             os.link(home / "f", machine.top / "other")
         else:
             os.chmod(home / "f", 0o4755)
-        assert machine.trip("printf new >f", "f").notes == [STAYS]
+        assert machine.trip("sed -i s,old,new, f", "f").notes == [STAYS]
     assert tree(home) == {"f": "old", "f.1": "new"}
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from node.contents.delivery_notes import DELIVERED, make_report, split_report
-from node.delivery import staging
+from node.delivery import staging, syncing
 from node.delivery.staging import ContentUnavailable
 from tests.support.round_trips import RoundTrips, next_tick, tree, write
 
@@ -282,14 +282,17 @@ def test_a_damaged_content_changes_none_of_the_users_files(machine, home):
     assert tree(home) == {"a": "1"}
 
 
-def test_many_replaced_files_cost_one_sync(machine, home, monkeypatch):
+def test_many_replaced_files_cost_one_sync_and_their_names_one(
+    machine, home, monkeypatch
+):
     write(home, **{f"f{number}": "a" for number in range(50)})
     ended = machine.run(machine.add(*tree(home)), "sed -i s/a/b/ *")
     syncs, call = [], subprocess.call
-    monkeypatch.setattr(staging, "sync", syncs.append)
+    monkeypatch.setattr(syncing, "sync", syncs.append)
     monkeypatch.setattr(subprocess, "call", lambda w, **o: syncs.append(w) or call(w))
     machine.deliver(ended)
-    assert set(tree(home).values()) == {"b"} and syncs == [["sync", "-f", str(home)]]
+    assert set(tree(home).values()) == {"b"}
+    assert syncs == [["sync", "-f", str(home)], str(home)]
 
 
 def test_a_damaged_journal_is_replaced_and_costs_only_a_backup(machine, home):

@@ -1,0 +1,94 @@
+"""The thread of one destination directory, in which deliveries share their syncs.
+
+A delivery is a generator that yields the paths to be synced before it can go on. Those
+that arrive while the thread is busy form the next batch, and advance in step. So a
+single result waits for no other, and a slow disk makes the batches larger.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Callable, Collection, Generator, Generic, Sequence, TypeVar
+
+from node.delivery.syncing import sync_all
+from node.loop import Loop
+
+LINGER_S = 1.0  # an idle directory keeps its thread this long
+
+T = TypeVar("T")
+Steps = Generator[Collection[str], None, T]
+
+
+class Batched(Generic[T]):
+    """One delivery. Two with the same name would share their temporary files."""
+
+    def __init__(self, name: str, steps: Steps[T]) -> None:
+        self.name = name
+        self.unsynced: Collection[str] = ()
+        self.is_finished = False
+        self._steps = steps
+        self._outcome: T | Exception = RuntimeError("the delivery has not finished")
+
+    def advance(self, failure: OSError | None) -> None:
+        """Take the next step, or raise in the generator the failure of its sync."""
+        try:
+            self.unsynced = self._steps.throw(failure) if failure else next(self._steps)
+        except StopIteration as end:
+            self._outcome, self.is_finished = end.value, True
+        except Exception as error:  # It must not stop the others.
+            self._outcome, self.is_finished = error, True
+
+    def outcome(self) -> T:
+        """Return what the generator has returned, or raise its exception."""
+        if isinstance(self._outcome, Exception):
+            raise self._outcome
+        return self._outcome
+
+
+def run_batch(batch: Sequence[Batched[T]]) -> None:
+    """Finish some deliveries. This blocks."""
+    while batch:
+        failure = None
+        try:
+            sync_all({path for each in batch for path in each.unsynced})
+        except OSError as error:  # Linux reports it only once, so all of them fail.
+            failure = error
+        for each in batch:
+            each.advance(failure)
+        batch = [each for each in batch if not each.is_finished]
+
+
+class DirectoryThread(Generic[T]):
+    """The thread of one directory. It ends after a short time without work."""
+
+    def __init__(self, loop: Loop, on_end: Callable[[], object]) -> None:
+        self._loop, self._on_end = loop, on_end
+        self._thread = loop.thread()
+        self._waiting: deque[Batched[T]] = deque()
+        self._pending = 0
+
+    async def run(self, name: str, steps: Steps[T]) -> T:
+        """Run a delivery. Raises RuntimeError if no thread can be started."""
+        self._loop.timers.pop(self._end, None)
+        self._pending += 1
+        delivery = Batched(name, steps)
+        self._waiting.append(delivery)
+        try:
+            return await self._thread.submit(self._finish, delivery)
+        finally:
+            self._pending -= 1
+            if not self._pending:
+                self._loop.timers[self._end] = self._loop.clock() + LINGER_S
+
+    def _finish(self, delivery: Batched[T]) -> T:
+        if not delivery.is_finished:
+            batch: dict[str, Batched[T]] = {}
+            while self._waiting and self._waiting[0].name not in batch:
+                each = self._waiting.popleft()
+                batch[each.name] = each
+            run_batch(list(batch.values()))
+        return delivery.outcome()
+
+    def _end(self) -> None:
+        self._on_end()
+        self._thread.close(0)
