@@ -1,7 +1,14 @@
 """What results may do at home, on real nodes of ordinary users and in every way."""
 
 import os
+import re
+import tarfile
 
+import pytest
+
+from records.ways import Way
+from tests.support import git_cases, requires
+from tests.support.every_way import VIEWS, in_ways
 from tests.support.round_trips import tree, write
 
 # --- names ----------------------------------------------------------------------------
@@ -14,3 +21,183 @@ def test_a_change_of_case_renames_photos_on_exfat(caller):
     caller.check("leoronic_map --mirror 'mv {} {.}.jpg' -- *.JPG", disk)
     assert sorted(os.listdir(disk)) == ["a.jpg", "b.jpg", "c.jpg"]
     assert tree(disk) == {name + ".jpg": text for name, text in photos.items()}
+
+
+def archive(caller, names):
+    """Make a.tar with an empty file for each name."""
+    with tarfile.open(caller.folder / "a.tar", "w") as file:
+        for name in names:
+            file.addfile(tarfile.TarInfo(name))
+
+
+def test_no_name_in_an_archive_leads_out_of_the_directory(caller):
+    write(caller.home, **{".bashrc": "mine"})
+    targets = caller.home / ".bashrc", caller.home / ".ssh/keys", caller.top / "new"
+    tops = ".leoronic_outside", ".leoronic-outside"
+    names = sorted(f"{top}{target}" for top in tops for target in targets)
+    archive(caller, names)
+    look = "'find .leo* -type f'"
+    out = caller.check(f"""
+        id=$(leoronic_add tar xf a.tar)
+        leoronic_run --after $id {look}
+        leoronic_wait $id >&2; leoronic_get $id ../copy
+        leoronic_run {look}""")
+    assert sorted(out.splitlines()) == sorted(names * 2)
+    assert sorted(tree(caller.folder)) == [*names, "a.tar"]
+    assert sorted(tree(caller.top / "copy")) == names
+    assert targets[0].read_text() == "mine" and not any(
+        map(os.path.exists, targets[1:])
+    )
+    caller.check("leoronic_run --mirror rm -r .leoronic_outside .leoronic-outside")
+    assert os.listdir(caller.folder) == ["a.tar"]
+
+
+@in_ways(Way.FULL, Way.LOCAL)
+def test_no_name_leads_out_of_the_directory_of_a_pool(caller):
+    name = f".leoronic_outside{caller.top}/new"
+    archive(caller, [name])
+    script = """import leoronic, shutil
+with leoronic.Cluster() as pool:
+    pool.submit(shutil.unpack_archive, "a.tar").result()
+"""
+    write(caller.folder, **{"s.py": script})
+    caller.check("python3 s.py", env={"PYTHONPATH": f"{caller.node.program}/python"})
+    assert name in tree(caller.folder) and os.listdir(caller.top) == ["work"]
+
+
+# --- outside the directory ------------------------------------------------------------
+
+
+@in_ways(Way.FULL, Way.LOCAL)
+def test_a_folder_is_not_dropped_for_being_named_like_a_cache(caller):
+    folders = ".cache", ".my_cache", "var/cache", "__pycache__"
+    script = (
+        f"cd ../out; for d in {' '.join(folders)}; do mkdir -p $d; echo b >$d/s; done"
+    )
+    write(caller.folder, script=script)
+    caller.check(
+        "mkdir -p ../out/.cache; leoronic_run 'echo a >../out/.cache/r; sh script'"
+    )
+    expected = {f"{folder}/s": "b\n" for folder in folders}
+    assert tree(caller.top / "out") == {**expected, ".cache/r": "a\n"}
+
+
+@in_ways(Way.FULL)
+@pytest.mark.parametrize("from_ghost", [False, True])
+def test_a_hidden_name_in_home_arrives_only_if_the_line_names_it(caller, from_ghost):
+    name = caller.top.name
+    write(caller.folder, script="cd; mkdir -p .cache; echo | tee .cache/c .other")
+    line = f"leoronic_run 'sh script; seq 100000 >~/.{name}'"
+    code, _, err = caller.sh(line, from_ghost=from_ghost)
+    assert code == 0 and "what it wrote to ~/.other was dropped" in err
+    assert (caller.home / f".{name}").read_text().endswith("\n100000\n")
+    assert not {".other", ".cache/c"}.intersection(tree(caller.home))
+
+
+@in_ways(Way.FULL)
+def test_a_chain_hands_on_its_files_outside_the_directory(caller):
+    out = caller.check(
+        """
+        mkdir ../out; leoronic_drain $worker >&2
+        one=$(leoronic_add 'seq 100000 >../out/r')
+        two=$(leoronic_add --after $one 'echo two >>../out/r')
+        three=$(cd ../out; leoronic_add --after $two tail -2 r)
+        leoronic_undrain $worker >&2; leoronic_wait $one $two $three >&2
+        leoronic_get_output $three; ls ../out; tail -1 ../out/r
+        leoronic_get $one copy""",
+        env={"worker": caller.worker.address},
+    )
+    assert out.split() == ["100000", "two", "r", "two"]
+    assert list(tree(caller.folder / "copy")) == [
+        f".leoronic_outside{caller.top}/out/r"
+    ]
+
+
+# --- attributes and hard links --------------------------------------------------------
+
+
+def test_hard_links_and_attributes_end_up_as_after_a_local_command(caller):
+    names = "appended", "edited", "twice", "anew", "equal"
+    write(caller.folder, **dict.fromkeys(names, "one\n"))
+    for name in names:
+        os.setxattr(caller.folder / name, "user.tag", b"red")
+    code, _, err = caller.sh("""cp -al . ../backup
+        leoronic_run 'echo two >>appended; sed -i s/one/1/ edited twice
+            sed -i s/1/2/ twice; rm anew; echo 3 >anew; sed -i s/x/y/ equal'""")
+    assert code == 0 and "hard link" not in err
+    texts = "one\ntwo\n", "1\n", "2\n", "3\n", "one\n"
+    assert tree(caller.folder) == dict(zip(names, texts))
+    old = dict.fromkeys(names, "one\n")
+    assert tree(caller.top / "backup") == {**old, "appended": texts[0]}
+    paths = [caller.folder / name for name in names]
+    assert [path.stat().st_nlink for path in paths] == [2, 1, 1, 1, 1]
+    assert {os.getxattr(path, "user.tag") for path in paths} == {b"red"}
+
+
+@in_ways(*VIEWS)
+def test_a_file_that_a_view_supplies_changes_its_links_only_with_proof(caller):
+    old = "x" * (2 << 20)
+    write(caller.folder, a=old, b=old, c=old, d=old + "d")
+    code, _, err = caller.sh("""set -e; cp -al . ../backup
+        leoronic_run 'printf 2 >>a'; leoronic_run sed -i s/$/3/ b
+        leoronic_run mv d c""")
+    assert code == 0 and re.findall("hard links of (.*) keep", err) == ["c"]
+    for top, ends in (caller.folder, "23dd"), (caller.top / "backup", "2xxd"):
+        assert "".join(text[-1] for _, text in sorted(tree(top).items())) == ends
+
+
+# --- repositories ---------------------------------------------------------------------
+
+
+@pytest.fixture
+def repository(caller):
+    requires.programs("git")
+    caller.check(git_cases.SETUP)
+    return caller
+
+
+def test_a_repository_ends_up_as_after_the_local_commands(repository):
+    def state(folder, run):
+        lines = "".join(f"{run} '{line}' >&2\n" for line in git_cases.STEPS)
+        return repository.check(git_cases.FIXED_TIME + lines + git_cases.STATE, folder)
+
+    repository.check("cp -a . ../local")
+    local = state(repository.top / "local", "bash -c")
+    assert state(repository.folder, "leoronic_run") == local
+
+
+def test_commands_that_only_read_leave_a_repository_alone(repository):
+    before = tree(repository.folder)
+    code, _, err = repository.sh("leoronic_map 'git status -s; exit {}' -- 0 0 3")
+    assert code == 1 and "index" not in err and "deliver" not in err
+    assert tree(repository.folder) == before
+
+
+def test_a_commit_that_meets_one_at_home_is_kept_for_get(repository):
+    code, out, err = repository.sh(f"""echo 2 >a
+        id=$(leoronic_add 'git commit -qam theirs; git gc -q; {pause(repository)}')
+        until [ -e {repository.shared}/there ]; do sleep 0.05; done
+        git commit -qam mine; cp -a .git ../before; touch {repository.shared}/go
+        leoronic_wait $id >&2; echo $?
+        set -e; leoronic_get $id; leoronic_get $id; diff -r .git ../before; echo .git*
+        cp -rn .git.1/objects .git
+        git log --format=%s $(tail -1 .git.1/logs/HEAD | cut -d' ' -f2)""")
+    assert (code, out.split()) == (0, ["1", ".git", ".git.1", "theirs", "one"]), err
+    assert "the repository .git was left as it is: it has changed here" in err
+
+
+def pause(caller):
+    """Return commands that announce the task, and then wait for the file `go`."""
+    return f"d={caller.shared}; touch $d/there; until [ -e $d/go ]; do sleep 0.05; done"
+
+
+def test_a_script_needs_mirror_to_replace_a_repository(repository):
+    commit = "git -c user.name=A -c user.email=a@b commit -qm new"
+    script = f"rm -rf .git; git init -q; git add a; {commit}"
+    write(repository.folder, anew=script, pack="git commit -qam two; git gc -q")
+    _, out, err = repository.sh("""echo 2 >a
+        for words in 'sh pack' 'sh anew' '--mirror sh anew'; do
+            leoronic_run $words; echo $? $(git log --format=%s)
+        done""")
+    assert out.splitlines() == ["0 two one", "1 two one", "0 new"], err
+    assert "which needs --mirror" in err
