@@ -2,6 +2,7 @@
 
 import os
 import re
+import subprocess
 import tarfile
 
 import pytest
@@ -11,7 +12,7 @@ from tests.support import git_cases, requires
 from tests.support.every_way import VIEWS, in_ways
 from tests.support.round_trips import tree, write
 
-# --- names ----------------------------------------------------------------------------
+# --- names and disks ------------------------------------------------------------------
 
 
 def test_a_change_of_case_renames_photos_on_exfat(caller):
@@ -63,6 +64,25 @@ with leoronic.Cluster() as pool:
     write(caller.folder, **{"s.py": script})
     caller.check("python3 s.py", env={"PYTHONPATH": f"{caller.node.program}/python"})
     assert name in tree(caller.folder) and os.listdir(caller.top) == ["work"]
+
+
+@in_ways(Way.FULL, Way.LOCAL)
+def test_delivered_results_survive_a_power_cut(caller, tmp_path):
+    """A copy of a mounted disk's image has only what has reached that disk."""
+
+    def as_root(script):
+        subprocess.run(["sh", "-ec", script, caller.folder], cwd=tmp_path, check=True)
+
+    requires.programs("mkfs.ext4")
+    as_root('mkfs.ext4 -q image 16M; mount -o loop,commit=600 image "$0"')
+    try:
+        caller.check("""leoronic_run 'for n in {1..50}; do echo $n >$n; done'
+            leoronic_map 'mkdir -p d/{}; echo {} >d/{}/r' -- {1..9}""")
+        before = tree(caller.folder)
+        as_root('cp image cut; umount -l "$0"; mount -o loop cut "$0"')
+        assert len(before) == 59 and tree(caller.folder) == before
+    finally:
+        as_root('umount -l "$0"')
 
 
 # --- outside the directory ------------------------------------------------------------

@@ -1,6 +1,8 @@
 """A file's other names change only if the task provably wrote into it."""
 
 import os
+import tempfile
+from pathlib import Path
 
 import pytest
 
@@ -24,6 +26,16 @@ def test_without_proof_they_keep_their_contents_and_a_note_says_so(
     monkeypatch.setattr(workspace, "generation_of", lambda fd: b"")
     monkeypatch.setattr(inodes, "_is_tmpfs", lambda device: False)
     assert machine.trip("printf 2 >a", "a").notes == KEPT
+    assert tree(machine.directory) == {"a": "2", "b": "old"}
+
+
+@pytest.mark.parametrize(
+    "line", ["rm a; printf 2 >a", "sed -i s/old/1/ a; sed -i s/1/2/ a"]
+)
+def test_an_inode_number_that_a_disk_reuses_is_no_proof(machine, line):
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as disk:
+        machine.work = Path(disk)
+        machine.trip(line, "a")
     assert tree(machine.directory) == {"a": "2", "b": "old"}
 
 
