@@ -236,7 +236,7 @@ def short_tasks():
         ("loop of `run true`", loop % "true", 50),
         ("loop of `run uname`", loop % "uname", 50),
     )
-    programs = releases.checkout(releases.LATEST.commit), CHECKOUT
+    programs = releases.checkout(releases.V1_2.commit), CHECKOUT
     for count, cores in ((1, 2), (3, 1)):
         with ExitStack() as stack:
             old, new = (cluster(stack, count, cores, each)[0] for each in programs)
@@ -248,7 +248,7 @@ def short_tasks():
 
                 found = beside(partial(each_ms, old), partial(each_ms, new))
                 name = f"{count} x {cores} cores, {what}, ms for each task"
-                row(name, *found, releases.LATEST.commit, is_cost=True)
+                row(name, *found, releases.V1_2.commit, is_cost=True)
 
 
 def one_node_full():
@@ -515,7 +515,7 @@ def encryption():
         "`gzip -k` of 24 files of 3 MiB on all three, s",
         *(f"idle after that work: {each}, MiB" for each in idle_nodes),
     )
-    commit = releases.LATEST.commit
+    commit = releases.V1_2.commit
     old, new = (partial(one_round, x) for x in (releases.checkout(commit), CHECKOUT))
     old(), new()  # The first start in a folder compiles, and uses more memory.
     values, floors = beside(old, new)

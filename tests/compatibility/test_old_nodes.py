@@ -5,7 +5,7 @@ import pytest
 from tests.support import released_sessions
 from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import Member
-from tests.support.releases import LATEST, RELEASES, checkout
+from tests.support.releases import RELEASES, SINCE_1_2, checkout
 
 pytestmark = pytest.mark.slow
 TASK = "1K 1 1K true '' ''"
@@ -46,14 +46,15 @@ def test_a_node_at_its_default_place_is_found_used_and_stopped(release):
         until("the node has stopped", lambda: not node.is_up())
 
 
-def test_a_node_of_the_latest_release_serves_the_same_sessions_as_it_did(tmp_path):
+@pytest.mark.parametrize("release", SINCE_1_2, ids="{0.commit}".format)
+def test_a_node_of_a_release_serves_the_same_sessions_as_it_did(release, tmp_path):
     sessions = [
-        each for each in released_sessions.CURRENT if LATEST.commit in each.releases
+        each for each in released_sessions.CURRENT if release.commit in each.releases
     ]
     short_way = [s for s in sessions if s.title.startswith(("run ", "map ", "a pool "))]
     assert len(short_way) >= 5
     env = {"LEORONIC_HOME": "", "LEORONIC_CORES": "4"}
-    with Member(program=checkout(LATEST.commit), env=env) as node:
+    with Member(program=checkout(release.commit), env=env) as node:
         for number, session in enumerate(short_way):
             (tmp_path / str(number)).mkdir()
             released_sessions.play(session, node, CHECKOUT, tmp_path / str(number))

@@ -73,8 +73,9 @@ def options_of(node, function):
 @each_release
 def test_functions_and_their_options_are_still_in_the_help(old, new):
     assert len(helps(old)) > 20
-    for function in helps(old):
-        assert function in helps(new)[function]
+    for function, text in helps(old).items():
+        explained = function if function in text else text.split()[0]  # for an alias
+        assert explained in helps(new)[function]
         assert options_of(old, function) <= options_of(new, function), function
     assert "--priority" in options_of(old, "leoronic_add_task")
 
@@ -118,7 +119,8 @@ def abbreviations(node):
 @since_the_short_way
 def test_abbreviated_options_keep_their_meaning(old, new):
     accepted = abbreviations(old)
-    assert accepted["leoronic_map", "--p"] == "--priority"
+    assert ("leoronic_map", "--p") in accepted
+    assert accepted["leoronic_map", "--pri"] == "--priority"
     current = spelled_out(new, list(accepted))
     assert current.keys() == accepted.keys()
     # Where a new option has the same beginning, the abbreviation is an option itself.
@@ -186,8 +188,9 @@ def busy(commit, node_of):
 @each_release
 def test_json_fields_and_csv_columns_keep_their_order_and_types(busy):
     old = busy[0]
-    listings = [f for f in helps(old) if "--json" in helps(old)[f]]
-    assert {"leoronic_get_queue", "leoronic_nodes"} <= set(listings)
+    listings = {f for f in helps(old) if "--json" in helps(old)[f]}
+    listings.discard("leoronic_version")  # Its help refers to `nodes --json`.
+    assert {"leoronic_get_queue", "leoronic_nodes"} <= listings
     for function in listings:
         before, now = (json.loads(node.call(function, "--json")) for node in busy)
         assert list(now[0])[: len(before[0])] == list(before[0]), function

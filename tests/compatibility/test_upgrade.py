@@ -2,7 +2,7 @@
 
 The releases themselves write the state (support/releases.py). Crashes in a
 migration, damage and large queues are in node/store/test_migrations.py; maps, chains
-and named pools in test_upgraded_jobs.py.
+and named pools in test_upgraded_jobs.py; jobs in views in test_upgraded_views.py.
 """
 
 import signal
@@ -14,7 +14,7 @@ from node.version import FORMAT
 from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import Cluster, Member, await_component, await_equal
 from tests.support.released_state import INPUT, fill, upgrade
-from tests.support.releases import RELEASES, checkout
+from tests.support.releases import RELEASES, SINCE_1_2, checkout
 
 LONG_LIST = 1200  # format 1 wrote a list of over 1,000 tasks in several parts
 DEFAULT_HOME = {"LEORONIC_HOME": ""}
@@ -116,12 +116,13 @@ def test_tasks_of_the_short_way_deliver_their_results_after_an_upgrade(commit):
 
 
 @pytest.mark.slow
-def test_a_map_of_format_3_is_resumed_and_retried_with_its_variables_and_files():
+@pytest.mark.parametrize("release", SINCE_1_2, ids="{0.commit}".format)
+def test_a_map_is_resumed_and_retried_with_its_variables_and_files(release):
     line = "leoronic_map --name job --env N=5 'cat {}; echo $N; test {} = a' -- a b"
-    with Member(program=checkout("8dca517")) as node:
+    with Member(program=checkout(release.commit)) as node:
         assert node.sh("echo A >a; echo B >b; " + line)[:2] == (1, b"A\n5\nB\n5\n")
         upgrade(node)
-        assert (node.home / "format").read_text() == "4\n"
+        assert (node.home / "format").read_text() == "%d\n" % FORMAT
         (retried,) = node.call("leoronic_retry", "job").split()
         assert node.wait(retried) == 1 and node.output(retried) == b"B\n5\n"
         code, out, err = node.sh(line.replace("--name", "--resume --name"))

@@ -9,13 +9,13 @@ from tests.support import pool_scripts
 from tests.support.helpers import CHECKOUT, PATIENCE_S, until
 from tests.support.nodes import Member
 from tests.support.released_state import INPUT, upgrade
-from tests.support.releases import RELEASES, checkout
+from tests.support.releases import RELEASES, SINCE_1_2, checkout
 
 pytestmark = pytest.mark.slow
 since_the_short_way = pytest.mark.parametrize(
     "release", RELEASES[1:], ids="{0[0]}".format
 )
-since_jobs = pytest.mark.parametrize("release", RELEASES[2:], ids="{0[0]}".format)
+since_jobs = pytest.mark.parametrize("release", SINCE_1_2, ids="{0[0]}".format)
 
 
 @pytest.fixture

@@ -162,7 +162,8 @@ ask("submit", "--ids", "--home", os.getcwd(), line, "--", "unmounted", cwd=folde
 
 
 @pytest.mark.slow
-def test_a_named_pool_finds_the_results_of_the_latest_release(three, tmp_path):
+@pytest.mark.parametrize("release", releases.SINCE_1_2, ids="{0.commit}".format)
+def test_a_named_pool_finds_the_results_of_a_release(release, three, tmp_path):
     text = """
 import os
 from leoronic import Cluster
@@ -183,7 +184,7 @@ with Cluster("listing") as pool:
     (folder / "link").symlink_to("lib/c.py")
     (folder / "large").write_bytes(bytes(2 << 20))
     (folder / ".leoronicignore").write_text("*.log\n")
-    for program in releases.checkout(releases.LATEST.commit), CHECKOUT:
+    for program in releases.checkout(release.commit), CHECKOUT:
         found = run(three.nodes[0], folder, text, program=program, LEDGER=str(ledger))
         assert found == "[2, 3, 4]\n"
         assert sorted(ledger.read_text().split()) == ["0", "1", "2"]

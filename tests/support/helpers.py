@@ -42,12 +42,12 @@ class Told(list):
         return [args for method, args in self if method == name]
 
 
-def copy_program(to):
+def copy_program(to, source=CHECKOUT):
     """Copy the program to a folder that does not exist yet; return that folder.
 
     Cached bytecode is copied too, because compiling takes most of a first start.
     """
-    shutil.copytree(str(CHECKOUT), str(to), ignore=_not_copied)
+    shutil.copytree(str(source), str(to), ignore=_not_copied)
     return to
 
 

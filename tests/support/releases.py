@@ -3,7 +3,8 @@
     with Member(program=checkout("aaea8d9")) as old:
         old.add("echo hi")
 
-A new release is one more row of RELEASES.
+A new release is one more row of RELEASES, and is named in the headings of
+compatibility/released_face.txt.
 """
 
 import atexit
@@ -23,8 +24,10 @@ class Release(NamedTuple):
     format: int  # of the state directory that it writes
 
 
-RELEASES = (Release("aaea8d9", 1), Release("da2bdfe", 2), Release("8dca517", 3))
-LATEST = RELEASES[-1]
+V1_2, V1_3 = Release("8dca517", 3), Release("8d4505f", 4)
+RELEASES = (Release("aaea8d9", 1), Release("da2bdfe", 2), V1_2, V1_3)
+SINCE_1_2 = RELEASES[RELEASES.index(V1_2) :]  # They have jobs and `update`.
+SINCE_1_3 = RELEASES[RELEASES.index(V1_3) :]  # They have views.
 
 
 @functools.lru_cache(maxsize=None)

@@ -14,7 +14,7 @@ import pytest
 from node import program
 from tests.support.helpers import copy_program, processes_of, until
 from tests.support.nodes import Member
-from tests.support.releases import LATEST, checkout
+from tests.support.releases import checkout
 
 # Appended to a module. The process kills itself before a chosen call that changes the
 # disk or starts a process; `kill point` beside the program's folder says which.
@@ -82,10 +82,10 @@ def newer_version(folder):
     return folder
 
 
-def of_latest_release(node):
-    """Give a node its own copy of the latest release."""
+def give_release(node, release):
+    """Give a node its own copy of a release."""
     node.program = node.top / "program"
-    shutil.copytree(str(checkout(LATEST.commit)), str(node.program))
+    shutil.copytree(str(checkout(release.commit)), str(node.program))
 
 
 def files_of(folder):

@@ -24,7 +24,7 @@ from pathlib import Path
 from records.ways import Way
 from tests.support import requires
 from tests.support.bare_lan import PATH, USERS
-from tests.support.helpers import copy_program, until
+from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.netlab import run
 from tests.support.nodes import start_at_once
 from tests.support.real_ghosts import Ghost, GhostCluster
@@ -60,10 +60,10 @@ def give_to(uid, top):
 
 
 @contextmanager
-def _machine(node, user, anns_home):
+def machine_for(node, user, anns_home, program):
     """Move a node that has not started to a new machine, as this user's."""
     uid, home = USERS[user], anns_home if user == "ann" else "/home/bob"
-    node.program = copy_program(node.top / "leoronic folder")
+    node.program = copy_program(node.top / "leoronic folder", program)
     node.env.update(HOME=str(home), USER=user, PATH=PATH, LEORONIC_PYTHON=PYTHON)
     give_to(uid, node.top)
     boot = ["unshare", "--mount", "--propagation", "slave", "sh", "-c", BOOT, "sh"]
@@ -93,6 +93,7 @@ class UserCluster(GhostCluster):
     def __init__(self, way, top):
         super().__init__(1 if way is Way.LOCAL else 2, 0)
         self.top, self.worker, self.home = top, self.nodes[0], self.nodes[-1]
+        self.worker.env["LEORONIC_TAGS"] = "worker"
 
     def start(self):
         start_at_once(self.nodes)
@@ -121,8 +122,8 @@ class UserCluster(GhostCluster):
 
 
 @contextmanager
-def user_cluster(way):
-    """Start the cluster for a way."""
+def user_cluster(way, program=CHECKOUT):
+    """Start the cluster for a way. Each machine gets a copy of the program."""
     has_own_mounts = os.environ.get("TESTS_MOUNTS") == os.readlink("/proc/self/ns/mnt")
     requires.as_root(has_own_mounts, "needs the mount namespace that tests/run makes")
     requires.as_root(os.path.exists("/dev/fuse"), "needs FUSE")
@@ -130,9 +131,11 @@ def user_cluster(way):
     with ExitStack() as stack:
         cluster = UserCluster(way, stack.enter_context(_home_directory()))
         give_to(USERS["ann"], cluster.top)
-        stack.enter_context(_machine(cluster.home, "ann", cluster.top))
+        stack.enter_context(machine_for(cluster.home, "ann", cluster.top, program))
         if way is not Way.LOCAL:
-            stack.enter_context(_machine(cluster.worker, "bob", cluster.top))
+            stack.enter_context(
+                machine_for(cluster.worker, "bob", cluster.top, program)
+            )
         if way is Way.DIRECTORY:
             cluster.worker.prefix += ["setarch", "linux32"]
         if way is Way.PLAIN:

@@ -8,13 +8,15 @@ import time
 
 import pytest
 
+from node.version import PROTOCOL
 from tests.support import netlab
 from tests.support.figures import within
 from tests.support.helpers import COOKIE, PATIENCE_S
 from tests.support.link_pairs import PASSPHRASE
 from tests.support.netlab import lab
 from tests.support.nodes import await_component, until
-from tests.support.updates import of_latest_release
+from tests.support.releases import V1_2
+from tests.support.updates import give_release
 
 __all__ = ["lab"]
 
@@ -157,12 +159,15 @@ def test_both_sides_of_a_partition_keep_working_and_agree_soon_after_it_heals(la
 def test_a_node_of_1_2_and_this_version_explain_why_they_do_not_link(lab, cookie):
     lan = lab(3, is_up=False)
     old, *new = lan.nodes
-    of_latest_release(old)
+    give_release(old, V1_2)
     for node in lan.nodes:
         node.give_cookie(cookie)
     old.start()
     lan.start(new)
-    for node, other, text in ((old, new[0], "version 11"), (new[0], old, "1.2")):
+    for node, other, text in (
+        (old, new[0], f"version {PROTOCOL}"),
+        (new[0], old, "1.2"),
+    ):
         expected = other.address + " is not a node of this cluster: it speaks"
         for verb in ("nodes", "doctor"):
 

@@ -20,7 +20,7 @@ from tests.support import requires
 from tests.support.distant_worker import unshare_command
 from tests.support.helpers import until
 from tests.support.nodes import Cluster, Member
-from tests.support.releases import LATEST, checkout
+from tests.support.releases import V1_2, checkout
 from tests.support.tiers import slow_except
 from tests.support.unalike_cases import CASES, check_case
 
@@ -414,8 +414,8 @@ def test_every_change_of_a_variable_is_seen_whatever_the_shells_options(cluster,
 
 
 @pytest.mark.slow
-def test_the_functions_of_the_latest_release_still_get_their_programs_checked(cluster):
-    utilities = checkout(LATEST.commit) / "leoronic_utilities"
+def test_the_functions_of_version_1_2_still_get_their_programs_checked(cluster):
+    utilities = checkout(V1_2.commit) / "leoronic_utilities"
     code, out, err = cluster.sh(
         f"source {shlex.quote(str(utilities))}; export A=1; "
         "leoronic_map 'echo x$A | figures | wc -c; : {}' -- {1..6}"

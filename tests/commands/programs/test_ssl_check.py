@@ -7,7 +7,8 @@ import pytest
 from tests.support.helpers import CHECKOUT, until
 from tests.support.interpreters import python_without_ssl
 from tests.support.nodes import Cluster
-from tests.support.updates import Ghost, append, files_of, of_latest_release
+from tests.support.releases import V1_2
+from tests.support.updates import Ghost, append, files_of, give_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 NEW = quote(str(CHECKOUT))
@@ -32,7 +33,7 @@ def old(tmp_path_factory):
     python = python_without_ssl(tmp_path_factory.mktemp("python"))
     ghost = cluster.node("127.0.0.31", kind=Ghost, env={"LEORONIC_PYTHON": python})
     for node in cluster.all:
-        of_latest_release(node)
+        give_release(node, V1_2)
     with cluster:
         cluster.nodes[0].add(cluster.ledger.task("t", gated=True))
         until("it runs", cluster.ledger.running)
@@ -74,7 +75,7 @@ def test_a_node_that_takes_no_task_is_checked_too(old):
 def test_an_update_that_is_killed_after_the_check_leaves_the_nodes_working(folder):
     cluster = Cluster(1, env={"LEORONIC_CORES": "1"})
     (comrade,) = cluster.nodes
-    of_latest_release(comrade)
+    give_release(comrade, V1_2)
     append(comrade.program / "commands/nodes.py", KILL_AT_DRAIN)
     with cluster:
         comrade.add(cluster.ledger.task("t", gated=True))
@@ -92,7 +93,7 @@ def test_an_update_that_is_killed_after_the_check_leaves_the_nodes_working(folde
 def test_a_new_ghost_among_comrades_of_1_2_explains_why_it_has_none():
     cluster = Cluster(1)
     (comrade,), ghost = cluster.nodes, cluster.node("127.0.0.31", kind=Ghost)
-    of_latest_release(comrade)
+    give_release(comrade, V1_2)
     with cluster:
         ghost.launch()
         until("it reports its dial", lambda: "does not encrypt" in ghost.printed())

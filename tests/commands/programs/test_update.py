@@ -14,7 +14,7 @@ from node.update.sources import Sources
 from node.version import VERSION
 from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.nodes import Cluster, Member
-from tests.support.releases import LATEST
+from tests.support.releases import SINCE_1_2, SINCE_1_3, V1_2
 from tests.support.updates import (
     Ghost,
     adding,
@@ -22,12 +22,13 @@ from tests.support.updates import (
     archive_of,
     edit,
     files_of,
+    give_release,
     newer_version,
-    of_latest_release,
     order_update,
 )
 
 pytestmark = pytest.mark.timeout(300)
+each_release = pytest.mark.parametrize("release", SINCE_1_2, ids="{0.commit}".format)
 OWN_LINES = b"\tgreet() {\n\t\tleoronic_add_tag mine\n}\n\tgreet\n"
 # Appended to comrade.py: on one node, it wrecks the real state and then fails.
 BAD_MIGRATION = """
@@ -79,11 +80,12 @@ def is_new(comrade):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_a_running_cluster_of_the_latest_release_is_updated_with_its_ghost():
+@each_release
+def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release):
     cluster = Cluster(2, env={"LEORONIC_CORES": "1"})
     ghost, first = cluster.node("127.0.0.31", kind=Ghost), cluster.nodes[0]
     for node in cluster.all:
-        of_latest_release(node)
+        give_release(node, release)
     (first.program / "commands/mine.py").write_text("mine")
     # The release's Python clients stay, for scripts that are still running.
     released = program.list_files(str(first.program))
@@ -105,9 +107,10 @@ def test_a_running_cluster_of_the_latest_release_is_updated_with_its_ghost():
         assert [row["version"] for row in ready] == [VERSION] * 3
         until("all tasks are known", lambda: first.states().keys() >= set(added))
         assert not [task for task in first.states() if task.startswith("ssl-check")]
-        # A ghost of that release may stop after its comrade, and so lose its run.
+        # A ghost of 1.2 may stop after its comrade, and so lose its run.
         attempts = {line.task: line.attempt for line in cluster.ledger.lines("end")}
-        assert attempts.pop(on_ghost) <= 2 and set(attempts.values()) == {1}
+        assert attempts.pop(on_ghost) <= (2 if release is V1_2 else 1)
+        assert set(attempts.values()) == {1}
         for node in cluster.all:
             until(
                 "it has cleaned up",
@@ -130,9 +133,9 @@ def test_a_running_cluster_of_the_latest_release_is_updated_with_its_ghost():
 
 
 @pytest.mark.slow
-def test_the_latest_release_loses_no_task_when_its_trial_of_a_version_fails(tmp_path):
+def test_version_1_2_loses_no_task_when_its_trial_of_a_version_fails(tmp_path):
     new, node = copy_program(tmp_path / "new"), Member()
-    of_latest_release(node)
+    give_release(node, V1_2)
     edit(new / "leoronic", r"^prepare$", SLOW_TRIAL)
     (tmp_path / "archive").write_bytes(program.archive(str(new)))
     with node:
@@ -141,13 +144,27 @@ def test_the_latest_release_loses_no_task_when_its_trial_of_a_version_fails(tmp_
         until("the trial node is up", (node.top / "trying").exists, 200)
         code, out, err = node.ask("add", "--no-send", "true")
         assert (code, out) == (3, b"") and b"nothing was done" in err
-        assert (node.home / "format").read_text() == "%d\n" % LATEST.format
+        assert (node.home / "format").read_text() == "%d\n" % V1_2.format
         with pytest.raises(ConnectionRefusedError):  # Nor can another node reach it.
             socket.create_connection((node.address, node.port))
         (node.top / "trying").unlink()
         until("it is back", lambda: node.ask("get_queue")[0] == 0)
         assert "staying on the old version" in node.printed()
         assert files_of(node.program) == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", SINCE_1_3, ids="{0.commit}".format)
+def test_a_release_keeps_its_format_and_tasks_when_a_migration_fails(release, tmp_path):
+    new, node = copy_program(tmp_path / "new"), Member("127.0.0.11")
+    give_release(node, release)
+    append(new / "comrade.py", BAD_MIGRATION % node.address)
+    with node:
+        before, task = files_of(node.program), node.add("true", "worker:tag later")
+        code, _, err = node.ask("update", str(new), timeout=200)
+        assert code == 1 and b"the migration went wrong" in err
+        assert (node.home / "format").read_text() == "%d\n" % release.format
+        assert (files_of(node.program), node.states()) == (before, {task: "waiting"})
 
 
 @pytest.mark.slow

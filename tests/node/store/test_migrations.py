@@ -28,10 +28,11 @@ from records.encoding import decode, text_of
 from tests.support.helpers import until
 from tests.support.nodes import Member
 from tests.support.released_state import INPUT, fill
-from tests.support.releases import checkout
+from tests.support.releases import SINCE_1_2, checkout
 
 # `start` in this file supplies the last step: a kill just after the migration.
 MIGRATING = {migrations.__file__, format1_import.__file__, disk.__file__, __file__}
+RENUMBERED = [f"format {release.format}" for release in SINCE_1_2]  # with equal records
 WRITES = re.compile(
     r"os\.(rename|replace|mkdir|rmdir|\w*link)|db\.execute|\.(create|finish)"
 )
@@ -68,11 +69,12 @@ def stored(tmp_path_factory):
     with Member(program=checkout("da2bdfe")) as node:
         fill(node)
         save(node, "format 2/home", "both/home")
-    with Member(program=checkout("8dca517")) as node:
-        fill(node)
-        chain = "leoronic_map --name a 'seq {} >{}' -- 1 2 && leoronic_add --after a"
-        assert node.sh(chain + " --on go cat 1 2")[0] == 0
-        save(node, "format 3/home")
+    for release in SINCE_1_2:
+        with Member(program=checkout(release.commit)) as node:
+            fill(node)
+            chain = "leoronic_map --name a 'seq {} >{}' -- 1 2 && "
+            assert node.sh(chain + "leoronic_add --after a --on go cat 1 2")[0] == 0
+            save(node, f"format {release.format}/home")
     return {folder.name: folder for folder in top.iterdir()}
 
 
@@ -139,7 +141,7 @@ def start_and_die(top, step):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name", ["format 1", "format 2", "format 3", "former", "set aside", "both"]
+    "name", ["format 1", "format 2", *RENUMBERED, "former", "set aside", "both"]
 )
 def test_a_kill_at_any_step_of_a_migration_loses_nothing(copy_of, name):
     whole, _ = start(copy_of(name))
@@ -153,7 +155,7 @@ def test_a_kill_at_any_step_of_a_migration_loses_nothing(copy_of, name):
         assert found == whole, step
         assert not list(top.glob("home/damaged-*")), (step, notices)
         step += 1
-    assert step >= (2 if name == "format 3" else 5)  # Its records are kept as they are.
+    assert step >= (2 if name in RENUMBERED else 5)
 
 
 @pytest.mark.slow

@@ -8,7 +8,7 @@ import pytest
 
 from node.tls.cookie_keys import key_of
 from tests.support.link_pairs import PASSPHRASE, SECRET, Pair, client, server
-from tests.support.releases import LATEST, checkout
+from tests.support.releases import V1_2, checkout
 
 
 def test_a_cookie_that_a_node_created_is_not_stretched():
@@ -29,9 +29,9 @@ def test_any_other_cookie_is_stretched_before_anything_is_derived_from_it():
 
 
 @pytest.mark.slow
-def test_the_unstretched_fingerprint_is_what_the_latest_release_broadcasts():
+def test_the_unstretched_fingerprint_is_what_version_1_2_broadcasts():
     for cookie in (SECRET, PASSPHRASE):
         script = f"from node import wire; print(wire.fingerprint({cookie!r}).hex())"
-        folder = str(checkout(LATEST.commit))
+        folder = str(checkout(V1_2.commit))
         theirs = subprocess.check_output([sys.executable, "-Bc", script], cwd=folder)
         assert key_of(cookie).unstretched_fingerprint.hex() == theirs.decode().strip()
