@@ -21,11 +21,9 @@ SYSTEM = Path(__file__).parents[1] / "system"
 # Every seventh line is typed on a ghost's machine. The number shares no factor with the
 # steps by which the tiers choose lines, so each tier has both kinds.
 GHOST_EVERY = 7
-NEEDED = {"cc", "make", "patch", "git"}
+NEEDED = set("cc cmake gcov git make patch sqlite3 unzip zip".split())
 # These are too large to demand, so their lines are skipped in CI too.
-OPTIONAL = set(
-    "cmake gcov gnuplot pandoc pdflatex pytest-3 Rscript sqlite3 unzip zip".split()
-)
+OPTIONAL = {"gnuplot", "pandoc", "pdflatex", "pytest-3", "Rscript"}
 
 
 def _lines(text):
@@ -40,9 +38,8 @@ IN_DIRECTORY, NEED_A_VIEW = map(
 OWN_FILES = IN_DIRECTORY + NEED_A_VIEW
 ALL_LINES = AS_LOCAL + OWN_FILES
 
-# What CI has time for. The laboratory runs the other lines.
-CI_WITHOUT_VIEWS = AS_LOCAL + IN_DIRECTORY[::8]
-CI_WITH_VIEWS = ALL_LINES[::10]
+# Root mounts views without a user namespace. The laboratory runs the other lines so.
+CI_AS_ROOT = ALL_LINES[::10]
 
 # For the lines of own_files.txt; the top of that file describes the functions.
 PREPARE = r"""
@@ -160,7 +157,7 @@ def check_line(line, machine, folder, env=None, owner=None):
         shutil.rmtree(str(top))
         create_files(top / "work")
         for path in [top, *top.rglob("*")] if owner is not None else ():
-            os.lchown(str(path), owner, owner)
+            os.lchown(str(path), owner, owner if os.geteuid() == 0 else -1)
         script = prepare + definitions + line
         code, out, err = machine.sh(script, 120, cwd=top / "work", env=env)
         return code, out, err.decode(errors="replace"), tree(top)
@@ -178,3 +175,9 @@ def check_distant_line(line, cluster):
     """Check a line on a cluster of distant_worker.py."""
     env = cluster.at_ghost if is_typed_at_a_ghost(line) else None
     check_line(line, cluster.home, cluster.top, env)
+
+
+def check_callers_line(line, caller):
+    """Check a line with a caller of every_way.py."""
+    env = caller.at_ghost if is_typed_at_a_ghost(line) else None
+    check_line(line, caller.node, caller.top, env, caller.uid)

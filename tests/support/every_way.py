@@ -110,12 +110,7 @@ class Caller:
 
     def reset(self):
         """Leave the cluster as the next test needs it."""
-        left = [
-            row["id"]
-            for row in self.node.rows()
-            if row["state"] in ("waiting", "running")
-        ]
-        self.node.sh("".join(f"leoronic_cancel {x}\n" for x in left) + "leoronic_clean")
+        self.node.sh("leoronic_cancel --yes all; leoronic_clean")
         ready = [self.worker.address]
         if self.node.ready() != ready:
             self.node.sh(f"leoronic_drain; leoronic_undrain {self.worker.address}")

@@ -11,7 +11,8 @@ import pytest
 from tests.support.helpers import CHECKOUT
 
 PACKAGES = {  # on Debian, where the name differs
-    **{"cc": "gcc", "ip": "iproute2", "getfacl": "acl", "setfacl": "acl"},
+    **{"cc": "gcc", "gcov": "gcc"},
+    **{"ip": "iproute2", "getfacl": "acl", "setfacl": "acl"},
     **{"mkfs.exfat": "exfatprogs", "mount.exfat-fuse": "exfat-fuse"},
     "convert": "imagemagick",
     "/usr/bin/python3": "python3",

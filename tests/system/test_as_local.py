@@ -1,26 +1,40 @@
-"""Ordinary command lines give the same result locally and on a distant node.
+"""Ordinary command lines give the same result locally and in every way.
 
-The node cannot see the directory, except through a view. support/as_local.py has the
-comparison, and lab/test_remaining_lines.py runs the lines that are left out here.
+support/as_local.py has the comparison. lab/test_views.py runs the same lines on
+machines that have only Python.
 """
 
 import pytest
 
+from records.ways import Way
 from tests.support import as_local
 from tests.support.distant_worker import distant_cluster
-from tests.support.tiers import slow_except
 
 QUICK = as_local.AS_LOCAL[::6]
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with distant_cluster(tmp_path_factory, first=101) as started:
-        yield started
+def can_run(way, line):
+    """Return whether a way takes a line's tasks; if not, they wait for a better one."""
+    if way is Way.DIRECTORY and "R ./prog" in line:  # of another architecture
+        return False
+    return way.has_callers_programs or line not in as_local.NEED_A_VIEW
+
+
+CASES = [
+    pytest.param(
+        way,
+        line,
+        id=f"{way.value}: {line}",
+        marks=() if way is Way.PLAIN and line in QUICK else pytest.mark.slow,
+    )
+    for way in Way
+    for line in as_local.ALL_LINES
+    if can_run(way, line)
+]
 
 
 @pytest.fixture(scope="module")
-def cluster_with_views(tmp_path_factory):
+def cluster_of_root(tmp_path_factory):
     with distant_cluster(tmp_path_factory, first=103, views=True) as started:
         yield started
 
@@ -30,14 +44,12 @@ def test_there_are_enough_cases():
     assert len(set(as_local.OWN_FILES)) >= 70
 
 
-@pytest.mark.parametrize("line", slow_except(as_local.CI_WITHOUT_VIEWS, *QUICK))
-def test_a_line_has_the_same_result_on_a_node_as_in_a_local_bash(cluster, line):
-    as_local.check_distant_line(line, cluster)
+@pytest.mark.parametrize("way, line", CASES)
+def test_a_line_has_the_same_result_as_in_a_local_bash(caller, line):
+    as_local.check_callers_line(line, caller)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("line", as_local.CI_WITH_VIEWS)
-def test_a_line_has_the_same_result_in_a_view_as_in_a_local_bash(
-    cluster_with_views, line
-):
-    as_local.check_distant_line(line, cluster_with_views)
+@pytest.mark.parametrize("line", as_local.CI_AS_ROOT)
+def test_a_line_has_the_local_result_in_roots_view(cluster_of_root, line):
+    as_local.check_distant_line(line, cluster_of_root)

@@ -55,6 +55,44 @@ def test_results_that_differ_only_in_case_are_all_kept(tmp_path):
     assert sorted(found.values()) == list("1234") and len(notes) == 2
 
 
+@pytest.mark.parametrize(
+    "name, words, expected",
+    [
+        ("a.JPG", "--mirror mv a.JPG a.jpg", "a.jpg"),
+        ("a.jpg", "--mirror mv a.jpg A.JPG", "A.JPG"),
+        ("\u00c9.jpg", "--mirror mv \u00c9.jpg \u00e9.jpg", "\u00e9.jpg"),
+        ("Trip/a", "--mirror 'for d in T*; do mv $d ${d,}; done'", "trip/a"),
+        ("A", "mv A a", "A"),
+    ],
+)
+def test_a_change_of_case_leaves_one_file_in_every_way(caller, name, words, expected):
+    disk = caller.exfat_folder()
+    write(disk, **{name: "photo"})
+    code, _, err = caller.sh("leoronic_run " + words, disk)
+    assert (code, tree(disk)) == (0, {expected: "photo"}), err
+
+
+@pytest.mark.parametrize(
+    "line, texts, message",
+    [
+        ("printf 2 >X; rm x", "2", ""),
+        ("cp x X; printf 2 >x; printf 3 >y; printf 4 >Y", "1234", "y.1"),
+    ],
+)
+def test_no_spelling_destroys_another_in_any_way(caller, line, texts, message):
+    disk = caller.exfat_folder()
+    write(disk, x="1")
+    code, _, err = caller.sh(f"leoronic_run --mirror '{line}'", disk)
+    assert (code, sorted(tree(disk).values())) == (0, [*texts]) and message in err, err
+
+
+def test_a_folder_that_is_named_in_two_spellings_stays_with_a_message(caller):
+    disk = caller.exfat_folder()
+    write(disk, Trip__a="photo")
+    _, _, err = caller.sh("leoronic_run --mirror mv Trip trip", disk)
+    assert tree(disk)["Trip/a"] == "photo" and "not empty" in err, err
+
+
 def test_a_worker_whose_disk_has_no_modes_opens_no_result_to_others(tmp_path):
     runner = RoundTrips(tmp_path)
     write(runner.directory, secret="1", public="1")

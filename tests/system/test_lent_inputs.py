@@ -1,31 +1,22 @@
-"""Large inputs that a view reads from the store behave like local files."""
+"""Large inputs, which a view reads from the store, behave like local files."""
 
 import os
 import shutil
 import subprocess
-import tempfile
-from pathlib import Path
 
 import pytest
 
 from node.contents.content_store import digest_of
 from node.view.lending import LENT_BYTES_MIN
-from tests.support.distant_worker import distant_cluster
+from tests.support.every_way import VIEWS, in_ways
 
 pytestmark = pytest.mark.slow
 SIZE = LENT_BYTES_MIN + 12345
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with distant_cluster(tmp_path_factory, first=151, views=True) as started:
-        yield started
-
-
 @pytest.fixture
-def work(cluster):
-    top = Path(tempfile.mkdtemp(dir=str(cluster.top)))
-    top.chmod(0o755)
+def work(caller):
+    top = caller.top
     (top / "work/part").mkdir(parents=True)
     (top / "work/whole").mkdir()
     for name in ("big", "part/big", "part/other", "whole/big"):
@@ -53,42 +44,44 @@ def files_of(top):
         "perl -e 'rename q(whole), q(renamed) or exit 1'; ls whole/big 2>&1 | wc -l",
     ],
 )
-def test_a_line_gives_its_local_result(cluster, work, line):
+def test_a_line_gives_its_local_result(caller, work, line):
     local = work.with_name("local")
     shutil.copytree(str(work), str(local))
     expected = subprocess.check_output(["bash", "-c", line], cwd=str(local)).decode()
     (work.parent / "line").write_text(line)
-    code, out, err = cluster.sh('leoronic_run --mirror "$(<../line)"', work)
+    code, out, err = caller.sh('leoronic_run --mirror "$(<../line)"', work)
     assert (code, out) == (0, expected), err
     assert files_of(work) == files_of(local)
 
 
-def test_tasks_see_the_version_of_the_add_and_not_each_others_writes(cluster, work):
+def test_tasks_see_the_version_of_the_add_and_not_each_others_writes(caller, work):
     before = subprocess.check_output(["cksum", "big"], cwd=str(work)).decode()
     script = (
-        f"leoronic_drain {cluster.worker.address}\n"
+        f"leoronic_drain {caller.worker.address}\n"
         "leoronic_map --no-wait --name later --results none "
         "'cksum big; echo {} >>big' -- 1 2 3 4 5 >&2; echo new >big\n"
-        f"leoronic_undrain {cluster.worker.address}; leoronic_wait later >&2\n"
+        f"leoronic_undrain {caller.worker.address}; leoronic_wait later >&2\n"
         "leoronic_get_output later"
     )
-    code, out, err = cluster.sh(script, work)
+    code, out, err = caller.sh(script, work)
     assert (code, out) == (0, before * 5), err
 
 
-def test_only_an_input_that_is_written_gets_a_copy(cluster, work):
+@in_ways(*VIEWS)
+def test_only_an_input_that_is_written_gets_a_copy(caller, work):
     size = SIZE + 1  # The workspaces of other tests may still be there.
     for name in ("big", "part/big"):
         os.truncate(str(work / name), size)
-    find = f"find '{cluster.worker.directory}' -path '*/upper/*' -size {size}c"
+    find = f"find '{caller.worker.directory}' -path '*/upper/*' -size {size}c"
     (work / "count").write_text(find)
     line = "cat big part/big | wc -c; sh count | wc -l; exec 3<>big; sh count | wc -l"
-    code, out, err = cluster.sh(f"leoronic_run '{line}'", work)
+    code, out, err = caller.sh(f"leoronic_run '{line}'", work)
     assert (code, out.split()) == (0, [str(2 * size), "0", "1"]), err
 
 
-def test_an_input_that_leaves_the_store_during_a_run_is_fetched(cluster, work):
+@in_ways(*VIEWS)
+def test_an_input_that_leaves_the_store_during_a_run_is_fetched(caller, work):
     digest = digest_of((work / "big").read_bytes())
     (work / "evict").write_text(f'rm "$LEORONIC_HOME/files/{digest}"')
-    code, out, err = cluster.sh("leoronic_run 'sh evict && sha256sum big'", work)
+    code, out, err = caller.sh("leoronic_run 'sh evict && sha256sum big'", work)
     assert (code, out.split()) == (0, [digest, "big"]), err

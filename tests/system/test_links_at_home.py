@@ -1,4 +1,4 @@
-"""Commands that use links out of the directory, on a node that lacks their targets."""
+"""Commands that use links out of the directory, in every way."""
 
 import os
 import shlex
@@ -6,7 +6,6 @@ import subprocess
 
 import pytest
 
-from tests.support.distant_worker import distant_cluster
 from tests.support.round_trips import tree, write
 from tests.support.tiers import slow_except
 
@@ -47,12 +46,6 @@ LEAVING_THE_TARGETS = [
 ]
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with distant_cluster(tmp_path_factory, first=141) as started:
-        yield started
-
-
 def directory(top):
     """Make `home`, with links into `raw` beside it."""
     home = top / "home"
@@ -71,10 +64,10 @@ def described(top):
     }
 
 
-def both_ways(cluster, line, name):
-    here, there = cluster.top / f"here {name}", cluster.top / f"there {name}"
+def here_and_there(caller, line):
+    here, there = caller.top / "here", caller.top / "there"
     subprocess.run(["bash", "-c", line], cwd=str(directory(here)), check=True)
-    code, _, err = cluster.sh(
+    code, _, err = caller.sh(
         f"leoronic_run --mirror {shlex.quote(line)}", directory(there)
     )
     assert code == 0, err
@@ -82,8 +75,8 @@ def both_ways(cluster, line, name):
 
 
 @pytest.mark.parametrize("line", slow_except(AS_LOCAL, *AS_LOCAL[::3]))
-def test_links_and_their_targets_end_up_as_after_a_local_bash(cluster, line):
-    here, there, err = both_ways(cluster, line, AS_LOCAL.index(line))
+def test_links_and_their_targets_end_up_as_after_a_local_bash(caller, line):
+    here, there, err = here_and_there(caller, line)
     assert described(there) == described(here), err
 
 
@@ -91,40 +84,40 @@ def test_links_and_their_targets_end_up_as_after_a_local_bash(cluster, line):
     "line", slow_except(LEAVING_THE_TARGETS, *LEAVING_THE_TARGETS[::3])
 )
 def test_targets_that_a_local_bash_would_not_reach_stay_and_the_user_is_told(
-    cluster, line
+    caller, line
 ):
-    here, there, err = both_ways(cluster, line, f"-{LEAVING_THE_TARGETS.index(line)}")
+    here, there, err = here_and_there(caller, line)
     assert described(here / "raw").items() <= described(there / "raw").items(), err
     assert "behind a link" in err or "data was replaced" in err
 
 
-def test_a_script_writes_through_a_link_and_the_previous_version_is_kept(cluster):
-    home = directory(cluster.top / "script")
+def test_a_script_writes_through_a_link_and_the_previous_version_is_kept(caller):
+    home = directory(caller.top / "script")
     write(home, w="echo 2 >data/a; echo 2 >in")
-    code, _, err = cluster.sh("leoronic_run bash w", home)
+    code, _, err = caller.sh("leoronic_run bash w", home)
     raw = tree(home.parent / "raw")
     assert (code, raw["a"], raw["g"]) == (0, "2\n", "2\n"), err
     assert raw["a.~1~"] == raw["g.~1~"] == "1" and f"{home.parent}/raw/a.~1~" in err
 
 
-def test_a_chain_writes_through_a_link_or_replaces_it(cluster):
-    home = directory(cluster.top / "chain")
+def test_a_chain_writes_through_a_link_or_replaces_it(caller):
+    home = directory(caller.top / "chain")
     script = """
         leoronic_add --name first 'echo 2 >>in'
         leoronic_add --name second --after first 'echo 3 >>in'
         leoronic_run --after second 'sed -i s/3/4/ in'
     """
-    code, _, err = cluster.sh(script, home)
+    code, _, err = caller.sh(script, home)
     found = tree(home.parent)
     assert (code, found["raw/g"], found["home/in"]) == (0, "12\n3\n", "12\n4\n"), err
     assert not [name for name in found if "~" in name or name.endswith(".1")]
 
 
 @pytest.mark.slow
-def test_a_task_writes_through_hundreds_of_links(cluster):
-    top = cluster.top / "many"
+def test_a_task_writes_through_hundreds_of_links(caller):
+    top = caller.top / "many"
     write(top, home__own="", **{f"raw/f{number}": "1" for number in range(200)})
     for path in (top / "raw").iterdir():
         (top / "home" / path.name).symlink_to(path)
-    code, _, err = cluster.sh("leoronic_run 'echo 2 | tee -a f*'", top / "home")
+    code, _, err = caller.sh("leoronic_run 'echo 2 | tee -a f*'", top / "home")
     assert (code, list(tree(top / "raw").values())) == (0, ["12\n"] * 200), err

@@ -1,12 +1,10 @@
-"""Scripts that keep a file open while tasks on a distant node change it."""
+"""Scripts that keep a file open while tasks change it, in every way."""
 
 import os
 import subprocess
 
 import pytest
 
-from tests.support.distant_worker import distant_cluster
-from tests.support.pool_scripts import begin, run
 from tests.support.round_trips import tree
 
 LOCAL = "from concurrent.futures import ProcessPoolExecutor as Pool\n"
@@ -59,46 +57,49 @@ if __name__ == "__main__":
 """
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with distant_cluster(tmp_path_factory, first=191) as started:
-        yield started
-
-
 @pytest.fixture
-def home(cluster, tmp_path):
-    (cluster.top / tmp_path.name).mkdir()
-    return cluster.top / tmp_path.name
+def home(caller):
+    return caller.folder
+
+
+def run(caller, folder, text, mode):
+    """Run a script, which must succeed; return its pid, stdout and stderr."""
+    folder.mkdir(exist_ok=True)
+    (folder / "script.py").write_text(text.replace("MODE", repr(mode)))
+    env = {"PYTHONPATH": str(caller.node.program / "python")}
+    script = 'echo $$; exec "$LEORONIC_PYTHON" -B script.py'
+    code, out, err = caller.sh(script, folder, env=env)
+    assert code == 0, err
+    return (*out.split("\n", 1), err)
 
 
 @pytest.mark.parametrize("text", [LOG, DATABASE, MAPPING], ids=["log", "db", "mapping"])
-def test_a_script_ends_with_the_file_of_a_process_pool(cluster, home, tmp_path, text):
-    expected = run(cluster.home, tmp_path, LOCAL + text, MODE="a")
-    assert run(cluster.home, home, OURS + text, MODE="a") == expected
-    assert sorted(os.listdir(str(home))) == sorted(os.listdir(str(tmp_path)))
+def test_a_script_ends_with_the_file_of_a_process_pool(caller, home, text):
+    local = caller.top / "local"
+    _, expected, _ = run(caller, local, LOCAL + text, "a")
+    _, out, err = run(caller, home, OURS + text, "a")
+    assert out == expected, err
+    assert sorted(os.listdir(str(home))) == sorted(os.listdir(str(local)))
 
 
-def test_a_script_is_told_why_a_result_is_beside_its_log(cluster, home):
-    with begin(cluster.home, home, OURS + LOG, MODE="w") as script:
-        out, err = script.communicate()
+def test_a_script_is_told_why_a_result_is_beside_its_log(caller, home):
+    pid, out, err = run(caller, home, OURS + LOG, "w")
     assert (out, tree(home)["run.log.1"]) == (
         "script 0\nscript 1\nscript 2\n\n",
         "call 0\n",
     )
-    assert f"(pid {script.pid}); the result is in run.log.1" in err
+    assert f"(pid {pid}); the result is in run.log.1" in err
 
 
-def test_no_line_of_successive_calls_is_lost_in_silence(cluster, home):
-    text = LOG.replace("file=log, ", "")
-    with begin(cluster.home, home, OURS + text, MODE="a") as script:
-        out, err = script.communicate()
+def test_no_line_of_successive_calls_is_lost_in_silence(caller, home):
+    _, out, err = run(caller, home, OURS + LOG.replace("file=log, ", ""), "a")
     named = [path.read_text() for path in home.glob("run.log.*") if path.name in err]
     assert all(f"call {n}" in "".join([out, *named]) for n in range(3)), err
 
 
 @pytest.mark.parametrize("from_ghost", [False, True])
-def test_a_shell_ends_with_the_log_of_a_local_run(cluster, home, tmp_path, from_ghost):
+def test_a_shell_ends_with_the_log_of_a_local_run(caller, home, tmp_path, from_ghost):
     script = "exec 5>>log; echo a >&5; %s 'echo b >>log'; echo c >&5"
     subprocess.check_call(["bash", "-c", script % "eval"], cwd=str(tmp_path))
-    code, _, err = cluster.sh(script % "leoronic_run", home, from_ghost)
+    code, _, err = caller.sh(script % "leoronic_run", home, from_ghost)
     assert (code, tree(home)) == (0, tree(tmp_path)), err

@@ -2,9 +2,13 @@
 
 import os
 import subprocess
+from functools import partial
 
 import pytest
 
+from records.ways import Way
+from tests.support import requires
+from tests.support.every_way import in_ways
 from tests.support.helpers import copy_program, until
 from tests.support.nodes import Cluster, Member
 from tests.support.real_ghosts import GhostCluster
@@ -40,6 +44,12 @@ def user(request, cluster, home):
     return shell_of(cluster.nodes[0], home, LEORONIC_HOME=str(node.home))
 
 
+@pytest.fixture(params=[False, True], ids=["comrade", "ghost"])
+def shell(request, caller):
+    """The shell of `caller`, at its comrade or at its ghost."""
+    return partial(caller.sh, from_ghost=request.param)
+
+
 def test_a_chain_passes_small_and_large_results_to_any_node(cluster, user, home):
     write(home, mid="yesterday\n")
     far, ghost = cluster.nodes[1].address, cluster.ghosts[0].address
@@ -65,20 +75,20 @@ def test_a_chain_passes_small_and_large_results_to_any_node(cluster, user, home)
     ],
 )
 def test_a_chain_across_directories_reads_what_a_local_one_would(
-    cluster, user, home, first, written, second, read, expected
+    caller, shell, first, written, second, read, expected
 ):
+    home, gate = caller.folder, caller.shared / "gate"
     for name in ("sub", "other"):
         (home / name).mkdir()
     (home / "x").write_text("top\n")
     (home / "sub/x").write_text("below\n")
-    far, gate = cluster.nodes[1].address, home.with_name("gate")
     make = f"{GATE % gate}; yes new | head -c 3M >{written}"
     script = f"""
-        cd {home / first} && leoronic_add --name one$$ --on {far} '{make}' >/dev/null
-        cd {home / second} && leoronic_add --after one$$ 'head -qn1 {read}' >/dev/null
+        top=$PWD; cd {first} && leoronic_add --name one$$ '{make}' >/dev/null
+        cd "$top/{second}" && leoronic_add --after one$$ 'head -qn1 {read}' >/dev/null
         touch {gate}; leoronic_wait && leoronic_get_output last
     """
-    code, out, err = user(script)
+    code, out, err = shell(script)
     assert (code, out.split()) == (0, expected.split()), err
 
 
@@ -100,44 +110,54 @@ def test_an_output_that_lost_its_middle_is_never_a_success(tmp_path, home, small
         assert user(f"leoronic_get_output --stderr {task}") == (0, "", "")
 
 
-def test_a_large_workspace_is_removed_too(cluster, home):
-    node = cluster.nodes[0]
-    (home / "big").write_bytes(bytes(40 << 20))
-    code, out, err = shell_of(node, home)("leoronic_run 'wc -c <big'")
+def test_a_large_workspace_is_removed_too(caller):
+    (caller.folder / "big").write_bytes(bytes(40 << 20))
+    code, out, err = caller.sh("leoronic_run 'wc -c <big'")
     assert (code, int(out)) == (0, 40 << 20), err
-    places = [each.directory for each in (*cluster.nodes, *cluster.ghosts)]
-    until("it is removed", lambda: not any(list(p.glob("leoronic-*")) for p in places))
+    until("it is removed", lambda: not any(caller.worker.directory.glob("leoronic-*")))
 
 
-def test_a_moved_home_is_reported_and_the_results_can_be_fetched(user, home):
-    gate, moved = home.with_name("gate"), home.with_name("moved")
-    task = user(f"leoronic_add '{GATE % gate}; echo $LEORONIC_ATTEMPT >r'")[1].strip()
+def test_a_moved_home_is_reported_and_the_results_can_be_fetched(caller, shell):
+    home = caller.folder
+    gate, moved = caller.shared / "gate", home.with_name("moved")
+    line = f"touch {gate}.reached; {GATE % gate}; echo $LEORONIC_ATTEMPT >r"
+    task = shell(f"leoronic_add '{line}'")[1].strip()
+    until("the task runs", gate.with_suffix(".reached").exists)
     home.rename(moved)
     gate.write_text("")
-    code, _, err = user("leoronic_wait " + task, cwd=moved)
+    code, _, err = shell("leoronic_wait " + task, cwd=moved)
     assert code == 1 and "moved or removed" in err and "leoronic_get" in err
-    user("leoronic_clean", cwd=moved)
-    assert user("leoronic_get " + task, cwd=moved)[0] == 0
+    shell("leoronic_clean", cwd=moved)
+    assert shell("leoronic_get " + task, cwd=moved)[0] == 0
     assert tree(moved) == {"r": "1\n"} and not home.exists()
-    assert user("leoronic_wait " + task, cwd=moved)[0] == 0
+    assert shell("leoronic_wait " + task, cwd=moved)[0] == 0
 
 
-def test_the_files_of_a_deleted_task_are_delivered_only_on_request(user, home):
-    started = home.with_name("started")
+@in_ways(Way.LOCAL)
+def test_a_task_whose_home_was_moved_before_its_start_runs_in_a_workspace(caller):
+    caller.expect_ways(Way.PLAIN)
+    script = """leoronic_drain; id=$(leoronic_add 'echo 1 >r'); cd ..; mv work moved
+        leoronic_undrain; ! leoronic_wait $id && leoronic_get $id moved"""
+    caller.check(script)
+    assert tree(caller.top) == {"moved/r": "1\n"}
+
+
+def test_the_files_of_a_deleted_task_are_delivered_only_on_request(caller, shell):
+    started = caller.shared / "started"
     line = f'echo half >o; touch "{started}"; sleep 99'
-    task = user(f"leoronic_add '{line}'")[1].strip()
+    task = shell(f"leoronic_add '{line}'")[1].strip()
     until("the task runs", started.exists)
-    user("leoronic_del_task " + task)
-    assert user(f"leoronic_get {task} saved")[0] == 0
-    assert tree(home) == {"saved/o": "half\n"}
+    shell("leoronic_del_task " + task)
+    assert shell(f"leoronic_get {task} saved")[0] == 0
+    assert tree(caller.folder) == {"saved/o": "half\n"}
 
 
-def test_a_job_shares_workspaces_and_no_task_sees_anothers_writes(cluster, home):
-    (home / "scene").write_bytes(bytes(1 << 20))
-    node = cluster.nodes[1]
+def test_a_job_shares_workspaces_and_no_task_sees_anothers_writes(caller):
+    (caller.folder / "scene").write_bytes(bytes(1 << 20))
+    node = caller.worker
     line = "echo $PWD $(ls) $(wc -c <scene); test {} != 5 || echo x >>scene; touch o{}"
-    script = f"leoronic_map --on {node.address} --no-results '{line}' -- {{1..40}}"
-    code, out, _ = shell_of(cluster.nodes[0], home)(script)
+    script = f"leoronic_map --no-results '{line}' -- {{1..40}}"
+    code, out, _ = caller.sh(script)
     directories, seen = zip(*(line.rsplit(" ", 2)[::2] for line in out.splitlines()))
     assert (
         code == 0 and out.count(" scene 1048576\n") == 40 and len(set(directories)) < 20
@@ -179,8 +199,8 @@ def small_disk():
         directory.mkdir(exist_ok=True)
         options = f"size={size},mode=700"
         words = ["mount", "-t", "tmpfs", "-o", options, "small", directory]
-        if subprocess.call(words, stderr=subprocess.DEVNULL):
-            pytest.skip("mounting a disk needs root")
+        code = subprocess.call(words, stderr=subprocess.DEVNULL)
+        requires.as_root(code == 0, "cannot mount a disk")
         mounted.append(directory)
 
     yield mount
@@ -188,9 +208,9 @@ def small_disk():
         subprocess.run(["umount", "--lazy", directory], check=True)
 
 
-def test_a_full_home_fails_the_call_and_keeps_the_result(cluster, home, small_disk):
+def test_a_full_home_fails_the_call_and_keeps_the_result(caller, small_disk):
+    home, user = caller.folder, caller.sh
     small_disk(home, "1M")
-    user = shell_of(cluster.nodes[0], home)
     (home / "ballast").write_bytes(bytes(900_000))
     code, _, err = user("leoronic_run --name full 'head -c 500000 /dev/zero >r'")
     assert code == 1 and "r: No space left on device" in err

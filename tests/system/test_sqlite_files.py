@@ -1,4 +1,4 @@
-"""SQLite databases with a log beside them, on a node that cannot see the directory."""
+"""SQLite databases with a log beside them, in every way."""
 
 import os
 import shlex
@@ -10,7 +10,6 @@ from contextlib import closing
 import pytest
 
 from node.contents import sqlite_files
-from tests.support.distant_worker import distant_cluster
 from tests.support.round_trips import RoundTrips
 from tests.support.tiers import slow_except
 
@@ -28,20 +27,13 @@ CREATE = "pragma journal_mode = wal", "create table t (n)", "insert into t value
 INSERT = "insert into t values (2)"
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with distant_cluster(tmp_path_factory, first=145) as started:
-        yield started
-
-
 @pytest.fixture
-def home(cluster, tmp_path):
-    (cluster.top / tmp_path.name).mkdir()
-    return cluster.top / tmp_path.name
+def home(caller):
+    return caller.folder
 
 
 def line(*statements, name="t.db"):
-    return " ".join(map(shlex.quote, [sys.executable, "-c", SQL, name, *statements]))
+    return " ".join(map(shlex.quote, ["python3", "-c", SQL, name, *statements]))
 
 
 def locally(home, *statements, **options):
@@ -68,10 +60,10 @@ def opened(home):
 )
 @pytest.mark.parametrize("ending", [(), ("crash",)])
 def test_a_row_reaches_a_database_that_a_program_has_open(
-    cluster, home, options, ending
+    caller, home, options, ending
 ):
     with opened(home) as database:
-        code, _, err = cluster.sh(
+        code, _, err = caller.sh(
             f"leoronic_run {options} {line(INSERT, *ending)}", home
         )
         assert code == 0 and "removed" not in err, err
@@ -79,27 +71,27 @@ def test_a_row_reaches_a_database_that_a_program_has_open(
     assert rows(home) == ["1", "2", "3"] and os.listdir(str(home)) == ["t.db"]
 
 
-def test_a_row_reaches_a_database_whose_program_has_crashed(cluster, home):
+def test_a_row_reaches_a_database_whose_program_has_crashed(caller, home):
     locally(home, *CREATE, "crash")
     first, second = line(INSERT), line("insert into t values (3)")
     script = f"leoronic_add --name a {first}; leoronic_run --after a {second}"
-    code, _, err = cluster.sh(script, home)
+    code, _, err = caller.sh(script, home)
     assert (code, rows(home), os.listdir(str(home))) == (0, list("123"), ["t.db"]), err
 
 
-def test_readers_see_the_log_and_change_nothing(cluster, home):
+def test_readers_see_the_log_and_change_nothing(caller, home):
     with opened(home):
         query = shlex.quote(line("select n from t") + " # {}")
-        code, out, err = cluster.sh(f"leoronic_map --send . {query} -- 1 2 3", home)
+        code, out, err = caller.sh(f"leoronic_map --send . {query} -- 1 2 3", home)
         assert (code, out.split()) == (0, ["1"] * 3), err
         assert sorted(os.listdir(str(home))) == ["t.db", "t.db-shm", "t.db-wal"]
 
 
-def test_an_uncommitted_transaction_is_not_sent(cluster, home):
+def test_an_uncommitted_transaction_is_not_sent(caller, home):
     locally(home, *CREATE[1:], "insert into t select zeroblob(400000)")
     locally(home, "pragma cache_size = 1", "begin", "delete from t", "crash")
     assert (home / "t.db-journal").exists()
-    code, out, err = cluster.sh(f"leoronic_run {line('select count(*) from t')}", home)
+    code, out, err = caller.sh(f"leoronic_run {line('select count(*) from t')}", home)
     assert (code, out) == (0, "2\n"), err
 
 

@@ -33,9 +33,3 @@ def test_a_computed_path_outside_is_the_callers_where_the_programs_are(
 @in_ways(Way.PLAIN)
 def test_a_plain_workspace_is_in_the_nodes_directory(caller):
     assert caller.check("leoronic_run pwd").startswith(f"{caller.worker.directory}/")
-
-
-def test_a_result_reaches_an_exfat_disk(caller):
-    disk = caller.exfat_folder()
-    caller.check("echo 1 >a; leoronic_run cp a b", disk)
-    assert (disk / "b").read_text() == "1\n"
