@@ -1,4 +1,4 @@
-# Interpreters and private virtual environments, for tests/run and .ci/run.
+# Interpreters, virtual environments and Debian systems, for tests/run and .ci/run.
 # shellcheck shell=bash
 #
 # Sourced; defines functions and nothing else. An environment is kept in the user's
@@ -100,6 +100,23 @@ make_environment() { # PYTHON FOLDER REQUIREMENT...
 		return 1
 	fi
 	touch "$folder/complete"
+}
+
+debian_root() { # SUITE ARCHITECTURE PACKAGE...: prints the root of a minimal system with them
+	local root log
+	root=$(cache_folder)/debian$(printf -- '-%s' "$@")
+	[[ -d $root ]] || (
+		flock 9 # Tests that run side by side build it once.
+		[[ ! -d $root ]] || exit 0
+		rm -rf "$root.part"
+		IFS=,
+		if ! log=$(unshare --mount debootstrap --variant=minbase --arch "$2" ${3:+"--include=${*:3}"} "$1" "$root.part" 2>&1); then
+			printf '%s\n' "$log" >&2
+			exit 1
+		fi
+		mv "$root.part" "$root"
+	) 9>"$root.lock" || return
+	printf '%s\n' "$root"
 }
 
 # Run a script again in a mount namespace of its own, so that no disk that it mounts outlasts it.

@@ -41,6 +41,7 @@ def test_without_broadcasts_named_peers_are_found(lab):
         ghost.await_attached(lan.nodes[0])
 
 
+@pytest.mark.timed
 def test_an_unplugged_comrade_keeps_working_and_rejoins_without_duplicates(lab):
     lan = lab(3)
     tasks, away = lan.begin(3), lan.nodes[2]

@@ -29,6 +29,7 @@ TAKEOVER_S = {"killed": 2.0, "without power": 7.0, "stopped": 0.5}
 
 
 @pytest.mark.parametrize("how", list(TAKEOVER_S))
+@pytest.mark.timed
 def test_another_comrade_grants_soon_after_the_leader_is_gone(lab, how):
     lan = lab(3)
     tasks, victim = lan.begin(3), lan.leader()

@@ -22,7 +22,7 @@ from tests.support import bare_lan, netlab, requires
 from tests.support.helpers import CHECKOUT, until
 from tests.support.manual_examples import fenced
 
-pytestmark = pytest.mark.timeout(1800)  # with debootstrap
+pytestmark = [pytest.mark.ci, pytest.mark.timeout(1800)]  # with debootstrap
 HEADING = "## Shrink a folder of photos on three machines"
 COUNT = 200  # The job must outlast the copying of ImageMagick to the others.
 WAIT_S = 400
@@ -141,8 +141,7 @@ def equip_laptop(laptop, others, keys):
 @pytest.fixture
 def lan(tmp_path):
     """Yield the laptop old1 and the bare old2 and old3, where only sshd runs."""
-    if netlab.missing():
-        pytest.skip("the laboratory " + netlab.missing())
+    netlab.require()
     requires.programs("convert", "ssh", "sshd")
     netlab.run("ssh-keygen", "-qt", "ed25519", "-N", "", "-f", str(tmp_path / "key"))
     with closing(bare_lan.BareLan()) as lan:

@@ -22,8 +22,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple, Optional, Tuple
 
-import pytest
-
 from tests.support import netlab
 from tests.support.debian_roots import base_system
 from tests.support.helpers import until
@@ -239,8 +237,7 @@ def bare_lan(*others, first=CALLER, rate=FAST_ETHERNET, is_drained=True):
 
     `rate` limits every link, unless it is ''. With `is_drained`, callers do not work.
     """
-    if netlab.missing():
-        pytest.skip("the laboratory " + netlab.missing())
+    netlab.require()
     lan = BareLan()
     try:
         lan.build(first, others, rate)

@@ -1,26 +1,16 @@
 """Minimal Debian systems, made with debootstrap and kept in the tests' cache."""
 
-import os
 import shutil
 import subprocess
 from pathlib import Path
 
-import pytest
+from tests.support import requires
+from tests.support.helpers import CHECKOUT
 
 
 def base_system(suite, architecture, *packages):
     """Return the root of a system with these packages added. Do not write to it."""
-    if os.geteuid() != 0 or not shutil.which("debootstrap"):
-        pytest.skip("needs root and debootstrap")
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-    base = (
-        cache / "leoronic-tests" / "-".join(["debian", suite, architecture, *packages])
-    )
-    if not base.exists():
-        partial = f"{base}.{os.getpid()}"
-        options = ["--variant=minbase", "--arch", architecture]
-        options += ["--include=" + ",".join(packages)] if packages else []
-        debootstrap = ["unshare", "--mount", "debootstrap", *options, suite, partial]
-        subprocess.run(debootstrap, check=True)
-        os.rename(partial, str(base))
-    return base
+    requires.as_root(shutil.which("debootstrap"), "needs debootstrap")
+    script = 'source tests/environments.bash && debian_root "$@"'
+    words = ["bash", "-c", script, "bash", suite, architecture, *packages]
+    return Path(subprocess.check_output(words, cwd=str(CHECKOUT), text=True).strip())

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import requires
 from tests.support.nodes import until
 from tests.support.real_ghosts import GhostCluster
 
@@ -60,8 +61,8 @@ def unshare_command():
 @contextmanager
 def distant_cluster(tmp_path_factory, first, views=False):
     """With `views`, the directories are in /home, since /tmp is each node's own."""
-    if views and not (os.geteuid() == 0 and os.access("/dev/fuse", os.W_OK)):
-        pytest.skip("needs root and FUSE")
+    if views:
+        requires.as_root(os.access("/dev/fuse", os.W_OK), "needs FUSE")
     top = tmp_path_factory.mktemp("user")
     if views:
         top = Path(tempfile.mkdtemp(prefix="leoronic test ", dir="/home"))

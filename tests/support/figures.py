@@ -26,7 +26,7 @@ def took(what, seconds, most_s, slack_s=SLACK_S):
     """Note how long something took; fail if that was longer than promised.
 
     While other test files run in parallel, the time depends on them, so it is only
-    noted.
+    noted. CI checks it if the test is marked `timed`.
     """
     note(what, "%g s" % most_s, "%.2f s" % seconds)
     if "PYTEST_XDIST_WORKER" in os.environ:

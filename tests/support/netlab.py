@@ -34,6 +34,7 @@ from pathlib import Path
 import pytest
 
 from node.config.node_settings import read_settings
+from tests.support import requires
 from tests.support.helpers import COOKIE, copy_program, environ_of, until
 from tests.support.nodes import (
     Ledger,
@@ -81,6 +82,11 @@ def missing():
     except (AssertionError, OSError) as problem:
         return "no network namespaces here (iproute2, util-linux): %s" % problem
     return ""
+
+
+def require():
+    """Skip the current test unless the laboratory can run here."""
+    requires.as_root(not missing(), missing())
 
 
 SECOND = "nat0", "nat1"  # the ends of a second card
@@ -454,8 +460,7 @@ def duplicate_runs(machines):
 @pytest.fixture
 def lab():
     """Return a function that creates a LAN, and by default starts its nodes."""
-    if missing():
-        pytest.skip("the laboratory " + missing())
+    require()
     made = []
 
     def make(count, is_up=True):

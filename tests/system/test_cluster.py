@@ -262,6 +262,7 @@ def test_the_queue_continues_from_the_disks_after_all_nodes_were_killed(cluster)
 @pytest.mark.parametrize(
     "which, disk", slow_except([(0, "old"), (1, "empty"), (2, "old")], (0, "old"))
 )
+@pytest.mark.timed
 def test_tasks_of_a_killed_node_run_again_elsewhere_and_it_comes_back(
     cluster, which, disk
 ):
@@ -307,6 +308,7 @@ def test_waiting_tasks_start_once_although_a_node_joins_and_one_is_killed(cluste
 
 
 @pytest.mark.slow
+@pytest.mark.timed
 def test_a_planned_stop_requeues_the_nodes_tasks_at_once(cluster):
     ledger, leaver = cluster.ledger, cluster.nodes[0]
     tasks = begin(cluster, leaver)

@@ -194,6 +194,7 @@ def test_in_the_background_it_outlives_its_terminal(new_node):
     "number",
     slow_except([signal.SIGTERM, signal.SIGINT, signal.SIGHUP], signal.SIGTERM),
 )
+@pytest.mark.timed
 def test_a_signal_requeues_its_tasks_and_it_exits_0_in_time(node, number):
     stubborn = node.add("trap '' TERM INT HUP; echo $$ >pid; sleep 600; sleep 600")
     gentle = node.add("sleep 600")
@@ -339,6 +340,7 @@ def test_a_task_has_its_nodes_environment_and_umask_and_can_add_tasks(new_node):
 
 
 @pytest.mark.slow
+@pytest.mark.timed
 def test_a_killed_comrade_ends_its_tasks_and_keeps_its_queue(node):
     command = "sleep 600 & echo $! >a; setsid sleep 600 & echo $! >b; wait"
     task = node.add(command)

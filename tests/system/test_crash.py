@@ -143,6 +143,7 @@ def add_in_time(node, case, expected, code=0):
 
 @needs_strace
 @pytest.mark.parametrize("fault", slow_except(FAULTS, "is full"))
+@pytest.mark.timed
 def test_an_add_is_acknowledged_in_time_whatever_one_peer_does(three, fault):
     adder, healthy, peer = three.nodes
     with faulty(fault, peer):

@@ -93,6 +93,7 @@ REATTACH_S = {signal.SIGKILL: 5, signal.SIGTERM: 5, signal.SIGSTOP: 10}
 
 
 @pytest.mark.parametrize("number", slow_except(REATTACH_S, signal.SIGKILL))
+@pytest.mark.timed
 def test_a_ghosts_tasks_continue_when_its_clairvoyant_dies_stops_or_hangs(number):
     with GhostCluster(2, 1) as cluster:
         first, second = cluster.nodes
@@ -162,6 +163,7 @@ def test_a_killed_relay_is_replaced_and_no_task_repeats():
 
 
 @pytest.mark.slow
+@pytest.mark.timed
 def test_tasks_of_a_killed_ghost_and_of_a_stopped_one_run_elsewhere():
     with GhostCluster(2, 2) as cluster:
         second, ledger = cluster.nodes[1], cluster.ledger
