@@ -27,6 +27,7 @@ COMPARED_CHUNKS = 16  # in one request, if they are probably here already
 NEIGHBOURS_MAX = 16  # in a folder whose files are compared together, as in a locale
 AHEAD_CHUNKS_MAX = 24  # of a file that is read from start to end
 HELD_CHUNKS = 64  # the latest stay in memory, in case the cache has no room
+REPORTED_MAX = 1000  # files in one request
 FOLDER = FileRow(stat.S_IFDIR | 0o755, 4096)
 
 OnAnswer = Callable[[Head, bytes], None]
@@ -68,6 +69,8 @@ class Mirror:
         self._held: OrderedDict[str, bytes] = OrderedDict()  # stored forms, by name
         self._staying: set[str] = set()  # withheld chunks, which only memory may hold
         self._runs: dict[str, tuple[int, int]] = {}  # a file's last chunks in a row
+        self._reported: set[str] = set()  # files that the caller knows to be in use
+        self._unreported: dict[str, FileRow] = {}
 
     def forget_denials(self) -> None:
         """Ask again next time: all that waited for the latest answer has seen it."""
@@ -179,7 +182,18 @@ class Mirror:
             chunks = [self._chunk(path, row, n) for n in range(first, last + 1)]
             data = b"".join(chunks)[offset - first * CHUNK_BYTES :][: end - offset]
         self.read_files[path] = row
+        if path not in self._reported:
+            self._unreported[path] = row
         return data
+
+    def report_reads(self) -> None:
+        """Tell the caller which files were read from the cache, for --resume."""
+        rows, self._unreported = list(self._unreported.items()), {}
+        for start in range(0, len(rows), REPORTED_MAX):
+            read = dict(rows[start : start + REPORTED_MAX])
+            self._reported.update(read)
+            request = {"ask": "check", "looked_up": [], "listed": [], "read": read}
+            self.supply.ask(request, lambda head, body: None)
 
     def _read_directly(self, path: str, row: FileRow, offset: int, end: int) -> bytes:
         if path not in self.read_files:  # The caller decides, and takes a note.
@@ -278,6 +292,7 @@ class Mirror:
             own = {n: entries.short_hash(chunk_cache.own_chunk(path, n)) for n in own}
         names = [f"{key}.{number}" for number in numbers] or [key]
         self._asked.update(names)
+        self._reported.add(path)
         request = {"ask": "read", "path": path, "row": row, "chunks": list(own.items())}
         self.supply.ask(request, partial(self._on_chunks, path, key, own, names))
 

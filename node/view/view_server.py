@@ -184,6 +184,8 @@ class ViewServer:
         self._send({"id": number, "waited": self._trees.waited_s, **plan, **paths})
 
     def _end(self, job: ViewJob | None, head: Head) -> None:
+        for mirror in job.mirrors if job else ():
+            mirror.report_reads()
         if job is not None and head["trace"]:
             tracing = Tracing(job.mirrors, job.index.scope, string(head["trace"]))
             self._tracings[tracing] = head["id"]

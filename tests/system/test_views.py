@@ -74,6 +74,12 @@ def test_resume_notices_a_change_in_a_fetched_file(caller, work):
     assert caller.sh(script, work)[:2] == (0, "old\nnewer\n")
 
 
+def test_resume_notices_a_change_in_a_file_that_another_job_has_fetched(caller, work):
+    resume = "leoronic_map --resume 'sh show {}' -- 1\n"
+    script = "leoronic_run sh show\n" + resume * 2 + "echo newer >.unsent\n" + resume
+    assert caller.sh(script, work)[:2] == (0, "old\nold\nnewer\n")
+
+
 @pytest.mark.parametrize(
     "line, reason",
     [
