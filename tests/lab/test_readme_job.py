@@ -25,6 +25,7 @@ from tests.support.manual_examples import fenced
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(1800)]  # with debootstrap
 HEADING = "## Shrink a folder of photos on three machines"
 COUNT = 200  # The job must outlast the copying of ImageMagick to the others.
+SCENES = 4
 WAIT_S = 400
 PROMPT = r"\[(\d+)\]\$ $"  # with the last exit code
 EXPECTED = (
@@ -46,11 +47,14 @@ mount -t tmpfs none /run && mkdir /run/sshd && mount --bind "$2" /etc/passwd &&
 exec "$0" -f "$1"
 """
 NOTIFY_SEND = '#!/bin/sh\necho "$1; $(ls ~/photos/small | wc -l) here" >>~/notified\n'
-MAKE_PHOTOS = f"""
-convert -seed 1 -size 600x400 plasma: -resize 400% ../scene.ppm
-for n in {{1..{COUNT}}}; do convert ../scene.ppm -roll +$n+0 "IMG $n.jpg"; done
+# Each photo is one of a few scenes with its number as the comment, which convert keeps.
+MAKE_SCENES = f"""
+convert -seed 1 -size 600x400 plasma: -resize 400% scene.ppm
+for n in $(seq 0 {SCENES - 1}); do
+    convert scene.ppm -roll +$n+0 -set comment 'photo NNN' large$n.jpg
+    convert large$n.jpg -resize 50% small$n.jpg
+done
 """
-COMPARE = 'for f in *.jpg; do convert "$f" -resize 50% jpg:- | cmp - "small/$f"; done'
 
 
 class Shell:
@@ -135,7 +139,19 @@ def equip_laptop(laptop, others, keys):
     notifier.write_text(NOTIFY_SEND)
     notifier.chmod(0o755)
     laptop.own(laptop.user_home)
-    laptop.check(MAKE_PHOTOS, cwd=laptop.folder("photos"))
+    laptop.check(MAKE_SCENES, cwd=laptop.folder("scenes"))
+    folder = laptop.folder("photos")
+    for name, data in photos_of(laptop, "large"):
+        (folder / name).write_bytes(data)
+    laptop.own(folder)
+
+
+def photos_of(laptop, size):
+    """Yield the name and the contents of each photo, large or small."""
+    for n in range(COUNT):
+        scene = (laptop.user_home / f"scenes/{size}{n % SCENES}.jpg").read_bytes()
+        assert b"photo NNN" in scene
+        yield f"IMG {n + 1}.jpg", scene.replace(b"photo NNN", b"photo %03d" % n)
 
 
 @pytest.fixture
@@ -200,6 +216,7 @@ def test_photos_are_shrunk_on_three_machines_while_the_laptop_is_closed(lan):
 
     assert [line for line in shell.lines() if not re.search(EXPECTED, line)] == []
     assert {row["node"] for row in laptop.rows()} == {one.name for one in lan.all}
-    laptop.check(COMPARE, photos, WAIT_S)
+    small = photos_of(laptop, "small")
+    assert [n for n, data in small if (photos / "small" / n).read_bytes() != data] == []
     assert len(os.listdir(str(photos / "small"))) == COUNT
     assert notified.read_text() == f"{COUNT} photos done, 0 failed; {COUNT} here\n"
