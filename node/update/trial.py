@@ -37,6 +37,7 @@ STATE: dict[str, Callable[[str, str], object]] = {
     "queue": shutil.copy2,
     "files": link_or_copy,
 }
+EXPANDED_BYTES_MAX = 256 << 20  # of a version; this one has about 4 MiB
 
 
 def unpack(archive: bytes, folder: str) -> list[str]:
@@ -48,6 +49,10 @@ def unpack(archive: bytes, folder: str) -> list[str]:
                 file = tar.extractfile(entry) if entry.isfile() else None
                 if file is None or ".." in entry.name.split("/"):
                     raise tarfile.TarError(f"unexpected entry {entry.name}")
+                if entry.offset_data + entry.size > EXPANDED_BYTES_MAX:
+                    raise tarfile.TarError(
+                        f"it has over {EXPANDED_BYTES_MAX >> 20} MiB"
+                    )
                 write_file(f"{folder}/{entry.name}", file.read(), is_synced=False)
                 paths.append(entry.name)
     except (EOFError, tarfile.TarError) as error:
