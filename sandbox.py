@@ -457,6 +457,8 @@ class Sandbox:
             traced=run.workspace.trace,
             cold=cold,
             untraced=run.workspace.is_untraced or None,
+            covered=run.workspace.is_covered or None,
+            build=watch.setting.other_build or None,
         )
 
     async def _was_crowded_out(self, record: Record) -> bool:

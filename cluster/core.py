@@ -365,6 +365,10 @@ class Core(Node):
             self.queue.change(key, "deleted", True)
         self.safety.secure_changed(callback or (lambda acked: None), keys)
 
+    def release(self, key: str) -> None:
+        """Let a task use other programs than those of its absent submitter."""
+        self.queue.change(key, "released", True)
+
     def sync(self, callback: OnAcked) -> None:
         """Call back once everything that is known now is on this disk."""
         self.disk.sync(lambda error: self.emit(Acked(callback, (), error)))

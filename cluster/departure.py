@@ -8,8 +8,9 @@ They would if all of these hold for each of them:
    takes tasks, and is not borrowed.
 4. If it was added here, it may need files or programs that its line does not name. So a
    task of its job has already succeeded in each way in which it may run, and none has
-   needed more than was sent or traced. It may also be repeated, since a run that is
-   waiting for one of this machine's files becomes void.
+   needed more than was sent or traced. Programs load other parts for other types of
+   files, so that task's value had the same extension. It may also be repeated, since a
+   run that is waiting for one of this machine's files becomes void.
 5. No ghost of this machine may run it: that would lose the trace with its link.
 
 A task that needs more than the earlier ones did cannot be foreseen. It waits.
@@ -17,14 +18,25 @@ A task that needs more than the earlier ones did cannot be foreseen. It waits.
 
 from __future__ import annotations
 
+import re
+from collections import Counter
 from enum import Enum
 from itertools import islice
-from typing import TYPE_CHECKING, Iterable, cast
+from typing import TYPE_CHECKING, Iterable, Iterator, cast
 
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.eligibility import FIT, SOFTWARE, Board, Pairing, asks_of
+from cluster.scheduling.eligibility import CONDITIONS, FIT, SOFTWARE, asks_of
+from cluster.scheduling.pairing import Board, Pairing
 from cluster.scheduling.scheduler import Scheduler
-from records.record import SMALL_BYTES, Checking, Content, Record, State
+from records.record import (
+    NO_CONTENT,
+    SMALL_BYTES,
+    Checking,
+    Content,
+    Record,
+    Run,
+    State,
+)
 from records.ways import Way, way_of
 
 if TYPE_CHECKING:
@@ -32,14 +44,17 @@ if TYPE_CHECKING:
 
 DISK_STEP_BYTES = 64 << 20  # tasks whose inputs differ by less fit on the same disks
 UNPACKED_MAX = 50  # finished tasks of a job that are examined in one look: a few ms
+TYPES_MAX = 4  # the commonest of a job, for which a success is awaited
+_EXTENSION = re.compile(r"\.(\d?[a-z][a-z\d]{0,7})(?= |$)")
 
 
 class Leave(Enum):
-    """Whether a machine may be switched off."""
+    """Whether a machine may be switched off, from the worst answer to the best."""
 
     ALONE = "there is no other machine"
     NO = "a task needs it, or no other machine holds the queue"
     NOT_YET = "copies or first results are still missing"
+    MOSTLY = "the same as YES, except for rare types of files"
     YES = "the other machines can finish"
 
 
@@ -57,35 +72,71 @@ class _BoardWithout:
         return caller if caller and caller.writer in self._staying else None
 
 
+def _type_of(record: Record) -> str:
+    """Return the extensions in a task's value."""
+    return " ".join(_EXTENSION.findall(record.value.lower()))
+
+
 class _Precedents:
     """How the finished tasks of one job have succeeded."""
 
     def __init__(self) -> None:
         self._examined: set[str] = set()
-        self._successes: set[tuple[Way, str]] = set()  # with the worker's name
+        self._types: dict[str, str] = {}  # by the keys of the tasks
+        self.counts: Counter[str] = Counter()  # of the types
+        # A way, a worker's name and the trace that was enough -> the types.
+        self._successes: dict[tuple[Way, str, Content], set[str]] = {}
+        self._extended: dict[
+            Content, Content
+        ] = {}  # a trace -> the one that it includes
         self._has_missed = False  # a plain workspace was not enough for one of them
-        self._has_strayed = False  # nor was the trace
+
+    def type_of(self, record: Record) -> str:
+        if record.key not in self._types:
+            self._types[record.key] = _type_of(record)
+            self.counts[self._types[record.key]] += 1
+        return self._types[record.key]
 
     def learn(self, core: Core, label: str) -> None:
         records, keys = core.queue.records, core.queue.labels.get(label, ())
         new = (k for k in keys if k in records.packed and k not in self._examined)
         for key in islice(new, UNPACKED_MAX):
             self._examined.add(key)
-            for run in records[key].runs.values():
-                self._has_missed |= "missed" in run.detail
-                if "untraced" in run.detail:
-                    self._has_strayed |= "trace" in run.detail
-                elif run.is_good:
-                    node = run.detail.get("node", "")
-                    self._successes.add((way_of(run.detail), node))
+            record = records[key]
+            for run in record.runs.values():
+                self._learn_run(run, self.type_of(record))
 
-    def cover(self, pairing: Pairing) -> bool:
-        way = pairing.choice.way
-        if self._has_missed if way is Way.PLAIN else self._has_strayed:
-            return False
-        if way is Way.FULL:  # It is the same on every machine.
-            return any(each is way for each, _ in self._successes)
-        return (way, pairing.worker.name) in self._successes
+    def _learn_run(self, run: Run, file_type: str) -> None:
+        detail, way = run.detail, way_of(run.detail)
+        self._has_missed |= "missed" in detail
+        trace = detail.get("trace", NO_CONTENT)
+        if "traced" in detail:
+            self._extended[detail["traced"]], trace = trace, detail["traced"]
+        is_enough = way is Way.PLAIN or "traced" in detail or "covered" in detail
+        if run.is_good and is_enough and "untraced" not in detail:
+            # A full view is the same on every machine.
+            node = "" if way is Way.FULL else detail.get("node", "")
+            self._successes.setdefault((way, node, trace), set()).add(file_type)
+
+    def cover(self, pairing: Pairing, types: set[str]) -> Leave:
+        """Return whether tasks of some types are known to succeed in such a pairing."""
+        way, trace = pairing.choice.way, NO_CONTENT
+        if way is not Way.PLAIN:
+            trace = pairing.board.trace_of(pairing.record) or trace
+        elif self._has_missed:
+            return Leave.NOT_YET
+        included = set()
+        while trace not in included:
+            included.add(trace)
+            trace = self._extended.get(trace, trace)
+        node = "" if way is Way.FULL else pairing.worker.name
+        tried = {
+            t for each in included for t in self._successes.get((way, node, each), ())
+        }
+        commonest = {each for each, _ in self.counts.most_common(TYPES_MAX)}
+        if not tried or commonest & types - tried:
+            return Leave.NOT_YET
+        return Leave.MOSTLY if types - tried else Leave.YES
 
 
 class Departure:
@@ -106,7 +157,8 @@ class Departure:
             return Leave.NO if self._staying else Leave.ALONE
         answer = Leave.YES
         jobs: set[str] = set()
-        kinds: set[object] = set()
+        unsettled: set[str] = set()
+        kinds: dict[object, tuple[Record, set[str]]] = {}  # each with its types
         for record in unfinished:
             label = record.label
             if label not in jobs:
@@ -115,14 +167,22 @@ class Departure:
                 precedents.learn(self._core, label)
             if answer is Leave.YES and not self._is_copied(record):
                 answer = Leave.NOT_YET
-            kind = _kind_of(record)
-            if kind not in kinds:
-                kinds.add(kind)
-                own = self._could_run(record)
-                if own is Leave.NO:
-                    return own
-                answer = answer if own is Leave.YES else own
-        return answer
+            if record.runs and self._may_replace_trace(record):
+                unsettled.add(label)
+            _, types = kinds.setdefault(_kind_of(record), (record, set()))
+            types.add(self._precedents[label].type_of(record))
+        if any(len(self._precedents[label].counts) > 1 for label in unsettled):
+            answer = Leave.NOT_YET
+        return _worst([answer, *(self._could_run(*kind) for kind in kinds.values())])
+
+    def _may_replace_trace(self, record: Record) -> bool:
+        """A run that lacks the job's trace may make a rival, which has other types."""
+        trace = self._core.scheduler.traces.of(record)
+        grants = (record.runs[key].detail for key in record.living())
+        views = Way.FULL, Way.DIRECTORY
+        return any(
+            way_of(each) in views and each.get("trace") != trace for each in grants
+        )
 
     def _look_around(self) -> None:
         workers = self._core.scheduler.workers
@@ -164,7 +224,7 @@ class Departure:
         has_record = any(box.was_equal and not box.lacks(record.key) for box in boxes)
         return has_record and core.safety.is_safe(record)
 
-    def _could_run(self, record: Record) -> Leave:
+    def _could_run(self, record: Record, types: set[str]) -> Leave:
         scheduler, submitter = self._core.scheduler, record.needs.submitter
         board = cast(Board, _BoardWithout(scheduler, self._staying))
         loses_caller = submitter is not None and board.caller_of(record) is None
@@ -179,9 +239,10 @@ class Departure:
             return Leave.YES
         if any(pairing.worker.clairvoyant == self._writer for pairing in fitting):
             return Leave.NO
-        is_proven = all(map(self._precedents[record.label].cover, fitting))
         is_checked = fitting[0].standing.check is Checking.NONE
-        return Leave.YES if is_proven and is_checked else Leave.NOT_YET
+        if not is_checked or any(_outgrows_trace(scheduler, p) for p in fitting):
+            return Leave.NOT_YET
+        return _worst(self._precedents[record.label].cover(p, types) for p in fitting)
 
     def _fitting(self, board: Board, record: Record) -> list[Pairing]:
         """Return a task's pairings with the staying workers that could run it."""
@@ -194,6 +255,40 @@ class Departure:
                 if pairing.passes(SOFTWARE if worker.writer in running else FIT):
                     fitting.append(pairing)
         return fitting
+
+
+def without_dependents(core: Core, records: Iterable[Record]) -> Iterator[Record]:
+    """Leave out the unfinished tasks that are known to need their submitters."""
+    known: dict[object, bool] = {}
+    for record in records:
+        kind = _kind_of(record), record.needs.submitter
+        if kind not in known:
+            known[kind] = _needs_caller(core.scheduler, record)
+        if not known[kind]:
+            yield record
+
+
+def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
+    if record.needs.submitter is None:
+        return False
+    caller, rules = scheduler.caller_of(record), list(SOFTWARE)
+    if caller and Pairing(scheduler, caller, record, 0.0).passes([CONDITIONS]):
+        rules.append(CONDITIONS)  # They may hold nowhere else.
+    others = {w.writer: w for w in scheduler.workers.values() if w is not caller}
+    board = cast(Board, _BoardWithout(scheduler, others))
+    pairings = (Pairing(board, w, record, 0.0) for w in others.values() if not w.lease)
+    return not any(
+        p.passes(rules) and not _outgrows_trace(scheduler, p) for p in pairings
+    )
+
+
+def _outgrows_trace(scheduler: Scheduler, pairing: Pairing) -> bool:
+    is_outgrown = pairing.record.label in scheduler.traces.outgrown
+    return is_outgrown and pairing.choice.way is not Way.PLAIN
+
+
+def _worst(answers: Iterable[Leave]) -> Leave:
+    return min(answers, key=list(Leave).index)
 
 
 def _share_machine(one: Worker, other: Worker) -> bool:

@@ -85,6 +85,7 @@ _ENTRIES = (
     VerbEntry(
         "retry", "commands.submit.retry", RUNNING, tab_states=FINISHED, is_late=True
     ),
+    VerbEntry("release", "commands.tasks.release", RUNNING, is_late=True),
     VerbEntry(
         "jobs",
         "commands.tasks.jobs",

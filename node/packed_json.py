@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 import zlib
 
-# What each uses up of a limit. Like a row of a listing, a list with 8 values takes 128.
-CONTAINER_BYTES, VALUE_BYTES = 128, 16
+# What each uses up of a limit. A row of a listing, with 9 values, takes about 128.
+CONTAINER_BYTES, VALUE_BYTES = 128, 14
 
 
 class OverLimit(ValueError):

@@ -67,7 +67,10 @@ class Lack(Enum):
 
     PROGRAM = auto()
     FILE = auto()  # one that was not sent, such as a placeholder
+    PATH = auto()  # one outside that it spells out; this is known before it starts
     CALLER = auto()  # an answer from the caller's machine
+    CALLERS_FILE = auto()  # the same, about a data file outside the directory
+    CALLERS_PROGRAM = auto()  # the same, about a part of a program
     HOME = auto()  # something that only a run on the caller's machine can have
     NO_VIEW = auto()  # something that cannot be done in a view
     SERVER = auto()  # the view's server, which has ended
@@ -92,6 +95,8 @@ class Ended(NamedTuple):
     traced: Content | None = None
     cold: bool | None = None
     untraced: bool | None = None
+    covered: bool | None = None
+    build: str | None = None
     # For verdicts.py, which decides what they mean.
     lack: str = ""  # a program or a file; for the other kinds, a whole clause
     lack_kind: Lack = Lack.PROGRAM

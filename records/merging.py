@@ -4,7 +4,7 @@ A record is a point in a join semilattice (a CRDT: Shapiro and others, 2011), so
 may be merged in any order, any number of times:
 
     what was fixed when it was added          that of the older copy
-    deleted, given_up, upheld                 the greater value
+    deleted, given_up, upheld, released       the greater value
     brought, undelivered                      the greater value
     lost_attempt, winner                      the greater value
     runs                                      joined key by key
@@ -34,6 +34,7 @@ def absorb(one: Record, other: Record) -> Record:
     older.deleted = older.deleted or newer.deleted
     older.given_up = max(older.given_up, newer.given_up)
     older.upheld = older.upheld or newer.upheld
+    older.released = older.released or newer.released
     older.brought = max(older.brought, newer.brought)
     older.undelivered = max(older.undelivered, newer.undelivered)
     older.lost_attempt = max(older.lost_attempt, newer.lost_attempt)

@@ -357,4 +357,10 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "plain": flag,
     "missed": many(parse_path, MISSES_MAX),
     "trace": flag,
+    "pkg": text_to(64),
+    "above": parse_path,
+    "home": parse_path,
+    "paths": many(parse_path, REQUIREMENTS_MAX),
+    "unlisted": flag,
+    "mount": flag,
 }

@@ -45,6 +45,7 @@ UNFINISHED = (State.WAITING, State.RUNNING)
 LIVING = (Phase.GRANTED, Phase.STARTED)
 FINAL = Phase.RETURNED  # this phase and the later ones cannot be refuted
 HOME = "home"  # Record.brought: the results were delivered, with nothing to report
+FILES, PROGRAMS = "files", "programs"  # Detail.awaits
 
 
 class Content(NamedTuple):
@@ -118,11 +119,14 @@ class Detail(TypedDict, total=False):
     traced: Content  # the trace that this run made
     cold: bool  # it waited for the caller's files, so it says nothing about speed
     untraced: bool  # its view has served data files that are not in the job's trace
+    covered: bool  # the trace of its grant has all that its view has served
+    build: str  # a program of which it had another build than the submitter's
     # The evidence of void runs and suspect failures; see verdicts.py.
     lack: str  # the program that it lacked
     void: str  # any other reason why it does not count
     missed: str  # the path that it needed, and had not been sent
     beyond: bool  # it needed more than the trace, while the submitter was away
+    awaits: str  # FILES or PROGRAMS, if it needed those of the absent submitter
     sign: str  # what its machine has that may have made it fail
     blame: str  # what the job is to avoid: a node's lasting id, a system, or a way
 
@@ -185,9 +189,11 @@ class Standing(NamedTuple):
     avoided: frozenset[str] = frozenset()  # blames
     doubted: frozenset[str] = frozenset()  # blames that wait for a check
     check: Checking = Checking.NONE
-    # These two follow from the task's own runs.
+    # These follow from the task's own record.
     has_missed: bool = False
     is_beyond_trace: bool = False
+    awaits: frozenset[str] = frozenset()  # see Detail
+    is_released: bool = False
 
 
 UNRESTRICTED = Standing()
@@ -215,7 +221,7 @@ class Record:
     __slots__ = (
         "key order adder added name label origin home command needs value "
         "account deleted given_up upheld brought undelivered lost_attempt winner runs "
-        "state digest text same line"
+        "released state digest text same line"
     ).split()
 
     def __init__(self, key: str = "", order: int = 0) -> None:
@@ -231,6 +237,7 @@ class Record:
         self.deleted = False
         self.given_up = ""  # why the leader gave up on it
         self.upheld = False  # its suspect failures count like any others
+        self.released = False  # it does not wait for its submitter's programs
         self.brought = ""  # set once its results are delivered: HOME, or a remark
         self.undelivered = ""  # why delivery failed; ignored once `brought` is set
         # Only with --race; see `is_reserve` and `telling_run`.

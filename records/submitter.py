@@ -13,6 +13,9 @@ A *requirement* is something that a machine has or lacks, written as KIND SUBJEC
     locale de_DE.UTF-8
     architecture x86_64
     library x86_64 libc.so.6 GLIBC_2.34   a shared library; the version is optional
+    build 81570533 python3                that very file, if the PATH has the program
+    packages 5f0c19d2                     the same installed packages
+    home 9a41c7e0 ~                       the very same folder, as on a file server
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from records.compat import NamedTuple
 
 PROGRAM, ENVIRONMENT, PATH, LOCALE = "program", "environment", "path", "locale"
 ARCHITECTURE, LIBRARY = "architecture", "library"
+BUILD, PACKAGES, SHARED_HOME = "build", "packages", "home"
 REQUIREMENTS_MAX = 100  # of one task
 MISSES_MAX = 4  # placeholders that a task opens before it gets the whole directory
 
@@ -41,7 +45,7 @@ class Submitter(NamedTuple):
     is_for_one_machine: bool = False  # which the task sees as it is
     required: tuple[str, ...] = ()  # requirements that the submitter meets
     foreign: tuple[str, ...] = ()  # those that only other machines meet
-    builds: tuple[tuple[str, int], ...] = ()  # the line's programs, with their sizes
+    builds: tuple[tuple[str, int], ...] = ()  # its programs; see software/likeness.py
     runs_files: bool = False  # it may execute files of its workspace
     links: tuple[tuple[str, str], ...] = ()  # environments: in the workspace, at home
     variables_read: str = ""  # a hash of the caller's variables that it refers to
@@ -54,11 +58,31 @@ class Submitter(NamedTuple):
     is_plain_at_home: bool = False  # On the submitter's machine, it uses no view.
     missed: tuple[str, ...] = ()  # by the pool's workers that this one replaces
     wants_trace: bool = True  # False if the task is of no use without the submitter
+    packages: str = ""  # the submitter's, if it runs code, which may load any of them
+    # What only a full view is sure to supply; see cluster/scheduling/fallbacks.py.
+    above: str = ""  # a path that it spells out, and that leads through ..
+    home: str = ""  # a requirement, if it spells out a path in the home directory
+    paths: tuple[str, ...] = ()  # the other paths outside that it spells out
+    is_unlisted: bool = False  # It may use files that would get no placeholders.
+    needs_view: bool = False  # For `above` or that, even on the submitter's machine.
 
     @property
     def requirements(self) -> tuple[str, ...]:
-        """All that is looked up on the other machines."""
+        """What a machine needs to run the task with its own programs."""
         return self.required + self.foreign
+
+    @property
+    def likeness(self) -> list[str]:
+        """What a machine meets if its programs are the same files as these."""
+        texts = [requirement(BUILD, str(build), name) for name, build in self.builds]
+        return texts + [requirement(PACKAGES, self.packages)] * bool(self.packages)
+
+
+@lru_cache(maxsize=256)
+def lookups_for(submitter: Submitter) -> tuple[str, ...]:
+    """Return all requirements that are looked up on the other machines."""
+    likeness = submitter.likeness if submitter.serves_views else []
+    return (*submitter.requirements, *likeness, *filter(None, [submitter.home]))
 
 
 @lru_cache(maxsize=256)
@@ -72,6 +96,8 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         may_repeat=True,
         listed_us=0,
         missed=(),
+        above=submitter.above and "..",
+        paths=(),
     )
 
 

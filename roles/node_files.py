@@ -100,6 +100,10 @@ class TaskFiles:
                 self.runs.trial = self._servers.obstacle
             spawn(self._servers.try_mounting())
 
+    async def has_mounted(self) -> bool:
+        """Wait for that trial, and return whether it worked."""
+        return not await self._servers.obstacle
+
     def _on_viewless(self, why: str) -> None:
         self._offer["viewless"] = why
         self._owner.loop.log(f"tasks run in plain workspaces: {why}")

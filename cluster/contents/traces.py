@@ -1,8 +1,9 @@
-"""The traces of jobs: what a first task read of the caller's machine. Pure (D6).
+"""The traces of jobs: what their tasks read of the caller's machine. Pure (D6).
 
-A job's trace is the first one that a comrade hears of. While the job has unfinished
-tasks, every comrade but the caller keeps a copy, so that those tasks can run while the
-caller's machine is off. No task waits for it.
+The first task to succeed makes one, and a task that needs further programs extends it.
+Several workers may do either at once; the earliest extension of the largest one counts.
+While the job has unfinished tasks, every comrade but the caller keeps a copy, so that
+those tasks can run while the caller's machine is off. No task waits for it.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections import Counter
 from typing import Callable
 
 from records.compat import NamedTuple
-from records.record import UNFINISHED, Content, Record, State
+from records.record import NO_CONTENT, UNFINISHED, Content, Record, State
 
 
 class Trace(NamedTuple):
@@ -21,6 +22,7 @@ class Trace(NamedTuple):
     task: str  # the key of the task that made it
     worker: str
     caller: str  # the lasting id of the job's submitter
+    rank: tuple[int, float]  # the greatest is the job's
 
 
 class Traces:
@@ -30,6 +32,7 @@ class Traces:
         # Called when a job begins to need its trace (True), and when that ends.
         self.on_demand: Callable[[Trace, bool], None] = lambda trace, is_needed: None
         self._traces: dict[str, Trace] = {}  # by label
+        self.outgrown: set[str] = set()  # jobs whose tasks read data beyond the trace
         self._unfinished: Counter[str] = Counter()  # by label
         self._callers: Counter[str] = Counter()  # the same tasks, by submitter
 
@@ -46,15 +49,24 @@ class Traces:
         known = self._traces.get(label)
         if new is None and known is not None and known.task == record.key:
             del self._traces[label]
-        elif new is not None and known is None and label:
-            for run in record.runs.values():
-                if "traced" in run.detail and not run.is_borrowed:
-                    origin = record.key, run.worker, submitter.node
-                    self._traces[label] = Trace(run.detail["traced"], *origin)
+            self.outgrown.discard(label)
+        elif new is not None and label:
+            self._learn(record, submitter.node)
         after = self._needed(label)
         if after != before:
             for trace in filter(None, (before, after)):
                 self.on_demand(trace, trace is after)
+
+    def _learn(self, record: Record, caller: str) -> None:
+        for run in record.runs.values():
+            detail, known = run.detail, self._traces.get(record.label)
+            if "untraced" in detail and "trace" in detail:
+                self.outgrown.add(record.label)
+            if "traced" in detail and not run.is_borrowed:
+                rank = detail.get("trace", NO_CONTENT).size, -detail.get("end", 0.0)
+                if known is None or rank > known.rank:
+                    origin = record.key, run.worker, caller
+                    self._traces[record.label] = Trace(detail["traced"], *origin, rank)
 
     def _needed(self, label: str) -> Trace | None:
         return self._traces.get(label) if label in self._unfinished else None

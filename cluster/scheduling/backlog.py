@@ -24,13 +24,14 @@ from cluster.contents.traces import Traces
 from cluster.frames import Holding, Presence
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import asks_of
+from cluster.scheduling.job_programs import JobPrograms
 from cluster.scheduling.lines import Lines, insert_by_age, party_of, remove_by_age
 from cluster.scheduling.peaks import Peaks, size_class
 from cluster.scheduling.verdicts import Verdicts
 from conditions import Condition, ConditionKind
 from records.keys import hash64
 from records.record import UNFINISHED, Record, Shape, State
-from records.submitter import demands_of
+from records.submitter import demands_of, lookups_for
 from taskqueue import Queue
 
 if TYPE_CHECKING:
@@ -77,6 +78,7 @@ class Backlog:
         self.unfinished: deque[Record] = deque()  # by age
         self.lines = Lines()
         self.peaks = Peaks()
+        self.programs = JobPrograms()
         self.countdowns: Countdowns | None = None  # until a task has --at
         # What holds tasks back -> the keys of those tasks.
         self.wanted: dict[Condition, set[str]] = {}  # `worker:` conditions
@@ -102,7 +104,9 @@ class Backlog:
         self.traces.on_change(record, old, new)
         self.verdicts.on_change(record, is_gone=new is None)
         self.lines.on_change(record, old, new)
+        self.programs.learn(record)
         if new is None and record.label not in self.queue.labels:
+            self.programs.forget(record.label)
             self.peaks.forget(record.label)
         elif record.runs and self.peaks.learn(record):
             self.place_later(self.queue.labels[record.label])
@@ -142,7 +146,7 @@ class Backlog:
 
     def _count_requirements(self, record: Record, step: int) -> None:
         if record.needs.submitter is not None:
-            for text in record.needs.submitter.requirements:
+            for text in lookups_for(record.needs.submitter):
                 self.requirements[text] += step
                 if not self.requirements[text]:
                     del self.requirements[text]

@@ -1,8 +1,8 @@
 """Ending the tasks that wait for a machine which does not exist. Pure (D6).
 
 The leader does this. It upholds a suspect failure that will not be checked, and gives
-up on a task if every machine that it may use lacks its programs. A task that only the
-submitter's machine can run is not such a case: it waits for that machine.
+up on a task if every machine that it may use lacks its programs, or the view that it
+needs. A task that only the submitter's machine can run is not such a case: it waits.
 """
 
 from __future__ import annotations
@@ -14,9 +14,16 @@ from cluster.owner import Owner
 from cluster.replication.membership import Membership
 from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.eligibility import CONDITIONS, FIT, HARDWARE, SOFTWARE, Pairing
+from cluster.scheduling.eligibility import (
+    CONDITIONS,
+    FIT,
+    HARDWARE,
+    SOFTWARE,
+    UNSEEN_FILES,
+)
+from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.scheduler import Scheduler
-from cluster.scheduling.verdicts import Findings
+from cluster.scheduling.verdicts import ANY_VIEW, Findings
 from records.encoding import GIVEN_UP_BYTES_MAX
 from records.ended import NO_MACHINE
 from records.record import Checking, Record, Shape, State
@@ -92,7 +99,8 @@ class DeadEnds:
             since = self._stuck_since[shape] = former.get(shape, now)
             if self._owner.is_due(since + REPORT_S):
                 for record in list(islice(line.upcoming(), SCAN)):
-                    scheduler.queue.change(record.key, "given_up", cause)
+                    own = self._dead_end(record) or cause  # It may name another path.
+                    scheduler.queue.change(record.key, "given_up", own)
                 self._review_at = now
                 self._owner.turn_by(now)
 
@@ -103,7 +111,7 @@ class DeadEnds:
         if resort is None or resort.standing.check is not Checking.NONE:
             return ""
         # Without a void run, a machine with the foreign program may still join.
-        if resort.passes(HARDWARE) and not resort.standing.avoided:
+        if resort.passes((*HARDWARE, UNSEEN_FILES)) and not resort.standing.avoided:
             return ""
         permitted = [pairing for pairing in pairings if pairing.passes(HARDWARE)]
         reasons = {p.worker.name: next(p.objections(SOFTWARE), "") for p in permitted}
@@ -112,9 +120,14 @@ class DeadEnds:
         if self._may_be_away(record):
             return ""
         each = (f"{name}: {reasons[name]}" for name in sorted(reasons)[:NAMED_MAX])
-        cause = NO_MACHINE + "; ".join(each)
+        cause = NO_MACHINE + "; ".join([*self._limit_of_views(record), *each])
         cut = cause.encode("utf-8", "replace")[:GIVEN_UP_BYTES_MAX]
         return cut.decode("utf-8", "ignore")
+
+    def _limit_of_views(self, record: Record) -> list[str]:
+        findings = self._scheduler.verdicts.findings(record)
+        finding = findings and findings.avoided.get(ANY_VIEW)
+        return [finding.void] if finding else []
 
     def _may_be_away(self, record: Record) -> bool:
         """Return whether a node that is not connected may be able to run a task."""

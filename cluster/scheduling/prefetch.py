@@ -19,8 +19,9 @@ from itertools import islice
 from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
-from cluster.scheduling.eligibility import FIT, HISTORY, ROOM, SPEED, Pairing
+from cluster.scheduling.eligibility import FIT, HISTORY, ROOM, SPEED
 from cluster.scheduling.lines import job_for_turns
+from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.scheduler import Scheduler
 from records.needs import File
 from records.record import Record

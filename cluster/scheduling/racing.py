@@ -23,15 +23,8 @@ from cluster.frames import Ballot
 from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
-from cluster.scheduling.eligibility import (
-    FAVOUR,
-    FIT,
-    HISTORY,
-    INPUTS,
-    OPEN,
-    ROOM,
-    Pairing,
-)
+from cluster.scheduling.eligibility import FAVOUR, FIT, HISTORY, INPUTS, OPEN, ROOM
+from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.scheduler import FASTER, Scheduler
 from cluster.scheduling.speeds import JOBS_MAX, SHORTEST_S, Samples, job_of
 from conditions import ConditionKind

@@ -40,10 +40,10 @@ from cluster.scheduling.eligibility import (
     SPACE,
     SPEED,
     UNITS,
-    Pairing,
     asks_of,
 )
 from cluster.scheduling.lines import Party, TaskLine, job_for_turns
+from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.speeds import Speeds, job_of
 from records.ended import CauseKind, was_returned
 from records.keys import run_order

@@ -3,11 +3,13 @@
 A run is *void* if it lacked something that a local bash would have had. It is handed
 back, and runs again in a way that cannot fail for the same reason:
 
-    a program             the job avoids that machine's programs
+    a program, or a path  the job avoids that machine's programs
     a file                the task gets it, from the caller's machine
-    the caller's machine  the task does without a view, or waits for that machine
+    the caller's machine  the task waits for it, unless it can do without a view
     a withheld file, or a change outside the directory    the job runs only there
-    the same even there, or what no view can do   the job runs in plain workspaces
+    what no view can do   the job avoids that machine's views; after the caller's, all
+
+fallbacks.py decides whether a task can do without a view.
 
 A failure is *suspect* if there is a sign that its machine caused it. It does not count
 until the submitter's machine, the *last resort*, has *checked* it by running the task:
@@ -32,6 +34,8 @@ from cluster.frames import Offer
 from records.compat import NamedTuple
 from records.ended import Ended, Lack
 from records.record import (
+    FILES,
+    PROGRAMS,
     UNFINISHED,
     UNRESTRICTED,
     Checking,
@@ -59,6 +63,11 @@ ANY_VIEW = "any view"
 def full_view_on(machine: str) -> str:
     """Return the blame for the caller's programs on the machine with a lasting id."""
     return "a full view on " + machine
+
+
+def views_on(machine: str) -> str:
+    """Return the blame for all views on the machine with a lasting id."""
+    return "a view on " + machine
 
 
 def verdict_on(
@@ -96,12 +105,10 @@ def _verdict_on_void(
 ) -> tuple[Phase, Detail]:
     kind, why = end.lack_kind, end.lack
     if kind is Lack.VERSION:
-        evidence = Detail(void=why) if submitter.is_pool else Detail()
-        evidence["cause"] = why
-        return Phase.ENDED, evidence
-    if kind is Lack.PROGRAM:
+        return Phase.ENDED, Detail(void=why, cause=why)
+    if kind in (Lack.PROGRAM, Lack.PATH):
         evidence = Detail(lack=end.lack, blame=machine)
-        if submitter.may_repeat:
+        if submitter.may_repeat or kind is Lack.PATH:
             evidence["why"] = f"it lacks {end.lack}"
             return Phase.RETURNED, evidence
         evidence.update({"exit": NOT_FOUND, "cause": f"the machine lacks {end.lack}"})
@@ -109,16 +116,30 @@ def _verdict_on_void(
     evidence = Detail()
     if kind is Lack.FILE:
         why, evidence["missed"] = f"it needs {end.lack}, which was not sent", end.lack
-    elif kind is Lack.CALLER and "trace" in grant:
-        evidence["beyond"] = True
+    elif kind in (Lack.CALLER, Lack.CALLERS_FILE, Lack.CALLERS_PROGRAM):
+        evidence = _evidence_of_absence(kind, grant)
     elif kind is Lack.HOME and machine != submitter.node:
         evidence["blame"] = ELSEWHERE
+    elif kind is Lack.NO_VIEW and way_of(grant) is not Way.LOCAL:
+        evidence["blame"] = views_on(machine)
     elif kind in (Lack.HOME, Lack.NO_VIEW):
         evidence["blame"] = ANY_VIEW
     if not submitter.may_repeat:
         return Phase.ENDED, {"void": why, "cause": why}
     evidence.update({"void": why, "why": why})
     return Phase.RETURNED, evidence
+
+
+def _evidence_of_absence(kind: Lack, grant: Detail) -> Detail:
+    """Only a run that began without the caller is sure to have had the last trace."""
+    evidence = Detail()
+    if "trace" in grant and "caller" not in grant:
+        evidence["beyond"] = True
+    if kind is Lack.CALLERS_FILE:
+        evidence["awaits"] = FILES
+    elif kind is Lack.CALLERS_PROGRAM and "trace" in grant:
+        evidence["awaits"] = PROGRAMS
+    return evidence
 
 
 class Finding(NamedTuple):
@@ -222,7 +243,10 @@ class Verdicts:
                 standing = standing._replace(has_missed=True)
             if "beyond" in run.detail:
                 standing = standing._replace(is_beyond_trace=True)
-        return standing
+            if "awaits" in run.detail:
+                awaits = standing.awaits | {run.detail["awaits"]}
+                standing = standing._replace(awaits=awaits)
+        return standing._replace(is_released=True) if record.released else standing
 
     def _standing_in_job(self, record: Record) -> Standing:
         findings = self.findings(record)

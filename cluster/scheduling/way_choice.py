@@ -1,17 +1,18 @@
 """Choosing the way in which a task runs on a worker. Pure (D6).
 
 A worker uses the first that it can of a full view, a directory view and a plain
-workspace. The caller's own machine needs no full view.
+workspace. The caller's own machine needs no full view. Whether that way is good enough
+for the task is decided in fallbacks.py.
 """
 
 from __future__ import annotations
 
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE, full_view_on
+from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE, full_view_on, views_on
 from records.compat import NamedTuple
 from records.needs import Needs
 from records.record import UNRESTRICTED, Checking, Standing
-from records.submitter import MINE, NODE, Submitter
+from records.submitter import NODE, Submitter
 from records.ways import Way
 
 
@@ -40,11 +41,21 @@ def choose_way(
     if worker.lease or worker.viewless:
         return WayChoice(Way.PLAIN, worker.viewless or "it is borrowed")
     is_checking_view = standing.check is Checking.DUE and ELSEWHERE in standing.doubted
-    if is_checking_view or ANY_VIEW in standing.avoided:
+    blames = ANY_VIEW, views_on(worker.lasting_id)
+    if is_checking_view or not standing.avoided.isdisjoint(blames):
         return WayChoice(Way.PLAIN, "the job does not work in a view")
     if not is_served:
         return CALLER_IS_AWAY
     return _choose_view(worker, needs, submitter, standing)
+
+
+def asks_for_nodes_programs(needs: Needs, submitter: Submitter) -> bool:
+    """Return whether a task's options, or a program that its caller lacks, do."""
+    if submitter.programs:
+        return submitter.programs == NODE
+    # A pool's conditions only choose machines. A device needs the node's drivers.
+    is_chosen = bool(needs.worker_conditions) and not submitter.is_pool
+    return is_chosen or bool(needs.resources or submitter.foreign)
 
 
 def _choose_view(
@@ -57,14 +68,10 @@ def _choose_view(
         at_home = WayChoice(Way.PLAIN, "its calls need no view on their own machine")
     if worker.lasting_id == submitter.node:
         return at_home
-    if submitter.programs != MINE:
-        # A pool's conditions only choose machines.
-        is_chosen = bool(needs.worker_conditions) and not submitter.is_pool
-        is_chosen |= bool(needs.resources)  # A device needs the node's drivers.
-        if submitter.programs == NODE or is_chosen or submitter.foreign:
-            if submitter.is_plain_at_home and worker.site == submitter.site:
-                return at_home
-            return WayChoice(Way.DIRECTORY, "the task asks for the node's programs")
+    if asks_for_nodes_programs(needs, submitter):
+        if submitter.is_plain_at_home and worker.site == submitter.site:
+            return at_home
+        return WayChoice(Way.DIRECTORY, "the task asks for the node's programs")
     if worker.site == submitter.site:
         return at_home
     if not submitter.system.endswith(" on " + worker.architecture):

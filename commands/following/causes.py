@@ -6,7 +6,7 @@ import os
 import re
 from typing import TYPE_CHECKING, Iterator, Sequence
 
-from cluster.scheduling.verdicts import ELSEWHERE
+from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE
 from commands.following import reasons
 from commands.following.lookup import title
 from commands.following.task_list import TaskList
@@ -14,6 +14,7 @@ from commands.port.call import Call
 from commands.port.wording import counted, lacking, listed
 from records.ended import CauseKind, classify
 from records.record import Record, State
+from records.submitter import Submitter
 from records.ways import way_of
 
 if TYPE_CHECKING:
@@ -114,12 +115,14 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
         return (
             "Install it there, or drop --retries 0 so that another machine takes over"
         )
-    if "void" in detail:
+    if "void" in detail and not submitter.may_repeat:
         return "Drop --retries 0, so that it can run again with what it lacked"
     findings = core.scheduler.verdicts.findings(record)
     if _has_no_machine(record):
         if findings is not None and ELSEWHERE in findings.avoided:
             return f"Drop the options that rule out {record.adder}"
+        if submitter.needs_view:
+            return _advice_without_view(submitter)
         return "Install what is missing, or allow more machines"
     if classify(reasons.cause(record)) is CauseKind.TIMED_OUT:
         return "Allow more with --timeout"
@@ -135,13 +138,22 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
     return ""
 
 
+def _advice_without_view(submitter: Submitter) -> str:
+    remedy = "Send the whole directory with --send ."
+    if submitter.above:
+        remedy = "Run it from a directory that contains all its files"
+    return f"{remedy}, or do without them by adding: --programs node"
+
+
 def _has_no_machine(record: Record) -> bool:
     return classify(record.given_up) is CauseKind.NO_MACHINE
 
 
 def _moved(blame: str, finding: Finding, home: str) -> str:
-    if blame != ELSEWHERE:
+    if blame == ANY_VIEW:
         return f"the job ran in plain workspaces: {finding.void}"
+    if blame != ELSEWHERE:
+        return f"the job cannot use views on {finding.node}: {finding.void}"
     remedy, withheld = "add: --programs node", _WITHHELD.fullmatch(finding.void)
     if withheld and withheld["outside"]:
         remedy = f"name the file with --send, or {remedy}"

@@ -31,6 +31,7 @@ BAR_CHARS, BAR_CHARS_MIN = 20, 5
 TEXT_CHARS_MIN = 20  # before the advice, on a narrow terminal
 EXPLAINED_MAX = 10  # lines of waiting tasks that are examined in one update
 MAY_LEAVE, MUST_STAY = "this machine may be switched off", "keep this machine on"
+MAY_MOSTLY_LEAVE = "may be switched off, but other file types may wait"
 
 
 class Progress:
@@ -107,7 +108,9 @@ class Progress:
             return ""
         if leave is Leave.NO or call.bookmark.is_tied:
             return MUST_STAY
-        return MAY_LEAVE if leave is Leave.YES else f"{MUST_STAY} for now"
+        if leave is Leave.NOT_YET:
+            return f"{MUST_STAY} for now"
+        return MAY_LEAVE if leave is Leave.YES else MAY_MOSTLY_LEAVE
 
     def _line(self, left: list[Record], is_running: bool) -> str:
         core = self._call.core
@@ -124,7 +127,7 @@ class Progress:
             text += f": {why}" if why else ""
             text = text if self._total == 1 else f"{self._counts}; {text}"
             # Why nothing runs matters more than a reminder to change nothing.
-            if len(text) > room and advice != MAY_LEAVE:
+            if len(text) > room and advice not in (MAY_LEAVE, MAY_MOSTLY_LEAVE):
                 return text
             return cut(text, room) + tail
         text = self._counts

@@ -18,14 +18,16 @@ from cluster.scheduling.eligibility import (
     HARDWARE,
     HISTORY,
     OPEN,
+    OTHER_PROGRAMS,
     PACING,
     RESOURCES,
     ROOM,
     SIZE,
     SOFTWARE,
     TIMING,
-    Pairing,
+    UNSEEN_FILES,
 )
+from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.verdicts import ELSEWHERE
 from commands.following import lookup
 from commands.following.lookup import title
@@ -183,6 +185,14 @@ def _way(core: Core, record: Record) -> Iterator[str]:
     choices = (_pairing(core, worker, record).choice for worker in workers)
     why = next((choice.why for choice in choices if choice.way is way), "")
     yield f"in {way.shown}" + (why and f", because {why}")
+    if "build" in run.detail:
+        yield other_build([run.detail.get("node", "")], run.detail["build"])
+
+
+def other_build(nodes: list[str], program: str) -> str:
+    """Say that some machines have run a job with another build of a program."""
+    use = "use their" if nodes[1:] else "uses its"
+    return f"{listed(nodes, 3)} {use} own {program}, which differs from yours"
 
 
 def detail(record: Record) -> Detail:
@@ -306,8 +316,16 @@ def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
     if missing_software:
         standing = core.scheduler.verdicts.standing(record)
         needs_caller = standing.has_missed or ELSEWHERE in standing.avoided
+        pairings = [_pairing(core, w, record) for w in core.scheduler.workers.values()]
+        needs_caller |= any(map(UNSEEN_FILES.forbids, pairings))
         subject = "the caller's machine" if needs_caller else "programs"
-        yield Requirement(subject, False, missing_software)
+        remedy = ""
+        if any(each.first_against(FIT) is OTHER_PROGRAMS for each in pairings):
+            name = record.label.name or record.shown
+            remedy = (
+                f"use the other machines' own programs with: leoronic_release {name}"
+            )
+        yield Requirement(subject, False, missing_software, remedy)
 
 
 def unequipped(core: Core, record: Record) -> str:

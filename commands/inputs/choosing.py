@@ -10,16 +10,19 @@ from __future__ import annotations
 import glob
 import math
 import os
+import re
 import time
 from contextlib import suppress
 from itertools import chain, islice
 from typing import Iterable, Iterator, Mapping, Sequence
 
 from commands.bash import syntax
+from commands.bash.known_programs import looks_like_code
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
 from commands.bash.placeholders import Fields, Template
 from commands.bash.scanner import MARKER
 from commands.inputs.directory_listing import with_index
+from commands.inputs.outside_paths import OutsidePaths
 from commands.inputs.selection import Selector
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.remote_work import Json, SiteUnreachable, WorkSite
@@ -37,7 +40,7 @@ from leoronic.inputs.tree import Outside, Tree
 from node.contents.manifest import Reach
 from node.software.job_setting import OF_ONE_MACHINE
 from node.software.probing import ENVIRONMENT_MARKS
-from node.view.indexing import Claims
+from node.view.indexing import VIEWLESS_ENTRIES_MAX, Claims
 from node.workspace.snapshot import Inputs, Snapshot
 from records.compat import NamedTuple
 from records.needs import File, Layer
@@ -45,6 +48,7 @@ from records.needs import File, Layer
 NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier results
 UNLISTED = "leoronic_unlisted"  # a variable of --env, which the Snakemake plugin sets
 GUESSED = "leoronic_guessed"  # another: how many of the last --send are its guesses
+OF_THE_RUN = ("LEORONIC_", "PWD", "OLDPWD", "TMP")  # variables that name no input
 UNSENDABLE = [reason for reason in Reason if not reason.can_be_sent]
 INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row
 
@@ -70,6 +74,7 @@ class InputRequest(NamedTuple):
     shell: Shell | None = None  # None: the tasks have their nodes' software, as it is
     staged: str = ""  # the folder in which a pool has put its own choice
     umask: int | None = None  # the caller's, if it is known
+    can_mount: bool = True  # whether the caller's own machine has views
 
     def known_variables(self) -> dict[str, str]:
         """Return the variables with which the command's words are expanded."""
@@ -187,7 +192,18 @@ def _survey(
     claims = Claims(plan.beyond, sent, large, given.get(UNLISTED, ""))
     claims = claims._replace(consent=plan.privacy.consent, withheld=plan.withheld())
     environ = {**site.environ, **shell.variables, **given}
-    return with_index(survey, site, tree, claims, environ, stores)
+    submitter = plan.outside_paths(code, environ).applied_to(survey.submitter)
+    if plan.may_use_unsent():
+        texts = (*request.commands, *code.texts.values(), *large)
+        claims = claims._replace(
+            words={w for t in texts for w in re.findall(r"[\w.+-]+", t)}
+        )
+        if not (request.can_mount and submitter.serves_views):
+            claims = claims._replace(entries_max=VIEWLESS_ENTRIES_MAX)
+    claims = claims._replace(keeps_names=stores and site.serves_views)
+    return with_index(
+        survey._replace(submitter=submitter), site, tree, claims, environ, stores
+    )
 
 
 def _whole_paths(parts: Sequence[InputPart]) -> set[str]:
@@ -260,6 +276,8 @@ class _Plan:
         is_guarded = request.shell is not None and not request.no_send
         privacy = self.privacy if is_guarded else None
         self._selector = Selector(tree, request.commands, privacy, home)
+        self._outside = OutsidePaths(tree, home, request.commands)
+        self._computes_names = False
         self._shared = FileChoice()
         self._shared_wanted: list[str] | None = []
         self.parts: dict[InputPart, int] = {}
@@ -305,6 +323,31 @@ class _Plan:
             if reason is Reason.CREDENTIAL or (reason is Reason.PRIVATE and is_named)
         }
 
+    def outside_paths(
+        self, code: code_variables.Code, environ: Mapping[str, str]
+    ) -> OutsidePaths:
+        """Return all that the call, its lists and its code spell out."""
+        for path in self._request.sends:
+            self._outside.add_mention(Mention(path))
+        for mention in self._selector.listed_outside:
+            self._outside.add_mention(mention)
+        for path, text in code.texts.items():
+            self._outside.add_code(path, text)
+        for name in code.variables.keys() & environ.keys():
+            if not OF_ONE_MACHINE.fullmatch(name) and not name.startswith(OF_THE_RUN):
+                self._outside.add_mention(Mention(environ[name], Extent.ENTRY))
+        return self._outside
+
+    def may_use_unsent(self) -> bool:
+        """Return whether a task may use files of the directory that it is not sent."""
+        shared = self.shared_part()
+        for part in (shared, *self.parts):
+            reasons = (each.reason for each in part.omitted if each.is_named)
+            if any(each.can_be_sent and not each.is_withheld for each in reasons):
+                return True
+        has_all = "." in shared.named or all("." in part.named for part in self.parts)
+        return (self._shared.runs_code or self._computes_names) and not has_all
+
     def reach(self, path: str) -> Reach:
         """Return whether the command would follow the links that lead to a path."""
         return self._selector.reach(path, self._shared.runs_code)
@@ -316,6 +359,9 @@ class _Plan:
         own = (path for part in self.parts for path in part.named)
         named = islice(chain(self._shared.named, own), code_variables.FILES_MAX)
         command, nearby = self._request.commands[0], sorted(self.small_files)
+        first = islice(self.parts, 1)  # A named folder may have code too.
+        others = set(self._shared.paths).union(*(part.paths for part in first))
+        nearby += sorted(filter(looks_like_code, others - self.small_files))
         return code_variables.search(self._tree, command, named, nearby)
 
     def _send(self, path: str, is_guess: bool) -> None:
@@ -349,6 +395,7 @@ class _Plan:
             self.indexes.append(self.parts.setdefault(part, len(self.parts)))
 
     def _part_for(self, mentions: Mentions) -> InputPart:
+        self._note(mentions)
         paths = [
             mention
             for mention in mentions.paths
@@ -375,6 +422,7 @@ class _Plan:
         mentions = find_mentions(template.lines[0], variables)
         varying = [each for each in mentions.paths if MARKER.search(each.path)]
         fixed = [each for each in mentions.paths if not MARKER.search(each.path)]
+        self._note(mentions._replace(paths=fixed))
         self._apply(self._shared, mentions._replace(paths=fixed))
         wanted = None if self._shared.runs_code else self._wanted(fixed)
         if wanted is None or self._shared_wanted is None:
@@ -386,6 +434,11 @@ class _Plan:
             yield Mentions(
                 [*paths, *_of_values(row, paths)], False, mentions.reads_lists
             )
+
+    def _note(self, mentions: Mentions) -> None:
+        self._computes_names |= mentions.reads_lists
+        for mention in mentions.paths:
+            self._outside.add_mention(mention)
 
     def _apply(self, choice: FileChoice, mentions: Mentions) -> None:
         choice.runs_code |= mentions.runs_code

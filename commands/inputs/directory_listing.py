@@ -10,11 +10,12 @@ import os
 import time
 from typing import Mapping
 
+from commands.inputs import outside_paths
 from commands.inputs.nested_calls import inherited
 from commands.port.remote_work import Json, WorkSite
 from commands.software.survey import Survey, keep_profile
 from leoronic.inputs.tree import Tree, as_task_sees, view_root
-from node.view import entries, places
+from node.view import entries
 from node.view.indexing import Claims, make_index
 from node.view.kept_versions import FetchNotes
 from node.workspace.private_run import POOL_COPIES
@@ -45,7 +46,11 @@ def with_index(
     files = list(survey.files)
     if stores and (serves or index.is_complete or index.withheld):
         files.append(keep_profile(site.contents, DIRECTORY_NAME, entries.pack(index)))
-    submitter = survey.submitter._replace(serves_views=serves, listed_us=listed_us)
+    submitter = survey.submitter._replace(
+        serves_views=serves,
+        listed_us=listed_us,
+        is_unlisted=claims.words is not None and not index.is_complete,
+    )
     return survey._replace(
         submitter=submitter, files=files, is_listed=index.is_complete
     )
@@ -59,7 +64,4 @@ def changed_since_fetched(site: WorkSite, jobs: Json) -> Json:
 
 def project_above(site: WorkSite, directory: Json) -> Json:
     """A remote function: return the top of the project around a directory, or ''."""
-    for folder in reversed(list(places.descent(os.path.realpath(directory)))):
-        if any(os.path.exists(f"{folder}/{name}") for name in (".git", ".hg", ".svn")):
-            return "" if os.path.samefile(folder, directory) else folder
-    return ""
+    return outside_paths.project_above(os.path.realpath(directory))

@@ -32,7 +32,8 @@ def inherited(survey: Survey, site: WorkSite, parent: ParentTask) -> Survey:
         system=parent.submitter.system,
         site=parent.submitter.site,
         required=tuple(text for text, name in called.items() if name in names),
-        builds=(),
+        builds=parent.submitter.builds,
+        packages=parent.submitter.packages,
         links=(),
         is_nested=True,
     )

@@ -71,6 +71,7 @@ class Selector:
         self._tests_for_links = bool(_LINK_TEST.search(lines))
         self.outside: dict[str, None] = {}  # directories that the command may write to
         self.beyond: set[str] = set()  # all paths and patterns outside that it names
+        self.listed_outside: dict[Mention, None] = {}  # what its lists name there
         self._forced: list[str] = []  # the directories of --send
         self._walked: dict[str, FileChoice] = {}  # by directory
         self._named: set[str] = set()  # by the line, which is sure to go there
@@ -333,10 +334,17 @@ class Selector:
                 if not name:
                     continue
                 for path in {name, join(directory, name)}:
-                    with suppress(Outside):
-                        location = self.tree.locate(path)
-                        if self._may_exist(location):
-                            self._add_location(choice, location, Mention(path, extent))
+                    self._add_from_list(choice, Mention(path, extent))
+
+    def _add_from_list(self, choice: FileChoice, mention: Mention) -> None:
+        try:
+            location = self.tree.locate(mention.path)
+        except Outside:
+            if os.path.lexists(os.path.join(self.tree.top, mention.path)):
+                self.listed_outside[mention] = None
+            return
+        if self._may_exist(location):
+            self._add_location(choice, location, mention)
 
     def add_small_files(self, choice: FileChoice, skipped: Collection[str]) -> None:
         """Add the small files of the tree, nearest the top first."""

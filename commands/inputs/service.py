@@ -26,7 +26,7 @@ def install(role: Role) -> None:
             seven_field_files,
         )
         from commands.port import remote_work
-        from commands.software import survey
+        from commands.software import replaced, survey
 
         functions = [
             seven_field_files.store_files,
@@ -35,6 +35,7 @@ def install(role: Role) -> None:
             choosing.existing_paths,
             directory_listing.changed_since_fetched,
             directory_listing.project_above,
+            replaced.replaced_programs,
             survey.installed_programs,
         ]
         function = {each.__name__: each for each in functions}[job]

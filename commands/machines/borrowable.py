@@ -8,8 +8,9 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Iterator
 
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.eligibility import FIT, HISTORY, Pairing
+from cluster.scheduling.eligibility import FIT, HISTORY
 from cluster.scheduling.lines import job_for_turns
+from cluster.scheduling.pairing import Pairing
 from commands.port.call import Call
 from commands.port.errors import parse_argument
 from commands.port.wording import counted

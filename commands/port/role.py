@@ -30,6 +30,9 @@ class FileErrands(Protocol):
     async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
         """Put a task's result into a directory of a node, and overwrite nothing."""
 
+    async def has_mounted(self) -> bool:
+        """Wait for the trial mount at the node's start; return whether it worked."""
+
     def parent_at(self, root: str) -> ParentTask | None:
         """In a thread: return what the run with a `view_root` hands down, if any."""
 

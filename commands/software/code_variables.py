@@ -9,10 +9,13 @@ from __future__ import annotations
 import os
 import re
 from collections import deque
+from itertools import islice
 from typing import Iterable, Mapping, Sequence
 
 from commands.bash import known_programs
 from leoronic.inputs.tree import Tree
+from node.running.environment import is_executable
+from node.software import probing
 from records.compat import NamedTuple
 
 FILES_MAX, BYTES_MAX = 200, 2 << 20  # that are searched for one call
@@ -36,6 +39,9 @@ _SET = re.compile(
 )
 _SHELL_START = re.compile(r"#!.{0,100}\b(?:ba|da|z|k)?sh\b")
 _COMMENT = re.compile(r"^[ \t]*#.*", re.MULTILINE)
+_COMMAND = re.compile(
+    r"(?m)(?:^|[;|&(`]|\b(?:do|then|else|exec) )[ \t@]{0,40}([\w.+-]+)"
+)
 _PATH = re.compile(r"(?<![\w./$})-])(~|\$HOME|\$\{HOME\})?((?:/[\w.+-]{1,100}){2,20})")
 
 
@@ -45,6 +51,8 @@ class Code(NamedTuple):
     is_run: bool = False  # the command runs code from the caller's directory
     variables: Mapping[str, str] = {}  # each with a file that reads it
     paths: Sequence[str] = ()  # absolute, or beginning with ~/
+    commands: Sequence[str] = ()  # the words with which its shell commands begin
+    texts: Mapping[str, str] = {}  # of the files that it may run, by path
 
 
 def paths_in(code: str) -> list[str]:
@@ -60,6 +68,29 @@ def _names(pattern: re.Pattern[str], text: str) -> list[str]:
 def looked_up_in(code: str) -> list[str]:
     """Return the variables that code in a language such as Python looks up."""
     return _names(_LOOKUP, code)
+
+
+def is_program(path: str) -> bool:
+    """Return whether a file is one. On FAT and many shares, the mode says so of all."""
+    path = os.path.expanduser(path)
+    return is_executable(path) and bool(probing.requirements_of_file(path))
+
+
+def is_shell_code(path: str, code: str) -> bool:
+    """Return whether a file consists of shell commands, as a makefile partly does."""
+    if code.startswith("#!"):
+        return _SHELL_START.match(code) is not None
+    return os.path.splitext(path)[1] in ("", ".sh", ".bash", ".mk")
+
+
+def _scripts_in(code: str) -> set[str]:
+    """Return the words that follow an interpreter, and so are code by any name."""
+    words = [w for w in re.findall(r"[\w./+-]+", code) if not w.startswith("-")]
+    return {
+        os.path.normpath(word)
+        for before, word in zip(words, words[1:])
+        if before.rstrip("0123456789") in known_programs.INTERPRETERS
+    }
 
 
 def _read_by(path: str, code: str) -> list[str]:
@@ -79,9 +110,9 @@ def _is_makefile(path: str) -> bool:
     return os.path.basename(path) in MAKEFILES or path.endswith(".mk")
 
 
-def _code_in(tree: Tree, path: str, most_bytes: int) -> str:
+def _code_in(tree: Tree, path: str, most_bytes: int, is_source: bool = False) -> str:
     """Return the start of a file if it is code, otherwise ''."""
-    is_source = known_programs.looks_like_code(path) or _is_makefile(path)
+    is_source |= known_programs.looks_like_code(path) or _is_makefile(path)
     full = tree.full(path)
     if not (is_source or os.access(full, os.X_OK)) or not os.path.isfile(full):
         return ""
@@ -96,18 +127,15 @@ def _code_in(tree: Tree, path: str, most_bytes: int) -> str:
 
 
 def search(
-    tree: Tree, command: str, named: Iterable[str], nearby: Iterable[str]
+    tree: Tree, command: str, named: Iterable[str], nearby: Sequence[str]
 ) -> Code:
     """Search the code that a command runs. Blocks on the disk.
 
     It searches the `named` files, and those `nearby` that the command or a searched
-    file mentions, as an import does.
+    file mentions, as an import does. If that finds no code, the program looks for it
+    by itself, as a test runner does, and may run any of those nearby.
     """
-    by_word: dict[str, list[str]] = {}
-    for path in nearby:
-        stem = os.path.basename(path).partition(".")[0]
-        word = "make" if stem in MAKEFILES else re.split(r"\W", stem)[0]
-        by_word.setdefault(word, []).append(path)
+    by_word = _by_word(nearby)
 
     def mentioned_in(text: str) -> list[str]:
         words = sorted(by_word.keys() & re.findall(r"\w+", text))
@@ -115,17 +143,49 @@ def search(
 
     readers: dict[str, str] = {}
     paths: dict[str, None] = {}
+    texts: dict[str, str] = {}
+    scripts = _scripts_in(command)
+    commands: list[str] = []
     waiting, left_bytes = deque([*mentioned_in(command), *named]), BYTES_MAX
     for _ in range(FILES_MAX):
         if not waiting or left_bytes <= 0:
             break
         path = waiting.popleft()
-        code = _code_in(tree, path, left_bytes)
+        if path in texts:
+            continue
+        code = _code_in(tree, path, left_bytes, path in scripts)
         left_bytes -= len(code)
         if code:
+            texts[path] = code
+            if is_shell_code(path, code):
+                scripts |= _scripts_in(code)
+                commands += _COMMAND.findall(_COMMENT.sub("", code))
             for name in _read_by(path, code):
                 if len(readers) < NAMES_MAX:
                     readers.setdefault(name, path)
         paths.update(dict.fromkeys(paths_in(code)))
         waiting.extendleft(mentioned_in(code))
-    return Code(True, readers, list(paths)[:NAMES_MAX])
+    texts = texts or _all_code(tree, nearby)
+    return Code(
+        True, readers, list(paths)[:NAMES_MAX], list(dict.fromkeys(commands)), texts
+    )
+
+
+def _by_word(nearby: Sequence[str]) -> dict[str, list[str]]:
+    """Return files by the word with which other code refers to them."""
+    by_word: dict[str, list[str]] = {}
+    for path in nearby:
+        stem = os.path.basename(path).partition(".")[0]
+        if stem in ("__init__", "__main__"):
+            stem = os.path.basename(os.path.dirname(path))
+        word = "make" if stem in MAKEFILES else re.split(r"\W", stem)[0]
+        by_word.setdefault(word, []).append(path)
+    return by_word
+
+
+def _all_code(tree: Tree, paths: Sequence[str]) -> dict[str, str]:
+    texts, left_bytes = {}, BYTES_MAX
+    for path in islice(filter(known_programs.looks_like_code, paths), FILES_MAX):
+        texts[path] = _code_in(tree, path, max(left_bytes, 0))
+        left_bytes -= len(texts[path])
+    return texts

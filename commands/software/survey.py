@@ -12,14 +12,14 @@ from functools import lru_cache
 from hashlib import sha256
 from typing import Collection, Iterable, Mapping, Sequence, Tuple
 
+from commands.bash import known_programs
 from commands.port.remote_work import Json, WorkSite
 from commands.software import catalog
-from commands.software.called import Called
-from commands.software.code_variables import Code
+from commands.software.called import BUILTINS, Called
+from commands.software.code_variables import Code, is_program
 from leoronic.inputs.tree import Outside, Tree
 from node.contents.content_store import ContentStore, digest_of
-from node.running.environment import is_executable
-from node.software import probing, profile
+from node.software import likeness, probing, profile
 from node.software.job_setting import OF_ONE_MACHINE
 from records.checks import canonical
 from records.compat import NamedTuple
@@ -30,6 +30,7 @@ from records.submitter import (
     CATALOG_NAME,
     ENVIRONMENT,
     LOCALE,
+    PATH,
     PROGRAM,
     REQUIREMENTS_MAX,
     VARIABLES_NAME,
@@ -39,8 +40,16 @@ from records.submitter import (
 )
 
 COMMANDS_MAX = 50  # of a retry, which has one for each task; the rest are like them
+BUILDS_MAX = 12  # programs that are compared; each task's record has them
 HASH_CHARS = 16
 INSTALLED = "/bin/"  # placeholders.py leaves such a path of a program as it was typed
+WITH_MODULES = known_programs.INTERPRETERS - known_programs.SHELLS
+COMMON = (
+    known_programs.DATA_TOOLS
+    | known_programs.PRINTERS
+    | known_programs.WRAPPERS
+    | known_programs.SHELLS
+)
 
 Pairs = Tuple[Tuple[str, str], ...]
 
@@ -61,6 +70,7 @@ class Survey(NamedTuple):
     absent: Mapping[str, bool]  # requirements that it does not meet -> whether certain
     too_large: Sequence[str]  # variables that were left out
     is_listed: bool = False  # whether the index has the whole directory
+    environments: Sequence[str] = ()  # requirements: those that the line may use
 
 
 def parse_survey(fields: Json) -> Survey:
@@ -70,6 +80,7 @@ def parse_survey(fields: Json) -> Survey:
     submitter = submitter._replace(
         required=tuple(submitter.required),
         foreign=(),
+        paths=tuple(submitter.paths),
         missed=tuple(submitter.missed),
         builds=tuple((name, size) for name, size in submitter.builds),
         links=tuple((path, target) for path, target in submitter.links),
@@ -99,7 +110,7 @@ class Surveyor:
         self._absent: dict[str, bool] = {}
         self._builds: dict[str, int] = {}
         self._links: dict[str, str] = {}
-        self._runs_files = False
+        self._runs_files = self._interprets = False
         self._calls_set_id = False  # which would not work in a view
 
     def survey(self, commands: Sequence[str], code: Code, stores: bool) -> Survey:
@@ -107,13 +118,24 @@ class Surveyor:
         for command in commands[:COMMANDS_MAX]:
             self._read(Called(command, self._environ), "LC_" in command)
         self._add_mentioned(code.paths)
+        in_code = (
+            set(code.commands).intersection(self._listed.catalog.names) - BUILTINS
+            if code.commands
+            else ()
+        )
+        for name in sorted(in_code, key=_commonness)[:BUILDS_MAX]:
+            self._add_build(name)
+        builds = sorted(self._builds.items(), key=lambda each: _commonness(each[0]))
+        loads_packages = self._runs_files or self._interprets or code.is_run
+        home = self._environ.get("HOME", "")
         self._absent = dict(list(self._absent.items())[:REQUIREMENTS_MAX])
         referred = self._referred([*self._shell.referred, *code.variables])
         submitter = Submitter(
             node=self._site.lasting_id,
             system=self._site.system,
             required=tuple(self._required)[:REQUIREMENTS_MAX],
-            builds=tuple(self._builds.items())[:REQUIREMENTS_MAX],
+            builds=tuple(builds[:BUILDS_MAX]),
+            packages=likeness.packages(home) if loads_packages else "",
             runs_files=self._runs_files or code.is_run,
             links=tuple(self._links.items())[:REQUIREMENTS_MAX],
             variables_read=_hash_of(referred) if referred else "",
@@ -127,13 +149,19 @@ class Surveyor:
             for each in contents.items()
             if stores and each[1]
         ]
-        return Survey(submitter, files, self._absent, too_large)
+        used = [
+            *self._required,
+            *(self._listed.catalog.dependent if code.is_run else ()),
+        ]
+        environments = sorted({t for t in used if t.startswith((ENVIRONMENT, PATH))})
+        return Survey(submitter, files, self._absent, too_large, False, environments)
 
     # --- programs ---------------------------------------------------------------------
 
     def _read(self, called: Called, sets_locale: bool) -> None:
         self._runs_files |= called.may_run_files
         for name, is_certain in called.names.items():
+            self._interprets |= known_programs.program_of(name) in WITH_MODULES
             certainty = None if name in called.probed else is_certain
             if "/" not in name:
                 self._add_named(name, certainty, sets_locale)
@@ -152,7 +180,7 @@ class Surveyor:
     def _add_mentioned(self, paths: Iterable[str]) -> None:
         """Require those of some paths in code that are installed programs."""
         for path in paths:
-            if not catalog.is_inside(self._tree, path) and _is_program(path):
+            if not catalog.is_inside(self._tree, path) and is_program(path):
                 self._add_installed(path, None)
 
     def _add_named(self, name: str, certainty: bool | None, sets_locale: bool) -> None:
@@ -179,12 +207,17 @@ class Surveyor:
         )
         if path:
             self._required[text] = None
+            self._add_build(name)
             with suppress(OSError):
                 status = os.stat(path)
-                self._builds[name] = status.st_size
                 self._calls_set_id |= bool(status.st_mode & 0o6000 and os.geteuid())
         elif certainty is not None:
             self._absent[text] = certainty or self._absent.get(text, False)
+
+    def _add_build(self, name: str) -> None:
+        with suppress(OSError):
+            path = probing.find_program(name, self._environ)
+            self._builds[name] = likeness.build_of(path)
 
     def _add_sent(self, name: str) -> None:
         """Require what an executable of the directory needs."""
@@ -267,10 +300,10 @@ def _encoded(values: Pairs, redirected: Pairs) -> bytes:
     return profile.encode(profile.Variables(dict(values), dict(redirected)))
 
 
-def _is_program(path: str) -> bool:
-    """On FAT and on many shares, every file is executable by its mode."""
-    path = os.path.expanduser(path)
-    return is_executable(path) and bool(probing.requirements_of_file(path))
+def _commonness(name: str) -> tuple[bool, bool, str]:
+    """Order programs so that a message names the one whose build matters most."""
+    program = known_programs.program_of(name)
+    return program in COMMON, program not in WITH_MODULES, name
 
 
 def _hash_of(variables: Mapping[str, str]) -> str:

@@ -128,7 +128,7 @@ class Builder:
         needs, as_typed = self._model.needs, None
         if needs.submitter is not None and await self._polls(template, home):
             # A view would hide what the line waits for.
-            submitter = needs.submitter._replace(serves_views=False)
+            submitter = needs.submitter._replace(serves_views=False, needs_view=False)
             self._model = self._model._replace(
                 needs=needs._replace(submitter=submitter)
             )
@@ -216,7 +216,7 @@ async def build(
     elif not options.uses_nodes_as_they_are:
         sends_variables = not machine_check.is_for_borrowed(needs)
         shell = await describe_shell(call, values.command, sends_variables)
-    request = _request(call, options, values, needs)._replace(
+    request = (await _request(call, options, values, needs))._replace(
         variables=variables,
         stdin=given.text,
         wants_versions=wants_versions,
@@ -261,7 +261,7 @@ def _merges_output(call: Call, options: Options) -> bool:
     return waits and call.caller.has_one_output and "--everywhere" not in options
 
 
-def _request(
+async def _request(
     call: Call, options: Options, values: Values, needs: Needs
 ) -> InputRequest:
     placeholders = values.fields or Fields()
@@ -277,6 +277,7 @@ def _request(
         has_after=bool(needs.after),
         is_dry_run="--dry-run" in options,
         staged=options.get("--staged"),
+        can_mount=await machine_check.can_mount(call, call.ghost),
         umask=call.caller.umask,
     )
 

@@ -10,7 +10,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Mapping, Sequence
 
 import conditions
-from cluster.scheduling.way_choice import choose_way
+from cluster.scheduling.fallbacks import unseen_files
+from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.way_choice import asks_for_nodes_programs, choose_way
 from commands.inputs import hints
 from commands.machines import live
 from commands.port.call import Call
@@ -21,6 +23,7 @@ from conditions import ConditionKind
 from node.links.services import Service
 from records.lease import BORROWED, JOB_TAG
 from records.needs import Needs
+from records.record import Record
 from records.submitter import MINE, Submitter, shown_requirement
 from records.ways import Way
 
@@ -64,12 +67,31 @@ def home_unless_alone(core: Core, needs: Needs) -> str:
     return next((w.name for w in workers if w.lasting_id == submitter.node), "")
 
 
+async def can_mount(call: Call, node: str) -> bool:
+    """Return whether a node has views. This one ('') may still be finding that out."""
+    if not node:
+        is_offered = not call.core.executor.offer["viewless"]
+        return is_offered and await call.role.task_files.has_mounted()
+    return not call.core.members.facts_of(node).get("viewless")
+
+
 def ways_of(core: Core, needs: Needs) -> dict[str, Way]:
-    """Return the way in which each machine that takes tasks would run one, by name."""
+    """Return the way of each machine that may get a task, by its name."""
     if needs.submitter is None:
         return {}
-    workers = _permitted(core, needs, needs.submitter)
-    return {w.name: choose_way(w, needs).way for w in workers if not w.draining}
+    task = Record()
+    task.needs = needs
+    workers = (w for w in _permitted(core, needs, needs.submitter) if not w.draining)
+    pairings = (Pairing(core.scheduler, worker, task, core.now) for worker in workers)
+    return {p.worker.name: p.choice.way for p in pairings if not _is_ruled_out(p)}
+
+
+def _is_ruled_out(pairing: Pairing) -> bool:
+    """The home directory has not been looked up yet, and is seldom shared."""
+    guest, worker = pairing.guest, pairing.worker
+    if guest and guest.home and pairing.uses_other_programs and not worker.lease:
+        return worker.site != guest.site or bool(unseen_files(pairing))
+    return bool(unseen_files(pairing))
 
 
 def _has_callers_programs(worker: Worker, needs: Needs, submitter: Submitter) -> bool:
@@ -92,9 +114,13 @@ async def settle(
         is_for_one_machine=wishes.is_for_one_machine,
         may_repeat=wishes.may_repeat,
     )
-    if submitter.is_for_one_machine:
-        return submitter._replace(required=(), builds=())
     workers = _permitted(call.core, needs, submitter)
+    if submitter.is_for_one_machine:
+        others = [w for w in workers if not _has_callers_programs(w, needs, submitter)]
+        await _warn_of_environments(call, others, list(survey.environments))
+        return _with_needs_of_view(
+            needs, submitter._replace(required=(), builds=()), workers
+        )
     asked = [
         worker
         for worker in workers
@@ -111,7 +137,55 @@ async def settle(
         foreign = await _foreign(call, needs, survey.absent, sources, theirs)
         submitter = submitter._replace(foreign=foreign)
     _report(call, needs, submitter, workers, answers)
+    if needs.start is not None:
+        await _advise_on_waiting(call, submitter, workers)
+    return _with_needs_of_view(needs, submitter, workers)
+
+
+def _with_needs_of_view(
+    needs: Needs, submitter: Submitter, workers: list[Worker]
+) -> Submitter:
+    """A plain workspace at home is a last resort only where there is no view."""
+    if asks_for_nodes_programs(needs, submitter):
+        return submitter._replace(home="", paths=(), needs_view=False)
+    if submitter.above or submitter.is_unlisted:
+        needs = needs._replace(submitter=submitter)
+        if any(choose_way(each, needs).way.has_callers_programs for each in workers):
+            return submitter._replace(needs_view=True)
     return submitter
+
+
+async def _warn_of_environments(
+    call: Call, workers: list[Worker], environments: list[str]
+) -> None:
+    """Say if a machine that the user has named lacks the active venv, or the like."""
+    answers = await _ask(call, workers, environments) if environments else {}
+    for worker in workers:
+        answer = answers.get(worker.node_id, {})
+        unmet = [shown_requirement(t) for t in environments if not answer.get(t)]
+        if unmet:
+            call.err(
+                f"{worker.name} lacks {listed(unmet, 3)}, so the task may miss its "
+                "packages. To use yours, add: --programs mine"
+            )
+
+
+async def _advise_on_waiting(
+    call: Call, submitter: Submitter, workers: list[Worker]
+) -> None:
+    """Before its first task, a job has no trace with which to start elsewhere."""
+    if len(call.core.scheduler.workers) < 2:
+        return
+    is_open_ended = submitter.runs_files or submitter.is_unlisted or submitter.packages
+    reaches_out = submitter.above or submitter.home or submitter.paths
+    if not (is_open_ended or reaches_out or submitter.programs == MINE):
+        others = [
+            w for w in workers if w.lasting_id != submitter.node and not w.clairvoyant
+        ]
+        answers = await _ask(call, others, list(submitter.requirements))
+        if any(all(map(each.get, submitter.requirements)) for each in answers.values()):
+            return
+    call.err("keep this machine on: the job may need its programs and files to start")
 
 
 def _permitted(core: Core, needs: Needs, submitter: Submitter) -> list[Worker]:

@@ -151,6 +151,7 @@ async def _renew(
         other_values=other_values,
         has_after=any(record.needs.after for record in records),
         wants_versions=True,
+        can_mount=await machine_check.can_mount(call, node),
         shell=await _stored_shell(call, group, records[0]),
         umask=(records[0].needs.workspace or Workspace()).umask,
     )

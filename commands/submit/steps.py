@@ -9,10 +9,11 @@ from commands.adding.options import Options
 from commands.following import reasons
 from commands.following.task_list import TaskList
 from commands.inputs import hints, report
-from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
+from commands.port.wording import listed
 from commands.submit import building, machine_check, values
 from commands.submit.building import Built
+from records.needs import NO_NEEDS
 from records.record import NewTask, State
 from records.ways import Way, way_of
 
@@ -48,19 +49,26 @@ async def make_tasks(call: Call) -> list[NewTask]:
 def announce(call: Call, built: Built) -> None:
     """Say what is sent, and what would not come back from another machine."""
     _say(call, built.summary)
-    if built.shell is not None and built.tasks and not built.is_listed:
-        recipe = recipe_of(built.tasks[0].needs)
-        ways = machine_check.ways_of(call.core, built.tasks[0].needs)
-        plain = sorted(name for name in ways if ways[name] is Way.PLAIN)
-        if plain and recipe is not None and not recipe.no_send:
-            call.err(report.unguarded_warning(plain))
-    if built.reply.outside and built.shell is not None and built.tasks:
-        home = machine_check.home_unless_alone(call.core, built.tasks[0].needs)
-        ways = machine_check.ways_of(call.core, built.tasks[0].needs)
-        others = sorted(name for name in ways if not ways[name].has_callers_programs)
+    needs = built.tasks[0].needs if built.tasks else NO_NEEDS
+    submitter = needs.submitter
+    if submitter is None:
+        return
+    ways = machine_check.ways_of(call.core, needs)
+    plain = sorted(name for name in ways if ways[name] is Way.PLAIN)
+    others = sorted(name for name in ways if not ways[name].has_callers_programs)
+    if plain and submitter.is_unlisted:
+        call.err(report.unguarded_warning(plain))
+    if others and submitter.above and submitter.above not in built.summary:
+        call.err(
+            f"on {listed(others, 3)}, a task sees only this directory, so not "
+            f"{submitter.above}. If it needs that, run it from a directory above"
+        )
+    if built.reply.outside and ways:
+        home = machine_check.home_unless_alone(call.core, needs)
         if Way.FULL not in ways.values() or report.as_in_a_view(built.reply).outside:
             others = []
-        _say(call, home and report.outside_warning(built.reply, home, others))
+        if home and list(ways) != [home]:
+            call.err(report.outside_warning(built.reply, home, others))
 
 
 def _say(call: Call, message: str) -> None:

@@ -9,6 +9,7 @@ from commands.following.collisions import Collisions
 from commands.following.gaps import Gaps
 from commands.following.lookup import is_awaited, title
 from commands.following.printing import OnStderr, OutputPrinter, Streams
+from commands.following.program_notes import ProgramNotes
 from commands.following.progress import Progress
 from commands.following.task_list import TaskList
 from commands.following.unread_outputs import UnreadOutputs
@@ -179,6 +180,7 @@ async def attend(
         except Refused:
             notes.gaps.report(call)
             raise
+    await notes.programs.report()
     notes.conclude(has_failures=bool(failures or remaining))
     return failures
 
@@ -248,7 +250,7 @@ class Notes:
     """Tells the user what else became of the tasks of a wait, and repeats nothing."""
 
     def __init__(self, call: Call, reading: UnreadOutputs) -> None:
-        self.gaps = Gaps()
+        self.gaps, self.programs = Gaps(), ProgramNotes(call)
         self.earlier_flaws: Sequence[str] = ()  # from before an update
         self._call, self._reading = call, reading
         self._jobs: set[str] = set()  # the labels of the tasks with gaps
@@ -294,6 +296,7 @@ class Notes:
     def report(self, record: Record, printer: OutputPrinter) -> None:
         """Print what delivery has renamed, kept or left out of a finished task."""
         self._avoidances.note(record)
+        self.programs.note(record)
         self._reading.on_printed(record)
         self.gaps.note(record, printer.missing)
         if printer.missing:

@@ -59,11 +59,12 @@ class Collected(NamedTuple):
 class RunWorkspace(Protocol):
     """The files of one run. Either `collect` or `discard` is called, once."""
 
-    # These two are known after `settle`.
+    # These are known after `settle`.
     difference: str  # a sign that its view made it fail
     trace: Content | None  # of its job, if it has made one
     waited_s: float  # for the caller's files, at most
     is_untraced: bool  # see Detail
+    is_covered: bool  # likewise
 
     async def prepare(self) -> Prepared:
         """Put the inputs in place. OSError and ValueError refuse the run.

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import os
 import re
+from itertools import filterfalse
 from typing import Mapping
 
-from node.software import probing
+from node.software import likeness, probing
 from node.software.profile import Catalog, Variables
 from records.compat import NamedTuple
 from records.submitter import Submitter, shown_requirement
@@ -36,6 +37,7 @@ class JobSetting(NamedTuple):
     unsuitable: Mapping[str, str] = {}
     unmet: str = ""  # one of the job's requirements that this machine does not meet
     other_build: str = ""  # a program of the line that differs from the submitter's
+    missing_path: str = ""  # one outside the directory that the job spells out
 
     @property
     def lacks_programs(self) -> bool:
@@ -102,6 +104,7 @@ def setting_elsewhere(
         },
         unmet=shown_requirement(next(unmet, "")),
         other_build=_other_build(submitter, environ),
+        missing_path=next(filterfalse(_has_path, submitter.paths), ""),
     )
 
 
@@ -121,9 +124,20 @@ def _installed_locale(name: str, catalog: Catalog) -> str:
     return PLAIN_LOCALE if probing.has_locale(PLAIN_LOCALE) else "C"
 
 
+def _has_path(path: str) -> bool:
+    """With a slash at its end, it must not be empty, as a bare mount point is."""
+    try:
+        if not path.endswith("/"):
+            return os.path.exists(path)
+        with os.scandir(path) as names:
+            return next(names, None) is not None
+    except OSError:
+        return False
+
+
 def _other_build(submitter: Submitter, environ: Mapping[str, str]) -> str:
-    for name, size in submitter.builds:
+    for name, build in submitter.builds:
         path = probing.find_program(name, environ)
-        if path and os.path.getsize(path) != size:
+        if path and not likeness.is_build(path, build):
             return name
     return ""

@@ -13,16 +13,19 @@ from functools import lru_cache
 from typing import Iterator, Mapping
 
 from node.running.environment import is_executable, which
-from node.software import system
+from node.software import likeness, system
 from node.software.elf import read_binary
 from records.compat import NamedTuple
 from records.submitter import (
     ARCHITECTURE,
+    BUILD,
     ENVIRONMENT,
     LIBRARY,
     LOCALE,
+    PACKAGES,
     PATH,
     PROGRAM,
+    SHARED_HOME,
     requirement,
     split_requirement,
 )
@@ -45,9 +48,18 @@ def meets(text: str, environ: Mapping[str, str]) -> bool:
             return bool(find_program(subject, environ)) or is_function(subject, environ)
         if kind == LIBRARY:
             return _has_library(subject, environ)
+        if kind == BUILD:  # An absent program is noticed when it is called.
+            build, _, name = subject.partition(" ")
+            path = find_program(name, environ)
+            return not path or likeness.is_build(path, int(build))
+        if kind == PACKAGES:
+            return subject == likeness.packages(environ.get("HOME", ""))
+        if kind == SHARED_HOME:
+            place, _, path = subject.partition(" ")
+            return place == likeness.place_of(environ["HOME"] if path == "~" else path)
         test = _TESTS.get(kind)
         return test is not None and test(subject)
-    except (OSError, ValueError):  # No file can have such a name.
+    except (KeyError, OSError, ValueError):  # No file can have such a name.
         return False
 
 

@@ -137,6 +137,7 @@ class Sentry:
         watch.setting = setting = job.setting
         if setting.unmet:
             raise ValueError(f"it no longer has {setting.unmet}")
+        watch.note(setting.missing_path, Lack.PATH)
         variables = dict(setting.variables)
         for name, value in setting.redirected.items():
             variables[name] = value.replace(profile.WORKSPACE_MARK, task.directory)
@@ -200,6 +201,8 @@ class Sentry:
             return _Job(make(self._environ, caller), "", "", float("inf"))
         if catalog_path:
             catalog = profile.read_catalog(catalog_path)
+        if self._offer["lease"] or self._offer["site"] == submitter.site:
+            submitter = submitter._replace(paths=())  # See scheduling/fallbacks.py.
         env = dict(text.partition("=")[::2] for text in given)
         setting = setting_elsewhere(self._environ, submitter, catalog, caller, env)
         first, last = (

@@ -10,6 +10,7 @@ import re
 from hashlib import sha256
 
 from node.running.resources import read_kernel_file
+from node.software.mounts import boot_id
 
 KERNEL_MIN = (5, 11)  # for overlayfs in a user namespace
 IS_OFF = "LEORONIC_VIEW is off"
@@ -52,11 +53,6 @@ def namespace_obstacle() -> str:
     return APPARMOR if read_kernel_file(setting).strip() == b"1" else NO_NAMESPACES
 
 
-def boot_id() -> str:
-    """Return a text that differs between machines."""
-    return read_kernel_file("/proc/sys/kernel/random/boot_id").decode().strip()
-
-
 def site() -> str:
     """Return a text that is equal for the nodes of one user that see the same files."""
     try:
@@ -64,17 +60,3 @@ def site() -> str:
     except OSError:
         return os.urandom(8).hex()
     return sha256(repr((boot_id(), os.getuid(), inodes)).encode()).hexdigest()[:16]
-
-
-def mount_sources() -> dict[str, str]:
-    """Return, by mount point, texts that are equal where the same files are mounted."""
-    sources, machine = {}, boot_id()
-    for line in os.fsdecode(read_kernel_file("/proc/self/mountinfo")).splitlines():
-        first, _, second = line.partition(" - ")
-        device, root, point = first.split(" ")[2:5]
-        kind, source = second.split(" ")[:2]
-        is_remote = ":" in source or source.startswith("//")
-        where = source if is_remote else f"{machine} {device}"
-        point = re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), point)
-        sources[point] = f"{kind.rstrip('4')} {where} {root}"
-    return sources

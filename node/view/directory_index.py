@@ -20,6 +20,8 @@ from records.compat import NamedTuple
 from records.needs import File
 from records.submitter import Submitter
 
+FIELDS_OF_FORMAT_4 = 11  # of a scope
+
 
 class Scope(NamedTuple):
     """Who the caller is, and which of its paths a job has a claim on."""
@@ -36,19 +38,27 @@ class Scope(NamedTuple):
     mounts: Mapping[str, str]  # a file system's mount point -> its source
     unignored: Sequence[str]  # named directories that were too large to be sent
     consent: Consent | None = None  # None in a scope of version 1.3
+    own: Sequence[str] = ()  # the user's folders among the system's, as /opt/proj is
 
     def signature(self, key: bytes) -> str:
         """Return the caller's proof that it has made this scope."""
-        fields = self[:-1] if self.consent is None else self
+        fields = self[:FIELDS_OF_FORMAT_4] if self.consent is None else self
         return hmac.new(key, json.dumps(fields).encode("ascii"), "sha256").hexdigest()
+
+    def is_system(self, path: str) -> bool:
+        """Return whether a path belongs to the system, as opposed to the user."""
+        return places.is_system(path) and not places.is_within_any(path, self.own)
+
+    def is_program(self, path: str) -> bool:
+        """Return whether a path belongs to programs, whoever has installed them."""
+        return self.is_system(path) or places.is_within_any(path, self.prefixes)
 
     def is_data(self, path: str) -> bool:
         """Return whether a file must be as it was at the add, unlike a program."""
         if places.is_within(path, self.directory):
             return True
         is_setting = places.is_hidden_in(path, self.home) or places.is_cached(path)
-        is_program = places.is_system(path) or places.is_within_any(path, self.prefixes)
-        return not (is_setting or is_program)
+        return not (is_setting or self.is_program(path))
 
     def shown_path(self, path: str) -> str:
         """Return a path as a message names it."""
@@ -88,6 +98,7 @@ class DirectoryIndex(NamedTuple):
     mode: int  # the permissions of the directory itself
     outer: Outer | None = None
     withheld: Mapping[str, FileRow] = {}  # from the prefetch; by path, listed or not
+    names: str = ""  # the key of what the caller keeps besides; see added_names.py
 
     def as_mounted(self) -> DirectoryIndex:
         """Return it with the scope that its tasks see."""
@@ -147,7 +158,7 @@ def parse_index(data: bytes) -> DirectoryIndex:
         path and parse_absolute("/" + path)[1:]: entries.parse_folder(folder)
         for path, folder in mapping(listed).items()
     }
-    (withheld,) = more or [{}]  # Version 1.3 has none.
+    withheld, names = more or [{}, ""]  # Version 1.3 has neither.
     links = [string(path) for path in sequence(followed)]
     return DirectoryIndex(
         _scope(scope),
@@ -161,6 +172,7 @@ def parse_index(data: bytes) -> DirectoryIndex:
             parse_absolute("/" + path)[1:]: entries.parse_row(row)
             for path, row in mapping(withheld).items()
         },
+        string(names),
     )
 
 
@@ -172,9 +184,9 @@ def read_index(path: str) -> DirectoryIndex:
 
 def _scope(value: object) -> Scope:
     fields = sequence(value)
-    if len(fields) < len(Scope._fields):
-        fields = [*fields, None]
-    directory, shown, home, uid, gid, *lists, mounts, unignored, consent = fields
+    if len(fields) == FIELDS_OF_FORMAT_4:
+        fields = [*fields, None, []]
+    directory, shown, home, uid, gid, *lists, mounts, unignored, consent, own = fields
     named, folders, written, prefixes = (_paths(each) for each in lists)
     return Scope(
         parse_absolute(directory),
@@ -189,6 +201,7 @@ def _scope(value: object) -> Scope:
         {parse_absolute(path): string(each) for path, each in mapping(mounts).items()},
         _paths(unignored),
         None if consent is None else _consent(consent),
+        _paths(own),
     )
 
 

@@ -45,6 +45,7 @@ class FileRow(NamedTuple):
     inode: int = 1
     is_mine: bool = True  # the caller has an owner's rights
     target: str = ""
+    device: int = 0  # It is no part of a version, since a reboot may change it.
 
     @property
     def is_directory(self) -> bool:
@@ -68,6 +69,10 @@ class FileRow(NamedTuple):
 
 
 Folder = Dict[str, FileRow]  # by name
+GONE = FileRow(
+    stat.S_IFREG, 1
+)  # A name that was removed after the add; it cannot be used.
+FOLDER = FileRow(stat.S_IFDIR | 0o755, 4096)  # one of which nothing more is known
 
 
 def whole(value: object, least: int = 0, most: int = SIGNED_MAX) -> int:
@@ -81,7 +86,8 @@ def whole(value: object, least: int = 0, most: int = SIGNED_MAX) -> int:
 
 def parse_row(value: object) -> FileRow:
     """Parse a FileRow. Raises ValueError."""
-    mode, size, modified_ns, changed_ns, inode, is_mine, target = sequence(value)
+    mode, size, modified_ns, changed_ns, inode, is_mine, target, *more = sequence(value)
+    (device,) = more or [0]  # Format 4 has none.
     return FileRow(
         whole(mode, 0, 0o177777),
         whole(size),
@@ -90,6 +96,7 @@ def parse_row(value: object) -> FileRow:
         whole(inode, 0, UNSIGNED_MAX),
         flag(is_mine),
         string(target),
+        whole(device, 0, UNSIGNED_MAX),
     )
 
 

@@ -25,17 +25,20 @@ from leoronic.inputs.tree import Tree, real_path, view_root
 from node.contents.content_store import ContentStore
 from node.errors import InputError
 from node.view import entries, indexing, places
+from node.view.added_names import AddedNames
 from node.view.directory_index import DirectoryIndex
 from node.view.entries import (
     CHANGED,
     CHUNK_BYTES,
+    FOLDER,
     FORBIDDEN,
+    GONE,
     WITHHELD,
     Denied,
     FileRow,
     Folder,
 )
-from node.view.exposure import Exposure
+from node.view.exposure import Exposure, is_wide
 from node.view.kept_versions import FetchNotes, KeptVersions
 from node.workspace.snapshot import Snapshot
 from records.compat import NamedTuple
@@ -87,6 +90,7 @@ class FileSource:
         self._noted: set[tuple[str, str]] = set()  # jobs and paths
         self._shared: dict[tuple[Asker, str], bytes] = {}  # see `packed_listing`
         self._shared_until, self._turn = 0.0, threading.Lock()
+        self._names = AddedNames(site.own[0]).load(index.names) if index.names else {}
         self._rules = IgnoreRules()
         with suppress(OSError):
             self._rules = ignore_rules(Tree(index.scope.directory, lambda path: False))
@@ -99,7 +103,7 @@ class FileSource:
         A job's workers all ask for the same large folders at once. Many threads
         that list would starve the event loop, so they take turns and share the result.
         """
-        is_common = places.is_system(path) or places.is_within(
+        is_common = self._scope.is_system(path) or places.is_within(
             path, self._scope.directory
         )
         if not (asker.since_ns and is_common):
@@ -112,15 +116,53 @@ class FileSource:
             return self._shared[asker, path]
 
     def listing(self, asker: Asker, path: str) -> Folder:
-        """Return a directory's entries, without the results that came after the add."""
-        real = self._open_folder(asker, path)
+        """Return a directory's entries, as far as possible those of the add."""
+        then = self._names_at_add(asker, path)
+        is_gone = then is not None and not os.path.isdir(path)
+        real = "" if is_gone else self._open_folder(asker, path)
+        if (
+            is_gone
+            and not asker.is_at_home
+            and is_wide(self._scope.directory, self._scope.home)
+        ):
+            raise Denied(CHANGED, path)  # Its names may have been private.
         try:
             folder = indexing.list_folder(real) if real else {}
         except OSError as error:
             raise _denial(error, path) from None
         self._note_links(real, folder.items())
-        rows = ((n, self._as_added(asker, real, n, row)) for n, row in folder.items())
+        if then is not None and (real or is_gone):
+            folder = dict(
+                self._entry_then(asker, path, name, folder) for name in sorted(then)
+            )
+        rows = (
+            (n, self._as_added(asker, real or path, n, row))
+            for n, row in folder.items()
+        )
         return {name: row for name, row in rows if row is not None}
+
+    def _names_at_add(self, asker: Asker, path: str) -> Sequence[str] | None:
+        top = self._scope.directory
+        if not (asker.since_ns and places.is_within(path, top)):
+            return None
+        if self._names is not None:
+            return self._names.get(path[len(top) + 1 :])
+        now = indexing.row_at(path)  # The names have been evicted.
+        if now is None or now.changed_ns > asker.since_ns:
+            raise Denied(CHANGED, path)
+        return None
+
+    def _entry_then(
+        self, asker: Asker, path: str, listed: str, now: Folder
+    ) -> tuple[str, FileRow]:
+        """Return the entry for one of the names that a folder had at the add."""
+        name, was_folder = listed.rstrip("/"), listed.endswith("/")
+        if name in now and now[name].is_directory == was_folder:
+            return name, now[name]
+        full = places.child_of(path, name)
+        if was_folder:  # Programs take equal inode numbers for a loop.
+            return name, FOLDER._replace(inode=zlib.crc32(os.fsencode(full)))
+        return name, self._kept_version(asker, full) or GONE
 
     def _note_links(self, top: str, rows: Iterable[tuple[str, FileRow]]) -> None:
         """A full view follows links itself, and asks only for their targets."""
@@ -159,6 +201,10 @@ class FileSource:
             return row
         if self._site.delivered_at(path) <= asker.since_ns:
             return row
+        was_there = self._names_at_add(asker, folder) is not None
+        return self._kept_version(asker, path) or (row if was_there else None)
+
+    def _kept_version(self, asker: Asker, path: str) -> FileRow | None:
         kept = self._site.kept.versions(path)
         earlier = (each for each in kept if each.changed_ns <= asker.since_ns)
         return max(earlier, key=lambda each: each.changed_ns, default=None)
@@ -304,7 +350,7 @@ class FileSource:
     def _note(self, asker: Asker, files: Mapping[str, FileRow]) -> None:
         new = [path for path in files if (asker.job, path) not in self._noted]
         self._noted.update((asker.job, path) for path in new)
-        own = (p for p in new if not (places.is_system(p) or places.is_cached(p)))
+        own = (p for p in new if not (self._scope.is_system(p) or places.is_cached(p)))
         with suppress(OSError):  # The disk is full.
             self._site.notes.note(asker.job, ((path, files[path]) for path in own))
 

@@ -14,7 +14,7 @@ from node.contents.manifest import Entry, Item, Kind
 from node.running.interfaces import Prepared, Witness
 from node.view import abilities
 from node.view.caller_link import CallerLink, NestedLink
-from node.view.directory_index import DirectoryIndex
+from node.view.directory_index import DirectoryIndex, Scope
 from node.view.entries import (
     AWAY,
     CHANGED,
@@ -36,7 +36,7 @@ from records.checks import mapping, sequence, string
 from records.compat import Protocol
 from records.ended import Lack
 from records.needs import File, parse_file
-from records.record import Record
+from records.record import Content, Record
 from records.submitter import MISSES_MAX
 
 SMALL_FILE_BYTES, SMALL_BYTES_MAX = 1 << 20, 32 << 20  # fetched after a first miss
@@ -78,7 +78,7 @@ class KnownJob:
         self.missed_often: set[str] = set()
         self.written: set[str] = set()  # lent inputs that its tasks here have touched
         self.small_files: Sequence[File] | None = None  # once they have been fetched
-        self.is_traced = False
+        self.extended: set[Content | None] = set()  # the traces that it has built on
         self.is_local = False  # This node sees the same files as the submitter.
         self.entries: dict[str, Entry] = {}  # for placeholders, made once
         self.withheld = WithheldInputs()  # for a plain workspace at home
@@ -100,6 +100,16 @@ def misses_of(record: Record) -> list[str]:
     submitter, runs = record.needs.submitter, record.runs.values()
     own = [run.detail["missed"] for run in runs if "missed" in run.detail]
     return [*(submitter.missed if submitter else ()), *own]
+
+
+def _lack_of(path: str, scope: Scope) -> Lack:
+    """Return what a run lacks if its caller does not answer about a path."""
+    if not path or is_within(path, scope.directory):  # Placeholders would notice that.
+        return Lack.CALLER
+    ends = scope.directory, scope.home, *scope.prefixes
+    is_on_the_way = any(is_within(end, path) for end in ends) or path.count("/") == 1
+    is_data = scope.is_data(path) and not is_on_the_way
+    return Lack.CALLERS_FILE if is_data else Lack.CALLERS_PROGRAM
 
 
 def _row_of(entry: Entry) -> FileRow | None:
@@ -154,7 +164,7 @@ class GuardedRun(PrivateRun):
             self._witness.note(EARLIER_RESULTS, Lack.FILE)
         elif why == AWAY:
             self._witness.note(
-                f"it needs {shown}, and {caller} does not answer", Lack.CALLER
+                f"it needs {shown}, and {caller} does not answer", _lack_of(path, scope)
             )
         elif why == CHANGED:
             self._on_changed(path, shown)

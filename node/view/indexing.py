@@ -11,22 +11,25 @@ import os
 import stat
 import threading
 from collections import deque
+from contextlib import suppress
 from functools import lru_cache
-from typing import Collection, Iterable, Iterator, Mapping
+from typing import Collection, Container, Iterable, Iterator, Mapping
 
 from leoronic.inputs.privacy import Consent, is_private
 from leoronic.inputs.small_files import ignore_rules
-from leoronic.inputs.tree import TRANSIENT, Tree, join, real_path, view_root
+from leoronic.inputs.tree import Tree, join, real_path, view_root
 from node.contents import sqlite_files
 from node.contents.filesystem import write_all
-from node.contents.protected import BOOKKEEPING
-from node.view import abilities, places
+from node.software.mounts import mount_sources
+from node.view import places
+from node.view.added_names import AddedNames, is_ours, read_names
 from node.view.directory_index import DirectoryIndex, Outer, Scope
 from node.view.entries import SIGNED_MAX, FileRow, Folder
 from node.view.exposure import is_wide
 from records.compat import NamedTuple
 
 ENTRIES_MAX = 5000  # beyond these, folders are listed when a view uses them
+VIEWLESS_ENTRIES_MAX = 20_000  # if the caller's own machine needs placeholders
 NAMED_MAX = 20_000  # paths outside the directory; further ones must be public
 KEY_BYTES = 32
 _key_lock = threading.Lock()  # A node's first adds may come at the same time.
@@ -46,6 +49,10 @@ class Claims(NamedTuple):
     outer: Outer | None = None  # if the call is made inside a view
     consent: Consent = Consent()
     withheld: Collection[str] = ()  # files that the filter has kept out of the prefetch
+    # If the tasks may use any file, not only those that are sent: their code's words.
+    words: Collection[str] | None = None
+    entries_max: int = ENTRIES_MAX
+    keeps_names: bool = False  # see added_names.py
 
 
 @lru_cache(maxsize=1)
@@ -76,7 +83,9 @@ def describe(path: str, status: os.stat_result) -> FileRow | None:
     times = status.st_mtime_ns, status.st_ctime_ns
     modified_ns, changed_ns = (max(min(t, SIGNED_MAX), -SIGNED_MAX) for t in times)
     size, inode = status.st_size, status.st_ino
-    return FileRow(mode, size, modified_ns, changed_ns, inode, is_mine, target)
+    return FileRow(
+        mode, size, modified_ns, changed_ns, inode, is_mine, target, status.st_dev
+    )
 
 
 def row_at(path: str) -> FileRow | None:
@@ -89,15 +98,9 @@ def row_at(path: str) -> FileRow | None:
 
 def list_folder(path: str) -> Folder:
     """Return a directory's entries, without workspaces. Raises OSError."""
-    names = (name for name in sorted(os.listdir(path)) if not _is_ours(name))
+    names = (name for name in sorted(os.listdir(path)) if not is_ours(name))
     rows = ((name, row_at(places.child_of(path, name))) for name in names)
     return {name: row for name, row in rows if row is not None}
-
-
-def _is_ours(name: str) -> bool:
-    return bool(
-        BOOKKEEPING.fullmatch(name) if name[0] == "." else TRANSIENT.match(name)
-    )
 
 
 def make_index(
@@ -113,10 +116,13 @@ def make_index(
     present = sorted(filter(os.path.exists, named))[:NAMED_MAX]
     written = sorted(named.difference(present))[:NAMED_MAX]
     folders = {*present, *map(os.path.dirname, written)}
+    sources = mount_sources()
+    own = _own_folders(tree.top, home, named, sources)
     mounts = {
         point: source
-        for point, source in abilities.mount_sources().items()
-        if point != "/" and not places.is_system(point)
+        for point, source in sources.items()
+        if point != "/"
+        and (not places.is_system(point) or places.is_within_any(point, own))
         if not places.is_within_any(point, places.NODES_FOLDERS)
     }
     prefixes = sorted(set(_prefixes(environ, home)))
@@ -135,7 +141,13 @@ def make_index(
         mounts=mounts,
         unignored=sorted(os.path.normpath(tree.full(p)) for p in claims.unignored),
         consent=claims.consent._replace(opened=opened),
+        own=own,
     )
+    names = ""
+    if claims.keeps_names and not is_complete:
+        found = read_names(tree.top, claims.sent, claims.words, sources)
+        found = {path: each for path, each in found.items() if path not in walk.folders}
+        names = AddedNames(state).store(found) if found else ""
     signature = scope.signature(signing_key(state))
     followed = sorted(tree.followed.intersection(claims.sent))
     mode = os.stat(tree.top).st_mode & 0o777
@@ -148,7 +160,32 @@ def make_index(
         mode,
         claims.outer,
         withheld,
+        names,
     )
+
+
+def _own_folders(
+    top: str, home: str, named: Iterable[str], mounts: Container[str]
+) -> list[str]:
+    """Return the outermost folders of the user's that are among the system's.
+
+    Root owns them all, so for it only the home and the directory's parent count.
+    """
+    own = {home, top, os.path.dirname(top)} if not os.geteuid() else {home, top}
+    if os.geteuid():
+        paths = filter(places.is_system, [top, home, *named])
+        candidates = {each for path in paths for each in places.descent(path)}
+        with suppress(OSError):  # Code may use a project there that the line omits.
+            others = (f"/opt/{name}" for name in os.listdir("/opt"))
+            candidates.update(path for path in others if path not in mounts)
+        own.update(filter(_is_owned, candidates))
+    own = {path for path in own if places.is_system(path) and path.count("/") > 1}
+    return sorted(p for p in own if own.isdisjoint(places.descent(os.path.dirname(p))))
+
+
+def _is_owned(path: str) -> bool:
+    """Return whether an ordinary user owns a path, or may write to it as a group's."""
+    return bool(os.geteuid()) and os.access(path, os.W_OK)
 
 
 def _expanded(names: Iterable[str], top: str, home: str) -> Iterator[str]:
@@ -198,7 +235,7 @@ class _Walk:
 
     def run(self, only_top: bool) -> bool:
         """Return whether all folders were listed."""
-        pending, room = deque([""]), ENTRIES_MAX
+        pending, room = deque([""]), self._claims.entries_max
         while pending:
             path = pending.popleft()
             try:
@@ -249,7 +286,8 @@ class _Walk:
         tree, real = self._tree, _real(self._tree.full(path))
         is_plain = not link.target.startswith("/") and places.is_within(real, tree.top)
         is_copied = path in tree.followed and self._is_chosen(path)
-        is_general = places.is_system(real) or places.is_within_any(real, ("/dev",))
+        is_system = places.is_system(real) and not _is_owned(real)
+        is_general = is_system or places.is_within_any(real, ("/dev",))
         if not is_copied and (is_plain or is_general):
             return link
         above = _real(os.path.dirname(tree.full(path)))

@@ -96,13 +96,22 @@ class FetchNotes:
 
     def changed(self, job: str) -> list[str]:
         """Return the files that are no longer as a job has fetched them."""
-        fetched = {}
+        fetched = self._fetched(job).items()
+        return [path for path, seen in fetched if _size_and_time(path) != seen[-1]]
+
+    def varied(self, job: str) -> list[str]:
+        """Return the files of which a job has fetched any but the present version."""
+        fetched = self._fetched(job).items()
+        return [path for path, seen in fetched if {_size_and_time(path)} != set(seen)]
+
+    def _fetched(self, job: str) -> dict[str, list[tuple[int, int]]]:
+        fetched: dict[str, list[tuple[int, int]]] = {}
         with suppress(OSError), open(f"{self._folder}/{_name_of(job)}") as file:
             for line in file:
                 with suppress(ValueError):  # A crash may have cut it short.
                     path, size, modified_ns = json.loads(line)
-                    fetched[path] = size, modified_ns
-        return [path for path in fetched if _size_and_time(path) != fetched[path]]
+                    fetched.setdefault(path, []).append((size, modified_ns))
+        return fetched
 
     def _prune(self) -> None:
         with suppress(OSError), os.scandir(self._folder) as notes:

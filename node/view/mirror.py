@@ -15,9 +15,18 @@ from functools import partial
 from typing import Callable, Collection, Iterable, Mapping, Sequence
 
 from node.packed_json import OverLimit
-from node.view import chunk_cache, entries, places
+from node.view import chunk_cache, entries, places, twins
 from node.view.chunk_cache import OWN_COPY, ChunkCache
-from node.view.entries import AWAY, CHUNK_BYTES, TOO_LARGE, Denied, FileRow, Folder
+from node.view.directory_index import Scope
+from node.view.entries import (
+    AWAY,
+    CHUNK_BYTES,
+    FOLDER,
+    TOO_LARGE,
+    Denied,
+    FileRow,
+    Folder,
+)
 from node.view.trace_file import TraceFile
 from node.view.view_frames import Head
 from records.checks import sequence, string
@@ -28,7 +37,6 @@ NEIGHBOURS_MAX = 16  # in a folder whose files are compared together, as in a lo
 AHEAD_CHUNKS_MAX = 24  # of a file that is read from start to end
 HELD_CHUNKS = 64  # the latest stay in memory, in case the cache has no room
 REPORTED_MAX = 1000  # files in one request
-FOLDER = FileRow(stat.S_IFDIR | 0o755, 4096)
 
 OnAnswer = Callable[[Head, bytes], None]
 
@@ -40,8 +48,10 @@ class Unanswered(Exception):
 class Supply:
     """Where the mirrors of one job get what they lack."""
 
-    def __init__(self, ask: Callable[[Head, OnAnswer], None], is_local: bool) -> None:
-        self.ask = ask
+    def __init__(
+        self, ask: Callable[[Head, OnAnswer], None], scope: Scope, is_local: bool
+    ) -> None:
+        self.ask, self.scope = ask, scope
         self.is_local = is_local  # The caller's files can be read directly.
         self.trace: TraceFile | None = None
 
@@ -62,7 +72,7 @@ class Mirror:
         self.read_files: dict[str, FileRow] = {}
         self.own_files: dict[str, bytes] = {}  # the node's, in place of the caller's
         self.lent: dict[str, str] = {}  # where the node's store has some of the files
-        self._cache, self._points = cache, points
+        self._cache, self.points = cache, points
         self._invented: set[str] = set()  # the points that the caller does not have
         self._asked: set[str] = set()  # paths of directories, and names of chunks
         self._denied: dict[str, Denied] = {}  # ... until `forget_denials`
@@ -91,10 +101,10 @@ class Mirror:
         try:
             row = self._look_up(path)
         except Denied:
-            if path not in self._points:
+            if path not in self.points:
                 raise
             return FOLDER  # It may well exist, so its entries are still asked for.
-        if row is None and path in self._points:
+        if row is None and path in self.points:
             self._invented.add(path)
             return FOLDER
         if os.path.dirname(path) not in self._invented:
@@ -127,6 +137,8 @@ class Mirror:
         if path in self._denied:
             denial, trace = self._denied[path], self.supply.trace
             folder = trace.listing(path) if trace and denial.why == AWAY else None
+            if folder is None and self._may_stand_in(denial):
+                folder = twins.listing(path, self.seen.get(path))
             if folder is None:
                 raise denial
             return self.folders.setdefault(path, folder)
@@ -134,6 +146,9 @@ class Mirror:
             self._asked.add(path)
             self.supply.ask({"ask": "list", "path": path}, partial(self._on_list, path))
         raise Unanswered
+
+    def _may_stand_in(self, denial: Denied) -> bool:
+        return denial.why == AWAY and self.supply.scope.is_program(denial.path)
 
     def expect(self, folders: Iterable[str]) -> None:
         """Ask for the listings of some folders and of those above, all at once."""
@@ -157,7 +172,8 @@ class Mirror:
         listed = [path for path in self.listed if path not in self._invented]
         looks = [entries.look_of(row) for row in self.seen.values()]
         names = [sorted(name for name, _ in self.listed[path][2:]) for path in listed]
-        read = {p: row for p, row in self.read_files.items() if not places.is_system(p)}
+        is_system = self.supply.scope.is_system
+        read = {p: row for p, row in self.read_files.items() if not is_system(p)}
         request = {"looked_up": list(self.seen), "listed": listed, "read": read}
         return {"ask": "check", **request}, entries.summary_of(looks, names)
 
@@ -226,6 +242,10 @@ class Mirror:
                     self.fetch(path, row, ahead)
                 return data
         if name in self._denied:
+            may_stand_in = self._may_stand_in(self._denied[name])
+            data = twins.chunk(path, row, number) if may_stand_in else b""
+            if len(data) == size:
+                return data
             raise self._denied[name]
         if name not in self._asked:
             self._ask_for(path, row, self._together(path, row, number))

@@ -18,7 +18,8 @@ from contextlib import suppress
 from itertools import islice
 from typing import Iterable, Iterator, List, Mapping, Sequence
 
-from node.view import abilities, places
+from node.software.mounts import mount_sources
+from node.view import places
 from node.view.directory_index import Scope
 from node.view.places import child_of, descent, is_within, is_within_any
 from records.compat import NamedTuple
@@ -83,7 +84,7 @@ class MountPlanner:
     def full_view(self, scope: Scope) -> MountPlan:
         """Return the plan for the caller's whole machine."""
         steps, inner = self._inside(scope)
-        sources, top = abilities.mount_sources(), scope.directory
+        sources, top = mount_sources(), scope.directory
         shared = [
             path for path, each in scope.mounts.items() if sources.get(path) == each
         ]

@@ -19,12 +19,13 @@ from time import monotonic
 from typing import Callable
 
 from node.view import entering, fuse, places
-from node.view.entries import FORBIDDEN, SET_ID, Denied, FileRow
+from node.view.entries import CHANGED, FOLDER, FORBIDDEN, GONE, SET_ID, Denied, FileRow
 from node.view.fuse import KernelRequest, Opcode
-from node.view.mirror import FOLDER, Mirror, Unanswered
+from node.view.mirror import Mirror, Unanswered
 from records.compat import NamedTuple
 
 NOBODY = 65534
+NUMBER_STEP = 2**31 - 1  # odd, so that repeated steps reach every number
 ERROR_DELAY_S = 1.0
 NAMES_MAX = 128  # in one answer; a page holds no more
 OPTIONS = "fd=%d,rootmode=40000,user_id=%d,group_id=%d,default_permissions"
@@ -44,7 +45,25 @@ class Inode(NamedTuple):
 
     tree: ShownTree
     path: str
-    row: FileRow
+    row: FileRow  # as it is shown
+    callers: FileRow  # as the caller has described it
+
+
+class InodeNumbers:
+    """A tree is one device, so the caller's file systems must share its numbers.
+
+    A file keeps its own, which git remembers, unless another device has taken it.
+    """
+
+    def __init__(self) -> None:
+        self._owners: dict[int, tuple[int, int]] = {}  # the device and the real number
+
+    def distinct(self, row: FileRow) -> FileRow:
+        """Return a row with a number that no other file has."""
+        number, real = row.inode, (row.device, row.inode)
+        while self._owners.setdefault(number, real) != real:
+            number = (number + NUMBER_STEP) % 2**32  # for programs of 32 bits
+        return row if number == row.inode else row._replace(inode=number)
 
 
 class MountedTrees:
@@ -59,6 +78,7 @@ class MountedTrees:
         self._inodes: dict[int, Inode] = {}
         self._numbers: dict[tuple[Mirror, str], int] = {}
         self._count = fuse.ROOT_NODE
+        self._inode_numbers: dict[Mirror, InodeNumbers] = {}
         self._waiting: dict[int, KernelRequest] = {}  # by its number
         self._failing: dict[int, float] = {}  # those that get an error, and when
         self._interrupted: set[int] = set()
@@ -71,12 +91,14 @@ class MountedTrees:
 
     def show(self, tree: ShownTree) -> str:
         """Add a tree, and return where it is."""
-        number = self._number(Inode(tree, tree.top, FOLDER))
+        number = self._number(Inode(tree, tree.top, FOLDER, FOLDER))
         self._tops[str(number)] = number
+        self._inode_numbers[tree.mirror] = InodeNumbers()
         return f"{self._point}/{number}"
 
     def drop(self, mirror: Mirror) -> None:
         """Forget a tree that no task uses."""
+        self._inode_numbers.pop(mirror, None)
         for key in [key for key in self._numbers if key[0] is mirror]:
             number = self._numbers.pop(key)
             del self._inodes[number]
@@ -141,6 +163,8 @@ class MountedTrees:
                 self._reply(request.unique, errno.EACCES)
             elif self._on_denied(mirror, denial, request.thread):
                 self._failing[request.unique] = monotonic() + ERROR_DELAY_S
+            elif denial.why == CHANGED and request.opcode == Opcode.LOOKUP:
+                self._reply(request.unique, errno.ENOENT)
             else:
                 self._reply(request.unique, errno.EIO)
 
@@ -163,7 +187,7 @@ class MountedTrees:
         return self._answer_about(self._inodes[request.node], request)
 
     def _answer_about(self, inode: Inode, request: KernelRequest) -> bytes | int:
-        tree, path, row = inode
+        tree, path, row, callers = inode
         if request.opcode == Opcode.LOOKUP:
             return self._look_up(tree, places.child_of(path, request.name))
         if request.opcode == Opcode.GETATTR:
@@ -174,10 +198,12 @@ class MountedTrees:
             is_set_id = row.mode & stat.S_ISUID or row.mode & 0o2010 == 0o2010
             if is_set_id and tree.refuses_set_id and not row.is_mine:
                 raise Denied(SET_ID, path)
-            return tree.mirror.read(path, row, request.first, request.second)
+            return tree.mirror.read(path, callers, request.first, request.second)
         if request.opcode == Opcode.READDIR:
             rows = tree.mirror.names(path)[request.first : request.first + NAMES_MAX]
-            shown = [(n, _shown(tree, places.child_of(path, n), r)) for n, r in rows]
+            shown = [
+                (n, self._shown(tree, places.child_of(path, n), r)) for n, r in rows
+            ]
             return fuse.names(shown, request.first, request.second)
         # For OPEN and OPENDIR, ENOSYS tells the kernel not to ask at all.
         return errno.ENOTTY if request.opcode == Opcode.IOCTL else errno.ENOSYS
@@ -195,19 +221,25 @@ class MountedTrees:
         row = tree.mirror.row(path)
         if row is None:
             return fuse.entry(0, None, self._owner)
-        inode = Inode(tree, path, _shown(tree, path, row))
+        if row == GONE:
+            raise Denied(CHANGED, path)
+        inode = Inode(tree, path, self._shown(tree, path, row), row)
         return fuse.entry(self._number(inode), inode.row, self._owner_of(inode))
 
     def _owner_of(self, inode: Inode) -> tuple[int, int]:
         """An overlay can write only to what is ours, and only below our directories."""
-        is_above_mine = inode.row.is_directory and not places.is_system(inode.path)
+        scope = inode.tree.mirror.supply.scope
+        is_above_mine = inode.row.is_directory and (
+            not scope.is_system(inode.path)
+            or any(places.is_within(own, inode.path) for own in scope.own)
+        )
         if inode.row.is_mine or inode.tree.top != "/" or is_above_mine:
             return self._owner
         return (0, 0) if self._owner == (0, 0) else (NOBODY, NOBODY)
 
-
-def _shown(tree: ShownTree, path: str, row: FileRow) -> FileRow:
-    return row.as_link() if row.target and not tree.follows(path) else row
+    def _shown(self, tree: ShownTree, path: str, row: FileRow) -> FileRow:
+        row = self._inode_numbers[tree.mirror].distinct(row)
+        return row.as_link() if row.target and not tree.follows(path) else row
 
 
 def _is_being_killed(thread: int) -> bool:

@@ -26,7 +26,7 @@ class OutsideWrites:
     def is_dropped(self, path: str) -> bool:
         """Return whether a write stays in the view: to programs, settings or caches."""
         scope = self._scope
-        if places.is_system(path) and not is_within(path, scope.home):
+        if scope.is_system(path) and not is_within(path, scope.home):
             return True
         return self._is_incidental(path) and not self._is_named(path)
 

@@ -1,4 +1,4 @@
-"""A trace as one content: the listings and the chunks that a job's first task used.
+"""A trace as one content: the listings and the chunks that a job's tasks have used.
 
     chunks, in their stored form | table (compressed JSON) | length of the table
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import struct
-from typing import Iterable, Mapping
+from typing import Iterable, Iterator, Mapping
 
 from node import packed_json
 from node.view import entries
@@ -21,8 +21,8 @@ LENGTH = struct.Struct("<Q")
 
 def write_trace(
     path: str,
-    folders: Mapping[str, Folder],
-    seen: Mapping[str, FileRow | None],
+    folders: Mapping[str, object],
+    seen: Mapping[str, object],
     chunks: Iterable[tuple[str, bytes]],
 ) -> None:
     """Write a trace. Raises OSError, or OverLimit if no node would read it."""
@@ -46,21 +46,21 @@ class TraceFile:
             (length,) = LENGTH.unpack(file.read().ljust(LENGTH.size, b"\xff"))
             file.seek(end - entries.whole(length, 0, end))
             folders, seen, spans = sequence(entries.unpack(file.read(length)))
-        self._folders, self._seen = mapping(folders), mapping(seen)
+        self.folders, self.seen = mapping(folders), mapping(seen)
         self._spans = mapping(spans)
 
     def listing(self, path: str) -> Folder | None:
         """Return a directory's entries, if the trace has them."""
-        folder = self._folders.get(path)
+        folder = self.folders.get(path)
         return None if folder is None else entries.parse_folder(folder)
 
     def knows(self, path: str) -> bool:
         """Return whether `row` can tell what is at a path."""
-        return path in self._seen
+        return path in self.seen
 
     def row(self, path: str) -> FileRow | None:
         """Return what was at a path that was looked up."""
-        return None if self._seen[path] is None else entries.parse_row(self._seen[path])
+        return None if self.seen[path] is None else entries.parse_row(self.seen[path])
 
     def has(self, name: str) -> bool:
         """Return whether it has a chunk."""
@@ -76,3 +76,11 @@ class TraceFile:
                 )
         except (KeyError, OSError, ValueError):
             return b""
+
+    def chunks(self) -> Iterator[tuple[str, bytes]]:
+        """Yield all chunks with their names. Raises OSError."""
+        for name in self._spans:
+            stored = self.stored(name)
+            if not stored:
+                raise FileNotFoundError(self.path)
+            yield name, stored

@@ -1,7 +1,7 @@
 """Making the trace of a job from what its mirrors have served.
 
 The next task may take another path through the same libraries, so the programs that
-were used in part are first fetched whole.
+were used in part are first fetched whole. A later trace includes the one before it.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Iterator, Sequence
 from node.packed_json import OverLimit
 from node.view import entries, places
 from node.view.directory_index import Scope
-from node.view.entries import CHUNK_BYTES, FileRow, Folder
-from node.view.mirror import Mirror
+from node.view.entries import CHUNK_BYTES, FileRow
+from node.view.mirror import Mirror, Supply
 from node.view.trace_file import TraceFile, write_trace
 from records.compat import NamedTuple
 
@@ -32,43 +32,68 @@ class Traced(NamedTuple):
     row: FileRow
 
 
-def _is_program(path: str, scope: Scope) -> bool:
-    return places.is_system(path) or places.is_within_any(path, scope.prefixes)
+class TraceGaps(NamedTuple):
+    """What a job has used that its trace lacks."""
+
+    has_data: bool = False  # Each task may have its own, so no trace will do.
+    has_programs: bool = False  # or names outside the directory
 
 
 class Coverage:
-    """Notices whether a job has read data of the caller that its trace lacks."""
+    """Compares what the mirrors of a job have served with its trace, each path once."""
 
     def __init__(self, scope: Scope) -> None:
         self._scope = scope
-        self._covered: dict[Mirror, int] = {}  # how many of its first `read_files`
+        self._trace: TraceFile | None = None
+        self._compared: dict[Mirror, tuple[int, int, int]] = {}  # how many of each kind
+        self._gaps = TraceGaps()
 
-    def has_gap(self, mirrors: Sequence[Mirror], trace: TraceFile | None) -> bool:
-        """Return whether it has. Without a trace, any file but a program counts."""
+    def gaps(self, mirrors: Sequence[Mirror], trace: TraceFile | None) -> TraceGaps:
+        """Return the gaps so far. Without a trace, every file is one."""
+        if trace is not self._trace:
+            self._trace, self._compared, self._gaps = trace, {}, TraceGaps()
         for mirror in mirrors:
-            start = self._covered.setdefault(mirror, 0)
-            for path, row in islice(mirror.read_files.items(), start, None):
-                if not _is_program(path, self._scope):
-                    key = entries.version_key(path, row)
-                    names = (f"{key}.{number}" for number in range(row.chunks))
-                    if trace is None or not all(map(trace.has, names)):
-                        return True
-                self._covered[mirror] += 1
-        return False
+            for is_data in self._new_gaps(mirror, trace):
+                has_data, has_programs = self._gaps
+                self._gaps = TraceGaps(has_data or is_data, has_programs or not is_data)
+        return self._gaps
+
+    def _new_gaps(self, mirror: Mirror, trace: TraceFile | None) -> Iterator[bool]:
+        read, seen, listed = before = self._compared.get(mirror, (0, 0, 0))
+        now = len(mirror.read_files), len(mirror.seen), len(mirror.listed)
+        if now == before:
+            return
+        self._compared[mirror] = now
+        for path, row in islice(mirror.read_files.items(), read, None):
+            key, is_data = (
+                entries.version_key(path, row),
+                not self._scope.is_program(path),
+            )
+            held = (trace and trace.has(f"{key}.{n}") for n in range(row.chunks))
+            if not (all(held) if is_data else any(held)):
+                yield is_data
+        if trace is None:
+            return
+        paths = (p for p in islice(mirror.seen, seen, None) if p not in mirror.points)
+        folders = {os.path.dirname(path) for path in paths if not trace.knows(path)}
+        for folder in folders.union(islice(mirror.listed, listed, None)):
+            if folder not in trace.folders:
+                is_inside = places.is_within(folder, self._scope.directory)
+                yield is_inside and not self._scope.is_program(folder)
 
 
 class Tracing:
     """A trace in the making. Call `advance` until it returns True."""
 
-    def __init__(self, mirrors: Sequence[Mirror], scope: Scope, path: str) -> None:
+    def __init__(self, mirrors: Sequence[Mirror], supply: Supply, path: str) -> None:
         self.is_written = False
-        self._mirrors, self._path = mirrors, path
+        self._mirrors, self._path, self._earlier = mirrors, path, supply.trace
         self._files: list[Traced] = []
         self._steps: list[tuple[Traced, range]] = []
         read = (Traced(m, *each) for m in mirrors for each in m.read_files.items())
         program_bytes = data_bytes = 0
         for file in sorted(read, key=lambda file: file.row.size):
-            if _is_program(file.path, scope):
+            if supply.scope.is_program(file.path):
                 program_bytes += file.row.size
                 self._files.append(file)
                 if program_bytes <= PROGRAM_BYTES_MAX:
@@ -88,14 +113,17 @@ class Tracing:
                 mirror.fetch(path, row, numbers)
         if self._is_fetching():
             return False
-        folders: dict[str, Folder] = {}
+        earlier = self._earlier
+        folders, seen = (
+            (dict(earlier.folders), dict(earlier.seen)) if earlier else ({}, {})
+        )
         for mirror in self._mirrors:
             # The kernel does not ask again for what it has listed for an earlier job.
             folders.update(
                 (path, dict(rows[2:])) for path, rows in mirror.listed.items()
             )
             folders.update(mirror.folders)
-        seen = {p: row for m in self._mirrors for p, row in m.seen.items()}
+            seen.update(mirror.seen)
         try:
             write_trace(self._path, folders, seen, self._chunks())
             self.is_written = True
@@ -108,9 +136,11 @@ class Tracing:
         return any(mirror.is_fetching for mirror in self._mirrors)
 
     def _chunks(self) -> Iterator[tuple[str, bytes]]:
+        earlier = self._earlier
+        yield from earlier.chunks() if earlier else ()
         for mirror, path, row in self._files:
             key = entries.version_key(path, row)
             for name in (f"{key}.{number}" for number in range(row.chunks)):
-                stored = mirror.stored(name)
+                stored = b"" if earlier and earlier.has(name) else mirror.stored(name)
                 if stored:
                     yield name, stored

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import time
 from contextlib import suppress
 from typing import Callable, Iterable
 
@@ -18,7 +19,7 @@ from node.view import lending, upper_layers
 from node.view.directory_index import Outer, ParentTask, Scope
 from node.view.guarded_runs import Amendment, GuardedRun, KnownJob, RunHost
 from node.view.outside_files import OutsideFiles
-from node.view.places import is_within
+from node.view.places import NODES_FOLDERS, is_within, is_within_any
 from node.view.upper_layers import DirectoryLayer
 from node.view.view_frames import Head
 from node.view.view_process import ENDED, ViewProcess
@@ -27,7 +28,7 @@ from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import Layout
 from node.workspace.result_capture import ResultCapture
 from node.workspace.workspace_slots import WorkspaceSlot, WorkspaceSlots
-from records.checks import mapping, real, sequence, string
+from records.checks import flag, mapping, real, sequence, string
 from records.compat import NamedTuple, Protocol
 from records.ended import Lack
 from records.needs import File
@@ -37,6 +38,7 @@ from records.ways import Way, way_of
 
 DIRECTORY_SCRATCH = "directory", "work"
 ROOT_SCRATCH = "root", "root-work"
+TRACES_MAX = 5  # that one node makes of a job; each is copied to all comrades
 SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
 OWNER_ERROR = re.compile(r"(?i)(?:owner|chown).*Invalid argument")  # of an unmapped id
 CROSS_DEVICE_ERROR = re.compile(r"(?i)cross-device link|EXDEV")
@@ -93,6 +95,7 @@ class ViewRun(GuardedRun):
         self._scratch = self._lower = self._lower_root = ""
         self._has_dropped = False
         self._outside = OutsideFiles(self._files.contents)
+        self._began_ns = time.time_ns()
         self._earlier: dict[str, Entry] = {}  # the results of earlier tasks
         self._staying: set[tuple[str, str, int]] = set()  # from `_looks`
 
@@ -126,6 +129,11 @@ class ViewRun(GuardedRun):
             steps.append(["overlay", machine, "outside", "root-work", "root"])
         if self._is_of_pool and self._way is Way.LOCAL:
             steps += _direct_packages(job.index.scope)
+        submitter = self._record.needs.submitter
+        if submitter is not None and self._way is Way.DIRECTORY:  # the node's own venv
+            steps += (
+                ["bind if there", to, f"directory/{at}"] for at, to in submitter.links
+            )
         steps += [
             list(map(string, sequence(each))) for each in sequence(answer["steps"])
         ]
@@ -190,7 +198,7 @@ class ViewRun(GuardedRun):
 
     def _complete(self, layout: Layout) -> None:
         submitter = self._record.needs.submitter
-        if self._way.has_callers_programs and submitter is not None:
+        if submitter is not None:
             for path, _ in submitter.links:  # The environment itself is there.
                 layout.drop(path)
         self._is_unsent_result, self._earlier = layout.is_unsent, layout.earlier
@@ -247,16 +255,20 @@ class ViewRun(GuardedRun):
                 layers = self._slot.thread.submit(self._read_layers, self._slot)
             answer = await ended
             waited_s = real(answer["waited"])
-            self.is_untraced = self._way is not Way.LOCAL and bool(answer["untraced"])
+            lacks_programs = self._compare_with_trace(answer)
             self.waited_s += waited_s
             self._admission = self._admission._replace(waited_s=waited_s)
-            self._look_for_signs(has_succeeded, errors)
+            await self._look_for_signs(has_succeeded, errors)
             if layers is not None and not self._witness.lack:
                 changed = await layers
                 if changed:
                     why = f"it changes {changed}, which is outside the directory"
                     self._witness.note(why, Lack.HOME)
-            if has_succeeded and not self._witness.lack and self._wants_trace():
+            if (
+                has_succeeded
+                and not self._witness.lack
+                and self._wants_trace(lacks_programs)
+            ):
                 await self._make_trace()
         except OSError:
             is_open = self._server is not None and self._server.is_open
@@ -274,7 +286,7 @@ class ViewRun(GuardedRun):
         admission, self._admission = self._admission, None
         self._views.detach(self, admission)
 
-    def _look_for_signs(self, has_succeeded: bool, errors: str) -> None:
+    async def _look_for_signs(self, has_succeeded: bool, errors: str) -> None:
         sign = ""
         if SET_ID_ERROR.search(errors) and os.geteuid():
             sign = "a set-id program"
@@ -285,7 +297,16 @@ class ViewRun(GuardedRun):
         if sign and self._way is Way.FULL:
             self.difference = f"{sign} in a view"
         elif sign:
-            self._witness.note(f"it met {sign} in a view", Lack.NO_VIEW)
+            assert self._slot is not None
+            scope, why = self._job.index.scope, f"it met {sign} in a view"
+            written = ""
+            if self._way is Way.LOCAL:
+                written = await self._slot.thread.submit(
+                    _written, scope, self._began_ns
+                )
+            if written:  # That was real, and another run would do it again.
+                why += f", after it had written to {scope.shown_path(written)}"
+            self._witness.note(why, Lack.VERSION if written else Lack.NO_VIEW)
 
     def _read_layers(self, slot: WorkspaceSlot) -> str:
         """In the thread: return a path outside that the run has changed, or ''."""
@@ -320,20 +341,40 @@ class ViewRun(GuardedRun):
                 return changes._replace(entries=kept)
         return changes
 
-    def _wants_trace(self) -> bool:
-        is_first = not (self._job.is_traced or "trace" in self._grant)
+    def _compare_with_trace(self, answer: Head) -> bool:
+        """Note whether the grant's trace would do; return whether it lacks programs."""
+        if self._way is Way.LOCAL:
+            return False
+        has_data, has_programs = map(flag, sequence(answer["gaps"]))
+        trace = self._grant.get("trace")
+        if trace is None:
+            self.is_untraced = has_data
+            return True
+        if answer["in"] != self._files.contents.path(trace.digest):  # It is not here.
+            return False
+        self.is_untraced, self.is_covered = has_data, not (has_data or has_programs)
+        return has_programs
+
+    def _wants_trace(self, lacks_programs: bool) -> bool:
+        extended = self._job.extended
+        is_new = self._grant.get("trace") not in extended and len(extended) < TRACES_MAX
         is_useful = self._way is not Way.LOCAL and "caller" in self._grant
         has_more = self._record.label and self._files.expects_more(self._record)
         submitter = self._record.needs.submitter
         is_wanted = submitter is not None and submitter.wants_trace
         # A pool holds its other tasks back until it knows how long the first take.
         return (
-            is_first and is_useful and is_wanted and bool(has_more or self._is_of_pool)
+            lacks_programs
+            and is_new
+            and is_useful
+            and is_wanted
+            and bool(has_more or self._is_of_pool)
         )
 
     async def _make_trace(self) -> None:
         assert self._slot is not None
-        self._job.is_traced, contents = True, self._files.contents
+        self._job.extended.add(self._grant.get("trace"))
+        contents = self._files.contents
         path = contents.scratch_path()
         with suppress(OSError):  # The run has counted already.
             if (await self._end(trace=path)).get("traced"):
@@ -370,6 +411,15 @@ def _looks(paths: Iterable[tuple[str, object]]) -> set[tuple[str, str, int]]:
     return {
         (path, folder, now.st_ctime_ns if now else 0) for path, folder, now in found
     }
+
+
+def _written(scope: Scope, since_ns: int) -> str:
+    """Return a named path outside the directory that has changed, or ''."""
+    for path in (*scope.written, *scope.named):
+        now = None if is_within_any(path, NODES_FOLDERS) else status_of(path)
+        if now is not None and now.st_ctime_ns >= since_ns:
+            return path
+    return ""
 
 
 def _adopt(adopt: Callable[[str], str], path: str) -> Content:

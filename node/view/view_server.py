@@ -37,7 +37,7 @@ from node.view.mirror import Mirror, OnAnswer, Supply
 from node.view.mount_plan import MountPlan, MountPlanner, NodeFolders
 from node.view.mounted_trees import MountedTrees, ShownTree
 from node.view.trace_file import TraceFile
-from node.view.tracing import Coverage, Tracing
+from node.view.tracing import Coverage, TraceGaps, Tracing
 from node.view.view_frames import Head, framed, take_messages
 from records.checks import flag, mapping, string
 from records.compat import NamedTuple
@@ -166,7 +166,8 @@ class ViewServer:
             job = None
         job = self._jobs[key] = job or self._new_job(key, head)
         job.runs += 1
-        if head["trace"] and job.supply.trace is None:
+        known = job.supply.trace
+        if head["trace"] and (known is None or known.path != head["trace"]):
             with suppress(OSError, ValueError):
                 job.supply.trace = TraceFile(string(head["trace"]))
         if job.waiting is None:
@@ -187,12 +188,17 @@ class ViewServer:
         for mirror in job.mirrors if job else ():
             mirror.report_reads()
         if job is not None and head["trace"]:
-            tracing = Tracing(job.mirrors, job.index.scope, string(head["trace"]))
+            tracing = Tracing(job.mirrors, job.supply, string(head["trace"]))
             self._tracings[tracing] = head["id"]
         else:
-            has_gap = job and job.coverage.has_gap(job.mirrors, job.supply.trace)
+            gaps = (
+                job.coverage.gaps(job.mirrors, job.supply.trace) if job else TraceGaps()
+            )
+            trace = job and job.supply.trace and job.supply.trace.path
             waited_s = self._trees.waited_s
-            self._send({"id": head["id"], "waited": waited_s, "untraced": has_gap})
+            self._send(
+                {"id": head["id"], "waited": waited_s, "gaps": gaps, "in": trace}
+            )
 
     def _drop(self, job: ViewJob) -> None:
         for mirror in job.mirrors:
@@ -216,7 +222,7 @@ class ViewServer:
         if is_local and not os.path.isdir(top):  # A mount point would pass for it.
             raise OSError("the directory has been moved or removed")
         plan = planner.full_view(scope) if is_full else planner.directory_view(scope)
-        job = ViewJob(index, plan, Supply(partial(self._ask, key), is_local))
+        job = ViewJob(index, plan, Supply(partial(self._ask, key), scope, is_local))
         folders = {f"{top}/{p}".rstrip("/"): each for p, each in index.folders.items()}
         mirror = Mirror(job.supply, self._cache, plan.points, folders)
         copied = {f"{top}/{path}" for path in index.followed}

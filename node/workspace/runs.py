@@ -96,7 +96,7 @@ class UnguardedRun:
     difference = ""
     trace: Content | None = None
     waited_s = 0.0
-    is_untraced = False
+    is_untraced = is_covered = False
 
     def drain(self) -> None:
         """Do nothing."""

@@ -40,7 +40,7 @@ def test_a_listing_over_the_limit_is_denied_except_on_its_own_machine(monkeypatc
 
     def look_up(count, is_local):
         body = entries.pack({f"photo {n}.jpg": row for n in range(count)})
-        supply = Supply(lambda request, on_answer: on_answer({}, body), is_local)
+        supply = Supply(lambda request, on_answer: on_answer({}, body), None, is_local)
         mirror = Mirror(supply, None, (), {})
         with pytest.raises(Unanswered):
             mirror.names("/")

@@ -14,14 +14,15 @@ from tests.support.updates import Ghost, edit
 # a release, raise PROTOCOL and FORMAT in node/version.py, and here.
 PROTOCOL_AND_FORMAT = 12, 5
 FIELDS = {
-    "Record": "k o by who at id label re home c n del gu up got fail lost won val runs",
+    "Record": "k o by who at id label re home c n del gu up free got fail lost won "
+    "val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
     "race most units start",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
-    "pool plain missed trace",
+    "pool plain missed trace pkg above home paths unlisted mount",
     "Detail": "node at why original exit cause end took out err left large borrowed "
-    "cpu peak oom way caller trace traced cold untraced lack void missed beyond sign "
-    "blame",
+    "cpu peak oom way caller trace traced cold untraced covered build lack void "
+    "missed beyond awaits sign blame",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "StartTime": "text delay_s writer due node wall",

@@ -116,6 +116,7 @@ class Judge:
         self.interrupted = set()  # tasks of which a run was lost or undone anywhere
         self.originals = {}  # second copy -> its original
         self.voids, self.traces = {}, set()  # run -> the kind of its lack; digests
+        self.traced_values = {}  # a trace -> the values whose programs it has
         # Copies of records.
         self.copies = {}  # writer, key -> deleted, given_up, runs
         self.gone = []  # process, key: in this event
@@ -492,13 +493,20 @@ class Judge:
             before = self.lives[key].process.node.executor.offer["lasting_id"]
             is_same_machine = before == worker.lasting_id
             is_served = "caller" in grant
-            had_trace = "trace" in record.runs[key].detail
+            earlier = record.runs[key].detail
+            # While the caller was connected, the trace may not have arrived yet.
+            had_trace = "trace" in earlier and "caller" not in earlier
+            has_new_view = way is not Way.PLAIN and (is_served or not had_trace)
+            may_change = is_served or record.released or "trace" not in earlier
+            is_other_view = not is_same_machine and before != caller
             is_different = {
                 Lack.PROGRAM: way.has_callers_programs or not is_same_machine,
                 Lack.FILE: not worker.lease and (is_served or way is not Way.PLAIN),
                 Lack.CALLER: is_served or way is Way.PLAIN or not had_trace,
                 Lack.HOME: way is Way.PLAIN if before == caller else is_home,
-                Lack.NO_VIEW: way is Way.PLAIN,
+                Lack.CALLERS_FILE: has_new_view or is_home,
+                Lack.CALLERS_PROGRAM: has_new_view or may_change,
+                Lack.NO_VIEW: way is Way.PLAIN or is_other_view,
                 Lack.SERVER: True,  # A new server starts.
                 Lack.VERSION: True,  # It left the failure to its rival.
             }[self.voids[key]]

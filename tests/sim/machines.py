@@ -495,6 +495,8 @@ class Worker(Process, Store, Views):
             ended = ended._replace(cold="cold" in words or None, peak=peak)
             if "rare" in words and way_of(grant) in (Way.FULL, Way.DIRECTORY):
                 ended = ended._replace(untraced=True)
+            elif words and "trace" in grant and not (traced or lack):
+                ended = ended._replace(covered=True)
             self.tell(self.node.executor.on_ended, ended)
 
     def output_of(self, run):

@@ -11,7 +11,8 @@ import pytest
 from cluster.contents.due_results import DueResults
 from cluster.departure import Departure, Leave
 from cluster.replication.adding import Adder
-from records.record import State
+from records.needs import Needs
+from records.record import NewTask, State
 from tests.sim.faults import large_files
 from tests.sim.judge import Broken
 from tests.sim.notices import simulate_notices
@@ -90,6 +91,7 @@ class Laptop:
 
     def finishes_after(self, fault):
         world = self.world
+        total = len(self.core.queue.records)
         getattr(world, fault)(self.caller)
         others = [name for name in world.hosts if name != self.caller]
 
@@ -97,7 +99,7 @@ class Laptop:
             nodes = [p.node for p in world.comrades() if p.host.name in others]
             return [node.queue.counts[State.DONE] for node in nodes]
 
-        return world.until(lambda: TASKS in done(), 200)
+        return world.until(lambda: total in done(), 200)
 
 
 @pytest.mark.parametrize("seed", sorted({*SEEDS, 82, 264, 283}))  # mixed machines
@@ -142,3 +144,24 @@ def test_it_is_never_said_to_a_caller_that_is_needed(kinds, job, answer):
     laptop = Laptop(kinds)
     laptop.map(**job)
     assert not laptop.may_leave() and answer in laptop.said
+
+
+def map_of_types(laptop, extensions):
+    needs = Needs(**served_by(laptop.world.hosts["a"].process))
+    task = NewTask("1 0 +convert", needs, label="job")
+    laptop.world.add_list("a", [task._replace(value="f." + x) for x in extensions])
+    assert laptop.world.until(lambda: laptop.core.scheduler.unfinished, 5)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_it_is_said_only_once_the_trace_serves_every_type_of_file(seed):
+    laptop = Laptop({"b": "old", "c": "old"}, seed)
+    first = random.Random(seed).choices(["jpg", "jpg", "gif"], k=6)
+    map_of_types(laptop, first + ["png"] * 3 * TASKS)
+    assert laptop.may_leave() and laptop.finishes_after("power_off")
+
+
+def test_rare_types_of_files_are_mentioned_instead_of_awaited():
+    laptop = Laptop({"b": "old"})
+    map_of_types(laptop, [*sorted("abcd" * 12), "rare"])
+    assert not laptop.may_leave() and laptop.said == {Leave.NOT_YET, Leave.MOSTLY}

@@ -1,5 +1,7 @@
 """Ways, void runs and traces, on a caller `a` and machines of other kinds."""
 
+import random
+
 import pytest
 
 from commands.following import reasons
@@ -169,3 +171,76 @@ def test_a_task_that_also_opens_a_placeholder_waits_for_the_caller():
     assert "c: it needs a file that only a has" in reasons.reason(world.node("c"), last)
     world.start("a")
     assert finish(world, "c") == {State.DONE}
+
+
+@pytest.mark.parametrize("word, is_freed", [("late", True), ("computed", False)])
+def test_a_release_ends_the_wait_for_programs_but_not_for_files(word, is_freed):
+    world = without_caller("2 0 " + word)
+    world.run(60)
+    process, last = world.hosts["c"].process, max(job(world, "c"))
+    assert last.state is State.WAITING
+    text = "\n".join(reasons.explain(process.node, last))
+    assert ("leoronic_release job" in text) == is_freed
+    process.tell(process.node.release, last.key)
+    world.run(60)
+    assert (max(job(world, "c")).state is State.DONE) == is_freed
+    world.start("a")
+    assert finish(world, "c") == {State.DONE}
+
+
+@pytest.mark.parametrize(
+    "kind, has_begun, state",
+    [
+        ("new", True, State.DONE),
+        ("old", True, State.WAITING),
+        ("old", False, State.DONE),
+    ],
+)
+def test_a_job_that_has_begun_continues_only_with_the_same_programs(
+    kind, has_begun, state
+):
+    world = cluster(b=kind)
+    drain(world, "b")
+    drain(world, "a", not has_begun)
+    add(world, 4, "2 0", builds=(("python3", 311),))
+    world.run(1)
+    world.kill("a")
+    drain(world, "b", False)
+    world.run(60)
+    assert {record.state for record in job(world, "b")} == {state}
+
+
+def test_a_machine_that_had_a_share_with_its_own_programs_finishes_the_job():
+    world = cluster(b="viewless")
+    add(world, 12, "2 0", builds=(("gzip", 112),))
+    world.run(1)
+    world.kill("a")
+    assert finish(world, "b") == {State.DONE}
+
+
+@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize(
+    "wishes, ways", [({"above": "../x"}, ()), ({"is_unlisted": True}, [Way.DIRECTORY])]
+)
+def test_no_fault_of_the_caller_leads_to_a_way_that_would_miss_files(
+    seed, wishes, ways
+):
+    rng, world = random.Random(seed), cluster(b="old", c="foreign", x="viewless")
+    add(world, 16, "1 0 " + rng.choice(["", "rare"]), needs_view=True, **wishes)
+    world.run(rng.uniform(0, 2))
+    rng.choice([world.power_off, world.kill, world.stop])("a")
+    world.run(40)
+    world.start("a")
+    assert finish(world, "b") == {State.DONE}
+    used = {way for record in job(world, "b") for _, way, _ in runs(world, record)}
+    assert used == {Way.LOCAL, Way.FULL, *ways}
+
+
+@pytest.mark.parametrize(
+    "kind, wishes", [("borrowed", {}), ("viewless", {"programs": "node"})]
+)
+def test_a_pilot_or_a_machine_of_the_users_choice_needs_no_view(kind, wishes):
+    world = cluster(x=kind)
+    drain(world, "a")
+    add(world, 1, "1 0", above="../x", is_unlisted=True, **wishes)
+    assert finish(world) == {State.DONE}

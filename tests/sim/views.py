@@ -5,12 +5,15 @@ Words in a task's command say what it does, and so where it is void:
     +PROGRAM   calls a program        with the programs of a machine that lacks it
     unsent     reads an unsent file   in a plain workspace, until it has been missed
     rare       reads a file that no trace has      in a view, while the caller is away
+    late       loads a module that no trace has    the same
+    computed   reads such a file outside           the same
     private    reads a withheld file  in a view on another machine
     unlisted   reads in a folder that cannot be listed     in any view, even at home
     set-id     cannot work in a view  in any view
     changed    reads a file that has changed since the add     in any view; it fails
 
 Any run in a view needs the caller or its job's trace, and a server that does not crash.
+A trace has the programs for the values of the tasks that made or extended it.
 With the word `cold`, a run has spent much of its time in waiting for the caller.
 """
 
@@ -29,6 +32,11 @@ LEASE_S = 3600
 INDEX = File(DIRECTORY_NAME, "%064x" % 3000, 10, 0)
 LARGE_TRACE_BYTES = 30 * SMALL_BYTES
 IN_ANY_VIEW = {"unlisted": Lack.HOME, "set-id": Lack.NO_VIEW, "changed": Lack.VERSION}
+IN_NO_TRACE = {
+    "rare": Lack.CALLER,
+    "late": Lack.CALLERS_PROGRAM,
+    "computed": Lack.CALLERS_FILE,
+}
 NOTHING = "", Lack.PROGRAM
 
 
@@ -71,12 +79,19 @@ class Views:
         if self.host.crashes and self.world.rng.random() < self.host.crashes:
             return "its server has ended", Lack.SERVER
         is_traced = "trace" in grant and self._can_get(grant["trace"].digest)
-        if not (self._hears_caller(grant) or (is_traced and "rare" not in words)):
-            return "no answer", Lack.CALLER
+        if not self._hears_caller(grant):
+            kinds = [IN_NO_TRACE[word] for word in words if word in IN_NO_TRACE]
+            if kinds or not is_traced:
+                return "no answer", (*kinds, Lack.CALLER)[0]
+            if record.value not in self._values_in(grant):
+                return "no answer", Lack.CALLERS_PROGRAM
         me = self.node.executor.offer["lasting_id"]
         if "private" in words and me != record.needs.submitter.node:
             return "private", Lack.HOME
         return next(((w, IN_ANY_VIEW[w]) for w in words if w in IN_ANY_VIEW), NOTHING)
+
+    def _values_in(self, grant):
+        return self.world.judge.traced_values.get(grant.get("trace"), set())
 
     def _reachable(self):
         world = self.world
@@ -92,10 +107,13 @@ class Views:
     def trace_of(self, run, record, grant):
         """Store and return the trace of a run that has succeeded, if it makes one."""
         is_useful = way_of(grant) in (Way.FULL, Way.DIRECTORY) and "caller" in grant
-        if not (is_useful and record.label) or "trace" in grant:
+        if not (is_useful and record.label) or record.value in self._values_in(grant):
             return None
         size = self.world.rng.choice([100, LARGE_TRACE_BYTES])
+        size += grant["trace"].size if "trace" in grant else 0
         digest = hashlib.sha256(b"trace of " + run.encode("ascii")).hexdigest()
         self.world.judge.traces.add(digest)
+        values = {record.value, *self._values_in(grant)}
+        self.world.judge.traced_values[Content(size, digest)] = values
         self.store(digest, size)
         return Content(size, digest)

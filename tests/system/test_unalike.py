@@ -361,7 +361,8 @@ def test_a_message_warns_that_results_outside_the_directory_do_not_come_back(
     cluster, line
 ):
     setup = "mkdir -p ~/gz; touch a b; "
-    code, _, err = cluster.sh(setup + f"leoronic_map --dry-run '{line}' -- a b")
+    options = "--dry-run" + " --programs node" * ("/tmp" not in line)  # or ~ is yours
+    code, _, err = cluster.sh(setup + f"leoronic_map {options} '{line}' -- a b")
     (warning,) = [m for m in err.splitlines() if "will not come back" in m]
     assert code == 0 and warning.endswith("add: --on laptop")
     _, _, err = cluster.sh(setup + f"leoronic_map --dry-run --on laptop '{line}' -- a")

@@ -7,7 +7,8 @@ from functools import partial
 import pytest
 
 from cluster.scheduling import backlog, scheduler
-from cluster.scheduling.eligibility import HISTORY, Pairing
+from cluster.scheduling.eligibility import HISTORY
+from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.scheduler import DOUBT_S, PATIENCE_S
 from records.checks import canonical
 from records.encoding import text_of

@@ -170,7 +170,7 @@ def test_a_variable_that_only_the_caller_has_is_pointed_out(any_user):
     assert stderr("run 'export size=1; huge=2; echo $size $huge'") == ""
     assert stderr("run --env size 'echo $size'") == ""
     assert stderr("run 'for size in 1; do echo $size; done'") == ""
-    assert stderr("run 'echo \\$size $unset $HOME $RANDOM $1 $π'") == ""
+    assert stderr("run --programs node 'echo \\$size $unset $HOME $RANDOM $1 $π'") == ""
     assert stderr("run echo '$size'") == ""
     for use in "${size:-1}", "${#size}", "${size%.x}", "$((2 * size))", "${size[0]}":
         assert stderr(f"run 'echo {use}'") == warning
@@ -209,7 +209,7 @@ def test_a_secret_that_the_code_reads_is_pointed_out(any_user):
         }
     )
     start = "export {N,SEED,OWN,NOTE,OTHER,CFLAGS}=db://ann:hush@host; "
-    start += "PLAIN=2; leoronic_run "
+    start += "PLAIN=2; leoronic_run --programs node "
     for command, names in {
         "bash run.sh": ["N"],
         "python3 main.py": ["SEED"],
@@ -226,9 +226,9 @@ def test_a_secret_that_the_code_reads_is_pointed_out(any_user):
 
 
 def test_without_placeholders_a_missed_file_is_pointed_out(any_user):
-    any_user.write({"a.txt": "1\n", **{f"many/{n}": "" for n in range(5001)}})
+    any_user.write({"a.txt": "1\n", **{f"many/{n}": "" for n in range(20001)}})
     hint = "leoronic: the result may be wrong: a.txt was not sent. Add: --send a.txt\n"
-    line = "'echo txt.a | rev | xargs cat | wc -l'"
+    line = "--programs node 'echo txt.a | rev | xargs cat | wc -l'"
     for call in f"run {line}", f"map {line}'; : {{}}' -- 1 2":
         code, _, err = any_user("leoronic_" + call)
         assert code == 0 and err.endswith(hint), err
@@ -267,8 +267,8 @@ def test_the_path_of_a_plain_workspace_in_a_result_is_pointed_out(user):
 
 
 def test_a_directory_that_is_too_large_never_costs_the_users_file(user):
-    user.write({"all.tar": "good", **{f"pics/{n}": "" for n in range(10001)}})
-    _, _, err = user("leoronic_run tar cf all.tar pics")
+    user.write({"all.tar": "good", **{f"pics/{n}": "" for n in range(20001)}})
+    _, _, err = user("leoronic_run --programs node tar cf all.tar pics")
     assert "left out pics (over 100 MB or 10,000 entries; add --send pics)" in err
     assert user.read("all.tar.~1~") == "good"
 

@@ -3,10 +3,15 @@
 import pytest
 
 from node.view import entries
+from node.view.chunk_cache import ChunkCache
+from node.view.directory_index import Scope
 from node.view.entries import AWAY, WITHHELD, Denied, FileRow
+from node.view.indexing import row_at
 from node.view.mirror import FOLDER, Mirror, Supply, Unanswered
 
 FILE = FileRow(0o100644, 5)
+
+SCOPE = Scope("/w", "/w", "/home/ann", 1, 1, (), (), (), (), {}, ())
 
 
 def look_up(path, listings, points):
@@ -18,7 +23,7 @@ def look_up(path, listings, points):
             return on_answer({"denied": found}, b"")
         on_answer({}, entries.pack(found))
 
-    mirror, names = Mirror(Supply(ask, False), None, points, {}), path.split("/")
+    mirror, names = Mirror(Supply(ask, SCOPE, False), None, points, {}), path.split("/")
     for count in range(2, len(names) + 1):
         try:
             row = mirror.row("/".join(names[:count]))
@@ -40,3 +45,22 @@ def test_a_mount_point_that_the_caller_lacks_is_empty():
     listings, points = {"/": {"home": FOLDER}, "/home": {}}, {"/home", "/home/bob"}
     assert look_up("/home/bob", listings, points) == FOLDER
     assert look_up("/home/bob/data", listings, points) is None
+
+
+@pytest.mark.parametrize("is_program, later_ns", [(True, 0), (True, 1), (False, 0)])
+def test_without_the_caller_only_the_same_program_stands_in(
+    tmp_path, is_program, later_ns
+):
+    path = tmp_path / "module"
+    path.write_text("code")
+    scope = SCOPE._replace(prefixes=[str(tmp_path)] * is_program)
+    supply = Supply(lambda request, then: then({"denied": AWAY}, b""), scope, False)
+    mirror = Mirror(supply, ChunkCache(str(tmp_path)), (), {})
+    own = row_at(str(path))
+    callers = own._replace(inode=7, modified_ns=own.modified_ns + later_ns)
+    with pytest.raises(Unanswered):
+        mirror.read(str(path), callers, 0, 4)
+    if is_program and not later_ns:
+        assert mirror.read(str(path), callers, 0, 4) == b"code"
+    else:
+        pytest.raises(Denied, mirror.read, str(path), callers, 0, 4)

@@ -36,6 +36,7 @@ from node.workspace.runs import RunFiles
 from node.workspace.workspace_slots import WorkspaceSlots
 from records.ended import Lack
 from records.needs import Needs, Workspace
+from records.record import NO_HOME
 from records.submitter import DIRECTORY_NAME
 
 PRIVATE = "work/.env work/sub/diary tool/settings data/diary".split()
@@ -164,7 +165,12 @@ class Job:
         key = os.urandom(8).hex()
         runs[key] = SimpleNamespace(detail={"caller": "me"})
         record = SimpleNamespace(
-            needs=self.needs, runs=runs, label="", command=line, adder="me"
+            needs=self.needs,
+            runs=runs,
+            label="",
+            command=line,
+            adder="me",
+            home=NO_HOME,
         )
         witness = SimpleNamespace(lack="", note=lambda *lack: lacks.append(lack))
         host = SimpleNamespace(job_of=job_of, find=find)
@@ -308,7 +314,7 @@ def test_at_home_a_missed_file_is_supplied_as_it_was_at_the_add(home):
 @pytest.mark.parametrize("name, is_kept", [("work/.env", False), ("work/open", True)])
 def test_a_view_at_home_neither_caches_nor_traces_a_secret(home, name, is_kept):
     job, path = Job(home, "ls"), str(home / name)
-    supply = Supply(lambda request, then: then(*job.ask(request, HOME)), False)
+    supply = Supply(lambda request, then: then(*job.ask(request, HOME)), None, False)
     cache, row = ChunkCache(job.state), indexing.row_at(path)
     mirror, chunk = Mirror(supply, cache, (), {}), entries.version_key(path, row) + ".0"
     mirror.fetch(path, row, [0])

@@ -1,0 +1,92 @@
+"""Whether a task may run without a full view (D20). Pure (D6).
+
+A weaker way is allowed only where a miss would be noticed. Stubs notice a missing
+program, and placeholders a file that was not sent. Nothing would notice these:
+
+- that `..` or `~` is another folder;
+- that a file is absent from a directory which is too large for placeholders;
+- that a job has changed programs halfway, because its caller was switched off.
+
+The worker itself looks for the other paths that a task spells out, since each task may
+have its own (node/software/job_setting.py). Pilots are exempt, and so are the tasks of
+pools, whose tracer sees every miss.
+
+Each function returns its objection, or ''. eligibility.py makes rules of them.
+"""
+
+from __future__ import annotations
+
+from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.way_choice import (
+    CALLER_IS_AWAY,
+    asks_for_nodes_programs,
+    choose_way,
+)
+from records.record import FILES, PROGRAMS
+from records.submitter import Submitter
+from records.ways import Way
+
+UNLISTED = "the whole directory"
+
+
+def _submitter_at_risk(pairing: Pairing) -> Submitter | None:
+    submitter = pairing.needs.submitter
+    if submitter is None or pairing.choice.way.has_callers_programs:
+        return None
+    return None if pairing.worker.lease or submitter.is_pool else submitter
+
+
+def unseen_files(pairing: Pairing) -> str:
+    """Say which files a task would miss without notice."""
+    submitter = _submitter_at_risk(pairing)
+    unseen = submitter and _unseen(pairing, submitter)
+    if not unseen:
+        return ""
+    if pairing.choice is CALLER_IS_AWAY:
+        return f"it needs {unseen}, which only {pairing.record.adder} has"
+    return f"it needs {unseen}, which {pairing.choice.way.shown} does not show"
+
+
+def _unseen(pairing: Pairing, submitter: Submitter) -> str:
+    worker, choice = pairing.worker, pairing.choice
+    is_unlisted = submitter.is_unlisted and choice.way is Way.PLAIN
+    if asks_for_nodes_programs(pairing.needs, submitter):
+        return UNLISTED if is_unlisted and choice is CALLER_IS_AWAY else ""
+    if pairing.is_at_home and not submitter.needs_view:
+        return ""
+    if submitter.above or is_unlisted:
+        return submitter.above or UNLISTED
+    if pairing.is_at_home or (worker.site and worker.site == submitter.site):
+        return ""
+    if submitter.home and worker.meets.get(submitter.home) is False:
+        return "your home directory"
+    return "a file outside the directory" if FILES in pairing.standing.awaits else ""
+
+
+def other_programs(pairing: Pairing) -> str:
+    """Say that a task waits for the programs with which its job has begun."""
+    submitter, record = _submitter_at_risk(pairing), pairing.record
+    if submitter is None or pairing.board.caller_of(record) is not None:
+        return ""
+    if pairing.standing.is_released or asks_for_nodes_programs(
+        pairing.needs, submitter
+    ):
+        return ""
+    if PROGRAMS in pairing.standing.awaits or _would_change(pairing, submitter):
+        return f"the job uses the programs of {record.adder}"
+    return ""
+
+
+def _would_change(pairing: Pairing, submitter: Submitter) -> bool:
+    worker, used = pairing.worker, pairing.board.programs.used_by(pairing.record)
+    if not used.has_callers or (worker.site and worker.site == submitter.site):
+        return False
+    if worker.name in used.nodes:  # It has a share of the job with its own in any case.
+        usual = choose_way(worker, pairing.needs, pairing.standing)
+        if not usual.way.has_callers_programs:
+            return False
+    likeness = submitter.likeness
+    is_alike = worker.system == submitter.system and all(
+        map(worker.meets.get, likeness)
+    )
+    return bool(likeness) and not is_alike

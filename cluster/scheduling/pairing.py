@@ -1,0 +1,125 @@
+"""What the rules of eligibility.py are made of, and what they look at. Pure (D6)."""
+
+from __future__ import annotations
+
+from typing import Callable, Iterable, Iterator
+
+from cluster.contents.demand import InputDemand
+from cluster.contents.inventory import Inventory
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.job_programs import JobPrograms
+from cluster.scheduling.lines import Lines
+from cluster.scheduling.peaks import Peaks
+from cluster.scheduling.speeds import Speeds
+from cluster.scheduling.verdicts import Verdicts
+from cluster.scheduling.way_choice import NO_VIEWS, choose_way
+from records.compat import NamedTuple, Protocol
+from records.record import Content, Record
+
+
+class Board(Protocol):
+    """What the rules need to know beyond one task and one worker.
+
+    The scheduler is the board. Declare here any attribute of it that a rule needs.
+    """
+
+    inputs: InputDemand
+    inventory: Inventory
+    lines: Lines
+    peaks: Peaks
+    programs: JobPrograms
+    speeds: Speeds
+    verdicts: Verdicts
+
+    def caller_of(self, record: Record) -> Worker | None:
+        """Return a task's submitter, if it is connected."""
+
+    def trace_of(self, record: Record) -> Content | None:
+        """Return the trace of a task's job, if a connected node has it."""
+
+    def held_s(self, record: Record) -> float | None:
+        """Return how long --at still holds a task back; None if it does not."""
+
+    def heir_of_units(self, worker: Worker, now: float) -> Record | None:
+        """Return the task for which a worker's counted resources are kept."""
+
+    def most_memory_for(self, record: Record) -> int:
+        """Return the memory of the largest worker of ours that could run a task."""
+
+    def is_failing(self, worker: Worker) -> bool:
+        """Return whether a worker's last runs all failed while another's succeed."""
+
+    def should_try_another(self, worker: Worker, record: Record, now: float) -> bool:
+        """Return whether a task failed on a worker, and waits for a different one."""
+
+    def is_outpaced(self, worker: Worker, record: Record, now: float) -> bool:
+        """Return whether faster workers can finish all waiting tasks sooner."""
+
+
+class Pairing:
+    """A task and a worker, at some moment."""
+
+    __slots__ = "board worker record now needs standing guest choice".split()
+
+    def __init__(self, board: Board, worker: Worker, record: Record, now: float):
+        self.board, self.worker, self.record, self.now = board, worker, record, now
+        self.needs, self.standing = record.needs, board.verdicts.standing(record)
+        # The task's submitter, unless this worker is the submitter's own node.
+        self.guest = None if self.is_at_home else record.needs.submitter
+        self.choice = NO_VIEWS
+        if self.needs.submitter is not None and self.needs.submitter.serves_views:
+            is_served = board.caller_of(record) is not None or (
+                not self.standing.is_beyond_trace and board.trace_of(record) is not None
+            )
+            self.choice = choose_way(worker, self.needs, self.standing, is_served)
+
+    @property
+    def uses_other_programs(self) -> bool:
+        """Whether the task would have other programs than its submitter's."""
+        return self.guest is not None and not self.choice.way.has_callers_programs
+
+    @property
+    def is_at_home(self) -> bool:
+        """Whether the worker is the task's last resort: the node that added it."""
+        submitter = self.needs.submitter
+        return submitter is not None and submitter.node == self.worker.lasting_id
+
+    def first_against(self, rules: Iterable[Rule]) -> Rule | None:
+        """Return the first of some rules that forbids it."""
+        for rule in rules:
+            if rule.forbids(self):
+                return rule
+        return None
+
+    def passes(self, rules: Iterable[Rule]) -> bool:
+        """Return whether none of some rules forbids it."""
+        return self.first_against(rules) is None
+
+    def objections(self, rules: Iterable[Rule]) -> Iterator[str]:
+        """Yield the messages of all of some rules that forbid it."""
+        for rule in rules:
+            if rule.forbids(self):
+                yield from rule.explain(self)
+
+
+Test = Callable[[Pairing], object]  # only the truth of its result counts
+
+
+def _always(pairing: Pairing) -> bool:
+    return True
+
+
+class Rule(NamedTuple):
+    """One reason why a task may not run on a worker."""
+
+    forbids: Test
+    message: str | Callable[[Pairing], str | list[str]]
+    # Whether a rule that forbids this task also forbids all others in its line.
+    covers_line: Test = _always
+    # How `borrow` describes such tasks, as in "3 tasks needing ..."; {} is the message.
+    for_borrow: str = "held back: {}"
+
+    def explain(self, pairing: Pairing) -> list[str]:
+        """Return the messages for a pairing that it forbids."""
+        text = self.message if isinstance(self.message, str) else self.message(pairing)
+        return [text] if isinstance(text, str) else text

@@ -1,0 +1,181 @@
+"""The paths outside its directory that a call spells out. Blocks on the disk.
+
+Without a full view they lead to the node's files, and nothing would notice that. So
+they decide where the tasks may run (cluster/scheduling/fallbacks.py).
+
+Code is searched, not parsed. A false find only keeps some machines from the job, but a
+*certain* one makes it fail if no machine has views. That takes more evidence.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from typing import Iterable
+
+from commands.bash.mentions import Extent, Mention
+from commands.software.catalog import is_inside
+from commands.software.code_variables import is_program, is_shell_code
+from leoronic.inputs.tree import Tree
+from node.software import likeness
+from node.view import places
+from records.submitter import SHARED_HOME, Submitter, requirement
+
+PATHS_MAX = 20  # that a worker looks for; each task's record has them
+NEIGHBOURS_MAX = 3  # of those from one folder, as the values of a map are
+PATH_CHARS_MAX = 1000
+OF_EVERY_MACHINE = ("/dev", "/proc", "/sys", "/run")
+OF_THE_USER = ("/dev/shm", "/run/media")  # within those
+
+_COMMENT = re.compile(r"(?m)^[ \t]*(?:#(?!include)|//).*|\s#\s[^\n\"']{0,200}$")
+_REST = r"[^\s\"'`;|&<>(),:$%{}\\]{0,200}"
+_UP = re.compile(rf"(?:(?<![\w.])|(?<=\s-[A-Z]))\.\./{_REST}")
+_BARE_UP = re.compile(r"""["']\.\.["']|/\.\.(?![\w./])|\bos\.pardir\b""")
+_SHELL_UP = re.compile(r"(?:[\s=]|\s-[A-Z])\.\.(?![^\s;|&)])")
+_HOME = re.compile(
+    r"""[$"'{(.]HOME\b|(?<![^\s"'(<>:-])~\w{0,32}/|\w=~/|["']~["']\)|\bPath\.home\("""
+)
+# In a shell script, ~ may also be an operator of bash or of awk.
+_SHELL_HOME = re.compile(
+    r"""(?m)(?:\s|\w=)~(?=[\s;|&)]|$)(?![ \t]*[/"])|\bcd[ \t]*(?:[;&]|$)"""
+)
+_ABSOLUTE = re.compile(
+    rf"""(?:(?<![\w./$}})*~<\]-])|(?<=\s<)|(?<=:-)|(?<=\s-[A-Z]))/\w{_REST}"""
+)
+_QUOTED_ABSOLUTE = re.compile(r"""(?<=[\s(=,]["'])/\w[^"'\n$%{]{1,200}""")
+_CHANGES_DIRECTORY = re.compile(r"\b(?:cd|pushd)\s")
+_WILDCARD = re.compile(r"[*?\[]")
+_GIT = re.compile(r"(?<![\w./-])git[\"', ]+(?!clone|init|ls-remote|--version)[\w-]")
+
+
+class OutsidePaths:
+    """Collects them for the commands of one call. `home` is what ~ stands for."""
+
+    def __init__(self, tree: Tree, home: str, commands: Iterable[str]) -> None:
+        self._tree, self._home = tree, home.rstrip("/")
+        self._above, self._is_certain = "", False
+        self._home_as = ""  # how the home directory is spelled, if it is
+        self._paths: dict[str, None] = {}
+        self._examined: dict[str, set[str]] = {}  # absolute paths, by their folders
+        lines = "\n".join(commands)
+        self._changes_directory = bool(_CHANGES_DIRECTORY.search(lines))
+        self._add_implied(lines, is_shell=False)
+        if _BARE_UP.search(lines) and not self._changes_directory:
+            self._add_above("..", is_certain=False)
+
+    def applied_to(self, submitter: Submitter) -> Submitter:
+        """Return a submitter with all that was found."""
+        home = self._home_as
+        if home:
+            home = requirement(SHARED_HOME, likeness.place_of(self._home) or "-", home)
+        paths = tuple(self._paths)[:PATHS_MAX]
+        return submitter._replace(
+            above=self._above, needs_view=self._is_certain, home=home, paths=paths
+        )
+
+    def add_mention(self, mention: Mention) -> None:
+        """Take in a word of the line, or a name in a list that it reads."""
+        path, is_guess = mention.path, mention.extent is Extent.GUESS
+        if len(path) > PATH_CHARS_MAX or "\0" in path:
+            return
+        if path.startswith("~/") or (path == "~" and not is_guess):
+            self._add_absolute(self._home + path[1:], "~")
+        elif path.startswith("/") and not is_inside(self._tree, path):
+            self._add_absolute(path, self._home)
+        elif ".." in path and _leads_up(path) and not self._is_certain:
+            exists = self._exists_above(path)
+            is_argument = mention.extent is Extent.WHOLE and path.startswith("../")
+            # After a cd, the line's reader also guesses that this has failed.
+            if exists or not (is_guess and self._changes_directory):
+                self._add_above(path, exists or is_argument or mention.is_output)
+
+    def add_code(self, file: str, code: str) -> None:
+        """Take in the text of a file that the line runs."""
+        is_shell, code = is_shell_code(file, code), _COMMENT.sub("", code)
+        self._add_implied(code, is_shell)
+        for path in dict.fromkeys(_UP.findall(code)):
+            beside = os.path.join(os.path.dirname(file), path)  # as for an include
+            is_near = not _leads_up(beside) and os.path.isfile(self._tree.full(beside))
+            if self._exists_above(path) or not is_near:
+                self._add_above(path, self._exists_above(path))
+        if _BARE_UP.search(code) or (is_shell and _SHELL_UP.search(code)):
+            self._add_above("..", is_certain=False)
+        for path in dict.fromkeys(
+            _QUOTED_ABSOLUTE.findall(code) + _ABSOLUTE.findall(code)
+        ):
+            self._add_absolute(path, self._home)
+
+    def _add_implied(self, text: str, is_shell: bool) -> None:
+        for found in _HOME.finditer(text):
+            rest = re.match(r"[})\"]*([\w./+-]{0,200})", text[found.end() :][:300])
+            self._add_absolute(f"{self._home}/{rest and rest[1]}", "~")
+        if is_shell and _SHELL_HOME.search(text):
+            self._home_as = "~"
+        if _GIT.search(text):  # It looks for its repository in the folders above.
+            top = project_above(self._tree.top)
+            if top:
+                self._add_above(os.path.relpath(f"{top}/.git", self._tree.top), False)
+
+    def _add_above(self, path: str, is_certain: bool) -> None:
+        if not self._above or is_certain > self._is_certain:
+            self._above, self._is_certain = path, is_certain
+
+    def _exists_above(self, path: str) -> bool:
+        """Return whether the first name after the dots is there."""
+        found = re.match(r"(?:\.\./)+(?!\.\.$)[^/]+", os.path.normpath(path))
+        return found is not None and os.path.lexists(self._tree.full(found[0]))
+
+    def _add_absolute(self, given: str, home_as: str) -> None:
+        path = os.path.normpath(given)
+        neighbours = self._examined.setdefault(os.path.dirname(path), set())
+        is_in_home = bool(self._home) and places.is_within(path, self._home)
+        if home_as == "~" or is_in_home:
+            if self._home_as not in ("~", home_as) and not _is_software(path):
+                self._home_as = home_as
+        elif len(neighbours) < NEIGHBOURS_MAX and len(self._paths) < PATHS_MAX:
+            wanted = _to_look_for(path)
+            if wanted:
+                neighbours.add(path)
+                self._paths[wanted] = None
+
+
+def project_above(directory: str) -> str:
+    """Return the top of the project around a directory, or ''."""
+    for folder in reversed(list(places.descent(directory))):
+        if any(os.path.exists(f"{folder}/{name}") for name in (".git", ".hg", ".svn")):
+            return "" if folder == directory else folder
+    return ""
+
+
+def _leads_up(path: str) -> bool:
+    return (os.path.normpath(path) + "/").startswith("../")
+
+
+def _is_software(path: str) -> bool:
+    """Programs and environments are requirements of their own; see survey.py."""
+    return path.endswith("/bin/activate") or ("/bin/" in path and is_program(path))
+
+
+def _to_look_for(path: str) -> str:
+    """Return what a node must have for an absolute path to mean the same, or ''."""
+    if places.is_within_any(path, OF_EVERY_MACHINE):
+        if not places.is_within_any(path, OF_THE_USER):
+            return ""
+    if _WILDCARD.search(path) and not os.path.exists(path):
+        path = os.path.dirname(_WILDCARD.split(path)[0])
+    there = path
+    while there.strip("/") and not os.path.exists(there):  # It may be written.
+        there = os.path.dirname(there)
+    if not there.strip("/") or there in (*places.NODES_FOLDERS, *OF_THE_USER):
+        return ""
+    with suppress(OSError):
+        if os.path.isfile(there) and os.path.getsize(there):
+            return "" if _is_software(there) else there
+        if there != path:
+            return there
+        with os.scandir(there) as names:
+            if next(names, None) is not None:
+                return there + "/"
+    # What is empty in /tmp is a lock or scratch space, of which each node has its own.
+    return "" if os.path.dirname(there) in places.NODES_FOLDERS else there

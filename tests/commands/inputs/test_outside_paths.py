@@ -1,0 +1,101 @@
+"""Which paths outside its directory a line or its code spells out."""
+
+import pytest
+
+from commands.bash import syntax
+from commands.bash.mentions import find_mentions
+from commands.inputs.outside_paths import OutsidePaths
+from leoronic.inputs.tree import Tree
+from records.submitter import Submitter
+
+
+@pytest.fixture
+def find(tmp_path):
+    for path in ("ann/work/lib/x.h", "ann/work/src/a.c", "ann/conf", "my data/set/a"):
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / path).write_text("x")
+
+    def find(text, file=""):
+        text = text.replace("TOP", str(tmp_path))
+        line = "true" if file else text
+        tree = Tree(str(tmp_path / "ann/work"), lambda path: False)
+        outside = OutsidePaths(tree, str(tmp_path / "ann"), [line])
+        for mention in find_mentions(syntax.parse(line), {}).paths:
+            outside.add_mention(mention)
+        outside.add_code(file, file and text)
+        return outside.applied_to(Submitter())
+
+    return find
+
+
+@pytest.mark.parametrize(
+    "text, file, above, is_certain",
+    [
+        ("cat ../conf", "", "../conf", True),
+        ("cp a ../new", "", "../new", True),
+        ("mkdir d; cd d; cat ../../conf", "", "d/../../conf", True),
+        ("cat $PWD/../conf", "", "./../conf", True),
+        ("awk '{print >\"../new\"}'", "", "../new", False),
+        ("grep -o ..", "", "..", False),
+        ("python3 -c 'os.listdir(\"..\")'", "", "..", False),
+        ('. "$(dirname "$0")/../conf"', "s.sh", "../conf", True),
+        ("echo 1 >../out/$1", "s.sh", "../out/", False),
+        ("cd ..; ls", "s.sh", "..", False),
+        ("cd ..\r\nls\r\n", "s.sh", "..", False),
+        ("CFLAGS = -I../include", "Makefile", "../include", False),
+        ("open(os.path.join('..', name))", "s.py", "..", False),
+        ('#include "../../conf"', "src/a.c", "../../conf", False),
+    ],
+)
+def test_a_path_through_the_parent_is_found(find, text, file, above, is_certain):
+    assert find(text, file) == Submitter(above=above, needs_view=is_certain)
+
+
+@pytest.mark.parametrize(
+    "text, file",
+    [
+        *((line, "") for line in ("ls ~", "cat ~/x", "echo $HOME", "cat TOP/ann/conf")),
+        *((line, "s.sh") for line in ('cat "${HOME}/x"', "cd ~", "f=~/x", "ls ~ann/x")),
+        ("cd\nls", "s.sh"),
+        ("cat ${1:-~/x}", "s.sh"),
+        ("cp a ~ 2>&1", "s.sh"),
+        ("cat $(HOME)/x", "Makefile"),
+        ("os.environ['HOME']", "s.py"),
+        ("Path.home() / 'x'", "s.py"),
+        ("expanduser('~')", "s.py"),
+        ('read.csv("~/x.csv")', "s.R"),
+    ],
+)
+def test_the_home_directory_is_found(find, text, file):
+    assert find(text, file).home
+
+
+@pytest.mark.parametrize(
+    "text, file, path",
+    [
+        ("cat 'TOP/my data/set/a'", "", "my data/set/a"),
+        ("cat 'TOP/my data/set/'*", "", "my data/set/"),
+        ("echo >'TOP/my data/new/x'", "", "my data"),
+        ("open('TOP/my data/set/a')", "s.py", "my data/set/a"),
+    ],
+)
+def test_a_worker_is_to_look_for_an_absolute_path(find, tmp_path, text, file, path):
+    assert f"{tmp_path}/{path}" in find(text, file).paths
+
+
+@pytest.mark.parametrize(
+    "text, file",
+    [
+        ("cd src && cat ../lib/x.h && cmake ..", ""),
+        ("cat TOP/ann/work/lib/x.h /proc/cpuinfo >/dev/null", ""),
+        ("echo {1..3} wait... | awk '$1 ~ /x/' >/tmp/no-such-file", ""),
+        ("#!/bin/sh\n# ../x ~/y\n[[ a =~ b ]]  # or ../z\ngit diff a..b HEAD~", "s.sh"),
+        ("$JAVA_HOME/bin/java; /bin/cat a/b; curl http://a.example/etc/passwd", "s.sh"),
+        ("from .. import x\ny = ~mask / 2\nprint('...')", "s.py"),
+        ("lm(y ~ x)", "s.R"),
+        ("print if $x =~ /a/ for 1 .. 9", "s.pl"),
+        ('#include "../lib/x.h"', "src/a.c"),
+    ],
+)
+def test_ordinary_code_spells_out_nothing(find, text, file):
+    assert find(text, file) == Submitter()
