@@ -1,43 +1,19 @@
 """Switching the caller off when the progress line allows it, and being notified."""
 
 import os
-import pty
-import subprocess
-from contextlib import contextmanager
 
 import pytest
 
 from commands.following.progress import MAY_LEAVE, MUST_STAY
 from tests.support.bare_lan import CALLER, Setup, bare_lan
 from tests.support.helpers import until
+from tests.support.lan_faults import on_a_terminal
 from tests.support.nodes import Member
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
 COUNT = 24
 TELL = "echo $LEORONIC_DONE $LEORONIC_FAILED $(ls *.out | wc -l) >>../told"
 MAP = f"leoronic_map --notify '{TELL}' 'figures {{}} >{{.}}.out; sleep 2' -- *.in"
-
-
-@contextmanager
-def on_a_terminal(machine, line, folder):
-    """Start a line, and yield the descriptor from which its screen is read."""
-    screen, terminal = pty.openpty()
-    utilities = str(machine.program / "leoronic_utilities")
-    process = subprocess.Popen(
-        [*machine.prefix, "bash", "-c", 'source "$0"; ' + line, utilities],
-        cwd=str(folder),
-        env={**machine.env, "TERM": "xterm"},
-        stdin=subprocess.DEVNULL,
-        stdout=terminal,
-        stderr=terminal,
-    )
-    os.close(terminal)
-    try:
-        yield screen
-    finally:
-        process.kill()
-        process.wait()
-        os.close(screen)
 
 
 @pytest.mark.parametrize("is_ghost", [False, True])

@@ -17,6 +17,7 @@ import pytest
 from tests.support.bare_lan import Setup, bare_lan
 from tests.support.figures import note
 from tests.support.helpers import children_of, environ_of, stat_of, until
+from tests.support.lan_faults import frozen, send
 from tests.support.netlab import long
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
@@ -80,22 +81,7 @@ def await_clean(machine):
         pytest.fail(f"on {machine.name}: " + "\n".join(leftovers(machine)))
 
 
-def send(pids, number):
-    for pid in pids:
-        with suppress(ProcessLookupError):
-            os.kill(pid, number)
-
-
 # --- faults ---------------------------------------------------------------------------
-
-
-@contextmanager
-def frozen(pids):
-    send(pids, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        send(pids, signal.SIGCONT)
 
 
 @contextmanager

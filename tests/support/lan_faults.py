@@ -1,0 +1,52 @@
+"""Taking a machine of the laboratory away, and reading its screen until then."""
+
+import os
+import pty
+import signal
+import subprocess
+from contextlib import contextmanager, suppress
+
+
+def send(pids, number):
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
+@contextmanager
+def frozen(pids):
+    send(pids, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        send(pids, signal.SIGCONT)
+
+
+@contextmanager
+def switched_off(lan, machine):
+    lan.cut_power(machine)
+    yield
+    lan.plug(machine)
+    machine.start()
+
+
+@contextmanager
+def on_a_terminal(machine, line, folder):
+    """Start a line, and yield the descriptor from which its screen is read."""
+    screen, terminal = pty.openpty()
+    utilities = str(machine.program / "leoronic_utilities")
+    process = subprocess.Popen(
+        [*machine.prefix, "bash", "-c", 'source "$0"; ' + line, utilities],
+        cwd=str(folder),
+        env={**machine.env, "TERM": "xterm"},
+        stdin=subprocess.DEVNULL,
+        stdout=terminal,
+        stderr=terminal,
+    )
+    os.close(terminal)
+    try:
+        yield screen
+    finally:
+        process.kill()
+        process.wait()
+        os.close(screen)

@@ -1,0 +1,98 @@
+"""A machine without a full view gets only the tasks whose misses it would notice."""
+
+import pytest
+
+from records.ways import Way
+from tests.support.every_way import in_ways
+from tests.support.nodes import Member
+
+pytestmark = pytest.mark.slow
+PHOTOS = "touch {1..5100}.jpg; echo 'ls | grep -c jpg' >count.sh"
+# Add a task, wait until `why` has a text, and then let the caller's machine work.
+AT_LAST = """
+id=$(leoronic_add "$line")
+until leoronic_why $id | grep -qF "$text"; do sleep 0.1; done
+leoronic_undrain >&2; leoronic_wait $id; leoronic_get_output $id
+"""
+
+
+@in_ways(Way.DIRECTORY, Way.PLAIN)
+@pytest.mark.parametrize(
+    "line, script, text",
+    [
+        ("cat ../conf | cat", "", "it needs ../conf"),
+        ("sh s", "cat ../conf || echo default", "it needs ../conf"),
+        ("sh s", "cat ~/rate || echo default", "it needs your home directory"),
+        ("xargs cat <s | cat", "../conf", "it needs ../conf"),
+        ("git log --format=%s | cat", "", "it needs ../.git"),
+    ],
+)
+def test_a_task_that_spells_out_a_path_outside_waits(caller, line, script, text):
+    (caller.folder / "s").write_text(script + "\n")
+    caller.check(
+        "echo 9 | tee ../conf >~/rate; git init -q ..\n"
+        "git -c user.name=a -c user.email=a@b commit -qm 9 --allow-empty"
+    )
+    assert caller.check(f"line='{line}' text='{text}'" + AT_LAST) == "9\n"
+    caller.expect_ways(Way.LOCAL)
+
+
+@in_ways(Way.DIRECTORY, Way.PLAIN)
+def test_an_absolute_path_is_looked_for_on_the_worker(caller):
+    (caller.shared / "both").write_text("both\n")
+    assert caller.check(f"leoronic_run cat {caller.shared}/both") == "both\n"
+    script = 'echo 9 >../conf; line="cat ${PWD@Q}/../conf | cat" text="it lacks /home"'
+    assert caller.check(script + AT_LAST, env={"HOME": "/nowhere"}) == "9\n"
+    caller.expect_ways(caller.way, Way.LOCAL)
+
+
+@in_ways(Way.PLAIN)
+def test_in_a_large_folder_only_a_line_that_names_its_files_needs_no_view(caller):
+    code, _, err = caller.sh("touch {1..6000}.jpg; leoronic_map 'gzip -k {}' -- ?.jpg")
+    assert code == 0 and "placeholders" not in err
+    assert len(list(caller.folder.glob("*.gz"))) == 9
+    script = f"{PHOTOS}; line='sh count.sh' text='it needs the whole directory'"
+    assert caller.check(script + AT_LAST) == "6009\n"
+    caller.expect_ways(Way.PLAIN, Way.LOCAL)
+
+
+def test_an_ordinary_script_in_a_small_folder_runs_in_every_way(caller):
+    (caller.folder / "s.sh").write_text(
+        "#!/bin/bash\n# See ../README and ~/notes.\necho wait... >/dev/null\n"
+        "[[ $1 =~ 1 ]]; printf '%s\\n' {1..3} | awk '$1 ~ /2/' | sed s/2/$1/\n"
+    )
+    assert caller.check("leoronic_map bash s.sh -- 1 5") == "1\n5\n"
+
+
+@in_ways(Way.DIRECTORY, Way.PLAIN)
+def test_who_chooses_a_machine_is_told_what_it_does_not_see(caller):
+    run = f"leoronic_run --on {caller.worker.address}"
+    caller.check("git init -q ..; python3 -m venv --without-pip .venv; touch s.py")
+    code, _, err = caller.sh(f"{run} git log")
+    assert code == 128 and "sees only this directory, so not ../.git" in err
+    for script in (f". .venv/bin/activate; {run} python3", f"{run} .venv/bin/python"):
+        err = caller.sh(script + " s.py")[2]
+        assert "work/.venv, so the task may miss" in err and "levels" not in err
+
+
+def test_a_single_machine_without_views_gives_the_result_or_the_cause(tmp_path):
+    folder = tmp_path / "work"
+    folder.mkdir()
+    (tmp_path / "conf").write_text("9\n")
+    with Member(env={"LEORONIC_VIEW": "off"}) as node:
+        code, out, err = node.sh("leoronic_run 'cat ../conf | wc -l'", cwd=folder)
+        assert (code, out) == (1, b"") and b"it needs ../conf" in err
+        script = "mkdir sub; echo 'cd sub; cd ..; echo 1' >s; leoronic_run sh s"
+        assert node.sh(script, cwd=folder)[:2] == (0, b"1\n")
+        script = PHOTOS + "; leoronic_run sh count.sh"
+        assert node.sh(script, cwd=folder)[:2] == (0, b"5100\n")
+
+
+@in_ways(Way.LOCAL)
+def test_a_limit_of_the_view_at_home_is_named_if_no_workspace_would_do(caller):
+    line = "cat ../conf; echo Invalid cross-device link >&2; false"
+    code, _, err = caller.sh(f"touch ../conf; leoronic_run '{line}'")
+    assert code == 1 and "it met a cross-device error in a view" in err
+    line = line.replace("cat ../conf", "echo once >>~/log")
+    code, out, err = caller.sh(f"leoronic_run '{line}'; cat ~/log")
+    assert out == "once\n" and "after it had written to ~/log" in err
