@@ -55,6 +55,7 @@ OnStderr = Callable[[bytes], None]  # is shown each piece that is printed
 
 ANSWER_S = 5.0  # a working node sends a piece within this time, even at 26 kbit/s
 # A running task is asked for new output at intervals that double between these two.
+SAME_ERRORS_S = 3.0  # Only a task that has ended is known to repeat another's errors.
 POLL_FIRST_S, POLL_MAX_S = 0.1, 0.5
 UNKNOWN_SIZE = -1
 RETURN_S = 10.0  # a node that has restarted or lost its link is back within this time
@@ -110,6 +111,7 @@ class OutputPrinter:
         from_first_attempt: bool = False,
     ) -> None:
         self.is_caught_up = False  # everything printed so far has been passed on
+        self.follows_failure = False  # of another task, whose errors it may repeat
         self.is_complete = False  # and the run that counts has ended
         self.may_hold_back = not call.caller.is_terminal(1)  # see `_is_on_probation`
         self.is_spoiled = False  # stdout has a part that the run that counts lacks
@@ -196,11 +198,13 @@ class OutputPrinter:
         return is_outrun or record.is_excused(run)
 
     def _hold_back(self, record: Record, run: Run) -> None:
-        """Postpone reading a live run that another one is likely to replace."""
+        """Postpone reading a live run that is likely to be replaced, or to fail."""
         if record.needs.race and self.may_hold_back:
             self.poll_at = self._call.core.now + QUICK_S
         elif self._is_on_probation(record, run):
             self.poll_at = max(self.poll_at, self._followed_at + QUICK_S)
+        elif self.follows_failure:
+            self.poll_at = max(self.poll_at, self._followed_at + SAME_ERRORS_S)
 
     def _is_on_probation(self, record: Record, run: Run) -> bool:
         """Return whether output is held back, because a quick failure would not count.

@@ -206,6 +206,7 @@ async def _follow(
         record = printing.newest(core, remaining[-1])
         is_finished = not is_awaited(core, record)
         printer = printer or printer_of(record)
+        printer.follows_failure = bool(failures)
         if notes.has_same_errors(record):
             printer.skip_errors()
         has_printed = await printer.print_more(record)
