@@ -15,6 +15,7 @@ from leoronic.inputs.privacy import Consent
 from leoronic.inputs.tree import as_task_sees
 from node.view import entries, places
 from node.view.entries import FileRow, Folder, parse_absolute
+from node.workspace.bytecode_names import is_cache
 from records.checks import flag, mapping, sequence, string
 from records.compat import NamedTuple
 from records.needs import File
@@ -53,11 +54,18 @@ class Scope(NamedTuple):
         """Return whether a path belongs to programs, whoever has installed them."""
         return self.is_system(path) or places.is_within_any(path, self.prefixes)
 
+    def is_cache(self, path: str) -> bool:
+        """Return whether a path is a by-product that programs can make again."""
+        cache = places.cache_around(path, self.home)
+        if cache and not places.is_within(self.directory, cache):
+            return True
+        return is_cache(path) or path.endswith("/__pycache__")
+
     def is_data(self, path: str) -> bool:
         """Return whether a file must be as it was at the add, unlike a program."""
         if places.is_within(path, self.directory):
             return True
-        is_setting = places.is_hidden_in(path, self.home) or places.is_cached(path)
+        is_setting = places.is_hidden_in(path, self.home) or self.is_cache(path)
         return not (is_setting or self.is_program(path))
 
     def shown_path(self, path: str) -> str:

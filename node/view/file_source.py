@@ -350,7 +350,9 @@ class FileSource:
     def _note(self, asker: Asker, files: Mapping[str, FileRow]) -> None:
         new = [path for path in files if (asker.job, path) not in self._noted]
         self._noted.update((asker.job, path) for path in new)
-        own = (p for p in new if not (self._scope.is_system(p) or places.is_cached(p)))
+        own = (
+            p for p in new if not (self._scope.is_system(p) or self._scope.is_cache(p))
+        )
         with suppress(OSError):  # The disk is full.
             self._site.notes.note(asker.job, ((path, files[path]) for path in own))
 

@@ -5,43 +5,27 @@ The worker applies these rules to make a result, and the home applies them again
 
 from __future__ import annotations
 
-import re
-
 from node.view import places
 from node.view.directory_index import Scope
 from node.view.places import descent, is_within
-from node.workspace.layout import is_cache
-
-_CACHE_IN_HOME = re.compile(r"/\.(?:cache|texlive\d*)(?=/|\Z)")
-# Python's tools write these at a project's top, which may be above the directory.
-_CACHE = re.compile(r"(?:^/var/cache|/\.(?:pytest|mypy|ruff)_cache)(?=/|\Z)")
 
 
 class OutsideWrites:
     """The rules for one scope. Paths are absolute and without links."""
 
     def __init__(self, scope: Scope) -> None:
-        self._scope = scope
+        self.scope = scope
 
     def is_dropped(self, path: str) -> bool:
         """Return whether a write stays in the view: to programs, settings or caches."""
-        scope = self._scope
+        scope = self.scope
         if scope.is_system(path) and not is_within(path, scope.home):
             return True
         return self._is_incidental(path) and not self._is_named(path)
 
-    def is_cache(self, path: str) -> bool:
-        """Return whether nobody would miss a write, so that it needs no message."""
-        home = self._scope.home.rstrip("/")
-        found = _CACHE_IN_HOME.match(path, len(home)) if path.startswith(home) else None
-        found = found or _CACHE.search(path)
-        if found and not is_within(self._scope.directory, path[: found.end()]):
-            return True
-        return is_cache(path) or path.endswith("/__pycache__")
-
     def may_create(self, path: str) -> bool:
         """Return whether a task of this job can have a new entry for a path."""
-        scope = self._scope
+        scope = self.scope
         if is_within(path, scope.directory):
             return False
         for folder in places.NODES_FOLDERS:
@@ -54,11 +38,11 @@ class OutsideWrites:
         return not self.is_dropped(path)
 
     def _is_incidental(self, path: str) -> bool:
-        return places.is_hidden_in(path, self._scope.home) or self.is_cache(path)
+        return places.is_hidden_in(path, self.scope.home) or self.scope.is_cache(path)
 
     def _is_named(self, path: str) -> bool:
         """Naming ~ or a project does not ask for the settings and caches in it."""
-        named = *self._scope.named, *self._scope.written
+        named = *self.scope.named, *self.scope.written
         return any(
             is_within(each, path)
             or (is_within(path, each) and self._is_incidental(each))

@@ -14,9 +14,9 @@ HOMES = ("/home", "/root", "/Users")
 _SYSTEM = re.compile(
     r"/(?:usr|lib\w*|s?bin|opt|etc|var|boot|snap|nix|gnu)(?:/.*)?", re.DOTALL
 )
-_CACHE = re.compile(
-    r"/(?:__pycache__|\.cache|\.\w+_cache|\.texlive\d*|var/cache)(?:/|$)"
-)
+_CACHE_IN_HOME = re.compile(r"/\.(?:cache|texlive\d*)(?=/|\Z)")
+# Python's tools write these at a project's top, which may be above the directory.
+_CACHE = re.compile(r"(?:^/var/cache|/\.(?:pytest|mypy|ruff)_cache)(?=/|\Z)")
 
 # Programs look into these folders of ~/.cache unasked, and do without them.
 _DISPENSABLE = re.compile(
@@ -57,9 +57,12 @@ def is_hidden_in(path: str, home: str) -> bool:
     return path.startswith(home.rstrip("/") + "/.")
 
 
-def is_cached(path: str) -> bool:
-    """Return whether a path is a by-product that programs can make again."""
-    return _CACHE.search(path) is not None
+def cache_around(path: str, home: str) -> str:
+    """Return the folder of by-products in which a path lies, or ''."""
+    home = home.rstrip("/")
+    found = _CACHE_IN_HOME.match(path, len(home)) if path.startswith(home) else None
+    found = found or _CACHE.search(path)
+    return path[: found.end()] if found else ""
 
 
 def is_dispensable(path: str, home: str) -> bool:

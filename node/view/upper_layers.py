@@ -224,5 +224,5 @@ class OutsideLayer:
     def _on_change(self, path: str) -> None:
         if not self._rules.is_dropped(path):
             self.changed = self.changed or path
-        elif not self._rules.is_cache(path):
+        elif not self._rules.scope.is_cache(path):
             self.dropped.append(path)

@@ -6,7 +6,6 @@ that it runs after, oldest first. Nothing here touches a disk.
 
 from __future__ import annotations
 
-import re
 from typing import Iterable, Mapping, Sequence
 
 from node.contents.confinement import resolves_inside
@@ -20,12 +19,11 @@ from node.contents.manifest import (
     Reach,
     parents,
 )
+from node.workspace.bytecode_names import is_cache
 from node.workspace.result_index import EarlierWrite, Names, ResultIndex
 
 NO_MANIFEST = Manifest(b"", {})
 NO_RESULTS = ResultIndex([])
-# Python's and Numba's compiled code, also under its temporary names.
-_BYTECODE = re.compile(r"(?:^|/)__pycache__/[^/]+\.(?:py[co]|nb[ci])(?:\.[^/]*)?\Z")
 
 
 class Listing:
@@ -228,8 +226,3 @@ def _without(entries: dict[str, Entry], paths: Iterable[str]) -> dict[str, Entry
     for path in unwanted:
         del rest[path]
     return rest
-
-
-def is_cache(path: str) -> bool:
-    """Return whether a file is a by-product that any task can make again."""
-    return _BYTECODE.search(path) is not None

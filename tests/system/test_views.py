@@ -74,6 +74,14 @@ def test_resume_notices_a_change_in_a_fetched_file(caller, work):
     assert caller.sh(script, work)[:2] == (0, "old\nnewer\n")
 
 
+def test_resume_notices_a_change_in_a_folder_that_is_named_like_a_cache(caller, work):
+    script = "mkdir .cache; echo 'cat .cache/r' >show\n"
+    script += (
+        "for n in 1 22; do echo $n >.cache/r; leoronic_map --resume sh show -- 1\n"
+    )
+    assert caller.check(script + "done", work) == "1\n22\n"
+
+
 def test_resume_notices_a_change_in_a_file_that_another_job_has_fetched(caller, work):
     resume = "leoronic_map --resume 'sh show {}' -- 1\n"
     script = "leoronic_run sh show\n" + resume * 2 + "echo newer >.unsent\n" + resume

@@ -149,7 +149,10 @@ def test_a_later_view_gets_outside_files_only_from_a_full_view(
 def test_the_scope_decides_where_files_may_be_created(path, may_create, is_cache):
     named = "/home/ann", "/home/ann/.cache/named", "/tmp/named"
     rules = OutsideWrites(scope_of("/home/ann/p/work", "/home/ann", *named))
-    assert (rules.may_create(path), rules.is_cache(path)) == (may_create, is_cache)
+    assert (rules.may_create(path), rules.scope.is_cache(path)) == (
+        may_create,
+        is_cache,
+    )
 
 
 PATHS = (
