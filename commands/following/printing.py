@@ -55,8 +55,8 @@ OnStderr = Callable[[bytes], None]  # is shown each piece that is printed
 
 ANSWER_S = 5.0  # a working node sends a piece within this time, even at 26 kbit/s
 # A running task is asked for new output at intervals that double between these two.
-SAME_ERRORS_S = 3.0  # Only a task that has ended is known to repeat another's errors.
 POLL_FIRST_S, POLL_MAX_S = 0.1, 0.5
+SAME_ERRORS_S = 3.0  # Only a task that has ended is known to repeat another's errors.
 UNKNOWN_SIZE = -1
 RETURN_S = 10.0  # a node that has restarted or lost its link is back within this time
 
@@ -111,8 +111,8 @@ class OutputPrinter:
         from_first_attempt: bool = False,
     ) -> None:
         self.is_caught_up = False  # everything printed so far has been passed on
-        self.follows_failure = False  # of another task, whose errors it may repeat
         self.is_complete = False  # and the run that counts has ended
+        self.follows_failure = False  # of another task, whose errors it may repeat
         self.may_hold_back = not call.caller.is_terminal(1)  # see `_is_on_probation`
         self.is_spoiled = False  # stdout has a part that the run that counts lacks
         self.missing: list[OutputUnavailable] = []  # the streams that were skipped
