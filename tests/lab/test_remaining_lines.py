@@ -1,4 +1,4 @@
-"""The lines that system/test_as_local.py has no time to run in root's views."""
+"""The lines that system/test_as_local.py has no time for."""
 
 import pytest
 
@@ -17,3 +17,8 @@ def cluster(tmp_path_factory):
 @pytest.mark.parametrize("line", LINES)
 def test_a_line_has_the_local_result_in_roots_view(cluster, line):
     as_local.check_distant_line(line, cluster)
+
+
+@pytest.mark.parametrize("way, line", list(as_local.cases(in_ci=False)))
+def test_a_line_has_the_local_result_in_the_other_directory_view(caller, line):
+    as_local.check_callers_line(line, caller)

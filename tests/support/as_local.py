@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from records.ways import Way
 from tests.support import requires
 
 SYSTEM = Path(__file__).parents[1] / "system"
@@ -181,3 +182,19 @@ def check_callers_line(line, caller):
     """Check a line with a caller of every_way.py."""
     env = caller.at_ghost if is_typed_at_a_ghost(line) else None
     check_line(line, caller.node, caller.top, env, caller.uid)
+
+
+def can_run(way, line):
+    """Return whether a way takes a line's tasks; if not, they wait for a better one."""
+    if way is Way.DIRECTORY and "R ./prog" in line:  # of another architecture
+        return False
+    return way.has_callers_programs or line not in NEED_A_VIEW
+
+
+def cases(in_ci):
+    """Yield ways with lines. Two ways are directory views, so in CI they take turns."""
+    for way in Way:
+        for number, line in enumerate(ALL_LINES):
+            has_turn = way is not (Way.DIRECTORY, Way.LOCAL)[number % 2]
+            if can_run(way, line) and (has_turn or line in NEED_A_VIEW) == in_ci:
+                yield way, line

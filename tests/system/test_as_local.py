@@ -13,13 +13,6 @@ from tests.support.distant_worker import distant_cluster
 QUICK = as_local.AS_LOCAL[::6]
 
 
-def can_run(way, line):
-    """Return whether a way takes a line's tasks; if not, they wait for a better one."""
-    if way is Way.DIRECTORY and "R ./prog" in line:  # of another architecture
-        return False
-    return way.has_callers_programs or line not in as_local.NEED_A_VIEW
-
-
 CASES = [
     pytest.param(
         way,
@@ -27,9 +20,7 @@ CASES = [
         id=f"{way.value}: {line}",
         marks=() if way is Way.PLAIN and line in QUICK else pytest.mark.slow,
     )
-    for way in Way
-    for line in as_local.ALL_LINES
-    if can_run(way, line)
+    for way, line in as_local.cases(in_ci=True)
 ]
 
 
