@@ -16,7 +16,7 @@ from cluster.replication import membership, persistence, replication
 from cluster.replication.membership import Membership
 from cluster.replication.persistence import Persistence
 from cluster.replication.replication import Replication
-from cluster.scheduling import eligibility, scheduler, verdicts
+from cluster.scheduling import pairing, scheduler, verdicts
 from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.verdicts import Verdicts
@@ -432,7 +432,7 @@ rule(
 )
 rule(
     "a view is granted only where it can work",
-    (eligibility, "choose_way", always(WayChoice(Way.FULL))),
+    (pairing, "choose_way", always(WayChoice(Way.FULL))),
     random_seeds,
     2,
 )

@@ -42,7 +42,9 @@ def test_a_file_that_came_after_the_add_is_absent(caller, place):
 def test_a_program_that_is_replaced_during_a_map_is_named(caller, line):
     script = f"""
         mkdir ../bin; PATH=${{PWD%/*}}/bin:$PATH; echo 'tool $1' >s.sh
-        version() {{ printf '#!/bin/sh\\necho %s\\n' $1 >t; install t ../bin/tool; }}
+        version() {{
+            printf '#!/bin/sh\\necho %s\\n' $1 >../t; chmod +x ../t; mv ../t ../bin/tool
+        }}
         version 1; leoronic_map '{line}' -- 1 2
         leoronic_map --no-wait --name job '{line}' -- 1 2; version 2; leoronic_wait job
     """
