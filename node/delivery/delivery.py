@@ -96,7 +96,7 @@ class Deliveries:
         self._node, self._loop, self._streams = node, loop, streams
         self._transfers, self._contents, self._home = transfers, contents, home
         self._threads: dict[str, DirectoryThread[DeliveryOutcome]] = {}  # by directory
-        self._latest_rules: tuple[str, OutsideWrites | None] = "", None  # by index
+        self._latest_rules: tuple[str, OutsideWrites | None] = ("", None)  # by index
 
     async def deliver(self, node: str, request: DeliveryRequest) -> DeliveryOutcome:
         """Deliver a result on this machine or on a ghost's."""
