@@ -192,8 +192,12 @@ def _survey(
     claims = Claims(plan.beyond, sent, large, given.get(UNLISTED, ""))
     claims = claims._replace(consent=plan.privacy.consent, withheld=plan.withheld())
     environ = {**site.environ, **shell.variables, **given}
+    others = code_variables.other_code(tree, request.commands[0], code, environ)
+    if code.is_run and request.stdin and not code.commands:  # It may be the script.
+        others["-"] = request.stdin
+    code = code._replace(texts={**code.texts, **others})
     submitter = plan.outside_paths(code, environ).applied_to(survey.submitter)
-    if plan.may_use_unsent():
+    if plan.may_use_unsent(has_other_code=bool(others)):
         texts = (*request.commands, *code.texts.values(), *large)
         claims = claims._replace(
             words={w for t in texts for w in re.findall(r"[\w.+-]+", t)}
@@ -338,7 +342,7 @@ class _Plan:
                 self._outside.add_mention(Mention(environ[name], Extent.ENTRY))
         return self._outside
 
-    def may_use_unsent(self) -> bool:
+    def may_use_unsent(self, has_other_code: bool) -> bool:
         """Return whether a task may use files of the directory that it is not sent."""
         shared = self.shared_part()
         for part in (shared, *self.parts):
@@ -346,7 +350,8 @@ class _Plan:
             if any(each.can_be_sent and not each.is_withheld for each in reasons):
                 return True
         has_all = "." in shared.named or all("." in part.named for part in self.parts)
-        return (self._shared.runs_code or self._computes_names) and not has_all
+        runs_code = self._shared.runs_code or has_other_code
+        return (runs_code or self._computes_names) and not has_all
 
     def reach(self, path: str) -> Reach:
         """Return whether the command would follow the links that lead to a path."""

@@ -32,6 +32,7 @@ _COMMENT = re.compile(r"(?m)^[ \t]*(?:#(?!include)|//).*|\s#\s[^\n\"']{0,200}$")
 _REST = r"[^\s\"'`;|&<>(),:$%{}\\]{0,200}"
 _UP = re.compile(rf"(?:(?<![\w.])|(?<=\s-[A-Z]))\.\./{_REST}")
 _BARE_UP = re.compile(r"""["']\.\.["']|/\.\.(?![\w./])|\bos\.pardir\b""")
+_COMPUTED_UP = re.compile(r"""[)`]"?/\.\.(?![\w.])""")  # as in $(dirname "$f")/../x
 _SHELL_UP = re.compile(r"(?:[\s=]|\s-[A-Z])\.\.(?![^\s;|&)])")
 _HOME = re.compile(
     r"""[$"'{(.]HOME\b|(?<![^\s"'(<>:-])~\w{0,32}/|\w=~/|["']~["']\)|\bPath\.home\("""
@@ -61,7 +62,8 @@ class OutsidePaths:
         lines = "\n".join(commands)
         self._changes_directory = bool(_CHANGES_DIRECTORY.search(lines))
         self._add_implied(lines, is_shell=False)
-        if _BARE_UP.search(lines) and not self._changes_directory:
+        is_bare = _BARE_UP.search(lines) and not self._changes_directory
+        if is_bare or _COMPUTED_UP.search(lines):
             self._add_above("..", is_certain=False)
 
     def applied_to(self, submitter: Submitter) -> Submitter:

@@ -42,6 +42,7 @@ _COMMENT = re.compile(r"^[ \t]*#.*", re.MULTILINE)
 _COMMAND = re.compile(
     r"(?m)(?:^|[;|&(`]|\b(?:do|then|else|exec) )[ \t@]{0,40}([\w.+-]+)"
 )
+_FILTER_SCRIPT = re.compile(r"(?:awk|\bsed)\s[^|;&]{0,200}?-f\s*([\w./+-]+)")
 _PATH = re.compile(r"(?<![\w./$})-])(~|\$HOME|\$\{HOME\})?((?:/[\w.+-]{1,100}){2,20})")
 
 
@@ -90,6 +91,7 @@ def _scripts_in(code: str) -> set[str]:
         os.path.normpath(word)
         for before, word in zip(words, words[1:])
         if before.rstrip("0123456789") in known_programs.INTERPRETERS
+        if not word.startswith(("/", "..")) and word not in known_programs.INTERPRETERS
     }
 
 
@@ -158,6 +160,7 @@ def search(
         if code:
             texts[path] = code
             if is_shell_code(path, code):
+                waiting += sorted(_scripts_in(code) - scripts)  # They may be hidden.
                 scripts |= _scripts_in(code)
                 commands += _COMMAND.findall(_COMMENT.sub("", code))
             for name in _read_by(path, code):
@@ -169,6 +172,21 @@ def search(
     return Code(
         True, readers, list(paths)[:NAMES_MAX], list(dict.fromkeys(commands)), texts
     )
+
+
+def other_code(
+    tree: Tree, command: str, code: Code, environ: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the scripts of awk and sed, and the exported functions that are called."""
+    paths = (each for each in _FILTER_SCRIPT.findall(command) if each[0] != "/")
+    texts = {path: _code_in(tree, path, BYTES_MAX, is_source=True) for path in paths}
+    words = [*re.findall(r"[\w.:-]+", command), *code.commands]
+    while words:
+        name = f"BASH_FUNC_{words.pop()}%%"
+        if name in environ and name not in texts:
+            texts[name] = environ[name]
+            words += re.findall(r"[\w.:-]+", environ[name])
+    return texts
 
 
 def _by_word(nearby: Sequence[str]) -> dict[str, list[str]]:

@@ -81,9 +81,11 @@ def ways_of(core: Core, needs: Needs) -> dict[str, Way]:
         return {}
     task = Record()
     task.needs = needs
-    workers = (w for w in _permitted(core, needs, needs.submitter) if not w.draining)
+    workers = _permitted(core, needs, needs.submitter)
     pairings = (Pairing(core.scheduler, worker, task, core.now) for worker in workers)
-    return {p.worker.name: p.choice.way for p in pairings if not _is_ruled_out(p)}
+    able = [pairing for pairing in pairings if not _is_ruled_out(pairing)]
+    ready = [pairing for pairing in able if not pairing.worker.draining]
+    return {pairing.worker.name: pairing.choice.way for pairing in ready or able}
 
 
 def _is_ruled_out(pairing: Pairing) -> bool:

@@ -96,3 +96,21 @@ def test_a_limit_of_the_view_at_home_is_named_if_no_workspace_would_do(caller):
     line = line.replace("cat ../conf", "echo once >>~/log")
     code, out, err = caller.sh(f"leoronic_run '{line}'; cat ~/log")
     assert out == "once\n" and "after it had written to ~/log" in err
+
+
+@in_ways(Way.PLAIN)
+@pytest.mark.parametrize(
+    "script",
+    [
+        """echo 'BEGIN { getline <"../conf" }' >s; leoronic_add awk -f s""",
+        "echo 'cat ../conf' >.rc; echo '. ./.rc' >s; leoronic_add sh s",
+        "echo 'cat ../conf' | leoronic_add -i bash",
+        "f() { g; }; g() { cat ../conf; }; export -f f g; leoronic_add f",
+        "echo 'cat $D/conf' >s.sh; D=.. leoronic_add sh s.sh",
+        "leoronic_add 'cat $(dirname a)/../conf'",
+    ],
+)
+def test_a_path_counts_in_whatever_form_the_code_comes(caller, script):
+    code, _, err = caller.sh("touch ../conf; " + script)
+    assert code == 0 and "it needs .." in err and "left out" not in err
+    caller.expect_ways()
