@@ -196,7 +196,9 @@ def _survey(
     if code.is_run and request.stdin and not code.commands:  # It may be the script.
         others["-"] = request.stdin
     code = code._replace(texts={**code.texts, **others})
-    submitter = plan.outside_paths(code, environ).applied_to(survey.submitter)
+    submitter = survey.submitter
+    if UNLISTED not in given:  # Snakemake's jobs check their own paths.
+        submitter = plan.outside_paths(code, environ).applied_to(submitter)
     if plan.may_use_unsent(has_other_code=bool(others)):
         texts = (*request.commands, *code.texts.values(), *large)
         claims = claims._replace(
