@@ -182,7 +182,9 @@ class Job:
                 subprocess.check_output(line, shell=True, cwd=task.directory)
             )
             await run.settle(True, "")
-            self.changes = [entry.path for entry in run._slot.workspace.changes().entries]
+            self.changes = [
+                entry.path for entry in run._slot.workspace.changes().entries
+            ]
 
         try:
             activity = spawn(perform())
