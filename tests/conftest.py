@@ -4,6 +4,7 @@ The user's LEORONIC_* variables are cleared, because they would lead nodes to a 
 cluster, and a test that leaves one behind fails. .pytest.ini has the time limit.
 """
 
+import gc
 import os
 import signal
 import sys
@@ -36,10 +37,17 @@ if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
 
 
 def pytest_configure(config):
-    """Keep the tests' bytecode in pytest's cache: each worker imports them all."""
+    """Make the collection fast: each worker imports all tests."""
+    gc.disable()
     if sys.version_info >= (3, 8) and hasattr(config, "cache"):
         sys.pycache_prefix = str(config.cache.mkdir("bytecode"))
         sys.dont_write_bytecode = False
+
+
+def pytest_collection_finish():
+    """Hide the collected tests from the garbage collector, which would scan them all."""
+    gc.freeze()
+    gc.enable()
 
 
 @pytest.hookimpl(trylast=True)

@@ -93,7 +93,6 @@ def test_no_input_crashes_a_reader_or_exceeds_its_limits(reader, numbers, capsys
     first, end = (int(n * reader.share) for n in (numbers.start, numbers.stop))
     numbers = range(first, max(1, end))
     failures, slowest, peak = fuzz(reader, numbers)
-    gc.unfreeze()
     if IS_REQUESTED:
         row = (reader.name, len(numbers), slowest * 1000, peak, len(failures))
         with capsys.disabled():

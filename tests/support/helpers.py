@@ -97,7 +97,6 @@ def cpu_s(work):
         began = time.process_time()
         work()
         taken.append(time.process_time() - began)
-    gc.unfreeze()
     return min(taken)
 
 

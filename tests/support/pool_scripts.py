@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from functools import lru_cache
 from pathlib import Path
 
 from tests.support.helpers import CHECKOUT
@@ -18,6 +19,8 @@ def _find_versions():
     if IS_NEWEST:
         found.pop("3.13", None)
         found["%d.%d" % sys.version_info[:2]] = sys.executable
+    elif sys.version_info[:2] == (3, 11):
+        found["3.11"] = str(Path(sys.executable).resolve())
     return found
 
 
@@ -37,11 +40,18 @@ Router._prefers_workers = lambda *_: False
 """
 
 
+@lru_cache(maxsize=None)
+def _compile_package(python, program):
+    """Scripts write no bytecode, so each would otherwise compile the whole package."""
+    subprocess.run([python, "-m", "compileall", "-qq", str(program / "python")])
+
+
 def begin(node, folder, text, python=HERE, program=CHECKOUT, **names):
     """Start a script on a node's machine. Each of `names` is replaced in its text."""
     for name, value in names.items():
         text = text.replace(name, repr(value))
     (folder / "script.py").write_text(text)
+    _compile_package(python, program)
     env = dict(node.env, PYTHONPATH=str(program / "python"))
     env["PYTHONDONTWRITEBYTECODE"] = "1"
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
