@@ -4,7 +4,7 @@ It lets a later result replace an earlier one without a backup, tells tasks' res
 apart from the user's edits, and makes an interrupted delivery safe to repeat.
 
 A row is believed only while the file still has the row's version. Losing the journal
-is therefore harmless: more files count as the user's, and those are never overwritten
+destroys nothing: more files count as the user's, and those are never overwritten
 without a backup. For that reason its errors are not passed on, and it is not synced.
 """
 
@@ -15,7 +15,7 @@ import sqlite3
 import threading
 from contextlib import suppress
 from enum import Enum
-from typing import Sequence, cast
+from typing import Callable, Sequence, TypeVar, cast
 
 from records.compat import NamedTuple
 
@@ -31,9 +31,14 @@ SETUP = """
         number INTEGER PRIMARY KEY, path BLOB UNIQUE, entry BLOB, note BLOB,
         version, size, provenance, run, task, task_order, job, time_ns);
     CREATE INDEX IF NOT EXISTS by_run ON delivered (run);
+    CREATE TABLE IF NOT EXISTS withheld (root BLOB, task, UNIQUE (root, task));
 """
 INSERT = "REPLACE INTO delivered VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 PRUNE = "DELETE FROM delivered WHERE number <= (SELECT max(number) FROM delivered) - ?"
+WITHHOLD = "REPLACE INTO withheld VALUES (?, ?)"
+ADMIT = "DELETE FROM withheld WHERE root = ? AND task = ?"
+
+Row = TypeVar("Row")
 
 
 class Provenance(Enum):
@@ -72,14 +77,14 @@ class Journal:
     def at(self, path: str) -> Delivered | None:
         """Return the last delivery to a path."""
         rows = self._query(
-            "SELECT * FROM delivered WHERE path = ?", [os.fsencode(path)]
+            "SELECT * FROM delivered WHERE path = ?", [os.fsencode(path)], _delivered
         )
         return rows[0] if rows else None
 
     def of_run(self, run: str) -> dict[str, Delivered]:
         """Return what has been delivered of a run's result, by entry."""
         rows = self._query(
-            "SELECT * FROM delivered WHERE run = ? ORDER BY number", [run]
+            "SELECT * FROM delivered WHERE run = ? ORDER BY number", [run], _delivered
         )
         return {row.entry: row for row in rows}
 
@@ -88,21 +93,36 @@ class Journal:
         names = [os.fsencode(text) for text in (row.path, row.entry, row.note)]
         contents = [row.version, row.size, row.provenance.value]
         origin = [row.run, row.task, row.task_order, row.job, row.time_ns]
-        self._query(INSERT, [*names, *contents, *origin])
+        self._query(INSERT, [*names, *contents, *origin], tuple)
         if self._added % PRUNE_EVERY == 0:
-            self._query(PRUNE, [ROWS_MAX])
+            self._query(PRUNE, [ROWS_MAX], tuple)
         self._added += 1
+
+    def withheld_from(self, root: str) -> set[str]:
+        """Return the tasks whose changes to a repository have not arrived."""
+        query = "SELECT task FROM withheld WHERE root = ?"
+        return set(self._query(query, [os.fsencode(root)], lambda row: str(row[0])))
+
+    def set_withheld(self, root: str, task: str, is_withheld: bool) -> None:
+        """Record the fate of a task's changes to a repository."""
+        statement = WITHHOLD if is_withheld else ADMIT
+        self._query(statement, [os.fsencode(root), task], tuple)
 
     def close(self) -> None:
         """Close the database. It is opened again when it is needed."""
         with self._lock:
             self._close()
 
-    def _query(self, statement: str, values: Sequence[object]) -> list[Delivered]:
+    def _query(
+        self,
+        statement: str,
+        values: Sequence[object],
+        parse: Callable[[tuple[object, ...]], Row],
+    ) -> list[Row]:
         with self._lock:
             try:
                 rows = self._open().execute(statement, values).fetchall()
-                return [_delivered(row) for row in rows]
+                return [parse(row) for row in rows]
             except sqlite3.OperationalError:  # The disk is full, or fails.
                 self._close()
             except (sqlite3.DatabaseError, TypeError, ValueError):  # It is damaged.

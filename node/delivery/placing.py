@@ -237,10 +237,12 @@ class ResultPlacement:
                     return entries
                 else:
                     change.apply(self._directories, partial(self._put, staging))
+                    change.record(is_withheld=False)
                     return [each for each in entries if each.kind is Kind.DIRECTORY]
         return []
 
     def _withhold(self, change: RepositoryChange, why: str) -> None:
+        change.record(is_withheld=True)
         root = self._arrival.shown(change.root)
         self.problems.append(f"the repository {root} was left as it is: {why}")
 

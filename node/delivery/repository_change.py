@@ -39,6 +39,7 @@ from node.delivery.staging import Staged
 from node.delivery.syncing import sync_all
 
 CHANGED = "it has changed here since the task was added"
+UNFOUNDED = "an earlier step's changes to it did not arrive"
 
 
 def by_repository(manifest: Manifest, top: str) -> dict[str, dict[str, Entry]]:
@@ -130,9 +131,15 @@ class RepositoryChange:
         if self._is_replaced() and not arrival.origin.mirror:
             return "the task replaced it with another, which needs --mirror"
         why = next(filter(None, map(self._obstacle, self._pending)), "")
-        if why or not (self._has_lost_files() or self._has_news(added_ns)):
-            return why
-        return self._changed()
+        if why or self._has_lost_files() or self._has_news(added_ns):
+            return why or self._changed()
+        withheld = arrival.home.journal.withheld_from(self.full)
+        return "" if withheld.isdisjoint(arrival.origin.after) else UNFOUNDED
+
+    def record(self, is_withheld: bool) -> None:
+        """Note its fate for later steps, whose refs may point to its commits."""
+        arrival = self._arrival
+        arrival.home.journal.set_withheld(self.full, arrival.origin.task, is_withheld)
 
     def _changed(self) -> str:
         return "another one is here already" if self._is_new else CHANGED

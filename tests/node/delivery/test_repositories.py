@@ -127,6 +127,17 @@ def test_the_commits_of_a_chain_build_on_each_other(project):
     assert project.log() == ["three", "two", "one"]
 
 
+def test_a_tag_arrives_only_after_the_commit_of_an_earlier_step(project):
+    first = project.ended("git commit -qm two --allow-empty")
+    project.sh("touch .git/index.lock")
+    project.withheld(first)
+    project.sh("rm .git/index.lock")
+    second = project.ended("git tag v2", after=[first])
+    assert "an earlier step" in project.withheld(second)
+    assert not project.deliver(first).problems + project.deliver(second).problems
+    assert project.sh("git log -1 --format=%s v2") == "two\n"
+
+
 def test_nested_and_bare_repositories_are_units_of_their_own(project):
     project.sh("mkdir in; cp -a .git a b in; cp -a .git bare.git")
     bare = "git --git-dir bare.git branch -qD old"
