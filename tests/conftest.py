@@ -45,7 +45,7 @@ def pytest_configure(config):
 
 
 def pytest_collection_finish():
-    """Hide the collected tests from the garbage collector, which would scan them all."""
+    """Hide the collected tests from the garbage collector, which is slow on them."""
     gc.freeze()
     gc.enable()
 
