@@ -27,7 +27,6 @@ from leoronic.inputs.file_choice import FileChoice, Reason
 from leoronic.inputs.privacy import PrivacyFilter
 from leoronic.inputs.small_files import add_small_files
 from leoronic.inputs.tree import SHELL_OPTIONS, Location, Outside, Tree, join
-from node.contents.filesystem import outline
 from node.contents.manifest import Reach, parents
 
 MIB = 1 << 20
@@ -46,7 +45,6 @@ _INSTALLED = re.compile(
 )
 # A line with one of these may pass by a link that it names.
 _LINK_TEST = re.compile(r"\bfind\s|(?:\[|\btest|!)\s+-[Lh]\s")
-_MOVE = re.compile(r"\bmv\s")
 _DEVICE = re.compile(r"/+(?:dev(?!/shm)|proc|sys)(?:/|$)")
 
 
@@ -71,13 +69,11 @@ class Selector:
         lines = "\n".join(commands)
         self._shell_options = [option for option in SHELL_OPTIONS if option in lines]
         self._tests_for_links = bool(_LINK_TEST.search(lines))
-        self._moves = bool(_MOVE.search(lines))
         self.outside: dict[str, None] = {}  # directories that the command may write to
         self.beyond: set[str] = set()  # all paths and patterns outside that it names
         self.listed_outside: dict[Mention, None] = {}  # what its lists name there
         self._forced: list[str] = []  # the directories of --send
         self._walked: dict[str, FileChoice] = {}  # by directory
-        self._spellings: dict[str, str] = {}  # of those directories, by outline
         self._named: set[str] = set()  # by the line, which is sure to go there
         self._asked: set[str] = set()  # links that it may stop at, and --send
 
@@ -196,7 +192,7 @@ class Selector:
     def _add_location(
         self, choice: FileChoice, location: Location, mention: Mention
     ) -> None:
-        if not self._may_exist(location) or self._is_new_spelling(location.path):
+        if not self._may_exist(location):
             choice.add(location.via)
             return
         may_stop = location.is_directory or self._tests_for_links
@@ -215,18 +211,6 @@ class Selector:
             mention.path
         )
         choice.runs_code |= mention.is_code or (is_source and location.is_file)
-
-    def _is_new_spelling(self, path: str) -> bool:
-        """Return whether a path is in the `trip` of `mv Trip t; mv t trip`.
-
-        A disk that ignores case finds it, but sent as well it would be a second folder.
-        """
-        for each in [*parents(path), path] if self._moves else ():
-            if self._spellings.get(outline(each), each) != each:
-                parent, _, name = each.rpartition("/")
-                with suppress(OSError):
-                    return name not in self.tree.names_in(parent)
-        return False
 
     def _add_file(self, choice: FileChoice, location: Location) -> None:
         if self._add_entry(choice, location):
@@ -266,7 +250,6 @@ class Selector:
     def _add_directory(self, choice: FileChoice, location: Location) -> None:
         path = location.path
         choice.add([*location.via, path])
-        self._spellings.setdefault(outline(path), path)
         if join(path, "").startswith(tuple(self._forced)):
             return
         if path not in self._walked:

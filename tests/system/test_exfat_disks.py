@@ -62,8 +62,6 @@ def test_results_that_differ_only_in_case_are_all_kept(tmp_path):
         ("a.jpg", "--mirror mv a.jpg A.JPG", "A.JPG"),
         ("\u00c9.jpg", "--mirror mv \u00c9.jpg \u00e9.jpg", "\u00e9.jpg"),
         ("Trip/a", "--mirror 'for d in T*; do mv $d ${d,}; done'", "trip/a"),
-        ("Trip/a", "--mirror mv Trip trip", "trip/a"),
-        ("d/x/a", "--mirror 'mv d/x t; mv t d/X; cat d/X/a'", "d/X/a"),
         ("A", "mv A a", "A"),
     ],
 )
@@ -88,10 +86,11 @@ def test_no_spelling_destroys_another_in_any_way(caller, line, texts, message):
     assert (code, sorted(tree(disk).values())) == (0, [*texts]) and message in err, err
 
 
-def test_folders_that_differ_in_case_on_another_disk_are_both_sent(tmp_path):
-    runner, line = RoundTrips(tmp_path), "mv Trip trip; ls trip"
-    write(runner.directory, Trip__a="1", trip__b="2")
-    assert runner.run(runner.add_line(line), line).printed.split() == ["Trip", "b"]
+def test_a_folder_that_is_named_in_two_spellings_stays_with_a_message(caller):
+    disk = caller.exfat_folder()
+    write(disk, Trip__a="photo")
+    _, _, err = caller.sh("leoronic_run --mirror mv Trip trip", disk)
+    assert tree(disk)["Trip/a"] == "photo" and "not empty" in err, err
 
 
 def test_a_worker_whose_disk_has_no_modes_opens_no_result_to_others(tmp_path):
