@@ -59,7 +59,7 @@ install_version() { # 3.14: prints an interpreter of that version, installed fro
 }
 
 environment() { # PYTHON NAME REQUIREMENT...: prints the python of an environment that has them
-	local python=$1 name=$2 folder key new
+	local python=$1 name=$2 folder key
 	shift 2
 	folder=$(cache_folder) || {
 		echo "no folder for virtual environments; neither a cache nor ${TMPDIR:-/tmp} can be written; set XDG_CACHE_HOME" >&2
@@ -68,21 +68,11 @@ environment() { # PYTHON NAME REQUIREMENT...: prints the python of an environmen
 	# The interpreter and what is asked for are in the name, so that neither goes stale.
 	key=$("$python" -c 'import sys; print("%d.%d.%d" % sys.version_info[:3])')
 	key=$folder/$key-$name-$(printf '%s\n' "$python" "$@" | cksum | tr -d ' ')
-	if ! [[ -e $key/complete ]] || ! "$key/bin/python" -c '' 2>/dev/null; then
-		# Built aside, as two runs may want it at once, and linked to: scripts in an
-		# environment hold its path, so it can't be moved.
-		new=$key.$$
-		make_environment "$python" "$new" "$@" || {
-			rm -rf "$new"
-			return 1
-		}
-		if [[ -e $key/complete ]] && "$key/bin/python" -c '' 2>/dev/null; then
-			rm -rf "$new" # another run was faster, and uses its own by now
-		else
-			rm -rf "$key"
-			ln -s "$new" "$key"
-		fi
-	fi
+	(
+		! type -P flock >/dev/null || flock 9 # Tests that run side by side build it once.
+		[[ -e $key/complete ]] && "$key/bin/python" -c '' 2>/dev/null && exit
+		make_environment "$python" "$key" "$@"
+	) 9>"$key.lock" || return
 	printf '%s\n' "$key/bin/python"
 }
 

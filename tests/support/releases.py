@@ -11,6 +11,7 @@ import atexit
 import functools
 import shutil
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from typing import NamedTuple
@@ -47,4 +48,6 @@ def checkout(commit):
     atexit.register(shutil.rmtree, str(folder), ignore_errors=True)
     extract = ["tar", "-x", "--exclude=tests", "-C", str(folder)]
     subprocess.run(extract, input=archive.stdout, check=True)
+    # Otherwise each copy of the folder compiles it again.
+    subprocess.run([sys.executable, "-m", "compileall", "-qq", str(folder)])
     return folder
