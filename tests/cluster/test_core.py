@@ -21,7 +21,7 @@ from records.record import NewTask, Phase
 from tests.support.core_network import SOUND, Lan, M
 from tests.support.helpers import calls_of
 from tests.support.sample_members import GHOST, A, B, facts, process
-from tests.support.seed_tiers import slow
+from tests.support.tiers import slow
 
 
 def test_an_idle_comrade_sends_heartbeats_and_does_almost_nothing_else_d5():

@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from tests.support.seed_tiers import seed_tiers
+from tests.support.tiers import seed_tiers
 
 QUICK_INPUTS = 100
 IS_REQUESTED = "LEORONIC_FUZZ_INPUTS" in os.environ

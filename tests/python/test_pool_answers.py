@@ -14,6 +14,7 @@ import pytest
 from tests.support.helpers import CHECKOUT
 from tests.support.nodes import Cluster
 from tests.support.pool_scripts import HERE, NEWEST, VERSIONS, run
+from tests.support.tiers import extra
 
 HELPER = """
 def triple(x):
@@ -96,7 +97,9 @@ def run_cases(node, folder, python, *arguments):
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("options", [["python=python3"], ["name=cases"]], ids=str)
+@pytest.mark.parametrize(
+    "options", [["python=python3"], extra(["name=cases"])], ids=str
+)
 def test_the_results_are_those_of_a_process_pool(near, folder, options):
     expected = run_cases(near, folder / "processes", NEWEST, "processes")
     found = run_cases(near, folder / "cluster", NEWEST, "on=" + FAR, *options)
@@ -377,7 +380,7 @@ finally:
     assert out.splitlines() == ["8", "12", "-4", "2.0", "(5, True)", "['a', 'b']"]
 
 
-@pytest.mark.slow
+@pytest.mark.extra
 @pytest.mark.timeout(400)
 def test_real_libraries_return_the_same_results_as_locally(near, folder, scientific):
     text = """

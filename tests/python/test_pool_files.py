@@ -10,6 +10,7 @@ from tests.support.distant_worker import distant_cluster
 from tests.support.helpers import CHECKOUT
 from tests.support.nodes import Cluster
 from tests.support.pool_scripts import HERE, NEWEST, begin, run
+from tests.support.tiers import extra
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -72,7 +73,7 @@ def test_a_script_at_a_ghost_serves_its_files(in_view):
     Place(in_view.cluster.ghosts[0], in_view.top).compare("parents")
 
 
-@pytest.mark.parametrize("options", [[], ["name=files"]], ids=str)
+@pytest.mark.parametrize("options", [extra([]), ["name=files"]], ids=str)
 def test_placeholders_give_a_call_the_whole_directory(plain, options):
     plain.compare("inside", *options)
 

@@ -164,6 +164,7 @@ class TestInFullViews:
         _, printed = check_as_local(cluster, AROUND)
         assert "./ " not in printed, "the whole directory was sent"
 
+    @pytest.mark.extra
     def test_a_job_may_have_more_inputs_than_a_task_has_options(self, cluster):
         files = {f"work/in/{number}": str(number) for number in range(4100)}
         check_as_local(cluster, {**files, "work/Snakefile": GATHER})

@@ -21,7 +21,7 @@ from records.record import FINAL, NewTask, Phase, State
 from taskqueue import Queue
 from tests.support.helpers import CHECKOUT
 from tests.support.sample_records import GOOD, KEY, MALFORMED, RUN_KEY, V, W, add, make
-from tests.support.seed_tiers import seed_tiers
+from tests.support.tiers import seed_tiers
 
 
 def finish(queue, key, run_key=RUN_KEY):

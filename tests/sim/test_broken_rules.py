@@ -3,7 +3,7 @@
 import pytest
 
 from tests.sim.rules import RULES
-from tests.support.seed_tiers import slow
+from tests.support.tiers import slow
 
 QUICK = ["a leader needs all promises", "a write counts once it is synced"]
 

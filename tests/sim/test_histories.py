@@ -12,7 +12,7 @@ from records.record import State
 from tests.sim.faults import SHAPES
 from tests.sim.scenes import added, begun, cluster, finish, healthy
 from tests.sim.world import World
-from tests.support.seed_tiers import seed_tiers, slow
+from tests.support.tiers import seed_tiers, slow
 
 pytestmark = pytest.mark.timeout(300)  # Some take 20 s of processor time.
 

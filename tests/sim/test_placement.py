@@ -12,7 +12,7 @@ from records.needs import File, Needs, Workspace
 from records.record import NewTask, Phase, State
 from tests.sim.contents import RATE
 from tests.sim.scenes import begun, cluster, finish, healthy
-from tests.support.seed_tiers import slow
+from tests.support.tiers import extra, slow
 
 pytestmark = pytest.mark.timeout(300)  # Some simulate eight nodes, or ten minutes.
 
@@ -87,7 +87,7 @@ WORK = {
 QUICK = ("render", "videos")
 
 
-@pytest.mark.parametrize("leader", [slow("a"), "c"])
+@pytest.mark.parametrize("leader", [extra("a"), "c"])
 @pytest.mark.parametrize("work", [w if w in QUICK else slow(w) for w in sorted(WORK)])
 def test_a_job_takes_little_longer_than_the_links_and_cores_allow_d18(work, leader):
     world, (shape, limit) = healthy(4), WORK[work]
@@ -104,7 +104,7 @@ def test_a_job_takes_little_longer_than_the_links_and_cores_allow_d18(work, lead
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("work", ["photos", "render", "videos"])
+@pytest.mark.parametrize("work", [extra("photos"), extra("render"), "videos"])
 def test_eight_nodes_are_not_slower_than_four(work):
     four, eight = (duration(healthy(n), job(**WORK[work][0])) for n in (4, 8))
     assert eight <= 1.01 * four
@@ -255,7 +255,7 @@ def test_a_task_whose_small_input_is_only_here_is_not_safe():
 
 
 @pytest.mark.parametrize("at", [slow(0.3), 2, slow(7), slow(12)])
-@pytest.mark.parametrize("work", [slow("photos"), "render"])
+@pytest.mark.parametrize("work", [extra("photos"), "render"])
 def test_a_job_finishes_whenever_another_node_dies_even_the_leader(work, at):
     world, tasks = cluster(4), job(**WORK[work][0], home="d:/")
     world.play(f"{at} kill a")

@@ -13,14 +13,14 @@ import pytest
 from tests.sim.faults import simulate
 from tests.sim.judge import Broken
 from tests.support.helpers import CHECKOUT
-from tests.support.seed_tiers import slow
+from tests.support.tiers import extra
 
 SEEDS = 100
 AT_ONCE = 20  # seeds in one test
 ONE = os.environ.get("LEORONIC_SEED", "")
 FIRST = int(ONE or os.environ.get("LEORONIC_SIM_FIRST", "0"))
 END = FIRST + int("1" if ONE else os.environ.get("LEORONIC_SIM_SEEDS", SEEDS))
-STARTS = [FIRST, *map(slow, range(FIRST + AT_ONCE, END, AT_ONCE))]
+STARTS = [FIRST, *map(extra, range(FIRST + AT_ONCE, END, AT_ONCE))]
 
 
 @pytest.mark.timeout(300)
@@ -54,7 +54,7 @@ for seed in range(int(first), int(end)):
 """
 
 
-@pytest.mark.parametrize("first, end", [(3, 4), slow(4, 13)])
+@pytest.mark.parametrize("first, end", [(3, 4), extra(4, 13)])
 def test_a_history_does_not_depend_on_wall_clocks_or_the_order_of_sets(first, end):
     stories = set()
     for number in ("1", "2"):

@@ -9,7 +9,7 @@ from records.record import Phase, State
 from records.submitter import Submitter
 from tests.sim.views import NEW, OLD
 from tests.sim.world import World
-from tests.support.seed_tiers import slow
+from tests.support.tiers import slow
 
 CONVERT = {"required": ("program convert",)}
 

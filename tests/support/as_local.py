@@ -39,9 +39,6 @@ IN_DIRECTORY, NEED_A_VIEW = map(
 OWN_FILES = IN_DIRECTORY + NEED_A_VIEW
 ALL_LINES = AS_LOCAL + OWN_FILES
 
-# Root mounts views without a user namespace. The laboratory runs the other lines so.
-CI_AS_ROOT = ALL_LINES[::10]
-
 # For the lines of own_files.txt; the top of that file describes the functions.
 PREPARE = r"""
 export SOURCE_DATE_EPOCH=1600000000 GIT_{AUTHOR,COMMITTER}_DATE='1600000000 +0000'
@@ -189,12 +186,3 @@ def can_run(way, line):
     if way is Way.DIRECTORY and "R ./prog" in line:  # of another architecture
         return False
     return way.has_callers_programs or line not in NEED_A_VIEW
-
-
-def cases(in_ci):
-    """Yield ways with lines. Two ways are directory views, so in CI they take turns."""
-    for way in Way:
-        for number, line in enumerate(ALL_LINES):
-            has_turn = way is not (Way.DIRECTORY, Way.LOCAL)[number % 2]
-            if can_run(way, line) and (has_turn or line in NEED_A_VIEW) == in_ci:
-                yield way, line

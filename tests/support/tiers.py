@@ -1,6 +1,24 @@
-"""Splitting the cases of a parametrized test between the quick and the slow tier."""
+"""Splitting the cases of a parametrized test between the tiers of tests/README.md."""
 
 import pytest
+
+
+def slow(*values, **more):
+    """Return a parameter of the slow tier."""
+    return pytest.param(*values, marks=pytest.mark.slow, **more)
+
+
+def extra(*values, **more):
+    """Return a parameter of the extra tier."""
+    return pytest.param(*values, marks=pytest.mark.extra, **more)
+
+
+def seed_tiers(quick, total):
+    """Return two parameters: a range of the first seeds, and the rest, marked extra."""
+    return [
+        pytest.param(range(quick), id="first"),
+        extra(range(quick, total), id="rest"),
+    ]
 
 
 def slow_except(cases, *quick):

@@ -9,18 +9,31 @@ import pytest
 from records.ways import Way
 from tests.support import as_local
 from tests.support.distant_worker import distant_cluster
+from tests.support.tiers import extra, slow
 
 QUICK = as_local.AS_LOCAL[::6]
+WAYS = list(Way)
+
+
+def tier(way, line):
+    """In CI the ways take turns, and a full view also has all of own_files.txt."""
+    if way is Way.PLAIN and line in QUICK:
+        return ()
+    has_turn = way is WAYS[as_local.ALL_LINES.index(line) % len(WAYS)]
+    is_in_ci = has_turn or (way is Way.FULL and line in as_local.OWN_FILES)
+    return pytest.mark.slow if is_in_ci else pytest.mark.extra
 
 
 CASES = [
-    pytest.param(
-        way,
-        line,
-        id=f"{way.value}: {line}",
-        marks=() if way is Way.PLAIN and line in QUICK else pytest.mark.slow,
-    )
-    for way, line in as_local.cases(in_ci=True)
+    pytest.param(way, line, id=f"{way.value}: {line}", marks=tier(way, line))
+    for way in Way
+    for line in as_local.ALL_LINES
+    if as_local.can_run(way, line)
+]
+# Root mounts views without a user namespace.
+AS_ROOT = [
+    extra(line) if number % 20 else slow(line)
+    for number, line in enumerate(as_local.ALL_LINES)
 ]
 
 
@@ -40,7 +53,6 @@ def test_a_line_has_the_same_result_as_in_a_local_bash(caller, line):
     as_local.check_callers_line(line, caller)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("line", as_local.CI_AS_ROOT)
+@pytest.mark.parametrize("line", AS_ROOT)
 def test_a_line_has_the_local_result_in_roots_view(cluster_of_root, line):
     as_local.check_distant_line(line, cluster_of_root)

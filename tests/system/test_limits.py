@@ -9,10 +9,12 @@ from commands.seven_fields import task_files
 from tests.support.limits import LARGE, SMALL, check_beyond, check_growth, documented
 from tests.support.nodes import Member
 from tests.support.offline_comrade import OfflineComrade, task
-from tests.support.tiers import slow_except
+from tests.support.tiers import extra
 
 
-@pytest.mark.parametrize("name", slow_except(SMALL, "placeholders"))
+@pytest.mark.parametrize(
+    "name", [name if name == "placeholders" else extra(name) for name in SMALL]
+)
 def test_a_limit_is_reached_at_linear_cost_and_more_is_refused(name):
     check_growth(SMALL[name])
     check_beyond(SMALL[name])

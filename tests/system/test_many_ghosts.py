@@ -17,7 +17,7 @@ def are_draining(*nodes):
     return all(v[node.address]["state"] == "draining" for v in views for node in nodes)
 
 
-@pytest.mark.slow
+@pytest.mark.extra
 @pytest.mark.timeout(180)
 def test_two_hundred_ghosts_run_each_task_once_and_move_when_their_clairvoyant_dies():
     with Cluster(2) as cluster:

@@ -16,7 +16,7 @@ from records.needs import File
 from records.record import UNFINISHED, Phase, State
 from tests.support.helpers import calls_of
 from tests.support.scheduler_bench import Bench, W, matches
-from tests.support.seed_tiers import seed_tiers, slow
+from tests.support.tiers import extra, seed_tiers, slow
 
 MIB = 1 << 20
 GPU, USB = "worker:tag gpu", "worker:tag usb"
@@ -282,7 +282,7 @@ def test_a_refused_task_is_offered_again_with_backoff_and_elsewhere_at_once():
         bench.now += 0.01
 
 
-@pytest.mark.parametrize("workers", [3, slow(60)])
+@pytest.mark.parametrize("workers", [3, extra(60)])
 def test_a_task_that_all_workers_refuse_is_kept_for_a_day(workers):
     bench = Bench()
     task = bench.add()

@@ -16,6 +16,7 @@ from tests.support.helpers import PATIENCE_S, until
 from tests.support.nodes import Cluster, Member
 from tests.support.offline_comrade import OfflineComrade
 from tests.support.real_ghosts import GhostCluster
+from tests.support.tiers import extra
 
 CORES = {"LEORONIC_CORES": "4"}
 
@@ -123,7 +124,7 @@ def test_a_map_prints_the_output_of_a_ghost_that_has_left_and_of_cleaned_tasks(s
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("count", "size"), [(80, 1_000_000), (700, 65_000)])
+@pytest.mark.parametrize(("count", "size"), [(80, 1_000_000), extra(700, 65_000)])
 def test_on_a_small_disk_tasks_wait_until_the_output_has_been_read(count, size):
     with SmallDisk(env=CORES) as node:
         with mapping(node, count, size, is_first_slow=False) as finish:

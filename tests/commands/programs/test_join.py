@@ -12,6 +12,7 @@ import pytest
 
 from tests.support.helpers import COOKIE, until
 from tests.support.netlab import lab  # noqa: F401
+from tests.support.tiers import extra
 
 SSHD = shutil.which("sshd", path="/usr/sbin:/sbin")
 pytestmark = [
@@ -125,7 +126,7 @@ def follow(first, advice):
     assert code == 0 and b"reboots" not in err, err
 
 
-@pytest.mark.parametrize("role", [[], ["--ghost"]], ids=["comrade", "ghost"])
+@pytest.mark.parametrize("role", [[], extra(["--ghost"])], ids=["comrade", "ghost"])
 def test_settings_last_and_the_advice_brings_a_machine_back(network, role):
     join, first, (second, _) = network
     host, resources = second.address, "gpu=2 scanner=1"

@@ -442,7 +442,7 @@ def test_the_metrics_token_outlasts_a_restart_and_opens_nothing_else():
         assert scrape()[0] == 403
 
 
-@pytest.mark.slow
+@pytest.mark.extra
 def test_a_long_queue_does_not_slow_down_the_page(cluster, address):
     cluster.nodes[1].add_all(["true"] * 20000, "worker:tag nobody")
     until("known", lambda: '"waiting": 200' in request(address[0] + "api/now")[1])

@@ -258,7 +258,7 @@ db.close()
 """
 
 
-@pytest.mark.slow
+@pytest.mark.extra
 @pytest.mark.timeout(600)  # It computes throughout, beside other tests.
 def test_ten_times_the_tasks_take_about_ten_times_as_long(copy_of):
     def seconds_for(count):
