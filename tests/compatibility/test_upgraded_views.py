@@ -70,9 +70,12 @@ def upgrade(*nodes):
 
 
 def gate(ann):
-    """Return a command that notes a value's start, and waits for `open_gate`."""
+    """Return a command that notes a value's start, and waits for `open_gate`.
+
+    It fetches `sleep` first, because the caller may be stopped once the start is noted.
+    """
     wait = f"until sleep 0.05; test -e {ann.shared}/go-{{}}; do :; done"
-    return f"echo $LEORONIC_ATTEMPT >>{ann.shared}/began-{{}}; {wait}"
+    return f"sleep 0; echo $LEORONIC_ATTEMPT >>{ann.shared}/began-{{}}; {wait}"
 
 
 def open_gate(ann, values):

@@ -22,6 +22,7 @@ from tests.support import nodes, requires
 from tests.support.figures import took
 from tests.support.helpers import (
     PATIENCE_S,
+    children_of,
     copy_program,
     free_port,
     is_alive,
@@ -384,6 +385,7 @@ def test_it_leaves_nothing_behind_and_its_state_is_private(node):
     (node.directory / "in.txt").write_text("x")
     node.run("cat in.txt; head -c 100000 /dev/zero", "", "in.txt")
     node.call("leoronic_drain")
+    until("its trial mount is over", lambda: not children_of(node.pid, b"view_server"))
     for path in [node.home, *node.home.rglob("*")]:
         mode = path.stat().st_mode & 0o777
         assert mode == (0o700 if path.is_dir() else 0o600), (path, oct(mode))
