@@ -488,8 +488,10 @@ def count(x):
 
 if __name__ == "__main__":
     with Cluster("short") as pool:
-        calls = [pool.submit(count, x) for x in range(SIZE)] if SIZE % 1000 else []
-        print(sum(call.result() for call in calls) or sum(pool.map(count, range(SIZE))))
+        # A submit costs milliseconds, so only 100 old calls and the new ones use it.
+        mapped = {2000: 2000, 2500: 1900, 9: 0}[SIZE]
+        calls = [pool.submit(count, x) for x in range(mapped, SIZE)]
+        print(sum(pool.map(count, range(mapped))) + sum(c.result() for c in calls))
 """
     ledger, tasks = tmp_path / "ledger", three.nodes[0].states
     for size, most in (2000, 2000), (2500, 2500), (2000, 2500), (2500, 2500), (9, 2500):
