@@ -38,6 +38,8 @@ find_python() { # MINIMUM: prints the first interpreter that will do
 	return 1
 }
 
+has_system_python() { real_python /usr/bin/python3 3.7 >/dev/null && /usr/bin/python3 -c 'import ensurepip' 2>/dev/null; }
+
 find_version() { # 3.7: prints an interpreter of just that version
 	local name
 	for name in "python$1" "${PYENV_ROOT:-${HOME:-}/.pyenv}/versions/$1".*/bin/python; do

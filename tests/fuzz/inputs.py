@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.tiers import seed_tiers
 
-QUICK_INPUTS = 100
+QUICK_INPUTS = 40
 IS_REQUESTED = "LEORONIC_FUZZ_INPUTS" in os.environ
 INPUTS = int(os.environ.get("LEORONIC_FUZZ_INPUTS", "1000"))
 if IS_REQUESTED:

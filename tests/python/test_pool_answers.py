@@ -170,6 +170,7 @@ with Cluster(on=FAR) as pool:
     assert run(near, folder, text, python=NEWEST, FAR=FAR) == "True\n"
 
 
+@pytest.mark.slow
 def test_state_that_cannot_be_sent_is_refused_or_reported(near, folder):
     text = """
 import multiprocessing, os, warnings

@@ -63,7 +63,9 @@ def plain(tmp_path_factory):
 
 
 @pytest.mark.parametrize(
-    "cases, options", [("outside,inside", []), ("outside", ["name=files"])], ids=str
+    "cases, options",
+    [("outside,inside", []), extra("outside", ["name=files"])],
+    ids=str,
 )
 def test_a_full_view_has_the_files_of_a_process_pool(in_view, cases, options):
     in_view.compare(cases, "on=" + in_view.cluster.worker.address, *options)
@@ -78,7 +80,7 @@ def test_placeholders_give_a_call_the_whole_directory(plain, options):
     plain.compare("inside", *options)
 
 
-@pytest.mark.parametrize("views", ["on", "off"])
+@pytest.mark.parametrize("views", ["on", extra("off")])
 def test_the_scripts_own_machine_has_all_files(tmp_path, views):
     with Cluster(1, first=229, env={"LEORONIC_VIEW": views}) as cluster:
         Place(cluster.nodes[0], tmp_path).compare(

@@ -293,6 +293,7 @@ with Pool(1) as pool:
     assert before == after and after.startswith("(2, 2, ")
 
 
+@pytest.mark.extra
 def test_the_settings_of_matplotlib_arrive(compare, libraries):
     text = """
 import matplotlib, matplotlib.style
@@ -369,6 +370,7 @@ def invalid(): return Part(size=0)
 """
 
 
+@pytest.mark.extra
 def test_models_of_libraries_are_sent_by_value(compare, libraries):
     text = """
 with Pool(1) as pool:
@@ -381,6 +383,7 @@ with Pool(1) as pool:
     assert "area=150" in lines[0] and lines[-1] == "True" and not err
 
 
+@pytest.mark.extra
 def test_a_named_pool_recognises_a_model_in_its_next_run(script, libraries):
     text = """
 with Pool("models") as pool:
@@ -501,6 +504,7 @@ print(calls[0].cancelled(), calls[-1].cancelled(), all(c.done() for c in calls))
 # --- joblib ---------------------------------------------------------------------------
 
 
+@pytest.mark.extra
 def test_joblib_gives_the_results_of_loky(node, tmp_path, libraries):
     text = """
 import os, joblib, numpy, leoronic.joblib
@@ -530,6 +534,7 @@ with joblib.parallel_config(BACKEND, n_jobs=2):
     assert found.endswith("read-only\n['1']\n['2']\n")
 
 
+@pytest.mark.extra
 def test_a_loop_of_joblib_gets_workers_with_its_own_setup(node, tmp_path, libraries):
     text = """
 import decimal, multiprocessing, os, joblib, numpy, leoronic.joblib

@@ -55,6 +55,7 @@ def test_pause_freezes_tasks_on_a_comrade_and_a_ghost(tmp_path):
         assert node.wait(tasks[1]) == 0
 
 
+@pytest.mark.slow
 def test_pause_resume_and_config_reach_a_named_node_from_either_role():
     with GhostCluster(1, 1) as cluster:
         (node,), (ghost,) = cluster.nodes, cluster.ghosts

@@ -88,7 +88,7 @@ QUICK = ("render", "videos")
 
 
 @pytest.mark.parametrize("leader", [extra("a"), "c"])
-@pytest.mark.parametrize("work", [w if w in QUICK else slow(w) for w in sorted(WORK)])
+@pytest.mark.parametrize("work", [w if w in QUICK else extra(w) for w in sorted(WORK)])
 def test_a_job_takes_little_longer_than_the_links_and_cores_allow_d18(work, leader):
     world, (shape, limit) = healthy(4), WORK[work]
     world.node(leader).members.learn_term(99, is_ghosts=True)

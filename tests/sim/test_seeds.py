@@ -25,6 +25,7 @@ STARTS = [FIRST, *map(extra, range(FIRST + AT_ONCE, END, AT_ONCE))]
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("start", STARTS, ids="from_{}".format)
+@pytest.mark.slow
 def test_no_seed_breaks_a_promise(start):
     failed = []
     for seed in range(start, min(start + AT_ONCE, END)):

@@ -18,8 +18,10 @@ from tests.sim.judge import Broken
 from tests.sim.notices import simulate_notices
 from tests.sim.views import equip, served_by
 from tests.sim.world import World
+from tests.support.tiers import extra_after
 
 SEEDS = range(int(os.environ.get("LEORONIC_SIM_SEEDS", 20)))
+MIXED_MACHINES = [seed for seed in (82, 264, 283) if seed not in SEEDS]
 TASKS = 24
 JOBS = [
     "rare +convert",
@@ -36,7 +38,7 @@ FAULTS = ["loss 0.05", "delay 0.1", "1 break_links a b", "1 kill b; 1 start b"]
 FAULTS += ["disk b slow", "partition a; 1 mend", "crash_views b 1; 1 crash_views b 0"]
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", extra_after(6, SEEDS))
 def test_each_job_notifies_once_it_has_ended(seed):
     assert all(sum(end) in (0, 3, 6) for end in simulate_notices(seed))
 
@@ -102,7 +104,7 @@ class Laptop:
         return world.until(lambda: total in done(), 200)
 
 
-@pytest.mark.parametrize("seed", sorted({*SEEDS, 82, 264, 283}))  # mixed machines
+@pytest.mark.parametrize("seed", [*MIXED_MACHINES, *extra_after(3, SEEDS)])
 def test_once_it_is_said_the_job_finishes_without_the_caller(seed):
     rng = random.Random(seed)
     caller = rng.choice("aay")
@@ -153,7 +155,7 @@ def map_of_types(laptop, extensions):
     assert laptop.world.until(lambda: laptop.core.scheduler.unfinished, 5)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", extra_after(6, SEEDS))
 def test_it_is_said_only_once_the_trace_serves_every_type_of_file(seed):
     laptop = Laptop({"b": "old", "c": "old"}, seed)
     first = random.Random(seed).choices(["jpg", "jpg", "gif"], k=6)

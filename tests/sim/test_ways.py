@@ -10,6 +10,7 @@ from records.record import State
 from records.ways import Way, way_of
 from tests.sim.views import equip, served_by
 from tests.sim.world import World
+from tests.support.tiers import extra_after
 
 
 def cluster(**kinds):
@@ -218,7 +219,7 @@ def test_a_machine_that_had_a_share_with_its_own_programs_finishes_the_job():
     assert finish(world, "b") == {State.DONE}
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", extra_after(6, range(12)))
 @pytest.mark.parametrize(
     "wishes, ways", [({"above": "../x"}, ()), ({"is_unlisted": True}, [Way.DIRECTORY])]
 )

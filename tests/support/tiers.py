@@ -21,6 +21,11 @@ def seed_tiers(quick, total):
     ]
 
 
+def extra_after(count, seeds):
+    """Return each seed as a parameter; all but the first `count` are marked extra."""
+    return [*seeds[:count], *map(extra, seeds[count:])]
+
+
 def slow_except(cases, *quick):
     """Return the cases as parameters, of which all but `quick` are marked slow.
 

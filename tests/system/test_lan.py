@@ -21,6 +21,7 @@ from tests.support.updates import give_release
 __all__ = ["lab"]
 
 
+@pytest.mark.slow
 def test_three_comrades_that_share_only_a_cookie_form_a_cluster(lab):
     lan = lab(3, is_up=False)
     lan.start(lan.nodes[:2])

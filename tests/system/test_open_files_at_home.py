@@ -74,6 +74,7 @@ def run(caller, folder, text, mode):
 
 
 @pytest.mark.parametrize("text", [LOG, DATABASE, MAPPING], ids=["log", "db", "mapping"])
+@pytest.mark.slow
 def test_a_script_ends_with_the_file_of_a_process_pool(caller, home, text):
     local = caller.top / "local"
     _, expected, _ = run(caller, local, LOCAL + text, "a")

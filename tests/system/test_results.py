@@ -74,6 +74,7 @@ def test_a_chain_passes_small_and_large_results_to_any_node(cluster, user, home)
         ("other", "y", "sub", "y", "new"),
     ],
 )
+@pytest.mark.slow
 def test_a_chain_across_directories_reads_what_a_local_one_would(
     caller, shell, first, written, second, read, expected
 ):

@@ -49,6 +49,7 @@ def peak_bytes(count, code, words):
         ("del_task job", 0, 1),
     ],
 )
+@pytest.mark.slow
 def test_a_command_does_not_hold_the_records_of_a_job(line, code, expected):
     _, small = peak_bytes(100, code, line.split())
     answer, large = peak_bytes(600, code, line.split())

@@ -84,7 +84,7 @@ def assert_prints(answer, expected):
     assert (code, len(out), is_equal) == (0, len(expected), True), err
 
 
-@pytest.mark.slow
+@pytest.mark.extra
 def test_a_map_whose_first_task_is_slow_prints_everything():
     expected = printed(range(1, 1201), 60_000)
     with Member(env=CORES) as node:

@@ -103,6 +103,7 @@ on_both = pytest.mark.parametrize("job", ["comrade", "ghost"], indirect=True)
 
 
 @on_both
+@pytest.mark.slow
 def test_the_first_tasks_run_during_the_adding_and_their_results_wait(job):
     job.start()
     job.await_first()

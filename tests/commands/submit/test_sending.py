@@ -112,6 +112,7 @@ def test_clips_are_encoded_and_then_joined(any_user):
     assert out == "32,10\n"
 
 
+@pytest.mark.slow
 def test_a_sweep_from_a_table_fails_is_fixed_and_retried(any_user):
     rows = "".join(f"run {n};{n % 3}\r\n" for n in range(9))
     script = (
