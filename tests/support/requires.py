@@ -16,6 +16,7 @@ PACKAGES = {  # on Debian, where the name differs
     **{"mkfs.exfat": "exfatprogs", "mount.exfat-fuse": "exfat-fuse"},
     "convert": "imagemagick",
     "/usr/bin/python3": "python3",
+    "/usr/bin/f2py3": "python3-numpy",
     **{"getfattr": "attr", "setfattr": "attr"},
 }
 

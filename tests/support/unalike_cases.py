@@ -19,6 +19,7 @@ class Case(NamedTuple):
     is_for_lab: bool = False
 
 
+NUMPY = "/usr/bin/f2py3"  # comes with the numpy of the system's Python
 PAGES = (  # Each PDF has as many words as its number says.
     "for n in 1 2 3 4 5 6; do seq $n | groff -Tps | ps2pdf - $n.pdf; "
     "echo good >$n.n; done"
@@ -200,6 +201,7 @@ CASES = {
         },
         setup="python3 -m venv --without-pip --system-site-packages .venv; "
         ". .venv/bin/activate",
+        needs=[NUMPY],
         message="lack the environment",
         is_for_lab=True,
     ),
@@ -240,6 +242,7 @@ CASES = {
     ),
     "a script for a package of the system's Python": Case(
         "python3 -c 'import numpy, sys; print(numpy.float32(sys.argv[1]) / 3)' {}",
+        needs=[NUMPY],
         message="No module named 'numpy'",
         is_for_lab=True,
     ),
