@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import hmac
 import json
+import threading
 from collections import OrderedDict
-from contextlib import suppress
 from functools import partial
-from typing import Awaitable, Callable, Mapping
+from typing import Awaitable, Callable, Mapping, Sequence
 
 from node.links.streams import Stream
 from node.loop import Loop
@@ -32,6 +32,9 @@ HOLDERS_MAX = 20_000  # chunks whose first recipient is remembered: 2.5 GB of fi
 IDLE_S = 30.0  # after the last request, all of that is forgotten
 COMING_S, LOOK_S = 2.0, 0.01  # a chunk may still be on its way to its first recipient
 HOME = ""  # in place of a node's id: the caller's own node asks
+# A worker stores its own share of an answer only with the rest. So a request claims all
+# of its chunks in one step: two that took turns would wait for each other.
+_CLAIMING = threading.Lock()
 
 Find = Callable[[str, int], Awaitable[None]]
 
@@ -83,18 +86,21 @@ def _read(
     key, may_refer = entries.version_key(path, row), flag(request["may_refer"])
     referred: dict[int, str] = {}
 
-    def is_elsewhere(number: int) -> bool:
-        if node != HOME and not may_refer:
-            holders[f"{key}.{number}"] = node
-        elif node != HOME:
-            holder = holders.setdefault(f"{key}.{number}", node)
-            referred.update({} if holder == node else {number: holder})
-        return number in referred
+    def claim(numbers: Sequence[int]) -> Sequence[int]:
+        if node == HOME:
+            return numbers
+        with _CLAIMING:
+            for number in numbers:
+                name = f"{key}.{number}"
+                if may_refer and holders.get(name, node) != node:
+                    referred[number] = holders[name]
+                else:
+                    holders[name] = node
+            while len(holders) > HOLDERS_MAX:
+                holders.popitem(last=False)
+        return [number for number in numbers if number not in referred]
 
-    chunks = source.read(asker, path, row, wanted, is_elsewhere)
-    with suppress(KeyError):
-        while len(holders) > HOLDERS_MAX:
-            holders.popitem(last=False)
+    chunks = source.read(asker, path, row, wanted, claim)
     sizes = [(number, len(data)) for number, data in chunks.items()]
     stays = asker.is_at_home and bool(chunks) and source.is_withheld(asker, path, row)
     fields = {"sizes": sizes, "referred": list(referred.items()), "stays": stays}
@@ -160,7 +166,7 @@ class FileService:
 
     def _forget(self) -> None:
         self._sources.clear()
-        self._holders.clear()
+        self._holders = OrderedDict()  # A thread may still use the old one.
 
     async def serve_chunks(self, stream: Stream, names: list[str]) -> None:
         """Serve Service.CHUNKS."""

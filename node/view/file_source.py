@@ -239,22 +239,25 @@ class FileSource:
         path: str,
         row: FileRow,
         wanted: Mapping[int, str],
-        is_elsewhere: Callable[[int], bool],
+        claim: Callable[[Sequence[int]], Sequence[int]],
     ) -> dict[int, bytes]:
         """Return chunks by number, except those that another worker can supply.
 
         `wanted` has the hashes of the asker's own copy; an equal chunk is empty.
+        `claim` is given the numbers of all others, and returns those to send.
         """
-        chunks = {}
         with self._opened(asker, path, row) as fd:
-            for number, own_hash in wanted.items():
-                if not own_hash and is_elsewhere(number):
-                    continue
-                data = os.pread(fd, CHUNK_BYTES, number * CHUNK_BYTES)
-                if own_hash and own_hash == entries.short_hash(data):
-                    chunks[number] = b""
-                elif not (own_hash and is_elsewhere(number)):
-                    chunks[number] = _compressed(data)
+
+            def chunk(number: int) -> bytes:
+                return os.pread(fd, CHUNK_BYTES, number * CHUNK_BYTES)
+
+            chunks = {
+                number: b""
+                for number, own_hash in wanted.items()
+                if own_hash and own_hash == entries.short_hash(chunk(number))
+            }
+            for number in claim([n for n in wanted if n not in chunks]):
+                chunks[number] = _compressed(chunk(number))
         self._note(asker, {path: row})
         return chunks
 
