@@ -25,7 +25,7 @@ def test_a_job_has_the_results_of_a_local_loop(lan, name):
     case, first = CASES[name], lan.first
     requires.programs(*case.needs)
     top = first.folder(f"case {list(CASES).index(name)}")
-    rows = check_case(case, first, top, first.uid)
+    rows = check_case(case, first, top, first.uid, builds_differ=True)
     machines = {row["node"] for row in rows}
     assert machines == ({"old1"} if case.message else {"old1", "old2", "old3"})
 

@@ -14,6 +14,7 @@ PACKAGES = {  # on Debian, where the name differs
     **{"cc": "gcc", "gcov": "gcc"},
     **{"ip": "iproute2", "getfacl": "acl", "setfacl": "acl"},
     **{"mkfs.exfat": "exfatprogs", "mount.exfat-fuse": "exfat-fuse"},
+    **{"pdftotext": "poppler-utils", "Rscript": "r-base-core"},
     "convert": "imagemagick",
     "/usr/bin/python3": "python3",
     "/usr/bin/f2py3": "python3-numpy",

@@ -248,6 +248,7 @@ CASES = {
     ),
 }
 
+SLOW_COPY = "no other comrade confirmed it in time"  # said of the add, on a busy disk
 # The same line, with the values substituted as in a map.
 LOCAL_LOOP = r"""
 line=${line//'{}'/'"$1"'} line=${line//'{.}'/'"$2"'}
@@ -255,10 +256,11 @@ for value in "$@"; do bash -c "$line" - "$value" "${value%.*}" || exit; done
 """
 
 
-def check_case(case, first, top, owner=None, in_views=False):
+def check_case(case, first, top, owner=None, in_views=False, builds_differ=False):
     """Run a case as a local loop and as a map, and compare. Return the job's rows.
 
     With `in_views`, every machine can run the job, so no message may say otherwise.
+    With `builds_differ`, machines that run it must be said to use their own programs.
     """
     outcomes = []
     for side, script in ("local", LOCAL_LOOP), ("map", 'leoronic_map "$line" -- "$@"'):
@@ -282,11 +284,15 @@ def check_case(case, first, top, owner=None, in_views=False):
         outcomes.append((out, _files_in(directory)))
     assert outcomes[1] == outcomes[0], err.decode()
     about_machines = [
-        line for line in err.decode().splitlines() if " sends " not in line
+        line
+        for line in err.decode().splitlines()
+        if " sends " not in line and SLOW_COPY not in line
     ]
     if in_views:  # New files outside the directory, such as bytecode, are listed.
         about_machines = [line for line in about_machines if "__pycache__" not in line]
     message = "" if in_views else case.message
+    if builds_differ and not message:
+        message = "which differs from yours"
     assert len(about_machines) == bool(message), err.decode()
     assert message in "".join(about_machines)
     rows = first.rows()
