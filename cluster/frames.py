@@ -132,6 +132,8 @@ class Offer(TypedDict):
     site: str  # equal for nodes of one user that see the same files
     user: str  # the account that runs it, and so may call it
     resources: Mapping[str, int]  # counted ones, such as gpu
+    fetching: Sequence[str]  # keys of its runs that wait for their callers' files
+    fetched: int  # of inputs and programs, since it began to fetch; 0 once that is over
 
 
 def parse_offer(value: object) -> Offer:
@@ -161,6 +163,8 @@ def parse_offer(value: object) -> Offer:
         site=field(fields, "site", _word),
         user=field(fields, "user", _word),
         resources=field(fields, "resources", _resources),
+        fetching=field(fields, "fetching", _ids),
+        fetched=field(fields, "fetched", NUMBER),
     )
 
 

@@ -58,6 +58,7 @@ class Worker:
         self.lasting_id, self.system = facts["lasting_id"], facts["system"]
         self.viewless, self.site = facts["viewless"], facts["site"]
         self.architecture, self.resources = facts["architecture"], facts["resources"]
+        self.fetching, self.fetched = facts["fetching"], facts["fetched"]
         # The rules in OPEN, which are asked too often to be looked up each time.
         self.is_open = not (self.draining or self.paused or self.stuck)
         self.fresh.clear()

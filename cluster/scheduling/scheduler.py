@@ -387,6 +387,14 @@ class Scheduler(Backlog):
 
     # --- speeds -----------------------------------------------------------------------
 
+    def speed_of(self, worker: Worker, now: float) -> float:
+        """Return the speed of one of a worker's cores. Only ratios have a meaning."""
+        return 1 / self.speeds.paces(now).get(worker.name, 1.0)
+
+    def needs_safety(self, record: Record, now: float) -> bool:
+        """Return whether a task's job is worth preparing for its caller's absence."""
+        return bool(record.label)
+
     def is_outpaced(self, worker: Worker, record: Record, now: float) -> bool:
         """Return whether faster workers can finish all waiting tasks sooner.
 

@@ -125,6 +125,8 @@ class RunKeeper:
             viewless=me.viewless,
             site=me.site,
             resources=me.resources,
+            fetching=[],
+            fetched=0,
         )
         self.mine: dict[str, str] = {}  # what runs here: run key -> task key
         self.killed: dict[str, str] = {}  # runs that are being stopped -> why
