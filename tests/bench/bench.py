@@ -27,7 +27,7 @@ from functools import partial
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from tests.bench import growth, pools, views, work
+from tests.bench import growth, laptop, pools, views, work
 from tests.support import releases
 from tests.support.helpers import CHECKOUT, cpu_of, free_port, processes_of, stat_of
 from tests.support.nodes import Member
@@ -532,7 +532,7 @@ BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    choices = [[], *BENCHES, *work.WORKS, "pools", "views", "growth"]
+    choices = [[], *BENCHES, *work.WORKS, "pools", "views", "laptop", "growth"]
     parser.add_argument("names", nargs="*", choices=choices, default=[])
     parser.add_argument("--rounds", type=int, default=options.rounds)
     parser.add_argument("--long", action="store_true")
@@ -545,7 +545,7 @@ def main():
     names = options.names or [
         *usual,
         *work.WORKS,
-        *["pools", "views", "growth"] * options.long,
+        *["pools", "views", "laptop", "growth"] * options.long,
     ]
     print("%d x %s, %s" % (os.cpu_count(), platform.machine(), platform.platform()))
     benches = [BENCHES[name] for name in names if name in BENCHES]
@@ -563,6 +563,9 @@ def main():
     if "views" in names:
         print()
         views.measure(options.rounds)
+    if "laptop" in names:
+        print()
+        laptop.measure()
     if "growth" in names:
         print()
         growth.measure()

@@ -22,7 +22,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple, Optional, Tuple
 
-from tests.support import netlab
+from tests.support import netlab, quotas
 from tests.support.debian_roots import base_system
 from tests.support.helpers import until
 from tests.support.nodes import await_component
@@ -45,7 +45,7 @@ DEVICE_LINKS = {
 }
 ENTER = """
 set -e
-root=$1 top=$2 devices=$3; shift 3
+root=$1 top=$2 devices=$3 mounts=$4; shift 4
 directory=$PWD
 case $PWD in "$top"/home/*) directory=${PWD#"$top"} ;; esac
 if [ "$root" ]; then
@@ -57,6 +57,7 @@ else
     mount --bind "$top/passwd" /etc/passwd
     mount --bind "$top/group" /etc/group
 fi
+eval "$mounts"
 mount --bind "$top/home" "$root/home"
 mount -t tmpfs -o mode=755,nosuid udev "$root/dev"
 cp -a "$devices/." "$root/dev"
@@ -80,6 +81,7 @@ class Setup(NamedTuple):
     is_ghost: bool = False
     has_views: bool = True
     is_caller: bool = False
+    share: float = 0  # of one core. With such a quota, the machine has one slot.
 
 
 CALLER = Setup(HOST, is_caller=True)
@@ -87,6 +89,8 @@ CALLER = Setup(HOST, is_caller=True)
 
 class UserMachine(netlab.Machine):
     """A machine whose node and commands run as an ordinary user."""
+
+    quota = None
 
     def install(self, setup, scratch):
         """Give it its system and its user."""
@@ -116,6 +120,10 @@ class UserMachine(netlab.Machine):
         self.env["PATH"] += ":/usr/sbin:/usr/bin:/sbin:/bin"  # for the prefix only
         self.prefix += ["unshare", "--mount", "sh", "-c", ENTER, "sh"]
         self.prefix += [root, str(self.top), str(scratch / "dev")]
+        self.prefix += [quotas.MOUNT if setup.share else ":"]
+        if setup.share:
+            self.quota = quotas.Quota(self.space, setup.share)
+            self.prefix[:0], self.env["LEORONIC_CORES"] = self.quota.prefix, "1"
         self.prefix += ["setarch", "i686"] if setup.system == BARE_I386 else []
         self.prefix += ["setpriv", f"--reuid={self.uid}", f"--regid={self.uid}"]
         self.prefix += ["--clear-groups", "env", "PATH=" + path]
@@ -201,6 +209,11 @@ class BareLan(netlab.Lan):
             machine.start()
         await_component(self.all)
 
+    def use_wifi(self, machine):
+        """Give a machine 30 Mbit/s, and 8 ms each way."""
+        self.slow_down(machine, "30mbit")
+        self.delay(machine, 8)
+
     def drain_callers(self):
         """Drain the calling machines, and wait until all comrades know it."""
         for machine in self.callers:
@@ -214,6 +227,9 @@ class BareLan(netlab.Lan):
     def close(self):
         try:
             super().close()
+            for machine in self.all:
+                if machine.quota:
+                    machine.quota.remove()
         finally:
             if hasattr(self, "scratch"):  # Lan's constructor closes after an error.
                 shutil.rmtree(str(self.scratch))

@@ -90,6 +90,7 @@ def require():
 
 
 SECOND = "nat0", "nat1"  # the ends of a second card
+DELAY_PARTS = "near", "far", "bridge"  # two taps, and what joins the first to a port
 
 
 class Machine(Member):
@@ -256,6 +257,7 @@ class Lan:
         """Fail unless the machines can reach only each other."""
         host = os.stat("/proc/self/ns/net")
         ports = {machine.port_name for machine in self.all}
+        ports |= {port + part for port in ports for part in DELAY_PARTS}
         for space in self.spaces:
             made = os.stat("/run/netns/" + space)
             assert (made.st_dev, made.st_ino) != (host.st_dev, host.st_ino), space
@@ -342,6 +344,24 @@ class Lan:
             if rate:
                 shape = ["tbf", "rate", rate, "burst", burst, "latency", "400ms"]
                 run(*words, "add", "dev", device, "root", *shape)
+
+    def delay(self, machine, ms):
+        """Delay a machine's packets, each way. Needs vde-switch and vde-wirefilter."""
+        near, far, bridge = (machine.port_name + part for part in DELAY_PARTS)
+        self._switch("link", "add", bridge, "up", "type", "bridge")
+        for tap, master in (near, bridge), (far, "br0"):
+            self._switch("tuntap", "add", tap, "mode", "tap")
+            self._switch("link", "set", tap, "master", master, "up")
+        script = f"""
+            exec </dev/null >"$0.log" 2>&1
+            vde_switch --daemon --hub --tap {near} --sock "$0" && cd "$0" &&
+            setsid -f sh -c 'sleep infinity | wirefilter -v "$PWD:tap://{far}" -d {ms}'
+        """
+        sockets = str(machine.top / "wire")
+        run("ip", "netns", "exec", self.switch, "sh", "-c", script, sockets)
+        ports = lambda: run("bridge", "-n", self.switch, "link")  # noqa: E731
+        until("both taps forward", lambda: "disabled" not in ports())
+        self._switch("link", "set", machine.port_name, "master", bridge)
 
     def move(self, machine, last):
         """Return a machine another address, as a router does when a lease ends."""

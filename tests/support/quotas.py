@@ -1,0 +1,29 @@
+"""Processor quotas, which slow a machine's tasks and its node alike (needs root)."""
+
+from pathlib import Path
+
+TOP = Path("/sys/fs/cgroup")
+PERIOD_US = 100_000
+IS_UNIFIED = (TOP / "cgroup.controllers").exists()
+# `ip netns exec` mounts a new /sys, in which a node would not find its quota.
+MOUNT = (
+    'mount -t cgroup2 none "$root/sys/fs/cgroup"'
+    if IS_UNIFIED
+    else 'mount -t tmpfs none "$root/sys/fs/cgroup"; mkdir "$root/sys/fs/cgroup/cpu"; '
+    f'mount -t cgroup -o {(TOP / "cpu").resolve().name} none "$root/sys/fs/cgroup/cpu"'
+)
+
+
+class Quota:
+    """A cgroup with a share of one core. `prefix` runs a command in it."""
+
+    def __init__(self, name, share):
+        self._path = TOP / name if IS_UNIFIED else TOP / "cpu" / name
+        self._path.mkdir()
+        limit = self._path / ("cpu.max" if IS_UNIFIED else "cpu.cfs_quota_us")
+        limit.write_text(str(round(share * PERIOD_US)))
+        enter = 'echo $$ >"$0/cgroup.procs" && exec "$@"'
+        self.prefix = ["sh", "-c", enter, str(self._path)]
+
+    def remove(self):
+        self._path.rmdir()
