@@ -451,10 +451,12 @@ class Sandbox:
             lack, kind = watch.lack, watch.lack_kind
             return ended._replace(exit=1, lack=lack, lack_kind=kind)
         difference = run.workspace.difference or difference
-        cold = run.workspace.waited_s > COLD_SHARE * ended.took or None
+        waited_s = min(max(run.workspace.waited_s, 0.0), ended.took)
+        cold = waited_s > COLD_SHARE * ended.took or None
         return ended._replace(
             difference=difference,
             traced=run.workspace.trace,
+            waited=round(waited_s, 2) or None,
             cold=cold,
             untraced=run.workspace.is_untraced or None,
             covered=run.workspace.is_covered or None,

@@ -118,6 +118,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "caller": shared(text_to(1000)),
     "trace": _content,
     "traced": _content,
+    "waited": real,
     "cold": flag,
     "untraced": flag,
     "covered": flag,

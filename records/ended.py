@@ -93,6 +93,7 @@ class Ended(NamedTuple):
     cpu: float | None = None  # seconds of processor time
     peak: int | None = None  # bytes of memory
     traced: Content | None = None
+    waited: float | None = None
     cold: bool | None = None
     untraced: bool | None = None
     covered: bool | None = None

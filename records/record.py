@@ -117,7 +117,8 @@ class Detail(TypedDict, total=False):
     caller: str  # the node id of the submitter, if it was connected
     trace: Content  # the job's
     traced: Content  # the trace that this run made
-    cold: bool  # it waited for the caller's files, so it says nothing about speed
+    waited: float  # seconds of `took` in which it waited for the caller's files
+    cold: bool  # that was much of its time, so it says little about speed
     untraced: bool  # its view has served data files that are not in the job's trace
     covered: bool  # the trace of its grant has all that its view has served
     build: str  # a program of which it had another build than the submitter's
