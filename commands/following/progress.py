@@ -7,10 +7,11 @@ line every few seconds, if the counts have changed.
 from __future__ import annotations
 
 import re
-from collections import Counter
-from typing import TYPE_CHECKING
+import time
+from collections import Counter, deque
+from typing import TYPE_CHECKING, Iterator
 
-from commands.following import reasons
+from commands.following import fetches, reasons, time_left
 from commands.following.lookup import awaited, is_open, title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
@@ -23,6 +24,7 @@ from records.units import format_duration, format_size
 
 if TYPE_CHECKING:
     from cluster.departure import Departure
+    from cluster.scheduling.capacity import Worker
 
 UPDATE_S = 0.5
 TASKS_PER_EXTRA_S = 50000  # counting takes time, so a long list is counted less often
@@ -41,8 +43,10 @@ class Progress:
         core = call.core
         self._call = call
         self._total = len(records)
-        self._left_at_start = len(awaited(core, records))
-        self._started_at = core.now
+        # Only the line on a terminal needs these, for the time left.
+        self._unfinished = awaited(core, records) if call.caller.is_terminal(2) else []
+        self._unfinished.reverse()
+        self._finished: deque[Record] = deque(maxlen=time_left.SAMPLE_TASKS)
         self._seen_version = -1, -1
         # Output may be about to appear, so only a silent wait draws its line at once.
         self._update_at = core.now + (0.0 if is_logged else UPDATE_S)
@@ -121,7 +125,8 @@ class Progress:
         advice = self._advice(unfinished)
         tail = advice and f"  {advice}"
         room = max(self._call.caller.columns - 1 - len(tail), TEXT_CHARS_MIN)
-        if self._total == 1 or not is_running:
+        fetchers = fetches.fetchers_for(core, unfinished)
+        if not fetchers and (self._total == 1 or not is_running):
             next_task = unfinished[-1]
             text, why = reasons.ending(next_task), reasons.reason(core, next_task)
             text += f": {why}" if why else ""
@@ -130,18 +135,45 @@ class Progress:
             if len(text) > room and advice not in (MAY_LEAVE, MAY_MOSTLY_LEAVE):
                 return text
             return cut(text, room) + tail
-        text = self._counts
-        finished_here = self._left_at_start - len(left)
-        if finished_here > 0:
-            seconds_each = (core.now - self._started_at) / finished_here
-            text += f", {format_duration(seconds_each * len(left))} left"
-        if len(text) > room:
-            text = re.sub(r", \d+ running", "", text)
+        for text in self._wordings(self._time_left(unfinished), fetchers):
+            if len(text) <= room:
+                break
         width = min(BAR_CHARS, room - len(f"{text}  []"))
-        if width >= BAR_CHARS_MIN:
+        if width >= BAR_CHARS_MIN and self._total > 1:
             filled = width * (self._total - len(left)) // self._total
             text += f"  [{('#' * filled).ljust(width, '.')}]"
         return cut(text, room) + tail
+
+    def _time_left(self, unfinished: list[Record]) -> str:
+        core = self._call.core
+        earlier, self._unfinished = self._unfinished, unfinished
+        self._finished.extend(x for x in reversed(earlier) if not is_open(core, x.key))
+        running = [record for record in unfinished if record.state is State.RUNNING]
+        waiting = len(unfinished) - len(running)
+        # A quick failure says little about the tasks that succeed.
+        sample = [x for x in self._finished if x.state is State.DONE] or self._finished
+        seconds = time_left.estimate(core, sample, running, waiting, time.time())
+        return f", {format_duration(max(seconds, 1))} left" if seconds else ""
+
+    def _wordings(self, left: str, fetchers: list[Worker]) -> Iterator[str]:
+        """Yield the text before the bar, shorter each time."""
+        counts = re.sub(r", \d+ running", "", self._counts)
+        if not fetchers:
+            yield from (self._counts + left, counts + left)
+            return
+        full = fetches.sentence(fetchers)
+        brief = fetches.sentence(fetchers, is_brief=True)
+        nameless = fetches.activity(fetchers, is_brief=True)
+        if self._total == 1:
+            yield from (full, brief, nameless)
+            return
+        bare = counts.replace(" finished", "")
+        yield f"{self._counts}{left}; {full}"
+        yield f"{counts}{left}; {full}"
+        yield f"{counts}{left}; {brief}"
+        yield f"{bare}{left}; {brief}"
+        yield f"{bare}{left}; {nameless}"
+        yield f"{bare}; {nameless}"
 
     def _log(self) -> None:
         now = self._call.core.now

@@ -29,7 +29,7 @@ from cluster.scheduling.eligibility import (
 )
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.verdicts import ELSEWHERE
-from commands.following import lookup
+from commands.following import fetches, lookup
 from commands.following.lookup import title
 from commands.machines.nodes import node_state
 from commands.port.call import Call
@@ -89,6 +89,9 @@ def explanation(core: Core, record: Record, is_grouped: bool = False) -> Iterato
         yield f"fetch them with: leoronic_get {record.shown} [DEST]"
     elif record.is_away:
         yield f"its results are on their way to {record.adder}"
+    fetchers = fetches.fetchers_for(core, [record])
+    if fetchers:
+        yield fetches.sentence(fetchers)
     failures, tries = len(record.attempts(Phase.ENDED)), record.needs.retries + 1
     if failures and tries > 1:
         yield f"{failures} of {tries} tries failed"
@@ -135,6 +138,9 @@ def measurements(records: list[Record]) -> Iterator[str]:
     times = sorted(run["took"] for run in runs)
     ends = dict.fromkeys(map(_precise, (times[0], times[-1])))
     text = "took " + " to ".join(ends) + (" each" if runs[1:] else "")
+    waited = max(run.get("waited", 0.0) for run in runs)
+    if waited:
+        text += f" ({'up to ' if runs[1:] else ''}{_precise(waited)} of it fetching)"
     peak = max(run.get("peak", 0) for run in runs)
     yield f"{text}, peak memory {format_size(peak) if peak else 'not measured'}"
 
@@ -263,10 +269,8 @@ def reason(core: Core, record: Record) -> str:
         return cause(record) or f"exit {detail(record).get('exit')}"
     if record.delivery_error:
         return "not delivered: " + record.delivery_error
-    if record.state is State.RUNNING and record.needs.race:
-        others = (record.runs[key] for key in record.living()[1:])
-        nodes = [run.detail.get("node", "") for run in others if run.original]
-        return f"a second copy runs on {listed(nodes)}" if nodes else ""
+    if record.state is State.RUNNING:
+        return "; ".join(_running_notes(core, record))
     if record.state is not State.WAITING:
         return ""
     for check in _cluster_checks(core, record):
@@ -277,6 +281,16 @@ def reason(core: Core, record: Record) -> str:
     for check in _node_checks(core, record):
         return f"fits on {check.subject}" if check.is_met else check.text
     return ""
+
+
+def _running_notes(core: Core, record: Record) -> Iterator[str]:
+    fetcher = fetches.fetcher_of(core, record)
+    if fetcher is not None:
+        yield fetches.activity([fetcher])
+    others = (record.runs[key] for key in record.living()[1:])
+    nodes = [run.detail.get("node", "") for run in others if run.original]
+    if nodes:
+        yield f"a second copy runs on {listed(nodes)}"
 
 
 def shown_condition(core: Core, condition: Condition) -> str:
@@ -293,7 +307,7 @@ def shown_condition(core: Core, condition: Condition) -> str:
     return kind.of(record.shown) if record is not None else condition
 
 
-def _shown_objection(core: Core, objection: str) -> str:
+def shown_objection(core: Core, objection: str) -> str:
     """Return what a rule says, which is a message or a condition that is not met."""
     if isinstance(objection, Condition):
         return shown_condition(core, objection)
@@ -344,7 +358,7 @@ def unequipped(core: Core, record: Record) -> str:
         if not closed:
             machines.setdefault(objection, []).append(worker.name)
         if pairing.is_at_home:
-            home = closed and f"{worker.name}: {_shown_objection(core, closed)}"
+            home = closed and f"{worker.name}: {shown_objection(core, closed)}"
     clauses = [f"{listed(names, 3)}: {text}" for text, names in machines.items()]
     return "; ".join(filter(None, [*clauses[:PROBLEMS_SHOWN], home])) if clauses else ""
 
@@ -476,7 +490,7 @@ def _obstacles(core: Core, worker: Worker, record: Record) -> Iterator[str]:
     """Yield what the rules say, but nothing that follows from an earlier objection."""
     pairing = _pairing(core, worker, record)
     yield from pairing.objections(OPEN)
-    unfit = [_shown_objection(core, text) for text in pairing.objections(FIT)]
+    unfit = [shown_objection(core, text) for text in pairing.objections(FIT)]
     own = (rule for rule in (*ROOM, *HISTORY) if rule not in PACING)
     texts = unfit or list(pairing.objections(own))
     yield from texts or islice(pairing.objections(TIMING), 1)

@@ -55,6 +55,7 @@ class NodeRow(TypedDict):
     view: bool
     no_view: str | None  # why
     resources: dict[str, int]
+    speed: float | None  # of one core, relative to the caller's machine
 
 
 class KnownNode(NodeRow):
@@ -70,13 +71,13 @@ async def nodes(call: Call) -> None:
     CORES    free cores / all cores
     MEMORY   free memory
     DISK     free space in the working directory
-    --json   all fields, including each node's version, as a JSON list
+    --json   all fields, including each node's version and speed, as a JSON list
     """
     options, _ = call.parse(0, 0, "json")
     call.core.refresh()
     await call.wait_for_change(call.core.now + MEASURE_S)
     if "json" in options:
-        rows = list(node_rows(call.core).values())
+        rows = list(node_rows(call.core, call.ghost).values())
         await call.print_all([json.dumps(rows) + "\n"])
         return
     heading, entries = table(call.core, call.width, has_ways=True)
@@ -126,15 +127,31 @@ def _cells(row: NodeRow, is_brief: bool) -> list[str]:
     )
 
 
-def node_rows(core: Core) -> dict[str, NodeRow]:
-    """Return all nodes by id, in the order of their addresses."""
+def node_rows(core: Core, ghost: str = "") -> dict[str, NodeRow]:
+    """Return all nodes by id, in the order of their addresses.
+
+    Speeds are relative to the ghost that the caller is at, or else to this node.
+    """
     everyone, names = core.members.everyone(), core.members.names()
     addresses = in_order({facts["address"] for facts in everyone.values()})
     ids = sorted(everyone, key=lambda i: addresses.index(everyone[i]["address"]))
-    return {node_id: _node_row(core, node_id, names) for node_id in ids}
+    speeds = _speeds(core, ghost or core.me.writer)
+    return {i: _node_row(core, i, names, speeds.get(i)) for i in ids}
 
 
-def _node_row(core: Core, node_id: str, names: Mapping[str, str]) -> NodeRow:
+def _speeds(core: Core, own_writer: str) -> dict[str, float]:
+    """Return the speeds of the present nodes by id, to three significant digits."""
+    workers, speed_of = core.scheduler.workers, core.scheduler.speed_of
+    if own_writer not in workers:
+        return {}
+    unit = speed_of(workers[own_writer], core.now)
+    ratios = ((w.node_id, speed_of(w, core.now) / unit) for w in workers.values())
+    return {node_id: float(f"{ratio:.3g}") for node_id, ratio in ratios}
+
+
+def _node_row(
+    core: Core, node_id: str, names: Mapping[str, str], speed: float | None
+) -> NodeRow:
     members = core.members
     facts = members.facts_of(node_id)
     worker = core.scheduler.workers.get(facts["writer"])
@@ -164,6 +181,7 @@ def _node_row(core: Core, node_id: str, names: Mapping[str, str]) -> NodeRow:
         "view": not facts["viewless"],
         "no_view": facts["viewless"] or None,
         "resources": dict(facts["resources"]),
+        "speed": speed,
     }
 
 

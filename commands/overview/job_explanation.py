@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from commands.following import causes, reasons
+from commands.following import causes, fetches, reasons
 from commands.following.lookup import title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
@@ -45,7 +45,7 @@ async def explain_job(call: Call, tasks: TaskList) -> list[str]:
             if state is State.FAILED:
                 lines += await _failed(call, sample, len(members))
             else:
-                lines += _running_or_done(state, sample, len(members))
+                lines += _running_or_done(call, state, sample, len(members))
     return lines
 
 
@@ -58,9 +58,14 @@ def _example(record: Record, count: int) -> str:
     return (", such as " if count > 1 else ": ") + title(record)
 
 
-def _running_or_done(state: State, sample: list[Record], count: int) -> Iterator[str]:
+def _running_or_done(
+    call: Call, state: State, sample: list[Record], count: int
+) -> Iterator[str]:
     part = f", the last {len(sample)}" if len(sample) < count else ""
     yield f"{count} {state.value}{part}{_where(sample)}"
+    fetchers = fetches.fetchers_for(call.core, sample)
+    if fetchers:
+        yield GAP + fetches.sentence(fetchers)
     if state is State.DONE:
         yield from (GAP + line for line in reasons.measurements(sample))
         away = [record for record in sample if record.is_away]
@@ -107,9 +112,11 @@ async def _waiting(call: Call, tasks: TaskList) -> list[str]:
         first, count = group[0], count - len(group)
         lines.append(f"{len(group)} waiting{_example(first, len(group))}")
         details = list(reasons.explanation(core, first, is_grouped=True))
-        room = DETAILS_SHOWN // len(shown)
-        if len(details) > room:
+        fetchers = fetches.fetchers_for(core, [first])
+        if len(details) > DETAILS_SHOWN // len(shown):
             details = [reasons.reason(core, first), f"see: leoronic_why {first.shown}"]
+            if fetchers:
+                details.insert(0, fetches.sentence(fetchers))
         lines += [GAP + line for line in details]
     if count:
         lines.append(f"{count} more waiting: leoronic_get_queue waiting")

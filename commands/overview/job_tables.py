@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from typing import Iterable, Sequence
 
-from commands.following import causes, reasons
+from commands.following import causes, fetches, reasons
 from commands.overview.tally import Tally, count_safe, tally_jobs, time_left
 from commands.port.call import Call
 from commands.port.columns import GAP, cut, table_lines, width_of
@@ -86,6 +86,11 @@ async def job_rows(
 def _active_row(call: Call, tally: Tally, first: Record) -> JobRow:
     now, notes = time.time(), []
     left = time_left(call, tally, now)
+    keys = tally.keys[State.RUNNING] + tally.keys[State.WAITING][:EXAMINED_MAX]
+    tasks = filter(None, map(call.core.queue.records.live.get, keys))
+    fetchers = fetches.fetchers_for(call.core, tasks)
+    if fetchers:
+        notes.append(fetches.sentence(fetchers))
     if not tally.count(State.RUNNING):
         waiting = call.core.queue.records.get(tally.keys[State.WAITING][0])
         reason = reasons.reason(call.core, waiting) if waiting else ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from commands.following import fetches
 from commands.machines.nodes import NodeRow, node_rows
 from commands.overview.job_tables import keep_end
 from commands.port.columns import GAP, table_lines, width_of
@@ -27,6 +28,8 @@ class MachineTable:
         self._core, self._width = core, width
         rows = node_rows(core).items()
         self._rows = dict(sorted(rows, key=lambda item: item[1]["state"] in ABSENT))
+        workers = filter(fetches.is_fetching, core.scheduler.workers.values())
+        self._fetchers = {worker.node_id: worker for worker in workers}
 
     def summary(self) -> str:
         """Return "5 of 6 cores busy; 4 machines (1 lost)"."""
@@ -55,15 +58,24 @@ class MachineTable:
         jobs = Counter(task.label.name or task.shown for task in tasks).most_common()
         doing = ", ".join(job if n == 1 else f"{job} x{n}" for job, n in jobs)
         state = f"paused: {row['paused']}" if row["paused"] else row["state"]
-        now = "; ".join(filter(None, [state if state != "ready" else "", doing]))
+        fetcher = self._fetchers.get(node_id)
+        fetching = fetches.activity([fetcher]) if fetcher else ""
+        unusual = state if state != "ready" else ""
+        now = "; ".join(filter(None, [unusual, fetching, doing]))
         free = format_size(row["memory_free"]) + " free"
         return [name, _busy(row), free, printable(now) or "idle"]
+
+    def _brief_state(self, node_id: str, row: NodeRow) -> str:
+        if row["state"] != "ready":
+            return row["state"]
+        fetcher = self._fetchers.get(node_id)
+        return fetches.activity([fetcher], is_brief=True) if fetcher else _busy(row)
 
     def grid(self, room: int) -> list[str]:
         """Put several machines on each line. Names are cut before any is left out."""
         rows, room = list(self._rows.values()), max(room, 1)
         names = [printable(row["name"]) for row in rows]
-        states = [_busy(x) if x["state"] == "ready" else x["state"] for x in rows]
+        states = [self._brief_state(*item) for item in self._rows.items()]
         state_size, width = max(map(len, states)), self._width + len(GAP)
         around = len(" ") + state_size + len(GAP)
         size = min(max(map(width_of, names)), NAME_COLUMNS_MAX)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from typing import Mapping
 
-from commands.following import lookup, reasons
+from commands.following import fetches, lookup, reasons
 from commands.overview import job_tables
 from commands.overview.job_tables import folded, job_lines, job_rows, lines_needed
 from commands.overview.machine_table import MachineTable
@@ -149,10 +149,11 @@ def _task_lines(
         run, size = reasons.detail(record), memory.get(record.shown)
         job = record.label.name
         name = lookup.short_title(job, record.value, max(width // 3 - len(job), 8))
-        notes = (
-            f"uses {format_size(size)}" if size else "",
-            reasons.reason(call.core, record),
-        )
+        use = f"uses {format_size(size)}" if size else ""
+        fetcher = fetches.fetcher_of(call.core, record)
+        notes = [use, reasons.reason(call.core, record)]
+        if fetcher is not None:
+            notes = [fetches.activity([fetcher], is_brief=True)]
         cells = [name or record.command[:width], record.shown, run.get("node", "-")]
         cells += [
             format_duration(now - run.get("at", now)),

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 from typing import Iterable
 
-from commands.following import reasons
+from commands.following.time_left import SAMPLE_TASKS, estimate
 from commands.port.call import Call
 from commands.tasks import get_queue
 from records.record import Record, State
 
 SAFETY_BATCH = 1000  # tasks examined between two checkpoints
-SAMPLE_TASKS = 30  # the successful tasks from which the time left is estimated
 
 
 class Tally:
@@ -100,25 +99,9 @@ async def count_safe(call: Call, tally: Tally) -> int:
 
 
 def time_left(call: Call, tally: Tally, now: float) -> float | None:
-    """Estimate the seconds until a job ends, or return None if there is no basis.
-
-    The remaining work is divided among the tasks that run at once. That is too little
-    for very short tasks, whose pace is set by overhead, so the usual gap between two
-    ends gives a second estimate. The larger one counts.
-    """
+    """Estimate the seconds until a job ends, or return None if there is no basis."""
     if not tally.is_active:
         return 0.0
     finished = tally.latest(call, State.DONE, SAMPLE_TASKS)
-    runs = [run for run in map(reasons.detail, finished) if "took" in run]
     running = tally.latest(call, State.RUNNING, tally.total)
-    if not runs or not running:
-        return None
-    typical = sum(run["took"] for run in runs) / len(runs)
-    waiting = tally.count(State.WAITING)
-    elapsed = (now - reasons.detail(record).get("at", now) for record in running)
-    rests = [min(max(typical - seconds, 0.0), typical) for seconds in elapsed]
-    by_work = max((waiting * typical + sum(rests)) / len(running), *rests)
-    ends = sorted(run.get("end", 0.0) for run in runs)
-    gaps = sorted(later - earlier for earlier, later in zip(ends, ends[1:]))
-    by_pace = waiting * gaps[(len(gaps) - 1) // 2] if gaps else 0.0
-    return round(max(by_work, by_pace), 1)
+    return estimate(call.core, finished, running, tally.count(State.WAITING), now)

@@ -11,7 +11,7 @@ import re
 import time
 from typing import TYPE_CHECKING, Iterable, Iterator
 
-from commands.following import lookup, reasons
+from commands.following import fetches, lookup, reasons
 from commands.inputs.recipe import input_names
 from commands.port.call import Call
 from commands.port.columns import GAP, TextTable, cut, width_of
@@ -64,6 +64,7 @@ class Row(TypedDict):
     peak_memory: int | None
     delivered: bool | None
     owner: str
+    fetching: bool
 
 
 FIELDS = list(Row.__annotations__)
@@ -219,6 +220,7 @@ def _row(core: Core, record: Record, reason: str) -> Row:
         "peak_memory": run.get("peak"),
         "delivered": not record.is_away if has_delivery else None,
         "owner": record.owner,
+        "fetching": fetches.fetcher_of(core, record) is not None,
     }
 
 

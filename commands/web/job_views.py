@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from commands.following import lookup, reasons
+from commands.following import fetches, lookup, reasons
 from commands.port.call import Call
 from commands.port.errors import Refused
 from commands.port.wording import quoted
@@ -97,6 +97,7 @@ async def describe(
         "failures_unread": len(failed) - len(failures),
         "unfinished_owners": sorted({record.owner for record in live}),
         "is_newest": queue.last_under(summary.name) == label,
+        "fetch_note": fetches.sentence(fetches.fetchers_for(call.core, live)),
     }
 
 

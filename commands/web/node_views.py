@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 
+from commands.following import fetches
 from commands.machines import live
 from commands.machines.nodes import node_rows
 from commands.port.call import Call
@@ -33,6 +34,8 @@ async def nodes(call: Call) -> object:
             node_id, job = core.members.present.get(writer, ""), record.label.name
             runs[node_id].append(run)
             run_jobs[node_id].append((job, colour_of(call, job)))
+    fetchers = filter(fetches.is_fetching, core.scheduler.workers.values())
+    fetched = {worker.node_id: worker.fetched for worker in fetchers}
     return [
         {
             **row,
@@ -41,8 +44,9 @@ async def nodes(call: Call) -> object:
             "draining": core.members.facts_of(node_id)["draining"],
             "paused": core.members.facts_of(node_id)["paused"],
             "run_jobs": run_jobs[node_id],
+            "fetched": fetched.get(node_id),  # bytes; None unless it is fetching
         }
-        for node_id, row in node_rows(core).items()
+        for node_id, row in node_rows(core, call.ghost).items()
     ]
 
 

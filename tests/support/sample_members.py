@@ -11,6 +11,7 @@ OFFER.update(free_memory=None, free_disk=1 << 30, draining=False, stuck="", whol
 OFFER.update(awaits=[], paused="", lease=0, version="1.2")
 OFFER.update(meets={}, lasting_id="", architecture="x86_64", system="")
 OFFER.update(viewless="it has no views", site="", user="user", resources={})
+OFFER.update(fetching=[], fetched=0)
 
 
 def process(node, n=1):

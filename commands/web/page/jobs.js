@@ -44,7 +44,7 @@ function actions(job) {
 export function jobEntry(job, images, now) {
 	const [failure] = job.failures;
 	const example = failure && `${titleOf(failure)}: ${causeOf(failure)}`;
-	const state = [tally(job, ["done", "running", "waiting", "deleted"]), spelt(job.reason)].filter(Boolean).join(": ");
+	const state = [tally(job, ["done", "running", "waiting", "deleted"]), job.fetch_note || spelt(job.reason)].filter(Boolean).join(": ");
 	return html("div.job", { "data-key": job.name },
 		html("div.row.name", {}, html("b.cut", {}, swatch(job.colour), job.is_newest ? jobLink(job.name) : job.name + " (earlier)"),
 			html("code.soft.cut.grow.extra", { title: job.command }, job.command)),

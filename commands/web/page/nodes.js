@@ -63,6 +63,12 @@ function coresText(node) {
 	return node.state === "lost" ? `${all} offline` : `${node.cores - node.cores_free} of ${all} busy`;
 }
 
+/** A node's busy cores, or how much it has fetched while it fetches. */
+function activityText(node) {
+	if (node.fetched === null) return coresText(node);
+	return node.fetched ? `fetching, ${size(node.fetched)} so far` : "fetching";
+}
+
 /** A cell for each core, in the colour of the job that uses it. */
 function coreCells(node) {
 	const busy = node.runs.flatMap(([, , , cores], index) => Array(cores).fill(node.run_jobs[index])).sort();
@@ -82,7 +88,7 @@ function nodeCard(node, usage, memory, now) {
 	return html("div.card.node" + (usage ? "" : ".away"), { "data-key": node.id },
 		html("div.row", {}, html("b.cut.grow", { title: node.name }, node.name), badge(node.state)),
 		html("div.soft.prose", {}, `${node.address}, ${role}`),
-		html("div.row", {}, coreCells(node), html("span.soft.fixed", {}, coresText(node))),
+		html("div.row", {}, coreCells(node), html("span.soft.fixed", {}, activityText(node))),
 		html("div", {}, usage && meters(node, usage)),
 		pauseNote(node),
 		html("div", {}, runs),
@@ -96,7 +102,7 @@ function nodeRow(node, usage) {
 	const note = node.paused ? spelt(node.paused) : load;
 	return html("div.machine" + (usage ? "" : ".away"), { "data-key": node.id },
 		html("div.row", {}, html("b.cut", { title: node.name }, node.name),
-			node.state !== "ready" && badge(node.state), coreCells(node), html("span.soft.fixed", {}, coresText(node))),
+			node.state !== "ready" && badge(node.state), coreCells(node), html("span.soft.fixed", {}, activityText(node))),
 		html("div.row.extra", {}, html("span.soft.cut.grow", { title: note }, note), actions(node).slice(0, 1)));
 }
 

@@ -26,7 +26,7 @@ const moreLink = (route, text) => html("div.soft.more", { "data-key": "/more" },
 function joblessEntry(group, now) {
 	const { task, running, waiting } = group;
 	const others = running + waiting - 1;
-	const state = running && !others ? "running on " + task.node : [tally(group), !running && reasonOf(task)].filter(Boolean).join(": ");
+	const state = [running && !others ? "running on " + task.node : tally(group), reasonOf(task)].filter(Boolean).join(": ");
 	return html("div.job", { "data-key": "/" + task.owner },
 		html("div.row.name", {}, html("span.cut", {}, swatch(null), html("code", {}, taskLink(task.id, task.command)))),
 		origin(task, now),

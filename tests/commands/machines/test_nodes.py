@@ -32,7 +32,7 @@ def test_nodes_are_listed_as_a_table_or_as_json(comrade):
     assert line.split()[7:] == ["1", "big", "gpu"]
     (node,) = json.loads("".join(whole))
     names = "address name role state cores cores_free memory_free disk_free running "
-    names += "tags clairvoyant version paused architecture view no_view resources"
+    names += "tags clairvoyant version paused architecture view no_view resources speed"
     assert list(node) == names.split()
     assert (node["cores_free"], node["disk_free"] >> 20) == (3, 100 * 1024 - 1)
 

@@ -158,6 +158,7 @@ def test_the_new_fields_follow_the_old_ones(comrade):
         ("peak_memory", 4096),
         ("delivered", True),
         ("owner", "?@"),
+        ("fetching", False),
     ]
     assert [value for _, value in plain] == [
         None,
@@ -167,6 +168,7 @@ def test_the_new_fields_follow_the_old_ones(comrade):
         None,
         None,
         "user@old1",
+        False,
     ]
     assert list(jobs(comrade)["resize"])[-1] == "owner"
 
