@@ -78,7 +78,7 @@ def _awaited_files(pairing: Pairing) -> list[str]:
     return ["waits for " + file.shown for file in files if file.digest in awaits]
 
 
-def _requirements_for(pairing: Pairing) -> Sequence[str]:
+def requirements_for(pairing: Pairing) -> Sequence[str]:
     """Return what a worker must meet. The submitter is known to meet its own part."""
     submitter = pairing.needs.submitter
     if submitter is None:
@@ -98,16 +98,17 @@ def _waits_for_caller(pairing: Pairing) -> bool:
     return is_plain and pairing.board.caller_of(pairing.record) is None
 
 
-def _unmet(pairing: Pairing) -> list[str]:
+def unmet(pairing: Pairing) -> list[str]:
+    """Return the requirements that a worker is known to lack."""
     meets = pairing.worker.meets
-    return [text for text in _requirements_for(pairing) if meets.get(text) is False]
+    return [text for text in requirements_for(pairing) if meets.get(text) is False]
 
 
 def _is_looking_up(pairing: Pairing) -> bool:
     meets, home = pairing.worker.meets, pairing.guest and pairing.guest.home
     if home and pairing.uses_other_programs and home not in meets:
         return True
-    return any(text not in meets for text in _requirements_for(pairing))
+    return any(text not in meets for text in requirements_for(pairing))
 
 
 def _blamed(pairing: Pairing, blames: frozenset[str]) -> str:
@@ -297,6 +298,11 @@ HARDWARE = (
 )
 UNSEEN_FILES = Rule(unseen_files, unseen_files, covers_line=_is_way_settled)
 OTHER_PROGRAMS = Rule(other_programs, other_programs, covers_line=_never)
+REQUIREMENTS = Rule(
+    unmet,
+    lambda p: "it lacks " + ", ".join(map(shown_requirement, unmet(p))),
+    covers_line=_is_way_settled,
+)
 SOFTWARE = (
     Rule(
         lambda p: p.guest and p.guest.programs == MINE and p.uses_other_programs,
@@ -314,11 +320,7 @@ SOFTWARE = (
         "a borrowed node gets only the files that were sent",
         for_borrow="needing files that were not sent",
     ),
-    Rule(
-        _unmet,
-        lambda p: "it lacks " + ", ".join(map(shown_requirement, _unmet(p))),
-        covers_line=_is_way_settled,
-    ),
+    REQUIREMENTS,
     Rule(
         lambda p: _blamed(p, p.standing.avoided), _finding, covers_line=_is_way_settled
     ),
@@ -348,6 +350,7 @@ PACING = (
         for_borrow="held by --at-most",
     ),
 )
+LOOKUP = Rule(_is_looking_up, "its programs are being looked up")
 HISTORY = (
     *PACING,
     Rule(
@@ -355,7 +358,7 @@ HISTORY = (
         lambda p: _short_of_learned(p, p.worker.memory, "there"),
         for_borrow="of a job that has used more memory than -m",
     ),
-    Rule(_is_looking_up, "its programs are being looked up"),
+    LOOKUP,
     Rule(
         lambda p: (
             p.standing.check is Checking.AWAITED or _blamed(p, p.standing.doubted)

@@ -31,6 +31,7 @@ class WaitPosition(NamedTuple):
     run: str = ""  # '' while the task waits for another
     marks: Marks = {}
     is_spoiled: bool = False
+    jobs: Sequence[str] = ()  # the labels of those that the call sums up at its end
 
 
 class Saved(NamedTuple):

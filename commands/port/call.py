@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 ANY_NUMBER = 1 << 62  # of arguments, for `Call.parse`
 TURN_S = 0.02  # how long a verb may keep the event loop
+MESSAGE_PREFIX = "leoronic: "
 MESSAGE_CHARS_MAX = 1000
 LINE_BYTES_MAX = 200  # bash reads a line byte by byte
 _LINE = re.compile(rb"[\t -~]*\n")
@@ -259,7 +260,7 @@ def _is_short_line(data: bytes) -> bool:
 
 
 def _message(text: str) -> str:
-    return "leoronic: " + cut(printable(text), MESSAGE_CHARS_MAX)
+    return MESSAGE_PREFIX + cut(printable(text), MESSAGE_CHARS_MAX)
 
 
 Verb = Callable[[Call], Awaitable[Optional[int]]]

@@ -9,6 +9,7 @@ from commands.adding.option_help import lists_options
 from commands.adding.options import Options
 from commands.following import causes, lookup
 from commands.following.printing import BOTH
+from commands.following.summary import Summary
 from commands.following.task_list import TaskList
 from commands.inputs import hints
 from commands.port.call import Call
@@ -126,8 +127,9 @@ async def _run_job(
     records = _in_order(call, count, continuation, added, "--resume" in options)
     keys = [record.key for record in added]
     keys += [earlier.keys[index] for index in (*reused.values(), *replaced.values())]
+    job = added[0].label if added else Label(label)
     del added
-    code = await _finish_map(call, records, name, count, keys, built)
+    code = await _finish_map(call, records, job, count, keys, built)
     await notification.report()
     return code
 
@@ -136,7 +138,7 @@ async def resume_map(call: Call, records: TaskList, name: str, count: int) -> in
     """Continue a map after an update."""
     _say_on_interrupt(call, name)
     keys = list(call.core.queue.labels.get(records[0].label, ()))
-    return await _finish_map(call, records, name, count, keys, None)
+    return await _finish_map(call, records, Label(name), count, keys, None)
 
 
 def _say_on_interrupt(call: Call, name: str) -> None:
@@ -149,15 +151,22 @@ def _say_on_interrupt(call: Call, name: str) -> None:
 async def _finish_map(
     call: Call,
     records: TaskList,
-    name: str,
+    job: Label,
     count: int,
     keys: list[str],
     built: Built | None,
 ) -> int:
     """Wait for the tasks of a map. `keys` are those that the shell then knows about."""
-    complaints = hints.Complaints()
+    name, complaints = job.name, hints.Complaints()
+    is_resumed = built is None
+    summary = Summary(
+        call, call.bookmark.start.jobs if is_resumed else [job], is_map=True
+    )
+    if is_resumed:
+        await summary.catch_up(records)
+    observers = wait.Observers(complaints.read, summary)
     call.bookmark.ends_as("map", lambda: {"name": name, "count": count})
-    problems = await wait.attend(call, records, BOTH, on_stderr=complaints.read)
+    problems = await wait.attend(call, records, BOTH, observers=observers)
     call.forget(keys)
     code = await causes.report_failures(call, problems)
     if built is not None:
@@ -168,6 +177,7 @@ async def _finish_map(
             f"{failed} of {counted(count)} failed. "
             f"To try {'it' if failed == 1 else 'them'} again: leoronic_retry {name}"
         )
+    await summary.report(problems)
     return code
 
 

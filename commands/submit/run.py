@@ -63,9 +63,10 @@ async def finish_run(call: Call, records: TaskList, built: Built | None = None) 
     """Wait for the task of a run. After an update, `built` is no longer known."""
     (record,), complaints = records, hints.Complaints()
     call.bookmark.ends_as("run", dict)
+    observers = wait.Observers(complaints.read)
     try:
         problems = await wait.attend(
-            call, records, BOTH, on_stderr=complaints.read, from_first_attempt=True
+            call, records, BOTH, observers=observers, from_first_attempt=True
         )
     except (Cancelled, Refused):  # The caller has left, or the task can never start.
         call.core.delete([record.key])

@@ -11,6 +11,7 @@ from commands.following.lookup import is_awaited, title
 from commands.following.printing import OnStderr, OutputPrinter, Streams
 from commands.following.program_notes import ProgramNotes
 from commands.following.progress import Progress
+from commands.following.summary import Summary
 from commands.following.task_list import TaskList
 from commands.following.unread_outputs import UnreadOutputs
 from commands.port.bookmark import WaitPosition
@@ -19,12 +20,30 @@ from commands.port.errors import TIMED_OUT, Refused, WrongOutput, parse_seconds
 from commands.port.wording import counted
 from node.contents.delivery_notes import LISTED_MAX, split_outside, split_report
 from node.futures import NEVER
+from records.compat import NamedTuple
 from records.record import HOME, NO_CONTENT, Record, State
 
 # While many tasks remain, their output is collected for this long and sent as one
 # block, because each block can cost the caller's shell a fork.
 BATCH_S = 0.02
 BATCH_FROM_TASKS = 16
+
+
+class WaitScope(NamedTuple):
+    """The keys of the tasks that a leoronic_wait is about."""
+
+    by_id: set[str]  # those that it named by id, so that no retry replaces them
+    covered: set[str]  # those that the shell has waited for, once it ends
+
+
+class Observers(NamedTuple):
+    """What a verb wants to have informed while it waits."""
+
+    on_stderr: OnStderr | None = None
+    summary: Summary | None = None
+
+
+NO_OBSERVERS = Observers()
 
 
 async def wait(call: Call) -> int:
@@ -45,6 +64,7 @@ async def wait(call: Call) -> int:
     if "timeout" in options:
         deadline = core.now + parse_seconds("--timeout", options["timeout"])
     by_id: set[str] = set()
+    jobs: list[str] = []
     is_everything = "all" in words or not words
     while any(is_everything or job in words for job in core.deliveries.growing_jobs()):
         if core.now >= deadline:
@@ -55,10 +75,11 @@ async def wait(call: Call) -> int:
         covered = set(call.unwaited)
         remaining = await _everything(call, covered)
     else:
-        remaining, by_id = await _named(call, words)
+        remaining, by_id, jobs = await _named(call, words)
         covered = set(remaining.keys)
+    failures, summary = lookup.listing(call), Summary(call, jobs)
     return await _await_all(
-        call, remaining, by_id, covered, deadline, lookup.listing(call)
+        call, remaining, WaitScope(by_id, covered), deadline, failures, summary
     )
 
 
@@ -74,39 +95,47 @@ async def resume_wait(
     covered = {*failed, *call.bookmark.start.failures, *remaining.keys}
     deadline = min(call.core.now + seconds, deadlines.get(call.core.me.node_id, NEVER))
     failures = lookup.listing(call).add_keys(failed)
-    return await _await_all(call, remaining, set(by_id), covered, deadline, failures)
+    summary = Summary(call, call.bookmark.start.jobs)
+    await summary.catch_up(remaining)
+    return await _await_all(
+        call, remaining, WaitScope(set(by_id), covered), deadline, failures, summary
+    )
 
 
 async def _await_all(
     call: Call,
     remaining: TaskList,
-    by_id: set[str],
-    covered: set[str],
+    scope: WaitScope,
     deadline: float,
     failures: TaskList,
+    summary: Summary,
 ) -> int:
     core, total = call.core, len(remaining)
     call.bookmark.ends_as(
         "wait",
         lambda: {
-            "by_id": list(by_id),
+            "by_id": list(scope.by_id),
             "failed": failures.keys,
             "seconds": deadline - core.now,
             "deadlines": {core.me.node_id: deadline},
         },
     )
     while remaining:
-        failures.add_from(await attend(call, remaining, (), deadline))
+        failures.add_from(
+            await attend(call, remaining, (), deadline, Observers(summary=summary))
+        )
         if remaining:
             unfinished = len(lookup.awaited(core, remaining))
             call.err(f"timed out: {unfinished} of {counted(total)} not finished")
             return TIMED_OUT
-        failures, remaining = await _split_off_retried(call, failures, by_id)
+        failures, remaining = await _split_off_retried(call, failures, scope.by_id)
     acked = await call.sync()
     if acked.error:
         call.err(f"the tasks finished, but a restart may forget that: {acked.error}")
-    call.forget(covered)
-    return await causes.report_failures(call, failures)
+    call.forget(scope.covered)
+    code = await causes.report_failures(call, failures)
+    await summary.report(failures)
+    return code
 
 
 async def _everything(call: Call, unwaited: set[str]) -> TaskList:
@@ -120,16 +149,18 @@ async def _everything(call: Call, unwaited: set[str]) -> TaskList:
     return records.distinct()
 
 
-async def _named(call: Call, words: list[str]) -> tuple[TaskList, set[str]]:
-    """Return the tasks that some words mean, and the keys of those named by id."""
-    records, by_id = lookup.listing(call), set()
+async def _named(call: Call, words: list[str]) -> tuple[TaskList, set[str], list[str]]:
+    """Return the tasks that some words mean, the keys named by id, and the jobs."""
+    records, by_id, jobs = lookup.listing(call), set(), []
     for word in words:
         found = await lookup.match(call, word)
         records.add_from(found.records)
-        if not found.job:
+        if found.job:
+            jobs.append(found.job)
+        else:
             by_id.add(found.records[0].key)
         await call.checkpoint()
-    return records.distinct(), by_id
+    return records.distinct(), by_id, jobs
 
 
 async def _split_off_retried(
@@ -155,7 +186,7 @@ async def attend(
     remaining: TaskList,
     streams: Streams,
     until: float = NEVER,
-    on_stderr: OnStderr | None = None,
+    observers: Observers = NO_OBSERVERS,
     from_first_attempt: bool = False,
 ) -> TaskList:
     """Wait until tasks have finished and any results due here have been delivered.
@@ -168,13 +199,14 @@ async def attend(
     Tasks are removed from `remaining` as they finish. Those still in it on return were
     unfinished at the deadline.
     """
+    on_stderr, summary = observers
 
     def printer_of(record: Record) -> OutputPrinter:
         return OutputPrinter(call, record, streams, on_stderr, from_first_attempt)
 
     with UnreadOutputs(call, streams) as reading:
         await reading.expect(remaining)
-        notes = Notes(call, reading)
+        notes = Notes(call, reading, summary or Summary(call))
         try:
             failures = await _follow(call, remaining, streams, until, printer_of, notes)
         except Refused:
@@ -202,6 +234,7 @@ async def _follow(
     call.bookmark.place = lambda: _place(remaining, failures, notes, printer)
     is_batching = False
     while remaining:
+        notes.summary.watch()
         version = core.queue.version
         record = printing.newest(core, remaining[-1])
         is_finished = not is_awaited(core, record)
@@ -244,13 +277,15 @@ def _place(
         remaining=remaining.keys[::-1],
         failures=list(failures.keys),
         flaws=notes.flaws(),
+        jobs=list(notes.summary.jobs),
     )
 
 
 class Notes:
     """Tells the user what else became of the tasks of a wait, and repeats nothing."""
 
-    def __init__(self, call: Call, reading: UnreadOutputs) -> None:
+    def __init__(self, call: Call, reading: UnreadOutputs, summary: Summary) -> None:
+        self.summary = summary
         self.gaps, self.programs = Gaps(), ProgramNotes(call)
         self.earlier_flaws: Sequence[str] = ()  # from before an update
         self._call, self._reading = call, reading
@@ -298,6 +333,7 @@ class Notes:
         """Print what delivery has renamed, kept or left out of a finished task."""
         self._avoidances.note(record)
         self.programs.note(record)
+        self.summary.note(record)
         self._reading.on_printed(record)
         self.gaps.note(record, printer.missing)
         if printer.missing:

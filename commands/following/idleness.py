@@ -1,0 +1,180 @@
+"""Why a machine has finished none of a job's tasks.
+
+The records say what became of a machine's runs, but not why it got none. That must be
+watched while the job lasts: pauses end, and nodes forget which programs they lacked.
+The obstacle that lasted longest while tasks were waiting is the explanation.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.scheduling import eligibility
+from cluster.scheduling.pairing import Pairing
+from commands.following import fetches, reasons
+from commands.machines.nodes import node_state
+from records.compat import NamedTuple
+from records.record import Phase, Record, Run, State
+from records.submitter import shown_requirement
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+
+SLOWER_SHARE = 0.8  # of another machine's speed; a smaller difference explains nothing
+
+
+class Excuse(NamedTuple):
+    """What follows the name of an idle machine, in full and where room is short."""
+
+    full: str
+    brief: str
+
+
+BUSY = Excuse("was busy with other work", "busy")
+DRAINED = Excuse("was drained", "drained")
+FAILED = Excuse("had only failed attempts", "failed")
+FETCHING = Excuse("was still fetching", "fetching")
+LATER = Excuse("would have finished later", "too slow")
+LOST = Excuse("was not connected", "offline")
+OUTRUN = Excuse("was overtaken", "overtaken")
+PAUSED = Excuse("was paused", "paused")
+SLOWER = Excuse("is slower", "slower")
+SPARE = Excuse("was not needed", "not needed")
+UNKNOWN = Excuse("got no task", "idle")
+
+
+class Idleness:
+    """Collects the obstacles of one job, by the names of the machines."""
+
+    def __init__(self, core: Core, label: str) -> None:
+        self._core = core
+        keys, live = core.queue.labels.get(label, ()), core.queue.records.live
+        # A stack, from whose top the tasks that have started are removed.
+        self._waiting = [live[key] for key in keys if key in live]
+        self._has_seen_all = len(self._waiting) == len(keys)
+        self._of_runs: dict[str, Excuse] = {}
+        self._seconds: dict[str, dict[Excuse, float]] = {}
+        self._current: dict[str, Excuse] = {}  # while a task waits
+        self._watched_at = core.now
+
+    def note(self, record: Record) -> None:
+        """Take in the runs of a finished task that came to nothing."""
+        for key, run in record.runs.items():
+            if key != record.telling_run() or not run.is_good:
+                self._of_runs[run.detail.get("node", "")] = _fate(record, run)
+
+    def watch(self) -> None:
+        """Note what keeps each machine from the job now."""
+        core, waiting = self._core, self._waiting
+        for name, excuse in self._current.items():
+            self._seconds[name][excuse] += core.now - self._watched_at
+        self._current, self._watched_at = {}, core.now
+        while len(waiting) > 1 and waiting[-1].state is not State.WAITING:
+            waiting.pop()
+        if waiting:
+            self._examine(waiting[-1])
+
+    def _examine(self, record: Record) -> None:
+        core = self._core
+        for worker in core.scheduler.workers.values():
+            pairing = Pairing(core.scheduler, worker, record, core.now)
+            excuse = _exclusion(core, pairing) or _delay(pairing)
+            if excuse:
+                self._seconds.setdefault(worker.name, {}).setdefault(excuse, 0.0)
+                if record.line:
+                    self._current[worker.name] = excuse
+
+    def explain(self, record: Record, active: set[str]) -> dict[Excuse, list[str]]:
+        """Group all but the `active` machines by excuse, given a task of the job."""
+        core = self._core
+        self.watch()
+        excuses = {
+            name: LOST
+            for node_id, name in core.members.names().items()
+            if node_state(core, node_id) in ("lost", "suspect")
+        }
+        for worker in core.scheduler.workers.values():
+            pairing = Pairing(core.scheduler, worker, record, core.now)
+            excuse = _exclusion(core, pairing) or self._in_hindsight(pairing, active)
+            excuses[worker.name] = excuse
+        for name, seconds in self._seconds.items():
+            excuses[name] = max(seconds, key=seconds.__getitem__)
+        groups: dict[Excuse, list[str]] = {}
+        for name, excuse in sorted({**excuses, **self._of_runs}.items()):
+            if name and name not in active:
+                groups.setdefault(excuse, []).append(name)
+        return groups
+
+    def _in_hindsight(self, pairing: Pairing, active: set[str]) -> Excuse:
+        """Say what is known of a machine for which no obstacle was seen."""
+        scheduler, worker, now = self._core.scheduler, pairing.worker, pairing.now
+        for text in eligibility.requirements_for(pairing):
+            if text not in worker.meets:  # A node remembers only what it has.
+                doubt = "may lack " + shown_requirement(text)
+                return Excuse(doubt, doubt)
+        if self._has_seen_all:
+            return SPARE
+        others = (other for other in scheduler.workers.values() if other.name in active)
+        least = min((scheduler.speed_of(other, now) for other in others), default=0.0)
+        is_slower = scheduler.speed_of(worker, now) < SLOWER_SHARE * least
+        return SLOWER if is_slower else UNKNOWN
+
+
+def _lacks(what: list[str]) -> Excuse:
+    return Excuse("lacks " + ", ".join(what), "lacks " + what[0])
+
+
+def _fate(record: Record, run: Run) -> Excuse:
+    """Say why a run did not count."""
+    if "lack" in run.detail:
+        return _lacks([run.detail["lack"]])
+    if record.state is State.DELETED:
+        return Excuse("was stopped", "stopped")
+    if run.phase is Phase.LOST:
+        return LOST
+    if run.phase is Phase.ENDED and not run.is_good:
+        return FAILED
+    if "why" in run.detail and not record.needs.race:
+        return Excuse(f"returned a task ({run.detail['why']})", "returned a task")
+    return OUTRUN
+
+
+def _exclusion(core: Core, pairing: Pairing) -> Excuse | None:
+    """Say why a machine would not get a task even if it were idle and fast."""
+    worker, rule = pairing.worker, pairing.first_against(eligibility.FIT)
+    if worker.paused or worker.draining:
+        return PAUSED if worker.paused else DRAINED
+    if worker.stuck:
+        return Excuse(f"was stuck ({worker.stuck})", "stuck")
+    if rule is None:
+        return None
+    if rule is eligibility.REQUIREMENTS:
+        return _lacks(list(map(shown_requirement, eligibility.unmet(pairing))))
+    if rule is eligibility.RESOURCES:
+        return _lacks([name for name, _ in worker.lacking(pairing.needs)])
+    for resource, size_rule in eligibility.SIZE.items():
+        if rule is size_rule:
+            return _lacks(["the " + resource])
+    text = reasons.shown_objection(core, rule.explain(pairing)[0])
+    if rule is eligibility.UNSEEN_FILES and worker.viewless:
+        return Excuse(f"has no views ({text})", "has no views")
+    return Excuse(f"was ruled out ({text})", "ruled out")
+
+
+def _delay(pairing: Pairing) -> Excuse | None:
+    """Say why a suitable machine does not get a task that is ready to start."""
+    worker, record = pairing.worker, pairing.record
+    if not record.line or not pairing.passes((*eligibility.PACING, eligibility.LOOKUP)):
+        return None
+    if not pairing.passes(eligibility.ROOM):
+        return BUSY
+    if not pairing.passes(eligibility.TIMING) and fetches.is_fetching(worker):
+        return FETCHING
+    if eligibility.SPEED.forbids(pairing):
+        return LATER
+    if eligibility.INPUTS.forbids(pairing):
+        return Excuse("did not have the inputs yet", "had no inputs")
+    rule = pairing.first_against((*eligibility.HISTORY, *eligibility.FAVOUR))
+    if rule is None:  # It is about to get a task.
+        return None
+    return Excuse(f"was held back ({rule.explain(pairing)[0]})", "held back")

@@ -1,0 +1,148 @@
+"""The line with which a map or a wait for a job ends on a terminal."""
+
+import re
+import time
+
+import pytest
+
+from commands.following import idleness
+from commands.following.summary import fitted
+from commands.port.bookmark import VERB, Saved, WaitPosition
+from commands.port.columns import width_of
+from records.record import Phase
+from records.submitter import Submitter
+from tests.support.offline_cluster import OfflineCluster
+
+
+@pytest.fixture
+def cluster():
+    return OfflineCluster("old2")
+
+
+def start(cluster, line="wait job", tty="2"):
+    client = cluster.client(*line.split(), tty=tty, cwd=str(cluster.directory))
+    cluster.advance(1)
+    return client
+
+
+def finish(cluster, client, *names):
+    """End a run on each of some nodes; return the last message without its time."""
+    for name in names:
+        cluster.finish(name)
+    cluster.advance(3)
+    assert client.answer.code is not None and not cluster.logged
+    return re.sub(r"^leoronic: | in [\d.]+s", "", "".join(client.answer.err[-1:]))
+
+
+def test_a_map_ends_with_it_also_after_a_failure(cluster):
+    client = start(cluster, "map --no-send echo -- 1 2 3")
+    cluster.advance(3)
+    cluster.finish("old2", exit=1)
+    assert finish(cluster, client, "old1", "old2") == "2 done, 1 failed: old2 2, old1 1"
+
+
+@pytest.mark.parametrize("line, tty", [("wait job", "1"), ("wait last", "2")])
+def test_a_script_and_a_wait_for_one_task_get_none(cluster, line, tty):
+    cluster.add_job(1)
+    assert finish(cluster, start(cluster, line, tty), "old1") == ""
+
+
+def test_a_task_that_is_retried_meanwhile_counts_once(cluster):
+    cluster.add_job(2)
+    client = start(cluster)
+    cluster.finish("old1", exit=1)
+    start(cluster, "retry job")
+    assert finish(cluster, client, "old2", "old2") == (
+        "2 done: old2 2; old1 had only failed attempts"
+    )
+
+
+def test_the_time_leaves_out_a_night_with_the_lid_closed(cluster, monkeypatch):
+    cluster.add_job(1)
+    client, added = start(cluster), cluster.records()[0].added
+    monkeypatch.setattr(time, "time", lambda: added + 30000)
+    cluster.finish("old1", end=added + 20)
+    cluster.advance(3)
+    assert client.answer.err == ["leoronic: 1 done in 20s: old1 1; old2 was not needed"]
+
+
+def test_after_an_update_it_includes_the_earlier_tasks(cluster):
+    cluster.add_job(2)
+    cluster.finish("old1")
+    (task,) = cluster.core.scheduler.unfinished
+    place = WaitPosition([task.key], jobs=[task.label])
+    bookmark = Saved("map", {"name": "job", "count": 2}, place, []).encode()
+    client = start(cluster, f"{VERB} {bookmark}")
+    assert finish(cluster, client, "old2") == "2 done: old1 1, old2 1"
+
+
+@pytest.mark.parametrize(
+    "news, excuse",
+    [
+        ({"paused": "on battery"}, "was paused"),
+        ({"draining": True}, "was drained"),
+        ({"memory": 1}, "lacks the memory"),
+        ({"free_memory": 1}, "was busy with other work"),
+    ],
+)
+def test_an_obstacle_is_named_although_it_has_gone(cluster, news, excuse):
+    cluster.report("old2", **news)
+    cluster.add_job(2, memory=1024)
+    client = start(cluster)
+    cluster.finish("old1")
+    cluster.report("old2", paused="", draining=False, memory=4096, free_memory=None)
+    assert finish(cluster, client, "old1") == "2 done: old1 2; old2 " + excuse
+
+
+def test_a_missing_program_is_certain_only_while_the_job_lasts(cluster):
+    own = cluster.worker("old1").lasting_id
+    cluster.add_job(1, submitter=Submitter(own, required=("program convert",)))
+    client = cluster.client("wait", "job", tty="2")
+    cluster.settle()
+    cluster.report("old2", meets={"program convert": False})
+    cluster.report("old2", meets={})
+    assert finish(cluster, client, "old1") == "1 done: old1 1; old2 lacks convert"
+    assert finish(cluster, start(cluster)) == "1 done: old1 1; old2 may lack convert"
+
+
+@pytest.mark.parametrize(
+    "count, fetched, excuse",
+    [
+        (1, 0, "was not needed"),
+        (2, 0, "would have finished later"),
+        (2, 1000, "was still fetching"),
+    ],
+)
+def test_a_suitable_machine_is_explained_too(cluster, count, fetched, excuse):
+    cluster.core.scheduler.is_outpaced = lambda worker, *_: worker.name == "old2"
+    cluster.report("old2", fetched=fetched)
+    cluster.add_job(count)
+    assert finish(cluster, start(cluster), *["old1"] * count).endswith("old2 " + excuse)
+
+
+def test_a_returned_run_gives_its_own_reason(cluster):
+    cluster.add_job(2)
+    client = start(cluster)
+    cluster.finish("old2", Phase.RETURNED, why="disk full")
+    assert finish(cluster, client, "old1", "old1").endswith("a task (disk full)")
+
+
+def test_excuses_are_shortened_before_a_name_is_left_out():
+    idle = {idleness.LATER: ["old2"], idleness.PAUSED: ["old3"]}
+    line = fitted("24 done in 20s", {"old1": 4, "laptop": 20}, idle, 70)
+    assert line == "24 done in 20s: laptop 20, old1 4; old2 too slow; old3 paused"
+
+
+@pytest.mark.parametrize("stem", ["old", "a-long-name-of-a-machine-", "計算機"])
+@pytest.mark.parametrize("working", [1, 2, 20, 29, 30])
+@pytest.mark.parametrize("kinds", [1, 2, 4])
+def test_thirty_machines_are_accounted_for_in_one_line(stem, working, kinds):
+    names = [f"{stem}{number}" for number in range(30)]
+    excuses = idleness.LATER, idleness.PAUSED, idleness.SPARE, idleness.FETCHING
+    idle = {}
+    for number, name in enumerate(names[working:]):
+        idle.setdefault(excuses[number % kinds], []).append(name)
+    line = fitted("3000 done in 4m05s", dict.fromkeys(names[:working], 100), idle, 70)
+    counted = re.findall(r"(?:[;,]| on) (\d+) ", line)
+    assert width_of(line) <= 70
+    assert line.count(stem) + sum(map(int, counted)) == 30
