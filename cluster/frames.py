@@ -30,6 +30,7 @@ from records.checks import (
 from records.compat import NamedTuple, TypedDict
 from records.estimates import BASES_MAX, Estimate, Estimates
 from records.needs import RESOURCES_MAX, parse_resource
+from records.record import Content
 
 Fields = Mapping[str, object]  # a frame as it was decoded from JSON
 
@@ -83,6 +84,11 @@ def _resources(value: object) -> dict[str, int]:
     return dict(many(parse_resource, RESOURCES_MAX)(list(mapping(value).items())))
 
 
+def _content(value: object) -> Content:
+    size, digest = sequence(value)
+    return Content(NUMBER(size), DIGEST(digest))
+
+
 def _optional_number(value: object) -> int | None:
     return None if value is None else NUMBER(value)
 
@@ -104,6 +110,19 @@ NO_BALLOT = Ballot(0, "", "")
 def _ballot(value: object) -> Ballot:
     term, leader, writer = sequence(value)
     return Ballot(number_to(TERM_MAX)(term), _word(leader), _word(writer))
+
+
+class MadeTrace(NamedTuple):
+    """A trace that a worker has made after the end of a run; see traces.py."""
+
+    task: str
+    run: str
+    content: Content
+
+
+def _made_trace(value: object) -> MadeTrace:
+    task, run, content = sequence(value)
+    return MadeTrace(_word(task), _word(run), _content(content))
 
 
 class Offer(TypedDict):
@@ -131,6 +150,8 @@ class Offer(TypedDict):
     viewless: str  # why it cannot mount views, or ''
     site: str  # equal for nodes of one user that see the same files
     user: str  # the account that runs it, and so may call it
+    packs: Mapping[str, Sequence[Content]]  # of the latest jobs added there, by label
+    traces: Sequence[MadeTrace]  # its latest
     resources: Mapping[str, int]  # counted ones, such as gpu
     fetching: Sequence[str]  # keys of its runs that wait for their callers' files
     fetched: int  # of inputs and programs, since it began to fetch; 0 once that is over
@@ -162,6 +183,8 @@ def parse_offer(value: object) -> Offer:
         viewless=field(fields, "viewless", _word),
         site=field(fields, "site", _word),
         user=field(fields, "user", _word),
+        packs=field(fields, "packs", _dict_of(_list_of(_content))),
+        traces=field(fields, "traces", _list_of(_made_trace)),
         resources=field(fields, "resources", _resources),
         fetching=field(fields, "fetching", _ids),
         fetched=field(fields, "fetched", NUMBER),

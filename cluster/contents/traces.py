@@ -4,13 +4,17 @@ The first task to succeed makes one, and a task that needs further programs exte
 Several workers may do either at once; the earliest extension of the largest one counts.
 While the job has unfinished tasks, every comrade but the caller keeps a copy, so that
 those tasks can run while the caller's machine is off. No task waits for it.
+
+A job may also have *packs*: the pages of its programs that tasks are expected to touch.
+They only save time, so its caller announces them in its offer, and no record has them.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from typing import Callable
+from typing import Callable, Sequence
 
+from cluster.frames import Offer
 from records.compat import NamedTuple
 from records.record import NO_CONTENT, UNFINISHED, Content, Record, State
 
@@ -32,6 +36,7 @@ class Traces:
         # Called when a job begins to need its trace (True), and when that ends.
         self.on_demand: Callable[[Trace, bool], None] = lambda trace, is_needed: None
         self._traces: dict[str, Trace] = {}  # by label
+        self._packs: dict[str, Sequence[Content]] = {}  # likewise
         self.outgrown: set[str] = set()  # jobs whose tasks read data beyond the trace
         self._unfinished: Counter[str] = Counter()  # by label
         self._callers: Counter[str] = Counter()  # the same tasks, by submitter
@@ -76,10 +81,19 @@ class Traces:
         trace = self._traces.get(record.label)
         return None if trace is None else trace.content
 
+    def hear(self, offers: Sequence[Offer]) -> None:
+        """Learn what the nodes that are present announce."""
+        self._packs = {k: v for offer in offers for k, v in offer["packs"].items()}
+
+    def packs_of(self, record: Record) -> Sequence[Content]:
+        """Return the contents that make a task's start in a full view warm."""
+        return self._packs.get(record.label, ())
+
     def needed(self) -> set[str]:
-        """Return the digests of the traces of unfinished jobs."""
+        """Return the digests of the traces and packs of unfinished jobs."""
         traces = filter(None, map(self._traces.get, self._unfinished))
-        return {trace.content.digest for trace in traces}
+        packs = (p for label in self._unfinished for p in self._packs.get(label, ()))
+        return {trace.content.digest for trace in traces} | {p.digest for p in packs}
 
     def has_unfinished(self, caller: str) -> bool:
         """Return whether any task may still ask this submitter for a file."""

@@ -171,6 +171,7 @@ class Scheduler(Backlog):
             worker.machine = machines.setdefault(machine, [])
             worker.machine.append(worker)
         self._by_lasting_id = {w.lasting_id: w for w in self.workers.values()}
+        self.traces.hear([facts for facts, _ in present.values()])
         self._on_workers(has_newcomer)
 
     # --- picking ----------------------------------------------------------------------

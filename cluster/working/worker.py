@@ -124,6 +124,8 @@ class RunKeeper:
             user=me.user,
             viewless=me.viewless,
             site=me.site,
+            packs={},
+            traces=[],
             resources=me.resources,
             fetching=[],
             fetched=0,

@@ -175,7 +175,7 @@ class Guard:
             offer["tags"].append(offer["architecture"])
         offer["name"] = self._own_name(offer["name"])
         offer["lasting_id"] = session_of(self._writer)  # It is nobody's last resort.
-        offer["resources"] = {}
+        offer["resources"], offer["packs"], offer["traces"] = {}, {}, []
         claimed = valid_among(offer["holds"])
         offer["holds"] = [each for each in claimed if _may_hold(each, offer)]
         offer["lease"], offer["whole"] = max(offer["lease"], 1), False

@@ -72,6 +72,9 @@ class RunWorkspace(Protocol):
         It may be interrupted with a ValueError where it waits.
         """
 
+    def fetching_s(self) -> float:
+        """Return how long it has waited for its caller's files and programs so far."""
+
     def drain(self) -> None:
         """Tell its witness about all files that the run has lacked so far."""
 

@@ -123,6 +123,11 @@ class MountedTrees:
         """For how long there have been unanswered requests, in all."""
         return self._waited_s + bool(self._waiting) * (monotonic() - self._waits_since)
 
+    def awaited(self) -> set[Mirror]:
+        """Return the mirrors for which requests are waiting."""
+        inodes = (self._inodes.get(each.node) for each in self._waiting.values())
+        return {inode.tree.mirror for inode in inodes if inode}
+
     def serve(self) -> None:
         """Take one request from the kernel."""
         try:

@@ -94,6 +94,9 @@ class CallersView:
     def _on_message(self, head: Head) -> None:
         if "request" in head:
             spawn(self._pass_on(head))
+        elif "waiting" in head:
+            for run in self.runs:
+                run.on_waiting(any(map(run.belongs_to, sequence(head["waiting"]))))
         elif head:
             self._denials += 1
             self._return_spare()

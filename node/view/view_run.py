@@ -98,6 +98,8 @@ class ViewRun(GuardedRun):
         self._began_ns = time.time_ns()
         self._earlier: dict[str, Entry] = {}  # the results of earlier tasks
         self._staying: set[tuple[str, str, int]] = set()  # from `_looks`
+        self._fetched_s = 0.0  # in the waits that are over
+        self._waits_since: float | None = None
 
     # --- before the run ---------------------------------------------------------------
 
@@ -229,6 +231,16 @@ class ViewRun(GuardedRun):
         admission = self._admission
         return admission is not None and view_key == admission.request["job"]
 
+    def on_waiting(self, is_waiting: bool) -> None:
+        """Learn whether its job is waiting for the caller's files now."""
+        self._fetched_s = self.fetching_s()
+        self._waits_since = time.monotonic() if is_waiting else None
+
+    def fetching_s(self) -> float:
+        """Return how long it has waited for its caller's files and programs so far."""
+        since = self._waits_since
+        return self._fetched_s + (0.0 if since is None else time.monotonic() - since)
+
     def as_parent(self, lasting_id: str) -> ParentTask | None:
         """Return what it hands down to the tasks that it adds on this node."""
         index, needs = self._job.index, self._record.needs
@@ -284,6 +296,7 @@ class ViewRun(GuardedRun):
 
     def _leave(self) -> None:
         admission, self._admission = self._admission, None
+        self.on_waiting(False)
         self._views.detach(self, admission)
 
     async def _look_for_signs(self, has_succeeded: bool, errors: str) -> None:

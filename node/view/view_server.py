@@ -90,6 +90,8 @@ class ViewServer:
         self._jobs: dict[str, ViewJob] = {}  # the most recent last
         self._requests: dict[int, OnAnswer] = {}
         self._numbers = count()
+        self._unsent = bytearray()  # One turn's requests travel together.
+        self._awaited: set[Mirror] = set()  # as the node was last told
         self._tracings: dict[Tracing, object] = {}  # each with the `id` to answer
 
     def run(self) -> None:
@@ -110,9 +112,19 @@ class ViewServer:
                 for head, body in take_messages(self._received):
                     self._handle(head, body)
             self._trees.look()
+            self._report_waits()
+            if self._unsent:
+                self._node.sendall(self._unsent)
+                self._unsent.clear()
 
     def _send(self, head: Head) -> None:
-        self._node.sendall(framed(head))
+        self._unsent += framed(head)
+
+    def _report_waits(self) -> None:
+        awaited = {m for m in self._trees.awaited() if not m.supply.is_local}
+        if awaited != self._awaited:
+            self._awaited, jobs = awaited, self._jobs.items()
+            self._send({"waiting": [k for k, job in jobs if awaited & {*job.mirrors}]})
 
     def _handle(self, head: Head, body: bytes) -> None:
         if head["do"] == "answer":

@@ -98,6 +98,10 @@ class UnguardedRun:
     waited_s = 0.0
     is_untraced = is_covered = False
 
+    def fetching_s(self) -> float:
+        """Return 0, since it fetches nothing while it runs."""
+        return 0.0
+
     def drain(self) -> None:
         """Do nothing."""
 

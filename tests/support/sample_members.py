@@ -8,6 +8,7 @@ OFFER = dict(
     name="old9", address="10.0.0.9", cores=2, memory=1 << 30, tags=[], holds=[]
 )
 OFFER.update(free_memory=None, free_disk=1 << 30, draining=False, stuck="", whole=False)
+OFFER.update(packs={}, traces=[])
 OFFER.update(awaits=[], paused="", lease=0, version="1.2")
 OFFER.update(meets={}, lasting_id="", architecture="x86_64", system="")
 OFFER.update(viewless="it has no views", site="", user="user", resources={})
