@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import errno
 import socket
+import sys
 from collections import deque
 from contextlib import suppress
 from itertools import chain, count
@@ -45,6 +46,7 @@ READ_BYTES = 120 << 10  # at a time; from 128 KiB on, malloc asks the kernel eac
 
 # Pythons that were built for old systems, such as conda's, lack these names.
 TCP_USER_TIMEOUT, TCP_NOTSENT_LOWAT = 18, 25
+MIN_RTT = slice(148, 152)  # of struct tcp_info, in microseconds
 OPTIONS = (
     (socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES),
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
@@ -129,6 +131,17 @@ class Link:
     def owes(self) -> bool:
         """Whether frames wait to be sent, apart from bulk data that has not begun."""
         return self.ended is None and bool(self._wire or self._waiting)
+
+    @property
+    def round_trip_s(self) -> float:
+        """The shortest recent round trip; 0 if the kernel does not tell."""
+        try:
+            info = self._sock.getsockopt(
+                socket.IPPROTO_TCP, socket.TCP_INFO, MIN_RTT.stop
+            )
+        except OSError:
+            return 0.0
+        return max(int.from_bytes(info[MIN_RTT], sys.byteorder, signed=True), 0) / 1e6
 
     @property
     def why(self) -> Why:

@@ -109,8 +109,14 @@ class LocalRun:
         self.execution: Execution | None = None  # once it has been launched
         self.units: Mapping[str, Sequence[int]] = {}
         self.started_at = 0.0  # by the wall clock
+        self._granted_at = clock()
         self.watch = Watch(self._on_lack)
         self.workspace = workspaces.open(key, record, self.watch)
+
+    @property
+    def age_s(self) -> float:
+        """The time since its preparation began."""
+        return clock() - self._granted_at
 
     def _on_lack(self) -> None:
         if self.execution is not None and not self.execution.is_gone:
@@ -138,7 +144,7 @@ class Sandbox:
         self._store, self._workspaces, self._owner = store, workspaces, owner
         self.has_file, self.may_place = workspaces.has_file, workspaces.may_place
         self._folder = os.path.join(config.home, "runs")
-        self._runs: dict[str, LocalRun] = {}
+        self.runs: dict[str, LocalRun] = {}
         self._pause_reason = ""
         self._untrimmed_runs = 0
         self._environ = environ = task_environ(config.home, config.program)
@@ -212,7 +218,7 @@ class Sandbox:
             self._refuse_all(trouble)
 
     def _refuse_all(self, why: str) -> None:
-        for run in list(self._runs.values()):
+        for run in list(self.runs.values()):
             run.refuse(why)
 
     # --- what the node asks for -------------------------------------------------------
@@ -230,7 +236,7 @@ class Sandbox:
             self._folder, run_key, self._store, self._writer, on_write
         )
         capture.is_merged = record.needs.merges_output
-        run = self._runs[run_key] = LocalRun(
+        run = self.runs[run_key] = LocalRun(
             run_key, record, self._workspaces, capture, self._loop
         )
         run.units = units or {}
@@ -238,7 +244,7 @@ class Sandbox:
 
     def kill(self, run_key: str, cause: str, grace_s: float) -> None:
         """End a run: TERM now, KILL after the grace period."""
-        run = self._runs.get(run_key)
+        run = self.runs.get(run_key)
         if run is not None and run.execution is not None:
             run.execution.stop(cause, grace_s)
         elif run is not None:
@@ -257,12 +263,12 @@ class Sandbox:
     def memory_in_use(self) -> dict[str, int]:
         """Return the bytes that each run used at its latest measurement."""
         self.supervisor.sample_for_viewer()
-        executions = ((key, run.execution) for key, run in self._runs.items())
+        executions = ((key, run.execution) for key, run in self.runs.items())
         return {key: each.memory_bytes for key, each in executions if each is not None}
 
     def is_void(self, run_key: str) -> bool:
         """Return whether a run has lacked anything so far. KeyError: it has ended."""
-        run = self._runs[run_key]
+        run = self.runs[run_key]
         self.sentry.drain(run.watch)
         if run.execution is not None:
             run.workspace.drain()
@@ -270,14 +276,14 @@ class Sandbox:
 
     def void_test(self, run_key: str) -> Callable[[], bool]:
         """Return `is_void` for one run, in a form that also works after its end."""
-        watch = self._runs[run_key].watch
+        watch = self.runs[run_key].watch
         return lambda: (
-            self.is_void(run_key) if run_key in self._runs else bool(watch.lack)
+            self.is_void(run_key) if run_key in self.runs else bool(watch.lack)
         )
 
     def live_output(self, run_key: str, which: str) -> bytes | str:
         """Return a run's "out" or "err" so far, or its file. KeyError: it has ended."""
-        run = self._runs[run_key]
+        run = self.runs[run_key]
         run.changed.set()  # Something may be waiting in its pipes.
         if self.is_void(run_key):  # What it prints from now on is wrong.
             raise KeyError(run_key)
@@ -310,7 +316,7 @@ class Sandbox:
         except (OSError, ValueError) as error:
             refusal = describe(error) or "it was stopped"
         finally:
-            del self._runs[run.key]
+            del self.runs[run.key]
             run.capture.close()
             self.sentry.release(run.watch)
             if slot is not None:

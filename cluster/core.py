@@ -42,6 +42,7 @@ from cluster.replication.adding import Adder, IdConflict
 from cluster.replication.membership import Membership
 from cluster.scheduling.backlog import Matcher
 from cluster.scheduling.deadends import DeadEnds
+from cluster.scheduling.end_times import REVIEW_S
 from cluster.scheduling.placement import Placement
 from cluster.scheduling.scheduler import Scheduler
 from cluster.working.releasing import Releases
@@ -56,7 +57,7 @@ if TYPE_CHECKING:
 START_S = 3.0  # after a start, the comrades known from before are awaited this long
 MEET_S = 2.0  # a new peer has this long to report which tasks are done
 LOOK_S = 1.0  # while tasks wait for a worker, a turn comes this often
-COUNTDOWNS = "countdowns"  # the name of their entry on the disk
+COUNTDOWNS, SPEEDS = "countdowns", "speeds"  # the names of their entries on the disk
 FORGET = 200  # finished tasks purged in one turn
 
 
@@ -88,8 +89,8 @@ class Core(Node):
         self._releases = Releases(self.pausing, self.scheduler, self)
         self._races: Races | None = None  # until a task has --race
         self._awaited: dict[str, float] = {}  # a comrade's id -> until when
-        self._stored_counts = ""
-        self._forget_at = 0.0
+        self._stored_counts = self._stored_speeds = ""
+        self._forget_at = self._take_back_at = 0.0
         self._version = -1  # of the membership, as the scheduler knows it
 
     # --- starting and stopping --------------------------------------------------------
@@ -98,6 +99,7 @@ class Core(Node):
         """Fill the queue from the disk: records as JSON texts, and the meta."""
         self.disk.load(rows, meta)
         self._stored_counts = meta.get(COUNTDOWNS, "")
+        self._stored_speeds = meta.get(SPEEDS, "")
 
     def begin(
         self, former: Iterable[str], known: Iterable[str], now: float, wall: float = 0.0
@@ -111,6 +113,7 @@ class Core(Node):
         self.wake(now)
         if self.scheduler.countdowns is not None:
             self.scheduler.countdowns.resume(self._stored_counts, self.me.node_id, wall)
+        self.scheduler.speeds.resume(self._stored_speeds, now)
         for writer in former:
             self.scheduler.lose(writer)
         self._await(set(known) or self.queue.writers.keys() - set(former), START_S)
@@ -155,12 +158,14 @@ class Core(Node):
             self.close(peer, "stubborn")  # It withholds its promise, blocking all.
         self._look_around()
         self._count_down()
+        self._store_speeds()
         if self.scheduler.scan():
             self.turn_by(self.now)
         self.adder.step()
         local = {ghost.writer: link for link, ghost in self.ghosts.items()}
         local[self.me.writer] = ""
         self._releases.step(local, self.scheduler.workers, self.members.facts_of)
+        self._take_back(local)
         self.executor.look()
         is_held = self.is_waiting() or self.executor.is_stopping
         if not is_held and self.members.may_grant():
@@ -184,6 +189,17 @@ class Core(Node):
             self.turn_by(self.now + LOOK_S / 2)
         self.turn_by(self.members.refresh_at)  # Facts may have changed in this turn.
 
+    def _take_back(self, local: Mapping[str, str]) -> None:
+        """Requeue runs of this node and its ghosts that wait for files in vain."""
+        workers = filter(None, map(self.scheduler.workers.get, local))
+        if any(w.waits for w in workers) and self.is_due(self._take_back_at):
+            self._take_back_at = self.now + REVIEW_S
+            for worker, run_key in self.scheduler.end_times.to_take_back(self.now):
+                if worker.writer == self.me.writer:
+                    self.executor.take_back([run_key])
+                elif worker.writer in local:
+                    self.send(local[worker.writer], "RELEASE", {"runs": [run_key]})
+
     def _count_down(self) -> None:
         countdowns, members = self.scheduler.countdowns, self.members
         if countdowns is None:
@@ -196,12 +212,22 @@ class Core(Node):
         if entry:
             self.disk.note(COUNTDOWNS, entry)
 
+    def _store_speeds(self) -> None:
+        """Store them with the last task's end, so that an idle node writes nothing."""
+        scheduler = self.scheduler
+        is_busy = scheduler.ready or self.queue.counts[State.RUNNING]
+        if self.executor.is_stopping or not is_busy:
+            entry = scheduler.speeds.entry_to_store()
+            if entry:
+                self.disk.note(SPEEDS, entry)
+
     def _lead(self) -> None:
         members = self.members
         if self.scheduler.unfinished:
             self._dead_ends.close()
         self.scheduler.decide(self.now, members.is_gone, members.facts["ballot"])
         self.placement.plan(members.version)
+        self.turn_by(self.scheduler.end_times.review_at)
         if self._races is not None:
             for key in self._races.decide(members.facts["ballot"]):
                 self.replicas.on_second_grant(key)
@@ -214,6 +240,7 @@ class Core(Node):
             self.executor.check(self.scheduler.wanted)
         self.lookups.want(self.scheduler.requirements, bool(self.scheduler.ready))
         members = self.members
+        self.executor.offer["securing"] = self.safety.is_waiting
         members.tell(**self.executor.offer)
         if self._version == members.version:
             return

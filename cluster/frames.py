@@ -125,6 +125,24 @@ def _made_trace(value: object) -> MadeTrace:
     return MadeTrace(_word(task), _word(run), _content(content))
 
 
+class Processor(NamedTuple):
+    """What a node has found out about its processor at its start."""
+
+    model: str = ""
+    pace: float = 1.0  # the time for some fixed work; about 1 on a recent one
+    share: float = 1.0  # of a core for each task, if a quota allows less than a whole
+
+
+def _processor(value: object) -> Processor:
+    model, pace, share = sequence(value)
+    return Processor(_word(model), _measure(pace), _measure(share))
+
+
+def _measure(value: object) -> float:
+    """Parse a figure by which estimates may be divided."""
+    return min(max(real(value), 1e-3), 1e12)
+
+
 class Offer(TypedDict):
     """What a worker offers to tasks. Sizes are in bytes."""
 
@@ -155,6 +173,12 @@ class Offer(TypedDict):
     resources: Mapping[str, int]  # counted ones, such as gpu
     fetching: Sequence[str]  # keys of its runs that wait for their callers' files
     fetched: int  # of inputs and programs, since it began to fetch; 0 once that is over
+    waits: Mapping[str, float]  # by run that has mostly waited for files: the seconds
+    resting: Sequence[str]  # runs of its own tasks that hardly use the processor
+    securing: bool  # an add waits there until its inputs have a second copy
+    processor: Processor
+    round_trip: float  # in seconds, to its nearest peer
+    rates: Mapping[str, float]  # bytes a second that it has sent to some nodes, by id
 
 
 def parse_offer(value: object) -> Offer:
@@ -188,6 +212,12 @@ def parse_offer(value: object) -> Offer:
         resources=field(fields, "resources", _resources),
         fetching=field(fields, "fetching", _ids),
         fetched=field(fields, "fetched", NUMBER),
+        waits=field(fields, "waits", _dict_of(real)),
+        resting=field(fields, "resting", _ids),
+        securing=field(fields, "securing", flag),
+        processor=field(fields, "processor", _processor),
+        round_trip=field(fields, "round_trip", real),
+        rates=field(fields, "rates", _dict_of(_measure)),
     )
 
 

@@ -15,6 +15,7 @@ HANDED_BACK = "handed back"
 DELETED = "deleted"  # Unlike other runs that are stopped, it ends and keeps its files.
 LEASE_ENDED = "the allocation ended"  # the cause when a borrowed node must leave
 CROWDED = "stored files had taken the disk space that it needed"  # why it is requeued
+TAKEN_BACK = "it was waiting for files, and an idle machine is sooner"
 OUT_OF_MEMORY = "out of memory"
 TIMED_OUT = "time-out"  # is followed by the limit
 NO_MACHINE = "no machine can run it; "  # begins the cause of a task that is given up
@@ -27,6 +28,7 @@ class CauseKind(Enum):
     HANDED_BACK = auto()
     LEASE_ENDED = auto()
     CROWDED = auto()
+    TAKEN_BACK = auto()
     OUT_OF_MEMORY = auto()
     TIMED_OUT = auto()
     NO_MACHINE = auto()
@@ -38,6 +40,7 @@ _BEGINNINGS = {
     HANDED_BACK: CauseKind.HANDED_BACK,
     LEASE_ENDED: CauseKind.LEASE_ENDED,
     CROWDED: CauseKind.CROWDED,
+    TAKEN_BACK: CauseKind.TAKEN_BACK,
     OUT_OF_MEMORY: CauseKind.OUT_OF_MEMORY,
     TIMED_OUT: CauseKind.TIMED_OUT,
     NO_MACHINE: CauseKind.NO_MACHINE,

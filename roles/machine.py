@@ -39,6 +39,7 @@ from node.transfer.fetching import Transfers
 from node.version import VERSION
 from node.view import abilities
 from records.ended import Ended
+from roles.gauges import Gauges, measure_processor
 from roles.machine_sharing import Sharing
 from roles.node_files import TaskFiles
 from roles.node_requests import Requests
@@ -94,6 +95,7 @@ class Machine(Generic[CoreT]):
             user=system.user_name(),
             resources=config.resources,
             site=abilities.site(),
+            processor=measure_processor(config.cores or cores),
         )
 
     def equip(self, links: dict[str, net.Link]) -> None:
@@ -108,6 +110,7 @@ class Machine(Generic[CoreT]):
             loop, config, core.executor, self.store.contents, self.task_files.runs, self
         )
         self.sandbox.disks.check_room = self.store.check_room
+        self._gauges = Gauges(loop, core, self.sandbox, self.streams, links)
         serve_pieces(self.streams, self.store)
         self.sharing = Sharing(loop, config, core, self.sandbox, self.tell)
         self.streams.handlers[Service.PAUSE] = self.sharing.on_pause
@@ -189,9 +192,11 @@ class Machine(Generic[CoreT]):
     ) -> None:
         if isinstance(effect, effects.Start):
             self.sandbox.start(effect.run, effect.record, effect.attempt, effect.units)
+            self._gauges.watch()
         elif isinstance(effect, effects.Kill):
             self.sandbox.kill(effect.run, effect.cause, effect.grace_s)
         else:
+            self._gauges.measure_links()
             spawn(self.sandbox.check(effect.conditions))
 
     async def _look_up(self, effect: effects.LookUp) -> None:
@@ -205,6 +210,8 @@ class Machine(Generic[CoreT]):
             self.files.want(effect.digest, effect.size, effect.peer, effect.is_file)
         elif isinstance(effect, effects.Fetch):
             self.fetch(effect)
+            if not effect.is_spare:
+                self._gauges.watch(effect.digest)
         elif isinstance(effect, effects.Abandon):
             self.files.abandon(effect.digest)
         else:

@@ -143,6 +143,11 @@ class Safety:
         else:
             self._owner.emit(answer)
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether any add waits for large inputs."""
+        return bool(self._waiting)
+
     def on_sent(self, digest: str, size: int) -> None:
         """Count bytes that this node has sent as progress."""
         for adding in self._waiting:

@@ -59,6 +59,9 @@ class Worker:
         self.viewless, self.site = facts["viewless"], facts["site"]
         self.architecture, self.resources = facts["architecture"], facts["resources"]
         self.fetching, self.fetched = facts["fetching"], facts["fetched"]
+        self.waits, self.resting = facts["waits"], facts["resting"]
+        self.processor, self.is_securing = facts["processor"], facts["securing"]
+        self.round_trip_s, self.rates = facts["round_trip"], facts["rates"]
         # The rules in OPEN, which are asked too often to be looked up each time.
         self.is_open = not (self.draining or self.paused or self.stuck)
         self.fresh.clear()

@@ -8,7 +8,8 @@ where, and whether it can start now.
    A ghost for which that has failed, as behind a firewall, is spared it for a while.
 2. A link carries one large transfer at a time, so that the first task can start early.
    Small ones overlap, to hide the round trips between them. A transfer does not wait
-   for less urgent ones, and no spare copy starts on a link that is feeding a worker.
+   for less urgent ones, and no spare copy starts on a link that is feeding a worker,
+   except that the second copies of a long job get SAFETY_SHARE.
    Sizes are those that travel, after compression or as differences.
 3. The node on which a content originated sends it once. Every later copy comes from a
    node that has it or is still receiving it, so a shared file flows down a chain.
@@ -34,6 +35,7 @@ from records.needs import File
 OVERLAPS = ((4, 16 << 20), (8, 2 << 20))
 # While only a few tasks wait, it matters more that each file arrives soon.
 LAST_TASKS, LAST_OVERLAPS = 8, ((2, 16 << 20), (8, 2 << 20))
+SAFETY_SHARE = 0.25  # of the transfers on a link, for the second copies of a long job
 RECEIPT_S = 5.0  # an order that is not confirmed by then was lost
 RETRY_FIRST_S, RETRY_MOST_S = 1.0, 120.0
 PAUSE_S = 0.5  # after a failure, a node is sent nothing else for this long
@@ -48,8 +50,9 @@ class Urgency(IntEnum):
     """Why a content is copied; the smallest is the most urgent."""
 
     FEED = 0  # a worker is about to run a task that needs it
-    SECOND = 1  # only one comrade has it (D10)
-    SPREAD = 2  # so that any single comrade could finish the queue
+    DUE = 1  # the same as SECOND, in a long job
+    SECOND = 2  # only one comrade has it (D10)
+    SPREAD = 3  # so that any single comrade could finish the queue
 
 
 class Transfer(NamedTuple):
@@ -61,6 +64,7 @@ class Transfer(NamedTuple):
     route: tuple[Hop, ...]
     is_direct: bool = False
     is_cancelled: bool = False
+    is_second: bool = False  # Whatever its urgency, it makes a content safe.
     travel: Estimate = Estimate(UNKNOWN_SIZE, "")
 
 
@@ -157,7 +161,10 @@ class CopyOrders:
             for target, transfer in list(targets.items()):
                 deadline = self._receipts.get((digest, target))
                 is_lost = deadline is not None and deadline <= self._owner.now
-                is_useful = digest in needed and transfer.source in workers
+                is_needed = (
+                    digest in needed or digest in self._scheduler.traces.needed()
+                )
+                is_useful = is_needed and transfer.source in workers
                 if is_lost or target not in workers:
                     self._remove(digest, target)
                 elif not (is_useful or transfer.is_cancelled):
@@ -228,14 +235,21 @@ class CopyOrders:
             ):
                 how = urgency, route, is_direct
                 transfer = Transfer(source.writer, file.size, *how, travel=travel)
+                is_second = not target.clairvoyant and self._is_unsafe(file.digest)
+                transfer = transfer._replace(is_second=is_second)
                 self._order(file.digest, target.writer, transfer)
                 return True
         return False
 
+    def _is_unsafe(self, digest: str) -> bool:
+        workers = map(self._scheduler.workers.get, self.keepers(digest))
+        return sum(not worker.clairvoyant for worker in workers if worker) < 2
+
     def _has_room(self, link: list[Transfer], urgency: Urgency) -> bool:
         """Return whether a link that carries these transfers can take another."""
         if urgency > Urgency.FEED and any(t.urgency is Urgency.FEED for t in link):
-            return False
+            has_share = sum(t.is_second for t in link) >= SAFETY_SHARE * len(link)
+            return urgency is Urgency.DUE and not has_share
         sizes = [t.travel.size for t in link if t.urgency <= urgency]
         limits = OVERLAPS if self._scheduler.lines.count > LAST_TASKS else LAST_OVERLAPS
         return any(len(sizes) < count and sum(sizes) < size for count, size in limits)

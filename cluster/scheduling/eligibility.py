@@ -12,7 +12,7 @@ is in sections, so that each reader can ask its own question:
     ROOM      Do its running tasks leave room? If not, the worker may be kept free for
               the task, and `borrow` asks for another.
     FAVOUR    Is it held back, so that it gets only some tasks?
-    TIMING    Are the inputs there, and would no other worker be sooner?
+    TIMING    Are inputs and programs there, and would no other worker be sooner?
 
 To add a rule, add a row. The scheduler gives up on a line of waiting tasks as soon as a
 rule forbids one of them, so tasks that a rule treats differently must be in different
@@ -438,8 +438,17 @@ INPUTS = Rule(
     covers_line=_never,
 )
 SPEED = Rule(
-    lambda p: p.board.is_outpaced(p.worker, p.record, p.now),
-    "faster nodes will finish it sooner",
-    covers_line=lambda p: not _large_inputs(p),
+    lambda p: p.board.is_outpaced(p),
+    "other nodes will finish it sooner",
+    covers_line=_never,
+    covers_job=True,
 )
-TIMING = (INPUTS, SPEED)
+# Copies are ordered before a task's length is known, since no task waits for them.
+SPEED_AHEAD = SPEED._replace(forbids=lambda p: p.board.is_outpaced(p, is_hopeful=True))
+PROGRAMS = Rule(
+    lambda p: p.board.awaits_programs(p),
+    "the job's programs are not there yet",
+    covers_line=_never,
+    covers_job=True,
+)
+TIMING = (SPEED_AHEAD, INPUTS, PROGRAMS, SPEED)

@@ -19,7 +19,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections import deque
 from heapq import heappop, heappush, merge
-from typing import Iterator, List, Tuple
+from typing import Collection, Iterable, Iterator, List, Tuple
 
 from records.record import LIVING, UNFINISHED, Record, Shape, State
 
@@ -83,9 +83,16 @@ class TaskLine:
         """The task whose turn it is. Some lane must be open."""
         return self.open[0][1].tasks[0]
 
-    def lane_by_lane(self) -> Iterator[Record]:
-        """Yield the tasks of the open lanes by their claim to the next core."""
-        return (task for _, lane in self.open for task in lane.tasks)
+    def lane_by_lane(self, skipped: Collection[str] = ()) -> Iterator[Record]:
+        """Yield the tasks of the open lanes by their claim to the next core.
+
+        A lane is left as soon as its job is among the `skipped`.
+        """
+        for _, lane in self.open:
+            for task in lane.tasks:
+                if skipped and job_for_turns(task) in skipped:
+                    break
+                yield task
 
     def upcoming(self) -> Iterator[Record]:
         """Yield the tasks of the open lanes as they would start on an idle cluster."""
@@ -160,6 +167,14 @@ class Lines:
     def running(self, record: Record) -> int:
         """Return how many runs a task's job has."""
         return self._jobs.get(job_for_turns(record), NO_SHARE).runs
+
+    def lanes_of(self, record: Record) -> Iterable[Lane]:
+        """Return the lanes of a task's job; none for a seven-field task."""
+        return self._jobs.get(job_for_turns(record), NO_SHARE).lanes
+
+    def waiting(self, record: Record) -> int:
+        """Return how many tasks are in those lanes."""
+        return sum([len(lane.tasks) for lane in self.lanes_of(record)])
 
     def is_at_limit(self, record: Record) -> bool:
         """Return whether --at-most forbids another run of a task's job."""

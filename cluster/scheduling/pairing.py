@@ -6,6 +6,7 @@ from typing import Callable, Iterable, Iterator
 
 from cluster.contents.demand import InputDemand
 from cluster.contents.inventory import Inventory
+from cluster.contents.traces import Traces
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.job_programs import JobPrograms
 from cluster.scheduling.lines import Lines
@@ -29,7 +30,9 @@ class Board(Protocol):
     peaks: Peaks
     programs: JobPrograms
     speeds: Speeds
+    traces: Traces
     verdicts: Verdicts
+    workers: dict[str, Worker]
 
     def caller_of(self, record: Record) -> Worker | None:
         """Return a task's submitter, if it is connected."""
@@ -52,8 +55,14 @@ class Board(Protocol):
     def should_try_another(self, worker: Worker, record: Record, now: float) -> bool:
         """Return whether a task failed on a worker, and waits for a different one."""
 
-    def is_outpaced(self, worker: Worker, record: Record, now: float) -> bool:
-        """Return whether faster workers can finish all waiting tasks sooner."""
+    def is_available(self, digest: str) -> bool:
+        """Return whether a node that is present has a large content."""
+
+    def is_outpaced(self, pairing: Pairing, is_hopeful: bool = False) -> bool:
+        """Return whether a job ends sooner if a worker does not start a task now."""
+
+    def awaits_programs(self, pairing: Pairing) -> bool:
+        """Return whether a worker should get a job's programs before any task."""
 
 
 class Pairing:
@@ -116,6 +125,7 @@ class Rule(NamedTuple):
     message: str | Callable[[Pairing], str | list[str]]
     # Whether a rule that forbids this task also forbids all others in its line.
     covers_line: Test = _always
+    covers_job: bool = False  # the same for those of its own job in that line
     # How `borrow` describes such tasks, as in "3 tasks needing ..."; {} is the message.
     for_borrow: str = "held back: {}"
 

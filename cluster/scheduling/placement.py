@@ -9,6 +9,8 @@ so the leader orders each copy, in this order of urgency:
 3. Spreading: to all other comrades, when nothing more urgent is under way. In time any
    single comrade can finish the queue.
 
+In a short job, 2 and 3 wait while the caller computes, unless an add waits for them.
+
 Inputs of finished tasks are not copied. When a holder is lost, its contents count as
 missing, and are copied again. A lost result that a task waits for is made again.
 
@@ -31,7 +33,7 @@ from cluster.scheduling.copy_orders import PAUSE_S, CopyOrders, Urgency
 from cluster.scheduling.prefetch import BUSY_MAX, Round
 from cluster.scheduling.scheduler import Scheduler
 from records.needs import File
-from records.record import Phase, State
+from records.record import Phase, Record, State
 
 ROUND_S = 0.01  # the least time between two rounds ...
 TASK_S = 0.0003  # ... plus this for each task examined, to leave the loop time for more
@@ -62,6 +64,7 @@ class Placement:
         self._unspread: dict[str, deque[str]] = {}  # the tasks a comrade may lack
         self._kept: Counter[str] = Counter()  # a comrade -> second copies given to it
         self._lost_since: dict[str, float] = {}  # by digest
+        self._yielding: dict[str, bool] = {}  # by job, during one round
         self._versions: tuple[int, ...] = ()  # of what the last round was based on
         self._not_before, self._again_at = 0.0, NEVER
         self._inputs.bulky_listeners.append(self._on_bulky)
@@ -72,7 +75,10 @@ class Placement:
     def plan(self, members_version: int) -> None:
         """Order the copies that should start now. Only a leader calls this."""
         scheduler, owner, transfers = self._scheduler, self._owner, self.transfers
-        if not (self._inputs.bulky or transfers.under_way or self._inventory.incoming):
+        has_copies = (
+            self._inputs.bulky or transfers.under_way or self._inventory.incoming
+        )
+        if not (has_copies or scheduler.end_times.review_at < NEVER):
             self.reset()
             return
         versions = (
@@ -88,6 +94,7 @@ class Placement:
         transfers.review()
         self._follow_comrades()
         examined = Round(scheduler, transfers, owner.now).run()
+        self._yielding.clear()
         self._make_second_copies()
         if not transfers.is_urgent():
             for writer, todo in self._unspread.items():
@@ -137,6 +144,9 @@ class Placement:
         keys.sort(key=lambda key: live[key].state is not State.WAITING)
         kept, blocked, busy = [], [], 0
         for key in keys:
+            if self._yields(live[key]):
+                blocked.append(key)
+                continue
             outcome = attempt(key) if busy < BUSY_MAX else CopyOutcome.BUSY
             busy += outcome is CopyOutcome.BUSY
             if outcome is CopyOutcome.BLOCKED:
@@ -147,6 +157,15 @@ class Placement:
             self._again_at = self._owner.now  # There is room for more.
         todo.extendleft(reversed(kept))
         todo.extend(blocked)
+
+    def _yields(self, record: Record) -> bool:
+        """Return whether the spare copies of a task would only delay its job."""
+        scheduler, job = self._scheduler, record.label or record.key
+        if job not in self._yielding:
+            is_awaited = any(worker.is_securing for worker in self._comrades.values())
+            is_due = is_awaited or scheduler.needs_safety(record, self._owner.now)
+            self._yielding[job] = not is_due
+        return self._yielding[job]
 
     # --- second copies, and spreading -------------------------------------------------
 
@@ -165,8 +184,11 @@ class Placement:
         missing = [file for file in unsafe if len(comrades & keepers[file]) < 2]
         if not missing:
             return CopyOutcome.MOVING
+        record = self._scheduler.queue.records.live[key]
+        is_long = self._scheduler.end_times.is_long(record, self._owner.now)
+        urgency = Urgency.DUE if is_long else Urgency.SECOND
         if all(
-            keepers[file] and not self.transfers.has_free_source(file, Urgency.SECOND)
+            keepers[file] and not self.transfers.has_free_source(file, urgency)
             for file in missing
         ):
             # This is usual during a prefetch, and ranking all nodes is slow.
@@ -174,7 +196,7 @@ class Placement:
         outcome = CopyOutcome.BLOCKED
         for worker in self._best_keepers(key, missing, keepers):
             lacking = [file for file in missing if worker.writer not in keepers[file]]
-            outcome = self._send(lacking, worker, Urgency.SECOND)
+            outcome = self._send(lacking, worker, urgency)
             if outcome is CopyOutcome.MOVING:
                 self._kept[worker.writer] += 1
                 break
@@ -193,11 +215,14 @@ class Placement:
                 # Keep a task's own files together, whoever has the shared ones.
                 held = sum(file.size for file, by in keepers.items() if writer in by)
                 ranked.setdefault((not can_run, -held), []).append(worker)
-        paces = self._scheduler.speeds.paces(self._owner.now)
 
         def load(worker: Worker) -> float:
             tasks = self._kept[worker.writer] + 1
-            return tasks * paces.get(worker.name, 1.0) / max(worker.cores, 1)
+            return (
+                tasks
+                / self._scheduler.speed_of(worker, self._owner.now)
+                / max(worker.cores, 1)
+            )
 
         return sorted(ranked[min(ranked)], key=load) if ranked else []
 

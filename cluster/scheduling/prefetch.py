@@ -3,8 +3,8 @@
 Pure (D6). A task is granted only where its large inputs are, so these copies decide
 where it runs. Nothing is remembered: each round assigns the first waiting tasks afresh.
 
-A round has two passes: one for the cores that are idle now, and one for the tasks that
-will follow on each worker. In each pass:
+Programs go first. For the inputs, a round has two passes: one for the cores that are
+idle now, and one for the tasks that will follow on each worker. In each pass:
 
 1. A worker claims tasks whose inputs it has or is receiving. The node on which the
    inputs originated claims last, since it can run any of the others just as well.
@@ -15,14 +15,16 @@ will follow on each worker. In each pass:
 from __future__ import annotations
 
 from itertools import islice
+from typing import Iterator
 
 from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
-from cluster.scheduling.eligibility import FIT, HISTORY, ROOM, SPEED
+from cluster.scheduling.eligibility import FIT, HISTORY, PROGRAMS, ROOM, SPEED_AHEAD
+from cluster.scheduling.journeys import absent_packs
 from cluster.scheduling.lines import job_for_turns
 from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.scheduler import Scheduler
+from cluster.scheduling.scheduler import CHOICES, Scheduler
 from records.needs import File
 from records.record import Record
 
@@ -30,8 +32,15 @@ AHEAD = 2  # tasks for each core whose inputs are fetched before the core is fre
 SPARE_TASKS = 16  # examined beyond the workers' appetite, in case some do not fit
 BUSY_MAX = 8  # tasks in a row that find no free link, before a pass gives up
 
-FOR_LATER = (*FIT, *HISTORY, SPEED)
+FOR_LATER = (*FIT, *HISTORY, SPEED_AHEAD)
 FOR_NOW = (*ROOM, *FOR_LATER)
+
+
+def first_with_packs(scheduler: Scheduler) -> Iterator[Record]:
+    """Yield a waiting task of each of the next jobs whose programs are known."""
+    lanes = (lane for line in scheduler.lines.in_turn() for _, lane in line.open)
+    first = (lane.tasks[0] for lane in islice(lanes, CHOICES))
+    return filter(scheduler.traces.packs_of, first)
 
 
 class Candidate:
@@ -66,6 +75,7 @@ class Round:
 
     def run(self) -> int:
         """Order the copies; return how many tasks were examined."""
+        self._send_programs()
         records = self._first_tasks()
         count, workers = len(records), self._workers.items()
         self._appetite = {w: self._idle_cores(worker) for w, worker in workers}
@@ -75,6 +85,18 @@ class Round:
         first, rest = self._split_by_turns(records)
         self._assign(self._assign(first) + rest)
         return count
+
+    def _send_programs(self) -> None:
+        """Order the packs of the next jobs for the workers that should join them."""
+        scheduler, transfers = self._scheduler, self._transfers
+        for record in first_with_packs(scheduler):
+            for worker in self._workers.values():
+                pairing = Pairing(scheduler, worker, record, self._now)
+                packs = absent_packs(pairing)
+                if packs and PROGRAMS.forbids(pairing) and pairing.passes(FOR_LATER):
+                    for pack in packs:
+                        if transfers.may_receive(worker, pack.digest, Urgency.FEED):
+                            transfers.start(pack, worker, Urgency.FEED)
 
     def _split_by_turns(
         self, records: list[Record]
@@ -109,7 +131,9 @@ class Round:
                 files = scheduler.inputs.bulky[record.key]
                 if not all(scheduler.is_available(file.digest) for file in files):
                     scheduler.place(record)  # It leaves its line until they are back.
-                elif any(scheduler.fits(worker, record) for worker in workers):
+                elif len(scheduler.workers) > 1 and any(
+                    scheduler.fits(worker, record) for worker in workers
+                ):
                     records.append(record)
             if len(records) >= SCAN:
                 break
@@ -188,17 +212,14 @@ class Round:
 
     def _takers(self, task: Candidate) -> list[Worker]:
         """Return the workers that lack the least of a task, the hungriest first."""
-        paces, may_receive = (
-            self._scheduler.speeds.paces(self._now),
-            self._transfers.may_receive,
-        )
+        speed_of, may_receive = self._scheduler.speed_of, self._transfers.may_receive
         hungry = sorted(
             (self._workers[writer] for writer in self._appetite),
             key=lambda w: (
                 -task.held.get(w.writer, 0),
                 -self._appetite[w.writer] / max(w.cores, 1),
                 bool(w.clairvoyant),  # A comrade's copy is also a second copy.
-                paces.get(w.name, 1.0),
+                -speed_of(w, self._now),
             ),
         )
         takers: list[Worker] = []

@@ -24,8 +24,9 @@ from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
 from cluster.scheduling.eligibility import FAVOUR, FIT, HISTORY, INPUTS, OPEN, ROOM
+from cluster.scheduling.outlook import FASTER
 from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.scheduler import FASTER, Scheduler
+from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.speeds import JOBS_MAX, SHORTEST_S, Samples, job_of
 from conditions import ConditionKind
 from records.compat import NamedTuple
@@ -127,7 +128,7 @@ class Races:
         return not any(scheduler.fits(worker, r) for r in scheduler.next_in_line())
 
     def _pace(self, node: str) -> float:
-        return self._scheduler.speeds.paces(self._owner.now).get(node, 1.0)
+        return self._scheduler.speeds.pace(node, self._owner.now)
 
     def _originals(self) -> Iterator[Original]:
         """Yield the runs that may get a copy, and schedule the next look at them."""

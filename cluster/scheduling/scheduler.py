@@ -10,7 +10,7 @@ The policy:
    lacks only counted resources, only those are kept.
 2. A task with large inputs goes only to a worker that has them. Among such tasks a
    worker prefers one that few others have, so that no transfer is wasted.
-3. A slow worker gets no task while faster ones would finish all waiting tasks sooner.
+3. A slow or cold worker gets no task while others would finish sooner (end_times.py).
 4. During a partition each side starts with its own share of the tasks.
 5. A task that a worker refused is not offered to it for 1 s, then 2 s, and so on.
 6. A task that failed goes to a worker where it has not failed, if there is one.
@@ -28,23 +28,24 @@ from typing import Callable, Iterator, Mapping
 
 from cluster.contents.inventory import Inventory
 from cluster.frames import Ballot, Facts
+from cluster.owner import NEVER
 from cluster.scheduling.backlog import SCAN, Backlog, Matcher
 from cluster.scheduling.capacity import Refusal, Runs, Worker
 from cluster.scheduling.eligibility import (
-    FAVOUR,
     FIT,
     HISTORY,
     INPUTS,
-    OPEN,
+    PROGRAMS,
     ROOM,
     SPACE,
     SPEED,
     UNITS,
     asks_of,
 )
+from cluster.scheduling.end_times import EndTimes
 from cluster.scheduling.lines import Party, TaskLine, job_for_turns
 from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.speeds import Speeds, job_of
+from cluster.scheduling.speeds import Speeds
 from records.ended import CauseKind, was_returned
 from records.keys import run_order
 from records.record import (
@@ -67,12 +68,9 @@ STREAK, DOUBT_S = 5, 10.0  # after so many failures in a row: one task each 10 s
 LOSSES_MAX = 5  # attempts that lost their worker before a task is given up, as in Slurm
 RUNS_MOST = 300  # of one task; each refusal adds one
 CHOICES = 64  # tasks with their inputs at hand, among which a worker chooses
-FASTER = 1.25  # smaller differences in speed are ignored
-OVERDUE = 3.0  # a run that takes this many times the usual may never end ...
-OVERDUE_S = 600.0  # ... or this long, if no task like it has finished yet
 
-FOR_A_GRANT = (*FIT, *HISTORY, *ROOM, SPEED)  # `_at_hand` has seen to the inputs
-FOR_A_RIVAL = (*OPEN, *FAVOUR, INPUTS, *FIT, *HISTORY)  # a faster worker, maybe busy
+# `_candidates` has seen to the inputs.
+FOR_A_GRANT = (*FIT, *HISTORY, *ROOM, SPEED, PROGRAMS)
 
 
 class Scheduler(Backlog):
@@ -82,10 +80,10 @@ class Scheduler(Backlog):
         super().__init__(queue, search, inventory)
         self.runs: dict[str, Runs] = {}  # by writer, even of absent workers
         self.speeds = Speeds()
+        self.end_times = EndTimes(self)
         self.passed: dict[str, float] = {}  # task -> since when others pass it
         self.last_pilot: Worker | None = None  # the next one will have its software
         self._by_lasting_id: dict[str, Worker] = {}
-        self._granted_at: dict[str, float] = {}  # live run -> when it was first seen
         self._grants = 0  # counts run keys (D8)
 
     # --- following the queue and the nodes --------------------------------------------
@@ -103,13 +101,12 @@ class Scheduler(Backlog):
                 if worker is not None and run_key not in runs:
                     worker.fresh.add(run_key)
                 runs[run_key] = record
-                self._granted_at.setdefault(run_key, now)
             elif runs.pop(run_key, None) is not None:
-                self._granted_at.pop(run_key, None)
                 if worker is not None:
                     worker.fresh.discard(run_key)
                     self._on_run_over(worker, record, run, now)
         self.follow(record, old, new)
+        self.end_times.on_change(record, old, new, now)
         if new is not State.WAITING and (old is State.WAITING or new not in UNFINISHED):
             self._forget_waiting(record)
 
@@ -126,8 +123,7 @@ class Scheduler(Backlog):
                 self._refuse(refuser, record.key, run.detail.get("why", ""), now)
         elif run.is_good:
             worker.failed = 0
-            if "cold" not in run.detail:
-                self.speeds.learn(record, worker.name, run.detail.get("took", 0.0), now)
+            self.speeds.learn(record, worker.name, run.detail, now)
         elif run.phase is Phase.ENDED and record.state is not State.DELETED:
             is_own_failure = run.detail.get("exit") == record.needs.own_failure
             worker.failed = 0 if is_own_failure else worker.failed + 1
@@ -172,6 +168,7 @@ class Scheduler(Backlog):
             worker.machine.append(worker)
         self._by_lasting_id = {w.lasting_id: w for w in self.workers.values()}
         self.traces.hear([facts for facts, _ in present.values()])
+        self.speeds.know({w.name: w.processor for w in self.workers.values()})
         self._on_workers(has_newcomer)
 
     # --- picking ----------------------------------------------------------------------
@@ -268,14 +265,8 @@ class Scheduler(Backlog):
         is_own = shape.demands and shape.demands.node == worker.lasting_id
         if is_doubted and not is_own:
             return None
-        candidates: Iterator[Record] = islice(line.lane_by_lane(), SCAN)
-        if shape.is_bulky:
-            first = Pairing(self, worker, line.first, now)
-            rule = first.first_against(FIT)
-            if rule is not None and rule.covers_line(first):
-                return None
-            candidates = self._at_hand(worker, line, now)
-        for record in candidates:
+        held: set[str] = set()  # jobs
+        for record in self._candidates(worker, line, held, now):
             pairing = Pairing(self, worker, record, now)
             rule = pairing.first_against(FOR_A_GRANT)
             if rule is None:
@@ -286,9 +277,27 @@ class Scheduler(Backlog):
                 self._be_patient(worker, record, now)
                 if worker.kept_for == record.key:
                     break
-            if rule.covers_line(pairing):
+            if rule.covers_job:
+                held.add(job_for_turns(record))
+            if rule.covers_line(pairing) or len(held) == len(line.open):
                 break
         return None
+
+    def _candidates(
+        self, worker: Worker, line: TaskLine, held: set[str], now: float
+    ) -> Iterator[Record]:
+        """Yield tasks of a line whose inputs a worker has, but none of `held` jobs."""
+        for record in self.end_times.scouts_for(worker, line.first, now):
+            if not INPUTS.forbids(Pairing(self, worker, record, now)):
+                yield record
+        if not line.shape.is_bulky:
+            yield from islice(line.lane_by_lane(held), SCAN)
+            return
+        first = Pairing(self, worker, line.first, now)
+        rule = first.first_against(FIT)
+        if rule is None or not rule.covers_line(first):
+            at_hand = self._at_hand(worker, line, now)
+            yield from (each for each in at_hand if job_for_turns(each) not in held)
 
     def _at_hand(self, worker: Worker, line: TaskLine, now: float) -> Iterator[Record]:
         """Yield tasks whose inputs a worker has: job by job, the least copied first."""
@@ -390,49 +399,19 @@ class Scheduler(Backlog):
 
     def speed_of(self, worker: Worker, now: float) -> float:
         """Return the speed of one of a worker's cores. Only ratios have a meaning."""
-        return 1 / self.speeds.paces(now).get(worker.name, 1.0)
+        return 1 / self.speeds.pace(worker.name, now)
 
     def needs_safety(self, record: Record, now: float) -> bool:
         """Return whether a task's job is worth preparing for its caller's absence."""
-        return bool(record.label)
+        return self.end_times.needs_safety(record, now)
 
-    def is_outpaced(self, worker: Worker, record: Record, now: float) -> bool:
-        """Return whether faster workers can finish all waiting tasks sooner.
+    def is_outpaced(self, pairing: Pairing, is_hopeful: bool = False) -> bool:
+        """Return whether a job ends sooner if a worker does not start a task now."""
+        return self.end_times.is_outpaced(pairing, is_hopeful)
 
-        The comparison is with this worker starting `record` now. It is in multiples of
-        that task's duration, which therefore need not be known.
-        """
-        paces = self.speeds.paces(now)
-        if not paces:
-            return False
-        capacity = 0
-        for other in self.workers.values():
-            ratio = paces.get(worker.name, 1.0) / paces.get(other.name, 1.0)
-            rival = Pairing(self, other, record, now)
-            if ratio >= FASTER and rival.passes(FOR_A_RIVAL):
-                idle, busy = self._slots_for(other, record, now)
-                capacity += idle * int(ratio) + busy * (int(ratio) - 1)
-        return self.lines.count <= capacity and capacity > 0
-
-    def _slots_for(self, worker: Worker, record: Record, now: float) -> tuple[int, int]:
-        """Count a worker's idle slots for a task, and those busy with tasks like it."""
-        idle = 0
-        if not worker.is_full() and Pairing(self, worker, record, now).passes(ROOM):
-            room, needs = worker.free(), record.needs
-            idle = 1 if record.is_alone() else room.cores // needs.cores
-            reserved = self.peaks.reserved(record)
-            if reserved:
-                idle = min(idle, max(room.memory // reserved, 1))
-            for name, count in needs.resources:
-                idle = min(idle, worker.free_units(name) // count)
-        typical = self.speeds.expected_s(record, worker.name)
-        oldest = now - (OVERDUE_S if typical is None else OVERDUE * typical)
-        job = job_of(record)
-        busy = sum(
-            job_of(task) == job and self._granted_at.get(run_key, now) > oldest
-            for run_key, task in worker.runs.items()
-        )
-        return idle, busy
+    def awaits_programs(self, pairing: Pairing) -> bool:
+        """Return whether a worker should get a job's programs before any task."""
+        return self.end_times.awaits_programs(pairing)
 
     # --- what a leader decides --------------------------------------------------------
 
@@ -442,6 +421,7 @@ class Scheduler(Backlog):
         """Declare the runs of gone workers lost; grant tasks, to the idlest first."""
         for writer in [w for w, runs in self.runs.items() if runs and is_gone(w)]:
             self.lose(writer)
+        self.end_times.review_at = NEVER
         free = list(self.workers.values()) if self.ready else []
         while free and self.ready:
             free = [worker for worker in free if not worker.is_full()]

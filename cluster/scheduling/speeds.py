@@ -1,37 +1,64 @@
-"""How fast each node is, learned from the tasks that it has finished. Pure (D6).
+"""How fast each node is, and how long a job's tasks take. Pure (D6).
 
-Only tasks of the same job are compared. The model is
+A node's *pace* is the time that it takes, relative to others. At first it follows from
+its processor, for the part of a task that computes. Finished tasks then correct it:
 
-    log(seconds) = the job's size + the node's slowness + noise
+    log(seconds / the pace of the processor) = the job's size + the node's slowness
 
-fitted by weighted least squares. A job whose tasks vary widely on one and the same node
-says little about nodes, and weighs little. Each job weighs half as much as the next,
-and without evidence a node counts as average.
+is fitted by weighted least squares. A job whose tasks vary widely on one and the same
+node says little about nodes, and weighs little. Each job weighs half as much as the
+next. Jobs that compute and jobs that wait are fitted separately.
 """
 
 from __future__ import annotations
 
+import json
 import re
+from contextlib import suppress
+from enum import Enum, auto
 from math import exp, log
+from typing import Iterable, Mapping
 
-from records.record import Record
+from cluster.frames import Processor
+from records.checks import mapping, real, sequence, string
+from records.keys import hash64
+from records.record import Detail, Record
 
-SHORTEST_S = 0.25  # a shorter run measures mostly the cost of starting it
+SHORTEST_S = 0.25  # jobs with only shorter runs measure mostly the cost of starting
+START_S = 0.01  # that cost, of each run
 SAMPLES_MIN = 2  # of one job on one node; a single one may just be a long task
-JOBS_MAX = 32  # that are remembered
+JOBS_MAX, STORED_MAX = 32, 8  # that are remembered; across a restart
 MEMORY_S = 6 * 3600.0  # after this a job is forgotten, so a slow node is tried again
 REFIT_S = 0.25  # the model is fitted at most this often
 ROUNDS = 12  # of alternating between sizes and slownesses
 NOISE = 0.25  # the variance assumed for a job until its tasks show theirs
 WEIGHT_MAX = 100.0  # no job measures a node to better than 10%
 PRIOR_WEIGHT = 2.0  # nodes are assumed to differ by a factor of about 2
+TIMING_ERROR = 3.0  # the most by which other load is taken to slow the fixed work
+HALF = 0.5  # a run that waits for more of its time "mostly" waits
 
-_DIGITS = re.compile("[0-9]+")
+_DIGITS, _WORD = re.compile("[0-9]+"), re.compile(r"[^\W_]+")
+USUAL_PROCESSOR = Processor()
 
 
 def job_of(record: Record) -> str:
     """Return what comparable tasks share: a label, or the command without numbers."""
     return record.label or _DIGITS.sub("", record.command[:200])
+
+
+def _line_of(record: Record) -> str:
+    """Return what the jobs of one command line share, whatever their values."""
+    own = set(_WORD.findall(record.value[:200]))
+    words = [word for word in _WORD.findall(record.command[:1000]) if word not in own]
+    return str(hash64(" ".join(words)))
+
+
+class Evidence(Enum):
+    """The jobs from which paces are fitted."""
+
+    COMPUTING = auto()
+    WAITING = auto()
+    ALL = auto()  # and nothing is assumed about the processors
 
 
 class Samples:
@@ -40,6 +67,7 @@ class Samples:
     def __init__(self) -> None:
         self.count = 0
         self.mean = self.squares = 0.0  # squares: of the deviations from the mean
+        self.processor_pace = 1.0  # of the node, when it ran them
 
     def add(self, value: float) -> None:
         """Add a value, by Welford's method."""
@@ -52,79 +80,199 @@ class Samples:
 class JobSpeeds:
     """What one job has shown."""
 
-    def __init__(self) -> None:
+    def __init__(self, line: str) -> None:
+        self.line = line
         self.nodes: dict[str, Samples] = {}  # by name
         self.updated = 0.0
+        # Sums over its runs; the first is for a processor whose pace is 1.
+        self.computing_s = self.waiting_s = self.result_bytes = 0.0
 
-    def weights(self) -> dict[str, float]:
-        """Return the weight of each node's mean; nothing if no two can be compared."""
+    @property
+    def count(self) -> int:
+        """How many runs have been measured."""
+        return sum([samples.count for samples in self.nodes.values()])
+
+    @property
+    def computing(self) -> float:
+        """The share of a task's time that depends on the processor."""
+        return self.computing_s / (self.computing_s + self.waiting_s)
+
+    @property
+    def kind(self) -> Evidence:
+        """The jobs with which it is compared."""
+        return Evidence.COMPUTING if self.computing >= HALF else Evidence.WAITING
+
+    def pace_with(self, processor_pace: float) -> float:
+        """Return the pace of its tasks on a processor."""
+        return 1 + self.computing * (processor_pace - 1)
+
+    def rows(self, kind: Evidence) -> dict[str, tuple[float, float]]:
+        """Return each node's weight and mean; nothing if no two can be compared."""
         nodes = {name: s for name, s in self.nodes.items() if s.count >= SAMPLES_MIN}
-        if len(nodes) < 2:
+        if len(nodes) < 2 or kind not in (self.kind, Evidence.ALL):
+            return {}
+        if max(samples.mean for samples in nodes.values()) < log(SHORTEST_S):
             return {}
         squares = NOISE + sum(samples.squares for samples in nodes.values())
         variance = squares / (1 + sum(samples.count - 1 for samples in nodes.values()))
-        return {name: min(s.count / variance, WEIGHT_MAX) for name, s in nodes.items()}
+        rows = {}
+        for name, each in nodes.items():
+            pace = 1.0 if kind is Evidence.ALL else self.pace_with(each.processor_pace)
+            rows[name] = min(each.count / variance, WEIGHT_MAX), each.mean - log(pace)
+        return rows
+
+    def as_row(self) -> list[object]:
+        """Return what `from_row` reads."""
+        nodes = {
+            name: (each.count, each.mean, each.squares, each.processor_pace)
+            for name, each in self.nodes.items()
+        }
+        return [self.line, nodes, self.computing_s, self.waiting_s, self.result_bytes]
+
+    @classmethod
+    def from_row(cls, row: object) -> JobSpeeds:
+        """Read a stored job. Raises ValueError."""
+        line, nodes, *sums = sequence(row)
+        job = cls(string(line))
+        job.computing_s, job.waiting_s, job.result_bytes = map(real, sums)
+        for name, figures in mapping(nodes).items():
+            each = job.nodes[name] = Samples()
+            count, each.mean, each.squares, each.processor_pace = map(
+                real, sequence(figures)
+            )
+            each.count = int(count)
+        return job
 
 
 class Speeds:
-    """The relative slowness of all nodes, by name."""
+    """The paces of all nodes, by name."""
 
     def __init__(self) -> None:
         self._jobs: dict[str, JobSpeeds] = {}  # the most recently updated last
-        self._paces: dict[str, float] = {}
+        self._processors: dict[str, Processor] = {}
+        self._fits: dict[Evidence, dict[str, float]] = {}
         self._fitted = -MEMORY_S
-        self._has_news = False
+        self._has_news = self._is_unstored = False
 
-    def learn(self, record: Record, node: str, seconds: float, now: float) -> None:
-        """Take the duration of a successful run."""
-        if seconds < SHORTEST_S:
+    def know(self, processors: Mapping[str, Processor]) -> None:
+        """Learn the nodes' processors. Of one model, the best timing is the truest."""
+        best: dict[str, float] = {}
+        self._processors = dict(processors)
+        for name, each in sorted(processors.items(), key=lambda item: item[1].pace):
+            pace = best.setdefault(each.model, each.pace)
+            if each.model and each.pace < TIMING_ERROR * pace:
+                self._processors[name] = each._replace(pace=pace)
+
+    def learn(self, record: Record, node: str, detail: Detail, now: float) -> None:
+        """Take the figures of a successful run."""
+        took_s, waited_s = detail.get("took", 0.0), detail.get("waited", 0.0)
+        if not 0 <= waited_s <= HALF * took_s:
             return
-        name = job_of(record)
-        job = self._jobs[name] = self._jobs.pop(name, JobSpeeds())
-        job.nodes.setdefault(node, Samples()).add(log(seconds))
+        name, seconds = job_of(record), took_s - waited_s
+        job = self._jobs.pop(name, None) or JobSpeeds(_line_of(record))
+        self._jobs[name] = job
+        samples = job.nodes.setdefault(node, Samples())
+        samples.processor_pace = pace = self.processor_pace(node)
+        samples.add(log(seconds + START_S * pace))
+        cores = self._processors.get(node, USUAL_PROCESSOR).share * record.needs.cores
+        busy_s = (
+            min(abs(detail["cpu"]) / cores, seconds) if "cpu" in detail else seconds
+        )
+        job.computing_s += busy_s / pace + START_S
+        job.waiting_s += seconds - busy_s
+        job.result_bytes += sum([file.size for file in detail.get("large", ())])
         job.updated, self._has_news = now, True
+        self._is_unstored |= len(job.nodes) > 1
         if len(self._jobs) > JOBS_MAX:  # Single runs must not displace a useful job.
-            useless = (
-                n for n, j in self._jobs.items() if j is not job and not j.weights()
-            )
-            del self._jobs[next(useless, next(iter(self._jobs)))]
+            others = list(self._jobs.items())[:-1]
+            useless = (n for n, other in others if not other.rows(Evidence.ALL))
+            del self._jobs[next(useless, others[0][0])]
 
-    def paces(self, now: float) -> dict[str, float]:
-        """Return how long nodes take, relative to each other; a missing one takes 1."""
+    # --- across restarts --------------------------------------------------------------
+
+    def entry_to_store(self) -> str:
+        """Return what `resume` reads; '' if nothing has been learned about nodes."""
+        if not self._is_unstored:
+            return ""
+        self._is_unstored = False
+        useful = (job for job in self._jobs.values() if job.rows(Evidence.ALL))
+        rows = [job.as_row() for job in useful]
+        return json.dumps(rows[-STORED_MAX:]) if rows else ""
+
+    def resume(self, entry: str, now: float) -> None:
+        """Take what an earlier process has stored, as far as that can be read."""
+        with suppress(ValueError):
+            for number, row in enumerate(sequence(json.loads(entry))):
+                job = self._jobs[str(number)] = JobSpeeds.from_row(row)
+                job.updated, self._has_news = now, True
+
+    # --- estimates --------------------------------------------------------------------
+
+    def processor_pace(self, node: str) -> float:
+        """Return the pace of a node's processor, within its quota."""
+        processor = self._processors.get(node, USUAL_PROCESSOR)
+        return processor.pace / processor.share
+
+    def paces(self, now: float, kind: Evidence = Evidence.ALL) -> dict[str, float]:
+        """Return the fitted factor of each node; that of a missing one is 1."""
         if now - self._fitted >= (REFIT_S if self._has_news else MEMORY_S / 10):
-            self._fitted, self._has_news = now, False
+            self._fitted, self._has_news, self._fits = now, False, {}
             jobs = self._jobs.items()
             self._jobs = {n: job for n, job in jobs if now - job.updated < MEMORY_S}
-            self._paces = {name: exp(value) for name, value in self._fit().items()}
-        return self._paces
+        if kind not in self._fits:
+            newest_first = reversed(list(self._jobs.values()))
+            self._fits[kind] = _fit(job.rows(kind) for job in newest_first)
+        return self._fits[kind]
 
-    def _fit(self) -> dict[str, float]:
-        # Of each job, newest first: node -> weight, mean.
-        evidence: list[dict[str, tuple[float, float]]] = []
-        for job in reversed(list(self._jobs.values())):
-            decay, weights = 0.5 ** len(evidence), job.weights().items()
-            if weights:
-                evidence.append({n: (w * decay, job.nodes[n].mean) for n, w in weights})
-        slowness = {node: 0.0 for rows in evidence for node in rows}
-        for _ in range(ROUNDS):
-            sums = dict.fromkeys(slowness, 0.0)
-            totals = dict.fromkeys(slowness, PRIOR_WEIGHT)
-            for rows in evidence:
-                size = sum(w * (mean - slowness[n]) for n, (w, mean) in rows.items())
-                size /= sum(weight for weight, _ in rows.values())
-                for node, (weight, mean) in rows.items():
-                    sums[node] += weight * (mean - size)
-                    totals[node] += weight
-            slowness = {node: sums[node] / totals[node] for node in slowness}
-        return slowness
+    def pace(self, node: str, now: float, job: JobSpeeds | None = None) -> float:
+        """Return a node's pace for a job. An unknown one is taken to compute."""
+        processor_pace = self.processor_pace(node)
+        if job is None:
+            fit = self.paces(now, Evidence.COMPUTING)
+            fit = fit or self.paces(now, Evidence.WAITING)
+            return processor_pace * fit.get(node, 1.0)
+        return job.pace_with(processor_pace) * self.paces(now, job.kind).get(node, 1.0)
+
+    def own(self, record: Record) -> JobSpeeds | None:
+        """Return what a task's own job has shown."""
+        return self._jobs.get(job_of(record))
+
+    def earlier(self, record: Record) -> list[JobSpeeds]:
+        """Return the jobs of a task's command line, the latest last."""
+        line = _line_of(record)
+        return [job for job in self._jobs.values() if job.line == line]
+
+    def size_s(self, job: JobSpeeds, now: float) -> float:
+        """Return how long a task of a job takes at a pace of 1."""
+        fit, nodes = self.paces(now, job.kind), job.nodes.items()
+        tasks = sum([each.count * fit.get(name, 1.0) for name, each in nodes])
+        return (job.computing_s + job.waiting_s) / tasks
 
     def expected_s(self, record: Record, node: str) -> float | None:
         """Return how long a task should take on a node; None if no like one has run."""
-        job = self._jobs.get(job_of(record))
+        job = self.own(record)
         if job is None:
             return None
         if node in job.nodes:
             return exp(job.nodes[node].mean)
-        other = max(job.nodes, key=lambda name: job.nodes[name].count)
-        ratio = self._paces.get(node, 1.0) / self._paces.get(other, 1.0)
-        return exp(job.nodes[other].mean) * ratio
+        return self.size_s(job, self._fitted) * self.pace(node, self._fitted, job)
+
+
+def _fit(jobs: Iterable[dict[str, tuple[float, float]]]) -> dict[str, float]:
+    """Return the nodes' factors, from the `rows` of some jobs, newest first."""
+    evidence = [
+        {node: (weight * 0.5**age, mean) for node, (weight, mean) in rows.items()}
+        for age, rows in enumerate(filter(None, jobs))
+    ]
+    slowness = {node: 0.0 for rows in evidence for node in rows}
+    for _ in range(ROUNDS):
+        sums = dict.fromkeys(slowness, 0.0)
+        totals = dict.fromkeys(slowness, PRIOR_WEIGHT)
+        for rows in evidence:
+            size = sum(w * (mean - slowness[n]) for n, (w, mean) in rows.items())
+            size /= sum(weight for weight, _ in rows.values())
+            for node, (weight, mean) in rows.items():
+                sums[node] += weight * (mean - size)
+                totals[node] += weight
+        slowness = {node: sums[node] / totals[node] for node in slowness}
+    return {node: exp(value) for node, value in slowness.items()}

@@ -99,4 +99,6 @@ class Pausing:
 
     def on_release(self, fields: Fields) -> None:
         """Handle a RELEASE frame from the clairvoyant."""
-        self.release([string(run_key) for run_key in sequence(fields["runs"])])
+        run_keys = [string(run_key) for run_key in sequence(fields["runs"])]
+        self._executor.take_back(run_keys)
+        self.release(run_keys)

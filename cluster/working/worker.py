@@ -26,12 +26,12 @@ from __future__ import annotations
 from typing import Callable, Iterable, Mapping, Sequence
 
 from cluster.effects import Check, Kill, Start, Want
-from cluster.frames import Offer, clipped
+from cluster.frames import Offer, Processor, clipped
 from cluster.owner import Owner
 from cluster.scheduling.verdicts import verdict_on
 from conditions import Condition
 from records.compat import NamedTuple
-from records.ended import DELETED, HANDED_BACK, OUT_OF_MEMORY, Ended
+from records.ended import DELETED, HANDED_BACK, OUT_OF_MEMORY, TAKEN_BACK, Ended
 from records.keys import run_order
 from records.needs import File
 from records.record import LIVING, Detail, Phase, Record, State
@@ -81,6 +81,7 @@ class Identity(NamedTuple):
     viewless: str = "it has no views"
     site: str = ""
     resources: Mapping[str, int] = {}
+    processor: Processor = Processor()
 
 
 class RunKeeper:
@@ -101,35 +102,7 @@ class RunKeeper:
         self._queue, self._is_shared, self._owner = queue, is_shared, owner
         self.writer, self.files = me.writer, files
         self.given_tags = clipped(me.tags)  # all but its architecture
-        self.offer = Offer(
-            name=me.name,
-            address=me.address,
-            version=me.version,
-            cores=me.cores,
-            memory=me.memory,
-            free_memory=None,
-            free_disk=0,
-            holds=[],
-            meets={},
-            tags=_with_architecture(self.given_tags, me.architecture),
-            awaits=[],
-            draining=False,
-            paused="",
-            lease=0,
-            stuck="",
-            whole=me.is_whole,
-            lasting_id=me.lasting_id or me.node_id,
-            architecture=me.architecture,
-            system=me.system,
-            user=me.user,
-            viewless=me.viewless,
-            site=me.site,
-            packs={},
-            traces=[],
-            resources=me.resources,
-            fetching=[],
-            fetched=0,
-        )
+        self.offer = _first_offer(me, self.given_tags)
         self.mine: dict[str, str] = {}  # what runs here: run key -> task key
         self.killed: dict[str, str] = {}  # runs that are being stopped -> why
         self.term = 0  # grants of lower terms are stale
@@ -281,6 +254,12 @@ class RunKeeper:
             self.killed[run_key] = earlier or why
             self._owner.emit(Kill(run_key, why, grace_s))
 
+    def take_back(self, run_keys: Iterable[str]) -> None:
+        """Requeue those of these runs that have still done little but wait."""
+        for run_key in run_keys:
+            if run_key in self.mine and run_key in self.offer["waits"]:
+                self.kill(run_key, TAKEN_BACK, 0.0)
+
     def stop(self) -> None:
         """Hand back all runs, and take no more."""
         self.is_stopping = self.offer["draining"] = True
@@ -336,6 +315,44 @@ class RunKeeper:
         record = self._queue.records.get(key)
         if record is not None and run_key in record.runs:
             self._queue.advance(key, run_key, phase, **detail)
+
+
+def _first_offer(me: Identity, tags: list[str]) -> Offer:
+    return Offer(
+        name=me.name,
+        address=me.address,
+        version=me.version,
+        cores=me.cores,
+        memory=me.memory,
+        free_memory=None,
+        free_disk=0,
+        holds=[],
+        meets={},
+        tags=_with_architecture(tags, me.architecture),
+        awaits=[],
+        draining=False,
+        paused="",
+        lease=0,
+        stuck="",
+        whole=me.is_whole,
+        lasting_id=me.lasting_id or me.node_id,
+        architecture=me.architecture,
+        system=me.system,
+        user=me.user,
+        viewless=me.viewless,
+        site=me.site,
+        packs={},
+        traces=[],
+        resources=me.resources,
+        fetching=[],
+        fetched=0,
+        waits={},
+        resting=[],
+        securing=False,
+        processor=me.processor,
+        round_trip=0.0,
+        rates={},
+    )
 
 
 def _with_architecture(tags: list[str], architecture: str) -> list[str]:

@@ -53,6 +53,7 @@ WINDOW_MEMORY_S = 10.0  # how long a window that was reached is trusted
 BURST_BYTES_MIN, BURST_S_MIN = 256 << 10, 0.05
 USUAL_BYTES_S = 11.9e6  # 100 Mbit/s, for a link that has not been timed
 SPEED_MEMORY_S = 30.0  # how long the best speed is trusted
+PROOF_MEMORY_S = 600.0  # the same for placing tasks; then a slow link is tried again
 SPEEDS_MAX = 1000  # nodes; a ghost has a new id at each start
 TIMING_S = 1.0  # a link that was timed longer ago is worth timing again
 SERVER_WAIT_S = 3600.0  # the opener says when it gives up, if it can
@@ -99,9 +100,17 @@ class LinkSpeed:
     def __init__(self) -> None:
         self.bytes_s = USUAL_BYTES_S
         self.timed_at = self._best_at = -NEVER
+        self._proven = ByteMark(0, -NEVER)  # the best of the bursts that were long
+
+    @property
+    def proven_bytes_s(self) -> int:
+        """A figure that a node's slow answer has not distorted, or 0."""
+        return self._proven.size if clock() < self._proven.at + PROOF_MEMORY_S else 0
 
     def note(self, size: int, seconds: float) -> None:
         """Take the time in which a burst was read."""
+        if size >= BURST_BYTES_MIN and size > seconds * self.proven_bytes_s and seconds:
+            self._proven = ByteMark(int(size / seconds), clock())
         if seconds > 0 and (size >= BURST_BYTES_MIN or seconds >= BURST_S_MIN):
             now = self.timed_at = clock()
             if size / seconds > self.bytes_s or now > self._best_at + SPEED_MEMORY_S:
@@ -246,6 +255,7 @@ class Stream:
 
     def _on_data(self, body: bytes, is_last: bool) -> None:
         self._received += len(body)
+        Streams.received_bytes += len(body)
         if body:
             self._unread.append(body)
         if is_last:
@@ -330,6 +340,8 @@ def _gather(pieces: Iterator[bytes]) -> bytes:
 
 class Streams:
     """All streams of a node, and those that pass through it."""
+
+    received_bytes = 0  # by this process, including a ghost's direct links
 
     def __init__(
         self, me: str, loop: Loop, links: Mapping[str, net.Link], router: StreamHost

@@ -48,6 +48,7 @@ class Execution:
         self.is_gone = False
         self.has_cut_consumers = False  # their time was up
         self.cpu_s = 0.0
+        self.sampled_s = 0.0  # how long it had run at its latest sample
         self.peak_bytes = self.memory_bytes = 0
         self.timeout_s = 0.0  # 0: none
         self.linger_s = 0.0  # how long processes may go on after bash has succeeded
@@ -149,6 +150,7 @@ class Execution:
         """Record a measurement; the kernel's own peak covers one process only."""
         self.memory_bytes = memory_bytes
         self.peak_bytes = max(self.peak_bytes, memory_bytes)
+        self.sampled_s = self.running_s
         self.cpu_s = max(self.cpu_s, sum(process.cpu_s for process in processes))
 
     # --- stopping ---------------------------------------------------------------------

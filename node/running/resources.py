@@ -43,12 +43,20 @@ def oom_kills() -> int:
     return sum(read_numbers(VMSTAT, "oom_kill"))
 
 
-def measure() -> Resources:
-    """Measure this machine now."""
-    cores = len(os.sched_getaffinity(0))
+def quota_cores() -> float:
+    """Return how many cores the quotas of this process's cgroups are worth."""
+    cores = float("inf")
     for group in _cgroups("cpu"):
         for quota_us in _either(group, "cpu.max", "cpu.cfs_quota_us"):
-            cores = min(cores, max(quota_us // CPU_PERIOD_US, 1))
+            periods_us = read_numbers(f"{group}/cpu.max", r"\d+ ")
+            periods_us += read_numbers(f"{group}/cpu.cfs_period_us")
+            cores = min(cores, quota_us / max(periods_us, default=CPU_PERIOD_US))
+    return cores
+
+
+def measure() -> Resources:
+    """Measure this machine now."""
+    cores = max(int(min(len(os.sched_getaffinity(0)), quota_cores())), 1)
 
     memory = read_numbers("/proc/meminfo", "MemTotal")[0] << 10
     available_kib = read_numbers("/proc/meminfo", "MemAvailable")

@@ -22,7 +22,7 @@ LINKS = "wired", "wifi"
 SUM = "awk 'BEGIN { for (i = 0; i < STEPS; i++) s += i % 7; print ARGV[1], s }' {}"
 SUM_IN_R = "Rscript -e 's <- 0; for (i in 1:STEPS) s <- s + i %% 7; print(s)' {}"
 PHOTOS = """
-convert -size 400x300 -seed 1 plasma: -resize 2400x1800 model.jpg
+convert -size 400x300 -seed 1 plasma: -resize 1600x1200 model.jpg
 for n in $(seq 60); do { cat model.jpg; echo $n; } >p$n.jpg; done
 rm model.jpg
 """

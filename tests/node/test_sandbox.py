@@ -376,7 +376,7 @@ def test_storing_a_large_output_delays_no_other_task(box, monkeypatch):
     release = threading.Event()
     box.contents.adopt = lambda _: release.wait() and "digest"
     large = box.start("head -c 100000 /dev/zero")
-    box.until(lambda: large not in box.sandbox._runs)
+    box.until(lambda: large not in box.sandbox.runs)
     for command in ("echo fine", "sleep 1.1; echo fine"):
         box.sandbox.disks.expire()
         assert box.out(command) == "fine\n"

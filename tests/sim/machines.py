@@ -13,6 +13,7 @@ from pathlib import Path
 from cluster.attachment import Attachment
 from cluster.core import Core
 from cluster.effects import Persist, Send
+from cluster.frames import Processor
 from cluster.ghostcore import GhostCore
 from cluster.working import worker
 from ghost import FORMER_MAX
@@ -114,6 +115,7 @@ class Machine:
         self.wall_error = 0.0
         self.cores, self.tags = 2, ["tag " + name]
         self.pace = 1.0  # its tasks take this many times as long
+        self.processor = Processor()  # as its node has timed it
         self.bandwidth, self.capacity = RATE, DISK  # of its link and of its store
         self.refusal = 0.0  # how often the sandbox refuses a run
         self.wanted = ""  # the argument of ghost.py
@@ -125,7 +127,7 @@ class Machine:
     def software(self):
         """Return the fields of Identity that say how tasks can run here."""
         fields = {"system": self.system, "architecture": self.architecture}
-        fields["resources"] = self.resources
+        fields.update(resources=self.resources, processor=self.processor)
         return dict(fields, viewless=self.viewless, site=self.name)
 
     def tag_names(self):
@@ -439,7 +441,8 @@ class Worker(Process, Store, Views):
         is_old = host.system == OLD and not way_of(grant).has_callers_programs
         is_too_old = "new" in bad and is_old
         code = 1 if host.name in bad or is_too_old else int(code)
-        took = float(seconds) * host.pace
+        took = float(seconds) * (1 if "sleeps" in bad else host.pace)
+        took += world.waits.get(effect.run, 0.0)
         end = effect.run, code, "", took, effect.record
         world.after(0.03 + took, self._end_unless_frozen, self._frozen_for(), end)
 
@@ -492,7 +495,8 @@ class Worker(Process, Store, Views):
             outputs = self.output_of(run), [0, ""], *self.results_of(run, words)
             ended = Ended(run, code, cause, *times, *outputs)
             ended = ended._replace(traced=traced, lack=lack, lack_kind=kind)
-            ended = ended._replace(cold="cold" in words or None, peak=peak)
+            ended = ended._replace(waited=self.world.waits.get(run), peak=peak)
+            ended = ended._replace(cpu=0.0 if "sleeps" in words else None)
             if "rare" in words and way_of(grant) in (Way.FULL, Way.DIRECTORY):
                 ended = ended._replace(untraced=True)
             elif words and "trace" in grant and not (traced or lack):

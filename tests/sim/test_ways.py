@@ -68,16 +68,6 @@ def test_each_machine_uses_the_first_way_that_it_can():
     assert results(world) == set(zip("abcx", ways))
 
 
-@pytest.mark.parametrize("word", ["", "cold"])
-def test_a_run_that_waited_for_the_caller_says_nothing_about_speed(word):
-    world = cluster(b="old")
-    world.hosts["b"].pace = 3
-    add(world, 20, "1 0 " + word)
-    assert finish(world) == {State.DONE}
-    paces = world.node("a").scheduler.speeds.paces(world.t + 1e4)
-    assert (paces == {}) if word else (paces["b"] > 2 * paces["a"])
-
-
 @pytest.mark.parametrize(
     "kind, word, void, then",
     [

@@ -14,7 +14,7 @@ Words in a task's command say what it does, and so where it is void:
 
 Any run in a view needs the caller or its job's trace, and a server that does not crash.
 A trace has the programs for the values of the tasks that made or extended it.
-With the word `cold`, a run has spent much of its time in waiting for the caller.
+With the word `sleeps`, a task needs no processor.
 """
 
 import hashlib

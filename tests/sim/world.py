@@ -40,6 +40,7 @@ class World:
         self.cuts = set()  # ways on which nothing arrives
         self.owed = {}  # frames that arrive late, on the next wire
         self.heals = 0
+        self.waits = {}  # by run: how long it waits for files; see homes.py
         self._heal_network()
         self.sizes, self.network = {}, Network(self)  # of contents, by digest
         self.judge = Judge(self)
@@ -102,7 +103,7 @@ class World:
         """Record an event for the report of a failed seed."""
         self.story.append("%8.3f %s" % (self.t, text))
 
-    # --- for sharing.py ---------------------------------------------------------------
+    # --- for sharing.py and homes.py --------------------------------------------------
 
     def on_start(self, process, effect):
         """Learn that a run starts."""

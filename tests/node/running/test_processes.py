@@ -201,7 +201,7 @@ def test_peak_memory_is_the_tasks_own(box):
 def test_peak_memory_adds_up_processes_that_run_together(box):
     run = box.start("%s & %s & %s & wait" % ((HOLD % 50,) * 3))
     box.until(lambda: box.of("on_started"))
-    execution = box.sandbox._runs[run].execution
+    execution = box.sandbox.runs[run].execution
     box.until(lambda: execution.memory_bytes > 150 * MIB)
     (box.work / "go").touch()
     box.until(lambda: run in box.ends)
@@ -222,7 +222,7 @@ def test_a_pause_freezes_every_process_and_does_not_count_toward_a_timeout(box):
     box.until(lambda: box.of("on_started"))
     box.sandbox.pause("the owner needs it")
     box.until(lambda: all(map(is_stopped, pids)))
-    execution = box.sandbox._runs[run].execution
+    execution = box.sandbox.runs[run].execution
     before_s, paused_at = execution.running_s, clock()
     box.sandbox.supervisor.limit(execution, before_s + 1)
     assert box.refused("true") == "the owner needs it"

@@ -1,0 +1,315 @@
+"""Whether a task should wait for another worker (D22). Pure (D6).
+
+While the caller's machine works on a job, a worker gets a task only if the others would
+not finish all waiting tasks of that job before it had finished this one. outlook.py has
+the estimates. The worker that would end a task first is therefore never held back.
+
+Without the caller, somebody must pay for a cold start, so only speeds are compared. The
+same goes for tasks without a workspace, for one machine, or of a pool; their speeds
+come from finished tasks alone.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Callable, Iterator
+
+from cluster.frames import Presence
+from cluster.owner import NEVER
+from cluster.scheduling import journeys
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.eligibility import FAVOUR, FIT, HISTORY, INPUTS, OPEN, ROOM
+from cluster.scheduling.outlook import FASTER, Course, LiveRun, Outlook
+from cluster.scheduling.pairing import Board, Pairing
+from cluster.scheduling.speeds import job_of
+from records.ended import CauseKind, was_returned
+from records.record import LIVING, UNFINISHED, Phase, Record, Run, State
+
+LONG_S = 30.0  # during a longer job, its caller's machine may well be switched off
+CAUTION = 1.1  # a slower worker must be in time even if it takes this much longer
+OVERDUE = 3.0  # a run that takes this many times the usual may never end ...
+OVERDUE_S = 600.0  # ... or this long, if no task like it has finished yet
+REVIEW_S, REVIEW_SHARE = 0.05, 0.1  # the next look: after this, or of the job's age
+GAIN_S = 0.5  # taking a run back must save this much
+TIE_S = 1e-6
+
+FOR_A_RIVAL = (*OPEN, *FAVOUR, INPUTS, *FIT, *HISTORY)  # another worker, maybe busy
+
+
+def is_movable(record: Record) -> bool:
+    """Return whether a task stands for a line that its caller could run itself."""
+    submitter = record.needs.submitter
+    if submitter is None or not record.needs.has_workspace:
+        return False
+    return not (submitter.is_for_one_machine or submitter.is_pool)
+
+
+class EndTimes:
+    """The courses of the unfinished jobs, and the decisions that follow from them."""
+
+    def __init__(self, board: Board) -> None:
+        self.review_at = NEVER  # when a worker that is held back may no longer be
+        self._board = board
+        self._courses: dict[str, Course] = {}  # by job
+        self._runs: dict[str, LiveRun] = {}  # by key
+        self._outlooks: dict[str, Outlook] = {}  # by job, until anything changes
+        self._outlooks_at = 0.0
+
+    # --- following the queue ----------------------------------------------------------
+
+    def on_change(
+        self, record: Record, old: State | None, new: State | None, now: float
+    ) -> None:
+        """Follow one change of the queue."""
+        self._outlooks.clear()
+        course = None
+        if (old in UNFINISHED or new in UNFINISHED) and is_movable(record):
+            job = job_of(record)
+            if job not in self._courses:
+                self._courses[job] = Course(self._board.speeds.earlier(record))
+            course = self._courses[job]
+            course.unfinished += (new in UNFINISHED) - (old in UNFINISHED)
+            if old is None:
+                course.scouts.add(record)
+            if not course.unfinished:
+                del self._courses[job]
+        for run_key, run in record.runs.items():
+            if run.phase in LIVING and new in UNFINISHED:
+                live = self._runs.setdefault(run_key, LiveRun(run.worker, now))
+                if run.phase is Phase.STARTED:
+                    live.started_at = min(live.started_at, now)
+                if course is not None:
+                    course.runs[run_key] = live
+                    course.began_at = min(course.began_at, now)
+            elif self._runs.pop(run_key, None) and course is not None:
+                _note_end(course, course.runs.pop(run_key), run, now)
+
+    def outlook(self, record: Record, now: float) -> Outlook | None:
+        """Return the estimates for a task's job, if its caller is connected."""
+        caller = self._board.caller_of(record) if is_movable(record) else None
+        job = job_of(record) if caller else ""
+        if caller is None or job not in self._courses:
+            return None
+        if now != self._outlooks_at:
+            self._outlooks, self._outlooks_at = {}, now
+        if job not in self._outlooks or self._outlooks[job].caller is not caller:
+            course = self._courses[job]
+            self._outlooks[job] = Outlook(self._board, course, record, caller, now)
+        return self._outlooks[job]
+
+    def _with_caller(self, record: Record, now: float) -> Outlook | None:
+        """Return the same, if the caller's machine is an alternative for this task."""
+        outlook = self.outlook(record, now)
+        if outlook is None:
+            return None
+        pairing = Pairing(self._board, outlook.caller, record, now)
+        has_run = any(key in outlook.course.runs for key in outlook.caller.runs)
+        has_slot = has_run or _idle_slots(pairing)
+        return outlook if has_slot and pairing.passes(FOR_A_RIVAL) else None
+
+    # --- holding a worker back --------------------------------------------------------
+
+    def is_outpaced(self, pairing: Pairing, is_hopeful: bool) -> bool:
+        """Return whether a job ends sooner if a worker does not start a task now.
+
+        With `is_hopeful`, tasks of unknown length are taken to be long.
+        """
+        if len(self._board.workers) < 2:
+            return False
+        outlook = self._with_caller(pairing.record, pairing.now)
+        if outlook is None:
+            return self._is_too_slow(pairing)
+        is_held = outlook.is_cheaper_at_home(pairing) or self._ends_last(
+            pairing, outlook, is_hopeful
+        )
+        if is_held:
+            self._review_soon(outlook, pairing.now)
+        return is_held
+
+    def _review_soon(self, outlook: Outlook, now: float) -> None:
+        pause_s = max(REVIEW_S, REVIEW_SHARE * (now - outlook.course.began_at))
+        self.review_at = min(self.review_at, now + pause_s)
+
+    def _ends_last(self, pairing: Pairing, outlook: Outlook, is_hopeful: bool) -> bool:
+        board, worker, record = self._board, pairing.worker, pairing.record
+        end_s = outlook.journey_s(pairing) + outlook.task_s(worker, is_hopeful) - TIE_S
+        if outlook.pace(worker) > outlook.pace(outlook.caller):
+            end_s *= CAUTION
+        waiting = max(board.lines.waiting(record), 1)
+        most = record.needs.at_most
+        allowed = most - board.lines.running(record) if most else NEVER
+        rivals = [
+            (other, outlook.task_s(other, is_hopeful))
+            for other in board.workers.values()
+            if other is not worker and other.is_open
+        ]
+        if sum([w.cores * (end_s // s) for w, s in rivals]) < min(waiting, allowed):
+            return False  # This is usual, and needs no look at the runs.
+        for other, task_s in sorted(rivals, key=lambda pair: pair[1]):
+            rival = Pairing(board, other, record, pairing.now)
+            time_s = end_s - outlook.journey_s(rival)
+            if time_s < task_s or not self._would_take(rival, outlook):
+                continue
+            runs = (key for key in other.runs if key in outlook.course.runs)
+            busy_s = [outlook.left_s(other, key, is_hopeful) for key in runs]
+            idle = min(_idle_slots(rival), allowed)
+            waiting -= int(idle * (time_s // task_s))
+            waiting -= sum([int(max(time_s - each, 0) // task_s) for each in busy_s])
+            allowed -= idle
+            if waiting <= 0 or allowed <= 0:
+                return True
+        return False
+
+    def _would_take(self, rival: Pairing, outlook: Outlook) -> bool:
+        if not rival.passes(FOR_A_RIVAL) or outlook.is_cheaper_at_home(rival):
+            return False
+        return not self.awaits_programs(rival)
+
+    def awaits_programs(self, pairing: Pairing) -> bool:
+        """Return whether a worker should get a job's programs before any task."""
+        if not journeys.lacks_programs(pairing):
+            return False
+        outlook, worker = self.outlook(pairing.record, pairing.now), pairing.worker
+        if outlook is None or outlook.is_warm(worker):
+            return False
+        if self._with_caller(pairing.record, pairing.now) is None:
+            return False
+        self._review_soon(outlook, pairing.now)
+        if not (outlook.is_measured or self._board.traces.packs_of(pairing.record)):
+            # The caller's first task will show what they are, unless it takes longer.
+            return outlook.task_s(outlook.caller) < outlook.journey_s(pairing)
+        reports = self._board.inventory.by_writer.get(worker.writer, {})
+        holdings = (reports.get(file.digest) for file in journeys.absent_packs(pairing))
+        return any(not each or each.presence is Presence.COMING for each in holdings)
+
+    def _is_too_slow(self, pairing: Pairing) -> bool:
+        """Compare in multiples of a task's length, which need not be known."""
+        board, record, now = self._board, pairing.record, pairing.now
+        pace = self._paces_for(record, now)
+        if pace is None:
+            return False
+        capacity, own = 0, pace(pairing.worker)
+        for other in board.workers.values():
+            ratio = own / pace(other)
+            rival = Pairing(board, other, record, now) if ratio >= FASTER else None
+            if rival is not None and rival.passes(FOR_A_RIVAL):
+                capacity += _idle_slots(rival) * int(ratio)
+                capacity += self._timely_runs(rival) * (int(ratio) - 1)
+        return board.lines.count <= capacity and capacity > 0
+
+    def _paces_for(
+        self, record: Record, now: float
+    ) -> Callable[[Worker], float] | None:
+        speeds = self._board.speeds
+        if is_movable(record):
+            job = speeds.own(record)
+            return lambda worker: speeds.pace(worker.name, now, job)
+        paces = speeds.paces(now)
+        return (lambda worker: paces.get(worker.name, 1.0)) if paces else None
+
+    def _timely_runs(self, pairing: Pairing) -> int:
+        """Count a worker's runs of a task's job that are not overdue."""
+        typical = self._board.speeds.expected_s(pairing.record, pairing.worker.name)
+        oldest = pairing.now - (OVERDUE_S if typical is None else OVERDUE * typical)
+        job = job_of(pairing.record)
+        return sum(
+            job_of(task) == job and self._runs[run_key].granted_at > oldest
+            for run_key, task in pairing.worker.runs.items()
+            if run_key in self._runs
+        )
+
+    # --- taking runs back -------------------------------------------------------------
+
+    def to_take_back(self, now: float) -> Iterator[tuple[Worker, str]]:
+        """Yield the runs that mostly wait for files, if an idle core is sooner."""
+        workers = self._board.workers.values()
+        runs = [(k, w) for w in workers for k in w.waits if k in w.runs]
+        promised: Counter[str] = Counter()  # idle slots, by writer
+        for run_key, worker in sorted(runs, key=lambda pair: pair[0]):
+            record = worker.runs[run_key]
+            outlook = self.outlook(record, now) if _may_take_back(record) else None
+            if outlook is None or self._board.lines.waiting(record):
+                continue
+            left_s = outlook.left_s(worker, run_key)
+            for other in workers:
+                rival = Pairing(self._board, other, record, now)
+                is_ready = other is outlook.caller or outlook.is_warm(other)
+                if (
+                    is_ready
+                    and other is not worker
+                    and _idle_slots(rival) > promised[other.writer]
+                    and rival.passes(FOR_A_RIVAL)
+                    and left_s - GAIN_S
+                    > outlook.journey_s(rival) + outlook.task_s(other)
+                ):
+                    promised[other.writer] += 1
+                    yield worker, run_key
+                    break
+
+    # --- safety -----------------------------------------------------------------------
+
+    def is_long(self, record: Record, now: float) -> bool:
+        """Return whether a task's job has been expected to last over LONG_S."""
+        outlook = self.outlook(record, now)
+        if outlook is None:
+            return False
+        course = outlook.course
+        if not course.is_long:
+            writers = {run.writer for run in course.runs.values()}
+            workers = filter(None, map(self._board.workers.get, sorted(writers)))
+            cores = sum([w.cores / outlook.task_s(w) for w in workers])
+            tasks_s = cores / record.needs.cores or NEVER
+            age_s = max(now - course.began_at, 0.0)
+            course.is_long = age_s + course.unfinished / tasks_s > LONG_S
+        return course.is_long
+
+    def scouts_for(self, worker: Worker, first: Record, now: float) -> list[Record]:
+        """Return the tasks that a worker should run before the first of their line."""
+        course = self._courses.get(first.label)
+        scouts = course.scouts.waiting() if course and not first.needs.at_most else []
+        outlook = self.outlook(first, now) if scouts else None
+        if outlook is None or journeys.is_beside(worker, outlook.caller):
+            return []
+        is_long = self.is_long(first, now)
+        return [record for record in scouts if is_long and record.line == first.line]
+
+    def needs_safety(self, record: Record, now: float) -> bool:
+        """Return whether the copies for a caller's absence should be made now.
+
+        They wait only in a short job for which the caller needs its processor.
+        """
+        outlook = self.outlook(record, now)
+        if outlook is None or not outlook.computes or self.is_long(record, now):
+            return True
+        return self._with_caller(record, now) is None
+
+
+def _note_end(course: Course, live: LiveRun, run: Run, now: float) -> None:
+    if run.phase is Phase.ENDED:
+        was_warm = course.warm_since.setdefault(run.worker, now) <= live.granted_at
+        course.waits_s[run.worker] = run.detail.get("waited", 0.0) if was_warm else 0.0
+    elif was_returned(run, CauseKind.TAKEN_BACK):
+        course.waits_s[run.worker] = now - live.granted_at
+
+
+def _may_take_back(record: Record) -> bool:
+    submitter, runs = record.needs.submitter, record.runs.values()
+    if not (submitter and submitter.may_repeat and record.state is State.RUNNING):
+        return False
+    is_first = not any(was_returned(run, CauseKind.TAKEN_BACK) for run in runs)
+    return is_first and not record.needs.race  # That gets a second copy instead.
+
+
+def _idle_slots(pairing: Pairing) -> int:
+    """Count the tasks like this one that a worker could start now."""
+    worker, record = pairing.worker, pairing.record
+    if worker.is_full() or not pairing.passes(ROOM):
+        return 0
+    room, needs = worker.free(), record.needs
+    idle = 1 if record.is_alone() else room.cores // needs.cores
+    reserved = pairing.board.peaks.reserved(record)
+    if reserved:
+        idle = min(idle, max(room.memory // reserved, 1))
+    for name, count in needs.resources:
+        idle = min(idle, worker.free_units(name) // count)
+    return idle

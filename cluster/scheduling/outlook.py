@@ -1,0 +1,134 @@
+"""When the tasks of one job would end on each worker (D22). Pure (D6).
+
+A task is expected to take as long as the finished ones of its job, or else of the last
+job of its line, and then at least as long as the oldest run has taken so far. A run
+that is late by some time is expected to need that time again. So the longer a first
+task runs, the more a cold start elsewhere may cost.
+"""
+
+from __future__ import annotations
+
+from cluster.owner import NEVER
+from cluster.scheduling import journeys
+from cluster.scheduling.capacity import Worker
+from cluster.scheduling.pairing import Board, Pairing
+from cluster.scheduling.scouts import Scouts
+from cluster.scheduling.speeds import START_S, Evidence, JobSpeeds
+from records.record import Record
+
+FASTER = 1.25  # smaller differences in speed are ignored
+PREPARING_S = 2.0  # a run that has not started after this counts as running
+HOPED_S = 30.0  # copies are ordered for tasks of this length, until one has ended
+
+
+class LiveRun:
+    """When this comrade heard of a run's grant, and of its start."""
+
+    __slots__ = "writer granted_at started_at".split()
+
+    def __init__(self, writer: str, now: float) -> None:
+        self.writer, self.granted_at = writer, now
+        self.started_at = now + PREPARING_S
+
+
+class Course:
+    """What has happened in an unfinished job."""
+
+    def __init__(self, earlier: list[JobSpeeds]) -> None:
+        self.earlier = earlier  # the jobs of its line
+        self.unfinished = 0
+        self.began_at = NEVER  # with its first grant
+        self.runs: dict[str, LiveRun] = {}  # by key
+        self.warm_since: dict[str, float] = {}  # writer -> the end of its first run
+        self.waits_s: dict[str, float] = {}  # writer -> what its next run will wait
+        self.is_long = False
+        self.scouts = Scouts()
+
+
+class Outlook:
+    """The estimates for one job at one moment, in seconds from now."""
+
+    def __init__(
+        self, board: Board, course: Course, record: Record, caller: Worker, now: float
+    ) -> None:
+        self._speeds, self._now = board.speeds, now
+        self.course, self.caller = course, caller
+        own = board.speeds.own(record)
+        self._job = job = own or (course.earlier[-1] if course.earlier else None)
+        self.is_measured = job is not None
+        self.computes = not any(key in course.runs for key in caller.resting)
+        if job is not None:
+            self.computes = job.kind is Evidence.COMPUTING and (
+                self.computes or bool(own)
+            )
+        self._paces = {caller.writer: self._exact_pace(caller)}
+        self._result_bytes = job.result_bytes / job.count if job else 0.0
+        self._usual_s = self._size_s = board.speeds.size_s(job, now) if job else START_S
+        if not (own and record.label):
+            at_home = (key for key in caller.runs if key in course.runs)
+            oldest_s = max((self.age_s(caller, key) for key in at_home), default=0.0)
+            self._size_s = max(self._size_s, oldest_s / self.pace(caller))
+
+    def _exact_pace(self, worker: Worker) -> float:
+        if self._job is None and not self.computes:
+            return self._speeds.paces(self._now, Evidence.WAITING).get(worker.name, 1.0)
+        return self._speeds.pace(worker.name, self._now, self._job)
+
+    def pace(self, worker: Worker) -> float:
+        """Return a worker's pace for this job; the caller's, if they hardly differ."""
+        if worker.writer not in self._paces:
+            pace, callers = self._exact_pace(worker), self._paces[self.caller.writer]
+            is_alike = 1 / FASTER < pace / callers < FASTER
+            self._paces[worker.writer] = callers if is_alike else pace
+        return self._paces[worker.writer]
+
+    def task_s(self, worker: Worker, is_hopeful: bool = False) -> float:
+        """Return how long a task takes on a worker that has all that it needs."""
+        least_s = HOPED_S if is_hopeful and not self.is_measured else 0.0
+        return max(self._size_s, least_s) * self.pace(worker)
+
+    def age_s(self, worker: Worker, run_key: str) -> float:
+        """Return how long a run has worked."""
+        started_at = self.course.runs[run_key].started_at
+        return max(self._now - started_at - worker.waits.get(run_key, 0.0), 0.0)
+
+    def left_s(self, worker: Worker, run_key: str, is_hopeful: bool = False) -> float:
+        """Return how much longer a run will take."""
+        if is_hopeful and not self.is_measured:
+            return self.task_s(worker, is_hopeful)
+        wait_s = worker.waits.get(run_key, 0.0) if run_key in worker.fetching else 0.0
+        usual_s = self._usual_s * self.pace(worker)
+        return wait_s + abs(usual_s - self.age_s(worker, run_key))
+
+    def is_warm(self, worker: Worker) -> bool:
+        """Return whether a worker has finished a task of this job."""
+        return worker.writer in self.course.warm_since
+
+    def journey_s(self, pairing: Pairing) -> float:
+        """Return what it costs to get a task to a worker, and its results home."""
+        worker, course = pairing.worker, self.course
+        if journeys.is_beside(worker, self.caller):
+            return 0.0
+        inputs = pairing.board.inputs.bulky.get(pairing.record.key, ())
+        size = journeys.input_bytes(pairing, inputs) + self._result_bytes
+        costs = [journeys.GRANT, journeys.transfer(size)]
+        if not self.is_warm(worker):
+            has_run_line = any(worker.name in job.nodes for job in course.earlier)
+            costs += journeys.cold_start(pairing, has_run_line)
+        pace = self._speeds.pace(worker.name, self._now)
+        seconds = journeys.duration_s(costs, worker, self.caller, pace)
+        return seconds + course.waits_s.get(worker.writer, 0.0)
+
+    def is_cheaper_at_home(self, pairing: Pairing) -> bool:
+        """Return whether the caller would work longer to send a task than to run it."""
+        if not self.is_measured or journeys.is_beside(pairing.worker, self.caller):
+            return False
+        inputs = pairing.board.inputs
+        files = inputs.bulky.get(pairing.record.key, ())
+        size = self._result_bytes + sum(
+            [journeys.input_bytes(pairing, [f]) / inputs.users[f.digest] for f in files]
+        )
+        toll_s = size * journeys.BYTE_S * self._speeds.processor_pace(self.caller.name)
+        runs = (key for key in self.caller.runs if key in self.course.runs)
+        left_s = min((self.left_s(self.caller, key) for key in runs), default=0.0)
+        return toll_s > max(self.task_s(self.caller), left_s)
