@@ -14,6 +14,7 @@ from cluster.scheduling.pairing import Pairing
 from commands.following import fetches, reasons
 from commands.machines.nodes import node_state
 from records.compat import NamedTuple
+from records.ended import CauseKind, was_returned
 from records.record import Phase, Record, Run, State
 from records.submitter import shown_requirement
 
@@ -130,6 +131,8 @@ def _fate(record: Record, run: Run) -> Excuse:
         return _lacks([run.detail["lack"]])
     if record.state is State.DELETED:
         return Excuse("was stopped", "stopped")
+    if was_returned(run, CauseKind.TAKEN_BACK):
+        return FETCHING
     if run.phase is Phase.LOST:
         return LOST
     if run.phase is Phase.ENDED and not run.is_good:
@@ -172,6 +175,8 @@ def _delay(pairing: Pairing) -> Excuse | None:
         return FETCHING
     if eligibility.SPEED.forbids(pairing):
         return LATER
+    if eligibility.PROGRAMS.forbids(pairing):
+        return Excuse("did not have the programs yet", "had no programs")
     if eligibility.INPUTS.forbids(pairing):
         return Excuse("did not have the inputs yet", "had no inputs")
     rule = pairing.first_against((*eligibility.HISTORY, *eligibility.FAVOUR))

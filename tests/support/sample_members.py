@@ -1,6 +1,6 @@
 """Sample processes, offers and membership facts."""
 
-from cluster.frames import first_facts
+from cluster.frames import Processor, first_facts
 
 A, B, C, D = (letter * 16 for letter in "abcd")
 GHOST, F = "e" * 16, "f" * 16
@@ -10,6 +10,8 @@ OFFER = dict(
 OFFER.update(free_memory=None, free_disk=1 << 30, draining=False, stuck="", whole=False)
 OFFER.update(packs={}, traces=[])
 OFFER.update(awaits=[], paused="", lease=0, version="1.2")
+OFFER.update(waits={}, resting=[], securing=False, round_trip=0.0, rates={})
+OFFER.update(processor=Processor())
 OFFER.update(meets={}, lasting_id="", architecture="x86_64", system="")
 OFFER.update(viewless="it has no views", site="", user="user", resources={})
 OFFER.update(fetching=[], fetched=0)

@@ -114,7 +114,7 @@ def test_a_missing_program_is_certain_only_while_the_job_lasts(cluster):
     ],
 )
 def test_a_suitable_machine_is_explained_too(cluster, count, fetched, excuse):
-    cluster.core.scheduler.is_outpaced = lambda worker, *_: worker.name == "old2"
+    cluster.core.scheduler.is_outpaced = lambda p, **_: p.worker.name == "old2"
     cluster.report("old2", fetched=fetched)
     cluster.add_job(count)
     assert finish(cluster, start(cluster), *["old1"] * count).endswith("old2 " + excuse)
