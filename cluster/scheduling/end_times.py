@@ -148,7 +148,7 @@ class EndTimes:
         for other, task_s in sorted(rivals, key=lambda pair: pair[1]):
             rival = Pairing(board, other, record, pairing.now)
             time_s = end_s - outlook.journey_s(rival)
-            if time_s < task_s or not self._would_take(rival, outlook):
+            if time_s < task_s or not self._would_take(rival, outlook, worker):
                 continue
             runs = (key for key in other.runs if key in outlook.course.runs)
             busy_s = [outlook.left_s(other, key, is_hopeful) for key in runs]
@@ -160,10 +160,11 @@ class EndTimes:
                 return True
         return False
 
-    def _would_take(self, rival: Pairing, outlook: Outlook) -> bool:
+    def _would_take(self, rival: Pairing, outlook: Outlook, held: Worker) -> bool:
+        """The caller does not wait for a rival that may be waiting for the caller."""
         if not rival.passes(FOR_A_RIVAL) or outlook.is_cheaper_at_home(rival):
             return False
-        return not self.awaits_programs(rival)
+        return not (held is outlook.caller and self.awaits_programs(rival))
 
     def awaits_programs(self, pairing: Pairing) -> bool:
         """Return whether a worker should get a job's programs before any task."""

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import json
 import re
-from contextlib import suppress
 from enum import Enum, auto
 from math import exp, log
 from typing import Iterable, Mapping
@@ -200,11 +199,13 @@ class Speeds:
         return json.dumps(rows[-STORED_MAX:]) if rows else ""
 
     def resume(self, entry: str, now: float) -> None:
-        """Take what an earlier process has stored, as far as that can be read."""
-        with suppress(ValueError):
-            for number, row in enumerate(sequence(json.loads(entry))):
-                job = self._jobs[str(number)] = JobSpeeds.from_row(row)
-                job.updated, self._has_news = now, True
+        """Take what an earlier process has stored, if that can be read."""
+        try:
+            jobs = list(map(JobSpeeds.from_row, sequence(json.loads(entry))))
+        except ValueError:
+            return
+        for number, job in enumerate(jobs):
+            self._jobs[str(number)], job.updated, self._has_news = job, now, True
 
     # --- estimates --------------------------------------------------------------------
 

@@ -57,7 +57,7 @@ LAYERS = {
         programs
         borrow""",
     "roles": """result_locations
-        deliveries node_files output_readers machine_sharing shared_inputs
+        deliveries node_files output_readers gauges machine_sharing shared_inputs
         starting updating node_requests
         job_watch notices notice_services
         machine

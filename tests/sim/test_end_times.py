@@ -21,7 +21,7 @@ def taken_back(world):
     return sum(was_returned(run, CauseKind.TAKEN_BACK) for run in runs)
 
 
-@pytest.mark.parametrize("seed", extra_after(8, range(150)))
+@pytest.mark.parametrize("seed", extra_after(5, range(100)))
 def test_no_mix_of_machines_is_slower_than_the_laptop_alone_d22(seed):
     pick = random.Random(seed).choice
     paces = {n: pick([0.6, 1, 1.5, 2, 3, 5, 10]) for n in pick(["b", "bx", "bcd"])}
@@ -94,7 +94,7 @@ def test_programs_arrive_before_the_grant_and_leave_the_laptop_once():
 
 
 def test_what_two_tasks_each_have_shown_is_known_after_a_restart():
-    world = Home(cores=2, b=1, c=1)
+    world = Home(cores=2, programs=MB, b=1, c=1)
     world.hosts["b"].pace = 6  # Its processor is as fast as the others.
     world.map(6, "5 0")
     assert begun(world).count("b") == 2

@@ -62,7 +62,7 @@ def results(world, at="a"):
 
 def test_each_machine_uses_the_first_way_that_it_can():
     world = cluster(b="old", c="foreign", x="viewless")
-    add(world, 8, "1 0")
+    add(world, 8, "4 0")
     assert finish(world) == {State.DONE} and not world.judge.voids
     ways = Way.LOCAL, Way.FULL, Way.DIRECTORY, Way.PLAIN
     assert results(world) == set(zip("abcx", ways))
