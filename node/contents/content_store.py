@@ -214,6 +214,21 @@ class ContentStore:
         """Return whether a content is on the disk, and has this size."""
         return self._size(digest) == size
 
+    def equals(self, digest: str, pieces: Iterable[bytes]) -> bool:
+        """Return whether a content is on the disk, and consists of these pieces."""
+        try:
+            file = open(self.path(digest), "rb", 0)
+        except OSError:
+            return False
+        stored = bytearray()  # A new buffer for each piece would cost page faults.
+        with file:
+            for piece in pieces:
+                if len(stored) != len(piece):
+                    stored = bytearray(len(piece))
+                if file.readinto(stored) != len(piece) or stored != piece:
+                    return False
+            return not file.read(1)
+
     def touch(self, digest: str) -> None:
         """Note on the disk that a content was used, so that it is evicted later."""
         os.utime(self.path(digest))

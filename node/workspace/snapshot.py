@@ -23,7 +23,7 @@ from typing import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
 from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
-from node.contents.content_store import ContentStore, digest_of_all
+from node.contents.content_store import ContentStore
 from node.contents.filesystem import PART_PREFIX, unchanging_pieces
 from node.contents.manifest import (
     LARGE_BYTES,
@@ -117,13 +117,14 @@ def _stored_before(
 ) -> str:
     """Return a file's digest if the store has it from an earlier add, and else ''.
 
-    The file is read all the same, but it need not be written again.
+    An unchanged status proves nothing after a write through a mapping, or within one
+    tick of the clock. So the bytes are compared, at a fraction of the cost of a hash.
     """
     from node.contents.versions import stamp_of, versions_of
 
     known = versions_of(contents, name) if status.st_size >= LARGE_BYTES else []
     digest = next((each.digest for each in known if each.stamp == stamp_of(status)), "")
-    if not digest or digest != digest_of_all(_read(contents, path, name)):
+    if not digest or not contents.equals(digest, _read(contents, path, name)):
         return ""
     return digest if contents.renew(digest, status.st_size) else ""
 

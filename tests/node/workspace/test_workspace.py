@@ -1,6 +1,7 @@
 """A task's files: snapshots, workspaces and their reuse, and earlier results."""
 
 import errno
+import mmap
 import os
 import subprocess
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.contents import filesystem
+from node.contents.content_store import digest_of
 from node.contents.filesystem import OVERFLOW_PREFIX
 from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind
 from node.errors import InputError
@@ -291,3 +293,13 @@ def test_an_input_that_the_user_edited_after_the_result_wins(machine, home):
     workspace = machine.workspace()
     workspace.build(layout, bool)
     assert tree(workspace.path) == {"a": "edited", "b": "2"}
+
+
+def test_a_change_that_leaves_the_status_alone_is_stored(machine):
+    path = machine.state / "mapped"
+    path.write_bytes(bytes(3 << 20))
+    with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+        for byte in (1, 1, 2):  # Only the first write to a page sets the time.
+            mapped[-1] = byte
+            stored = store_file(machine.contents, str(path), "mapped")
+            assert stored.digest == digest_of(mapped[:])
