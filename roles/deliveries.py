@@ -10,6 +10,7 @@ import os
 from typing import TYPE_CHECKING, Callable, Sequence
 
 from cluster.contents.due_results import Delivery
+from commands.inputs.version_sweeps import VersionSweeps
 from node.config.node_settings import Settings
 from node.contents.delivery_notes import split_report
 from node.contents.protected import Protected
@@ -35,6 +36,7 @@ from records.ways import may_write_outside, way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
+    from commands.port.call import CallContext
 
 JOURNAL_NAME = "delivered.db"
 
@@ -46,6 +48,10 @@ class FilesHost(Protocol):
     loop: Loop
     store: Store
     streams: Streams
+
+    @property
+    def control(self) -> CallContext:
+        """What the calls of its users share."""
 
     @property
     def files(self) -> Transfers:
@@ -73,6 +79,7 @@ class ResultDeliveries:
         parts = owner.loop, owner.streams, owner.files, owner.store.contents
         site = DeliverySite(journal, protected, KeptVersions(owner.config.home))
         self._deliveries = Deliveries(node_id, *parts, site)
+        self._sweeps = VersionSweeps(owner.control)
         self.serve = self._deliveries.serve
 
     def delivered_at(self, path: str) -> int:
@@ -84,6 +91,7 @@ class ResultDeliveries:
         """Deliver a run's result to its home on a node, and tell the core."""
         request = self._request(record, run_key, record.home.directory, overwrite=True)
         outcome = await self._deliveries.deliver(node, request)
+        self._sweeps.on_delivery(node)
         notes, _ = split_report(outcome.text)
         if outcome.status is DeliveryStatus.FAILED:
             self._owner.tell(f"{record.shown} was not delivered: {outcome.text}")

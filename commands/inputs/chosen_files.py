@@ -26,7 +26,14 @@ class InputReading:
 
     async def survey(self) -> Survey:
         """Wait for the look at the caller's software, if the request has a shell."""
-        survey = parse_survey(await self._replies.next())
+        times = self._call.control.listed_ns.setdefault(self._call, [])
+        times.append(0)
+        try:
+            survey = parse_survey(await self._replies.next())
+        finally:
+            times.remove(0)
+        if survey.submitter.listed_us:
+            times.append(survey.submitter.listed_us * 1000)
         await remote_work.fetch(self._call, self._node, survey.files)
         return survey
 

@@ -6,6 +6,7 @@ clairvoyant. It is kept apart so that an idle node loads none of the functions.
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING
 
 from node.links.services import Service
@@ -13,6 +14,8 @@ from node.links.streams import Stream
 
 if TYPE_CHECKING:
     from commands.port.role import Role
+    from net import Fields
+    from node.view.kept_versions import Span
 
 
 def install(role: Role) -> None:
@@ -53,5 +56,20 @@ def install(role: Role) -> None:
         lines = remote_work.perform_long(function, role, await stream.read_all())
         await role.loop.in_thread(stream.send, lines)
 
+    async def serve_kept(
+        stream: Stream, spans: list[Span] | None = None, before_ns: int = 0
+    ) -> Fields:
+        from node.view.kept_versions import KeptVersions
+
+        kept = KeptVersions(role.config.home)
+        if spans is not None:
+            await role.loop.in_thread(kept.sweep, spans, before_ns)
+        return {
+            "has_any": await role.loop.in_thread(kept.has_any),
+            "lasting_id": role.core.executor.offer["lasting_id"],
+            "now_ns": time.time_ns(),
+        }
+
+    role.streams.handlers[Service.KEPT] = serve_kept
     role.streams.handlers[Service.INPUTS] = serve
     role.streams.handlers[Service.LONG_INPUTS] = serve_long

@@ -14,6 +14,7 @@ import os
 import re
 import socket
 from typing import TYPE_CHECKING, Awaitable, Callable, Iterable, Optional, cast
+from weakref import WeakKeyDictionary
 
 from commands.port import usage
 from commands.port.bookmark import Bookmark
@@ -49,6 +50,8 @@ class CallContext:
         self.verbs = verbs
         self.changed = Event(role.loop.timers)  # the queue or the membership changed
         self.stopped = Event(role.loop.timers)  # this node has stopped
+        # When calls have listed the directories of their tasks; 0 until that is known.
+        self.listed_ns: WeakKeyDictionary[Call, list[int]] = WeakKeyDictionary()
         self._unwaited: dict[str, set[str]] = {}
 
     def added_by(self, shell: str) -> set[str]:

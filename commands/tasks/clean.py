@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING
 from commands.following import lookup, reasons
 from commands.following.lookup import Match, title
 from commands.following.unread_outputs import unread_tasks
+from commands.inputs.version_sweeps import sweep
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.wording import counted
 from commands.tasks.del_task import matches, not_durable
+from node.futures import spawn
 from node.links.services import Service
 from records.record import UNFINISHED, Record, State
 
@@ -61,6 +63,9 @@ async def clean(call: Call) -> int:
         else:
             core.queue.purge([key])
     problems += not_durable(await call.sync())
+    for ghost in list(core.ghosts.values()):  # A ghost may be slow to answer.
+        spawn(sweep(call.control, ghost.writer))
+    await sweep(call.control, core.me.node_id)
     return reasons.report(call, problems, "all")
 
 

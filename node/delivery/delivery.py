@@ -197,8 +197,6 @@ class Deliveries:
                 if manifest.outside:
                     yield from self._place_outside(request, manifest, placement)
                 yield from placement.steps(staging)
-            if self._home.kept and request.overwrite and not request.origin.has_others:
-                self._home.kept.clear()
         except ContentUnavailable:
             return DeliveryOutcome(DeliveryStatus.LOST)
         except (OSError, BadManifest) as error:

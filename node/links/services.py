@@ -69,6 +69,8 @@ class Service(str, Enum):
     CHUNKS = "chunks"
     # Place a task's results in a user's directory.
     DELIVER = "deliver"
+    # Remove the replaced versions of a user's files that no task can see any more.
+    KEPT = "kept"
     # Send a running task's directory as a tar stream.
     COLLECT = "collect"
     # Unpack a tar stream into a user's directory.

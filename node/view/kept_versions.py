@@ -1,8 +1,8 @@
 """What the caller's machine remembers for unfinished jobs. All of it may block.
 
 A delivery that replaces a file first keeps the old version here, since a task that has
-not run yet must see the directory as it was at the add. The files that each job has
-fetched are noted too, for --resume.
+not run yet must see the directory as it was at the add. A sweep removes it once no such
+task is left. The files that each job has fetched are noted too, for --resume.
 """
 
 from __future__ import annotations
@@ -10,16 +10,37 @@ from __future__ import annotations
 import json
 import os
 import stat
+import threading
 import time
-from contextlib import suppress
-from typing import Iterable
+from bisect import bisect
+from contextlib import contextmanager, suppress
+from itertools import accumulate
+from typing import Iterable, Iterator, Sequence, Tuple
 
-from node.contents.filesystem import create_private, remove_tree, unchanging_pieces
+from node.contents.filesystem import create_private, unchanging_pieces
 from node.disk import discard, free_bytes
-from node.view.entries import FileRow, parse_row, short_hash
+from node.view.entries import SIGNED_MAX, FileRow, parse_row, short_hash
 
 FREE_BYTES_MIN = 512 << 20  # With less, a task that needs the version fails instead.
 NOTES_S = 90 * 86400.0  # how long a job can be resumed with these notes
+REPLACING_NS = 10**9  # for which a file may stay in its place after it was kept
+TICK_NS = 10**7  # by which a file's times may lag behind the clock
+
+Span = Tuple[int, int]  # a first and a last time, in ns of this machine's wall clock
+
+_lock = threading.Lock()
+_growing: list[str] = []  # folders that a sweep must leave alone
+
+
+@contextmanager
+def _adding_to(folder: str) -> Iterator[None]:
+    with _lock:
+        _growing.append(folder)
+    try:
+        yield
+    finally:
+        with _lock:
+            _growing.remove(folder)
 
 
 def _name_of(text: object) -> str:
@@ -40,7 +61,7 @@ class KeptVersions:
         row = row._replace(changed_ns=status.st_ctime_ns, inode=status.st_ino)
         folder = f"{self._folder}/{_name_of(path)}"
         kept = f"{folder}/{'_'.join(map(str, row[:5]))}"
-        with suppress(OSError):
+        with _adding_to(folder), suppress(OSError):
             os.makedirs(folder, 0o700, exist_ok=True)
             if free_bytes(folder) < status.st_size + FREE_BYTES_MIN:
                 return
@@ -71,10 +92,42 @@ class KeptVersions:
         """Return whether a path is one that `versions` has returned."""
         return path.startswith(self._folder + "/")
 
-    def clear(self) -> None:
-        """Remove all of them, because no task is unfinished."""
-        with suppress(OSError):
-            remove_tree(self._folder)
+    def has_any(self) -> bool:
+        """Return whether any version is kept."""
+        with suppress(OSError), os.scandir(self._folder) as folders:
+            return any(folders)
+        return False
+
+    def sweep(self, spans: Sequence[Span], before_ns: int) -> None:
+        """Remove the versions that were current in none of some sorted spans.
+
+        Those kept since `before_ns` stay: the spans do not cover tasks added since.
+        """
+        starts = [start for start, _ in spans]
+        ends = [-1, *accumulate((end for _, end in spans), max)]
+
+        with suppress(OSError), os.scandir(self._folder) as folders:
+            for folder in (each.path for each in folders):
+                with _lock, suppress(IndexError, OSError, ValueError):
+                    if folder in _growing:
+                        continue
+                    for path, (first_ns, last_ns) in _lifetimes(folder, before_ns):
+                        if ends[bisect(starts, last_ns)] < first_ns:
+                            discard(path)
+                    os.rmdir(folder)  # if it is empty
+
+
+def _lifetimes(folder: str, before_ns: int) -> Iterator[tuple[str, Span]]:
+    """Yield the versions that were kept before a time, and when each was current."""
+    files = [(f.stat().st_ctime_ns, f.name) for f in os.scandir(folder)]
+    next_ns = SIGNED_MAX
+    for kept_ns, name in sorted(files, reverse=True):
+        changed_ns = int(name.split("_")[3])
+        first_ns = changed_ns if changed_ns <= kept_ns else 0  # A server is ahead.
+        last_ns = min(max(kept_ns, next_ns) + TICK_NS, kept_ns + REPLACING_NS)
+        if not before_ns <= kept_ns <= time.time_ns():
+            yield f"{folder}/{name}", (first_ns, last_ns)
+        next_ns = changed_ns
 
 
 class FetchNotes:
