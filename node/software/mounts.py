@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-import re
 
+from leoronic.inputs.remote_mounts import unescaped
 from node.running.resources import read_kernel_file
 
 
@@ -22,6 +22,5 @@ def mount_sources() -> dict[str, str]:
         kind, source = second.split(" ")[:2]
         is_remote = ":" in source or source.startswith("//")
         where = source if is_remote else f"{machine} {device}"
-        point = re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), point)
-        sources[point] = f"{kind.rstrip('4')} {where} {root}"
+        sources[unescaped(point)] = f"{kind.rstrip('4')} {where} {root}"
     return sources

@@ -79,8 +79,12 @@ def _bind(source: str, point: str) -> None:
 
 
 def _bind_if_there(source: str, point: str) -> None:
-    if os.path.exists(source) and os.path.exists(point):
-        _bind(source, point)
+    try:  # Unlike a status, this needs no answer from a mount's server.
+        for path in source, point:
+            os.close(os.open(path, O_PATH))
+    except OSError:
+        return
+    _bind(source, point)
 
 
 def _alias(source: str, point: str) -> None:

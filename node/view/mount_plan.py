@@ -7,6 +7,8 @@ A path of the caller's may lie in a folder of the node's, such as /tmp, and then
 a mount point there. It is created for as long as the view exists. If we may not create
 it, no task could create anything there, so a read-only likeness of that folder with the
 one addition takes its place.
+
+A file server's mount may hang, so it is looked at only if the job names a path there.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Iterable, Iterator, List, Mapping, Sequence
 
+from leoronic.inputs.remote_mounts import RemoteMounts
 from node.software.mounts import mount_sources
 from node.view import places
 from node.view.directory_index import Scope
@@ -89,12 +92,15 @@ class MountPlanner:
             path for path, each in scope.mounts.items() if sources.get(path) == each
         ]
         programs = [scope.home, *scope.prefixes]
-        data = [f for f in _data_folders() if not (f in programs or f in shared)]
+        remote = RemoteMounts()
+        data = _data_folders(scope, remote)
+        data = [f for f in data if not (f in programs or f in shared)]
         own = [self._own.program, self._own.temporary]
         folders = [
             folder
             for folder in dict.fromkeys([*places.NODES_FOLDERS, *data, *own])
-            if os.path.isdir(folder) and not is_within(folder, top)
+            if remote.resolve(folder)[0] or os.path.isdir(folder)
+            if not is_within(folder, top)
         ]
         grafts, links = _grafts(scope, folders, [*shared, self._own.state])
         likenesses = self._make_points(grafts, links)
@@ -102,7 +108,8 @@ class MountPlanner:
             likeness = likenesses[folder]
             steps += [*_filling(folder, likeness), ["bind", likeness, folder]]
         direct = (p for p in (*shared, self._own.state) if not is_within(p, top))
-        mounts = {path: NODE + os.path.realpath(path) for path in (*folders, *direct)}
+        reals = {path: _real(path, remote) for path in (*folders, *direct)}
+        mounts = {path: NODE + real for path, real in reals.items() if real}
         mounts.update({path: CALLER + path for path in grafts})
         mounts[top] = DIRECTORY
         steps += [["bind", "directory", "root" + DIRECTORY], ["pivot", "root", NODE]]
@@ -193,8 +200,23 @@ def _filling(folder: str, likeness: str) -> Iterator[Step]:
     for name in os.listdir(likeness):
         own, point = child_of(folder, name), f"{likeness}/{name}"
         is_added = os.path.isdir(point) and os.listdir(point)
-        if not (os.path.islink(own) or is_added):
+        if not (_is_link(own) or is_added):
             yield ["bind if there", own, point]
+
+
+def _real(path: str, remote: RemoteMounts) -> str:
+    """Return a folder without links; '' if it lies inside a mount that hangs."""
+    point, through = remote.resolve(path)
+    if point and point == through:
+        return point
+    return "" if remote.hangs(path) else os.path.realpath(path)
+
+
+def _is_link(path: str) -> bool:
+    try:  # os.path.islink would wait for the server of a mount.
+        return bool(os.readlink(path))
+    except OSError:
+        return False
 
 
 def _is_point(path: str) -> bool:
@@ -212,13 +234,26 @@ def _has(path: str) -> bool:
         return False
 
 
-def _data_folders() -> Iterator[str]:
+def _data_folders(scope: Scope, remote: RemoteMounts) -> list[str]:
+    """Raises OSError if the job names a path in one that hangs."""
+    used = scope.directory, scope.home, *scope.prefixes, *scope.named, *scope.written
+
+    def is_had(folder: str) -> bool:
+        if remote.resolve(folder)[0]:
+            if not any(is_within(path, folder) for path in used):
+                return True
+            if remote.hangs(folder):
+                raise OSError(f"{folder} does not answer")
+        return _has(folder)
+
+    folders = []
     for top in (child_of("/", name) for name in os.listdir("/")):
-        if top in places.HOLDERS_OF_DATA:
+        if top in places.HOLDERS_OF_DATA and not remote.hangs(top):
             with suppress(OSError):
-                yield from filter(_has, [child_of(top, n) for n in os.listdir(top)])
-        elif not (places.is_system(top) or top in places.HOMES) and _has(top):
-            yield top
+                folders += [child_of(top, name) for name in os.listdir(top)]
+        elif not (places.is_system(top) or top in places.HOMES):
+            folders.append(top)
+    return list(filter(is_had, folders))
 
 
 def _staying(
