@@ -19,6 +19,7 @@ import re
 import stat
 from collections import deque
 from contextlib import suppress
+from itertools import islice
 from typing import Collection, Iterable
 
 from commands.bash import known_programs
@@ -289,7 +290,10 @@ class Selector:
                 files.append(location)
                 continue
             choice.add([location.path])
-            names = choice.list_directory(self.tree, location.path)
+            listing = choice.list_directory(self.tree, location.path)
+            names = list(
+                islice(listing, DIRECTORY_ENTRIES_MAX + 1 if is_limited else None)
+            )
             is_many = len(seen) + len(pending) + len(names) > DIRECTORY_ENTRIES_MAX + 1
             if is_limited and (is_many or size > DIRECTORY_BYTES_MAX):
                 raise _TooLarge

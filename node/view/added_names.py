@@ -30,7 +30,7 @@ NamesByFolder = Dict[str, Sequence[str]]
 
 def is_ours(name: str) -> bool:
     """Return whether listings leave a name out: a workspace, or our bookkeeping."""
-    return bool(
+    return "leoronic" in name and bool(
         BOOKKEEPING.fullmatch(name) if name[0] == "." else TRANSIENT.match(name)
     )
 

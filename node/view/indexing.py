@@ -13,6 +13,7 @@ import threading
 from collections import deque
 from contextlib import suppress
 from functools import lru_cache
+from itertools import islice
 from typing import Collection, Container, Iterable, Iterator, Mapping
 
 from leoronic.inputs.privacy import Consent, is_private
@@ -239,8 +240,9 @@ class _Walk:
         while pending:
             path = pending.popleft()
             try:
-                if len(os.listdir(self._tree.full(path))) > room:
-                    return False
+                with os.scandir(self._tree.full(path)) as names:
+                    if any(islice(names, max(room, 0), None)):
+                        return False
                 folder = dict(self._entries(path))
             except OSError:  # A task that uses it gets the caller's answer then.
                 continue

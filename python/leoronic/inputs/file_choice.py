@@ -66,7 +66,7 @@ class FileChoice:
 
     def list_directory(
         self, tree: Tree, directory: str, is_named: bool = True
-    ) -> list[str]:
+    ) -> Iterable[str]:
         """Return the names in a directory. If it is unreadable, note the omission."""
         try:
             return tree.names_in(directory)

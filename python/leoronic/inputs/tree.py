@@ -21,9 +21,11 @@ from collections import deque
 from contextlib import suppress
 from fnmatch import filter as filter_names
 from fnmatch import fnmatchcase
+from itertools import filterfalse
 from typing import Callable, Container, Iterator, NamedTuple
 
-LINK_HOPS_MAX = 40  # as in Linux
+from .remote_mounts import LINK_HOPS_MAX
+
 ABSENT = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG, errno.ELOOP, errno.EINVAL)
 # Workspaces and unfinished transfers, where a node works in the caller's directory.
 TRANSIENT = re.compile(r"leoronic-[0-9a-f]{12}|\.leoronic[-_]")
@@ -241,7 +243,7 @@ class Tree:
         above = (real_path(self.full(each)) for each in directories_above(path))
         return any((parent + "/").startswith(target) for parent in above)
 
-    def names_in(self, directory: str) -> list[str]:
+    def names_in(self, directory: str) -> Iterator[str]:
         """Return the sorted names in a directory, without Leoronic's own files.
 
         Raises OSError.
@@ -249,13 +251,13 @@ class Tree:
         names = self._listing(directory)
         full = self.full(directory).rstrip("/")
         if self._is_protected(full):  # It was asked for by name.
-            return names
-        return [name for name in names if not self._is_protected(f"{full}/{name}")]
+            return iter(names)
+        return (name for name in names if not self._is_protected(f"{full}/{name}"))
 
     def _listing(self, directory: str) -> list[str]:
         if directory not in self._listings:
             names = sorted(os.listdir(self.full(directory)))
-            self._listings[directory] = [n for n in names if not TRANSIENT.match(n)]
+            self._listings[directory] = list(filterfalse(TRANSIENT.match, names))
         return self._listings[directory]
 
     def glob(self, pattern: str, options: Container[str] = ()) -> list[str]:
