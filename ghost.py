@@ -90,6 +90,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
         self.core = self._load()
         self.equip(self.links)
         self.task_files.runs.expects_more = self._expects_more
+        self.task_files.ghost_core = self.core
         serve_sweeps(self.loop, self.streams, self.store)
         self.detours = Detours(
             self.streams,

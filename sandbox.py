@@ -461,7 +461,6 @@ class Sandbox:
         cold = waited_s > COLD_SHARE * ended.took or None
         return ended._replace(
             difference=difference,
-            traced=run.workspace.trace,
             waited=round(waited_s, 2) or None,
             cold=cold,
             untraced=run.workspace.is_untraced or None,

@@ -225,6 +225,7 @@ class Core(Node):
         members = self.members
         if self.scheduler.unfinished:
             self._dead_ends.close()
+        self.scheduler.traces.record_made(self.queue, self.scheduler.is_available)
         self.scheduler.decide(self.now, members.is_gone, members.facts["ballot"])
         self.placement.plan(members.version)
         self.turn_by(self.scheduler.end_times.review_at)

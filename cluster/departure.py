@@ -82,6 +82,7 @@ class _Precedents:
 
     def __init__(self) -> None:
         self._examined: set[str] = set()
+        self._amended: set[str] = set()  # those that got a trace after their end
         self._types: dict[str, str] = {}  # by the keys of the tasks
         self.counts: Counter[str] = Counter()  # of the types
         # A way, a worker's name and the trace that was enough -> the types.
@@ -99,6 +100,9 @@ class _Precedents:
 
     def learn(self, core: Core, label: str) -> None:
         records, keys = core.queue.records, core.queue.labels.get(label, ())
+        amended = core.scheduler.traces.amended.get(label, set()) - self._amended
+        self._amended |= amended
+        self._examined -= amended
         new = (k for k in keys if k in records.packed and k not in self._examined)
         for key in islice(new, UNPACKED_MAX):
             self._examined.add(key)
@@ -157,7 +161,6 @@ class Departure:
             return Leave.NO if self._staying else Leave.ALONE
         answer = Leave.YES
         jobs: set[str] = set()
-        unsettled: set[str] = set()
         kinds: dict[object, tuple[Record, set[str]]] = {}  # each with its types
         for record in unfinished:
             label = record.label
@@ -167,22 +170,9 @@ class Departure:
                 precedents.learn(self._core, label)
             if answer is Leave.YES and not self._is_copied(record):
                 answer = Leave.NOT_YET
-            if record.runs and self._may_replace_trace(record):
-                unsettled.add(label)
             _, types = kinds.setdefault(_kind_of(record), (record, set()))
             types.add(self._precedents[label].type_of(record))
-        if any(len(self._precedents[label].counts) > 1 for label in unsettled):
-            answer = Leave.NOT_YET
         return _worst([answer, *(self._could_run(*kind) for kind in kinds.values())])
-
-    def _may_replace_trace(self, record: Record) -> bool:
-        """A run that lacks the job's trace may make a rival, which has other types."""
-        trace = self._core.scheduler.traces.of(record)
-        grants = (record.runs[key].detail for key in record.living())
-        views = Way.FULL, Way.DIRECTORY
-        return any(
-            way_of(each) in views and each.get("trace") != trace for each in grants
-        )
 
     def _look_around(self) -> None:
         workers = self._core.scheduler.workers

@@ -28,6 +28,7 @@ from records.checks import (
     text_to,
 )
 from records.compat import NamedTuple, TypedDict
+from records.ended import MadeTrace
 from records.estimates import BASES_MAX, Estimate, Estimates
 from records.needs import RESOURCES_MAX, parse_resource
 from records.record import Content
@@ -112,17 +113,10 @@ def _ballot(value: object) -> Ballot:
     return Ballot(number_to(TERM_MAX)(term), _word(leader), _word(writer))
 
 
-class MadeTrace(NamedTuple):
-    """A trace that a worker has made after the end of a run; see traces.py."""
-
-    task: str
-    run: str
-    content: Content
-
-
 def _made_trace(value: object) -> MadeTrace:
-    task, run, content = sequence(value)
-    return MadeTrace(_word(task), _word(run), _content(content))
+    task, run, base, content = sequence(value)
+    earlier = None if base is None else _content(base)
+    return MadeTrace(_word(task), _word(run), earlier, _content(content))
 
 
 class Processor(NamedTuple):

@@ -80,6 +80,15 @@ class Lack(Enum):
     VERSION = auto()  # a file as it was at the add; no further run could have it
 
 
+class MadeTrace(NamedTuple):
+    """A trace that has all programs of a run that has ended; see traces.py."""
+
+    task: str
+    run: str
+    base: Content | None  # the job's trace until then
+    content: Content  # includes `base`, or is the same
+
+
 class Ended(NamedTuple):
     """The end of a run. Most fields become the run's Detail, unless None."""
 
@@ -95,7 +104,6 @@ class Ended(NamedTuple):
     large: Sequence[File] | None = None  # the contents that this manifest refers to
     cpu: float | None = None  # seconds of processor time
     peak: int | None = None  # bytes of memory
-    traced: Content | None = None
     waited: float | None = None
     cold: bool | None = None
     untraced: bool | None = None

@@ -363,4 +363,5 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "paths": many(parse_path, REQUIREMENTS_MAX),
     "unlisted": flag,
     "mount": flag,
+    "usage": text_to(64),
 }

@@ -116,7 +116,9 @@ class Detail(TypedDict, total=False):
     way: str
     caller: str  # the node id of the submitter, if it was connected
     trace: Content  # the job's
-    traced: Content  # the trace that this run made
+    safety: bool  # the job is worth a trace
+    traced: Content  # the trace that was made after this run
+    generation: int  # of that trace: 1 for the job's first
     waited: float  # seconds of `took` in which it waited for the caller's files
     cold: bool  # that was much of its time, so it says little about speed
     untraced: bool  # its view has served data files that are not in the job's trace

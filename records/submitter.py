@@ -65,6 +65,7 @@ class Submitter(NamedTuple):
     paths: tuple[str, ...] = ()  # the other paths outside that it spells out
     is_unlisted: bool = False  # It may use files that would get no placeholders.
     needs_view: bool = False  # For `above` or that, even on the submitter's machine.
+    usage: str = ""  # equal for jobs that probably load the same programs and modules
 
     @property
     def requirements(self) -> tuple[str, ...]:
@@ -98,6 +99,7 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         missed=(),
         above=submitter.above and "..",
         paths=(),
+        usage="",
     )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Sequence
 
 from node.config.cookie import cookie_places
 from node.contents.protected import Protected
@@ -14,12 +14,13 @@ from node.links.streams import Stream
 from node.running.interfaces import RunWorkspace, Witness
 from node.view.view_servers import ViewServers
 from node.workspace.runs import RunFiles
-from records.record import Record, State
+from records.record import Content, Record, State
 from records.submitter import DIRECTORY_NAME
 
 if TYPE_CHECKING:
     from cluster.core import Core
     from cluster.frames import Offer
+    from cluster.ghostcore import GhostCore
     from node.delivery.delivery import DeliveryOutcome
     from node.view.directory_index import ParentTask
     from node.view.view_keeper import ViewKeeper
@@ -31,6 +32,7 @@ class TaskFiles:
     """One node's working directory, runs' files and deliveries."""
 
     _core: Core  # only a comrade has one, and only a comrade starts deliveries
+    ghost_core: GhostCore  # A ghost sets this instead.
     _views: ViewKeeper | None
 
     def __init__(self, owner: FilesHost, node_id: str, offer: Offer) -> None:
@@ -65,6 +67,8 @@ class TaskFiles:
             self._workspaces().chains.serve_lost(stream, key, run)
         )
         self.runs.expects_more = lambda record: core.queue.counts[State.WAITING] > 0
+        core.scheduler.traces.on_trace = lambda trace: self._shelve([trace], True)
+        core.scheduler.traces.on_packs = lambda packs: self._shelve(packs, False)
 
     # --- workspaces -------------------------------------------------------------------
 
@@ -112,7 +116,9 @@ class TaskFiles:
         """Return this node's views."""
         from node.view.file_source import SourceSite
         from node.view.kept_versions import FetchNotes, KeptVersions
-        from node.view.view_keeper import ViewKeeper, ViewParts
+        from node.view.view_keeper import ViewKeeper
+        from node.view.view_parts import ViewParts
+        from roles.job_outlooks import ComradeOutlook, GhostOutlook
 
         if self._views is None:
             owner, config = self._owner, self._owner.config
@@ -127,8 +133,13 @@ class TaskFiles:
             )
             slots = self._workspaces()
             parts = config, owner.loop, owner.streams, owner.files, slots, site
+            outlook = (
+                ComradeOutlook(owner.loop, self._core)
+                if self._has_queue
+                else GhostOutlook(owner.loop, self.ghost_core)
+            )
             self._views = ViewKeeper(
-                ViewParts(*parts, self._offer["lasting_id"], self._servers)
+                ViewParts(*parts, self._offer["lasting_id"], self._servers, outlook)
             )
         return self._views
 
@@ -138,6 +149,13 @@ class TaskFiles:
 
     async def _on_chunks(self, stream: Stream, names: list[str]) -> None:
         await self.views().service.serve_chunks(stream, names)
+
+    def _shelve(self, contents: Sequence[Content], are_traces: bool) -> None:
+        from node.contents.shelf import PACK, TRACE, Shelf
+
+        owner, digests = self._owner, [content.digest for content in contents]
+        shelf = Shelf(owner.config.home, owner.store.contents)
+        owner.loop.in_thread(shelf.note, TRACE if are_traces else PACK, digests)
 
     def _shed_cache(self, free_bytes: int) -> None:
         from node.view.chunk_cache import ChunkCache

@@ -1,7 +1,8 @@
 """The traces of jobs: what their tasks read of the caller's machine. Pure (D6).
 
-The first task to succeed makes one, and a task that needs further programs extends it.
-Several workers may do either at once; the earliest extension of the largest one counts.
+A worker makes one after a task has succeeded, and extends it after a task that needs
+further programs. It announces that in its offer, and the leader adds it to that run's
+record, unless another worker was first. After a partition, the last generation counts.
 While the job has unfinished tasks, every comrade but the caller keeps a copy, so that
 those tasks can run while the caller's machine is off. No task waits for it.
 
@@ -16,7 +17,17 @@ from typing import Callable, Sequence
 
 from cluster.frames import Offer
 from records.compat import NamedTuple
-from records.record import NO_CONTENT, UNFINISHED, Content, Record, State
+from records.ended import MadeTrace
+from records.record import (
+    FINAL,
+    NO_CONTENT,
+    SMALL_BYTES,
+    UNFINISHED,
+    Content,
+    Record,
+    State,
+)
+from taskqueue import Queue
 
 
 class Trace(NamedTuple):
@@ -26,7 +37,7 @@ class Trace(NamedTuple):
     task: str  # the key of the task that made it
     worker: str
     caller: str  # the lasting id of the job's submitter
-    rank: tuple[int, float]  # the greatest is the job's
+    rank: tuple[int, int, float]  # the greatest is the job's
 
 
 class Traces:
@@ -35,6 +46,11 @@ class Traces:
     def __init__(self) -> None:
         # Called when a job begins to need its trace (True), and when that ends.
         self.on_demand: Callable[[Trace, bool], None] = lambda trace, is_needed: None
+        # Called with a trace or with packs that may be copied to this node.
+        self.on_trace: Callable[[Content], None] = lambda trace: None
+        self.on_packs: Callable[[Sequence[Content]], None] = lambda packs: None
+        self._made: dict[MadeTrace, bool] = {}  # whether each has been dealt with
+        self.amended: dict[str, set[str]] = {}  # by label: tasks with such a record
         self._traces: dict[str, Trace] = {}  # by label
         self._packs: dict[str, Sequence[Content]] = {}  # likewise
         self.outgrown: set[str] = set()  # jobs whose tasks read data beyond the trace
@@ -55,20 +71,26 @@ class Traces:
         if new is None and known is not None and known.task == record.key:
             del self._traces[label]
             self.outgrown.discard(label)
+            self.amended.pop(label, None)
         elif new is not None and label:
             self._learn(record, submitter.node)
         after = self._needed(label)
         if after != before:
             for trace in filter(None, (before, after)):
                 self.on_demand(trace, trace is after)
+            if after is not None:
+                self.on_trace(after.content)
 
     def _learn(self, record: Record, caller: str) -> None:
         for run in record.runs.values():
             detail, known = run.detail, self._traces.get(record.label)
             if "untraced" in detail and "trace" in detail:
                 self.outgrown.add(record.label)
+            if run.inc and ("traced" in detail or "covered" in detail):
+                self.amended.setdefault(record.label, set()).add(record.key)
             if "traced" in detail and not run.is_borrowed:
-                rank = detail.get("trace", NO_CONTENT).size, -detail.get("end", 0.0)
+                base = detail.get("trace", NO_CONTENT)  # Format 4 has no generations.
+                rank = detail.get("generation", 0), base.size, -detail.get("end", 0.0)
                 if known is None or rank > known.rank:
                     origin = record.key, run.worker, caller
                     self._traces[record.label] = Trace(detail["traced"], *origin, rank)
@@ -83,7 +105,40 @@ class Traces:
 
     def hear(self, offers: Sequence[Offer]) -> None:
         """Learn what the nodes that are present announce."""
-        self._packs = {k: v for offer in offers for k, v in offer["packs"].items()}
+        packs = {k: v for offer in offers for k, v in offer["packs"].items()}
+        for label in packs.keys() - self._packs.keys():
+            self.on_packs(packs[label])
+        made = (each for offer in offers for each in offer["traces"])
+        self._packs, self._made = packs, {m: self._made.get(m, False) for m in made}
+
+    def record_made(self, queue: Queue, is_available: Callable[[str], bool]) -> None:
+        """As the leader: write the announced traces into the records of their runs."""
+
+        def is_usable(trace: Content) -> bool:
+            return trace.size <= SMALL_BYTES or is_available(trace.digest)
+
+        for made in [each for each, is_done in self._made.items() if not is_done]:
+            record = queue.records.get(made.task)
+            run = record.runs.get(made.run) if record else None
+            if not (record and run and run.phase >= FINAL and is_usable(made.content)):
+                continue
+            self._made[made], known = True, self._traces.get(record.label)
+            if not run.is_good or run.detail.keys() & {"traced", "covered"}:
+                continue
+            current = known.content if known and is_usable(known.content) else None
+            detail: dict[str, object] = {"trace": made.base} if made.base else {}
+            if made.content == current:
+                if "untraced" not in run.detail:
+                    queue.amend(made.task, made.run, trace=current, covered=True)
+            elif made.content == made.base:
+                queue.amend(made.task, made.run, covered=True, **detail)
+            elif made.base == current and (current or "trace" not in run.detail):
+                detail["generation"] = known.rank[0] + 1 if known else 1
+                queue.amend(made.task, made.run, traced=made.content, **detail)
+
+    def unfinished(self, record: Record) -> int:
+        """Return how many tasks of a task's job are unfinished."""
+        return self._unfinished[record.label]
 
     def packs_of(self, record: Record) -> Sequence[Content]:
         """Return the contents that make a task's start in a full view warm."""

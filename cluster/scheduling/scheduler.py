@@ -479,4 +479,6 @@ class Scheduler(Backlog):
             terms["way"] = way.value
             if trace is not None:
                 terms["trace"] = trace
+            if way is not Way.LOCAL and self.needs_safety(record, now):
+                terms["safety"] = True
         return terms

@@ -7,6 +7,7 @@ machine. It looks up what the line calls, and stores the caller's catalog and va
 from __future__ import annotations
 
 import os
+import re
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
@@ -50,6 +51,13 @@ COMMON = (
     | known_programs.WRAPPERS
     | known_programs.SHELLS
 )
+
+# How Python, R, Perl, Ruby, Julia and JavaScript name the modules that they load.
+_LOADING = re.compile(
+    r"""(?m)(?:^|[;'"(=]|(?= -m ))[ \t]{0,40}"""
+    r"""(?:import|from|library|require|use|using|-m)[ ('"]{1,3}(\w+(?:, ?\w+){0,20})"""
+)
+LOADING_CHARS = 4096  # at the start of a file of code
 
 Pairs = Tuple[Tuple[str, str], ...]
 
@@ -109,6 +117,7 @@ class Surveyor:
         self._required: dict[str, None] = {}
         self._absent: dict[str, bool] = {}
         self._builds: dict[str, int] = {}
+        self._called: set[str] = set()
         self._links: dict[str, str] = {}
         self._runs_files = self._interprets = False
         self._calls_set_id = False  # which would not work in a view
@@ -140,6 +149,7 @@ class Surveyor:
             links=tuple(self._links.items())[:REQUIREMENTS_MAX],
             variables_read=_hash_of(referred) if referred else "",
             serves_views=not self._calls_set_id,
+            usage=self._usage(commands[0], code) if commands else "",
         )
         data, too_large = self._variables_data(referred)
         contents = {CATALOG_NAME: self._listed.data, VARIABLES_NAME: data}
@@ -158,7 +168,17 @@ class Surveyor:
 
     # --- programs ---------------------------------------------------------------------
 
+    def _usage(self, command: str, code: Code) -> str:
+        """Return a hash of what decides which programs and modules a line loads."""
+        names = {*self._called, *self._builds}
+        texts = [command, *code.texts.values()] * (self._interprets or code.is_run)
+        modules = {m for text in texts for m in _LOADING.findall(text[:LOADING_CHARS])}
+        places = [t for t in self._required if t.startswith((ENVIRONMENT, PATH))]
+        parts = sorted(names - COMMON or names), sorted(modules), sorted(places)
+        return sha256(ascii(parts).encode()).hexdigest()[:HASH_CHARS]
+
     def _read(self, called: Called, sets_locale: bool) -> None:
+        self._called.update(called.names)
         self._runs_files |= called.may_run_files
         for name, is_certain in called.names.items():
             self._interprets |= known_programs.program_of(name) in WITH_MODULES

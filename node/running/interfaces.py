@@ -8,7 +8,7 @@ from typing import Mapping, Sequence
 from records.compat import NamedTuple, Protocol
 from records.ended import Lack
 from records.needs import File
-from records.record import Content, Record
+from records.record import Record
 from records.ways import Way
 
 UNMOUNTED = "its view could not be mounted"
@@ -61,7 +61,6 @@ class RunWorkspace(Protocol):
 
     # These are known after `settle`.
     difference: str  # a sign that its view made it fail
-    trace: Content | None  # of its job, if it has made one
     waited_s: float  # for the caller's files, at most
     is_untraced: bool  # see Detail
     is_covered: bool  # likewise

@@ -25,6 +25,8 @@ ARCHITECTURES = {  # by e_machine, as `uname -m` calls them
     243: "riscv64",
 }
 DYNAMIC, DEFINED_VERSIONS, NEEDED_VERSIONS = 6, 0x6FFFFFFD, 0x6FFFFFFE  # sh_type
+CONTENTS, ZEROS = 1, 8  # sh_type
+WRITABLE, MAPPED, CODE = 1, 2, 4  # sh_flags
 NEEDED = 1  # d_tag
 WEAK = 2  # vna_flags: the program runs without that version
 
@@ -35,6 +37,7 @@ class Binary(NamedTuple):
     architecture: str
     libraries: dict[str, list[str]]  # that it needs, each with its symbol versions
     versions: list[str]  # that it defines
+    loaded: list[tuple[int, int]]  # ranges of bytes that loading it probably touches
 
 
 def read_binary(path: str) -> Binary | None:
@@ -48,9 +51,21 @@ def read_binary(path: str) -> Binary | None:
 
 class _Section(NamedTuple):
     kind: int
+    flags: int
     offset: int
     size: int
     link: int  # the index of the section with its names
+
+
+def _loaded(sections: list[_Section]) -> Iterator[tuple[int, int]]:
+    """Yield the loader's tables, the data that it relocates, and the starts of code."""
+    for kind, flags, offset, size, _ in sections:
+        if flags & CODE:
+            yield offset, offset + 1
+        elif (
+            flags & MAPPED and kind != ZEROS and (kind != CONTENTS or flags & WRITABLE)
+        ):
+            yield offset, offset + size
 
 
 class _ElfReader:
@@ -77,13 +92,14 @@ class _ElfReader:
         table, sections = self._bytes(start, entry_size * count), []
         for index in range(count):
             fields = self._unpack("IIWWWWI", table, index * entry_size)
-            sections.append(_Section(fields[1], *fields[4:]))
-        binary = Binary(ARCHITECTURES.get(machine, f"elf-{machine}"), {}, [])
+            sections.append(_Section(*fields[1:3], *fields[4:]))
+        loaded = list(_loaded(sections))
+        binary = Binary(ARCHITECTURES.get(machine, f"elf-{machine}"), {}, [], loaded)
         for section in {each.kind: each for each in sections}.values():
             if section.kind in (DYNAMIC, DEFINED_VERSIONS, NEEDED_VERSIONS):
                 names = sections[section.link]
                 data = self._bytes(section.offset, section.size)
-                self._add(binary, section.kind, data, self._bytes(*names[1:3]))
+                self._add(binary, section.kind, data, self._bytes(*names[2:4]))
         return binary
 
     def _add(self, binary: Binary, kind: int, data: bytes, names: bytes) -> None:

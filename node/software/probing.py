@@ -164,12 +164,17 @@ def _interpreters(path: str) -> list[str]:
 
 def _has_library(subject: str, environ: Mapping[str, str]) -> bool:
     architecture, name, *version = subject.split(" ")
-    own = filter(None, environ.get("LD_LIBRARY_PATH", "").split(":"))
-    for folder in (*own, *_loader_folders(LOADER_SETTINGS, 0), *LIBRARY_FOLDERS):
+    for folder in library_folders(environ):
         library = read_binary(os.path.join(folder, name))
         if library is not None and library.architecture == architecture:
             return set(version) <= set(library.versions)
     return False
+
+
+def library_folders(environ: Mapping[str, str]) -> list[str]:
+    """Return the folders in which the loader looks for libraries."""
+    own = filter(None, environ.get("LD_LIBRARY_PATH", "").split(":"))
+    return [*own, *_loader_folders(LOADER_SETTINGS, 0), *LIBRARY_FOLDERS]
 
 
 def _loader_folders(path: str, depth: int) -> Iterator[str]:

@@ -184,10 +184,13 @@ class Store:
             raise Quit(writer.describe(problem, self.home)) from problem
 
     def tidy(self) -> None:
-        """After `load`: remove the contents that no record names."""
+        """After `load`: remove the contents that no record names, except packs."""
         self.meta = {}
         if self._unnamed:
-            self.contents.drop(self._unnamed, clock())
+            from node.contents.shelf import Shelf
+
+            packs = Shelf(self.home, self.contents).packs()
+            self.contents.drop(self._unnamed.difference(packs), clock())
         self._unnamed = set()
 
     def close(self, wait_s: float) -> None:

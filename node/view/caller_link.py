@@ -7,12 +7,15 @@ from contextlib import closing
 from typing import Awaitable, Callable
 
 from leoronic.inputs.tree import as_task_sees, view_root
+from node.futures import LoopFuture, spawn
 from node.links.services import Service
 from node.links.streams import Streams
+from node.loop import Loop
 from node.view import entries, places
 from node.view.directory_index import DirectoryIndex
 from node.view.entries import AWAY
-from node.view.view_frames import Head, split_message
+from node.view.file_service import SEVERAL_MAX
+from node.view.view_frames import Head, split_message, take_messages
 from records.checks import sequence, string
 from records.compat import NamedTuple
 from records.needs import File
@@ -37,12 +40,14 @@ class CallerLink:
 
     def __init__(
         self,
+        loop: Loop,
         streams: Streams,
         claim: JobClaim,
         at_home: Callable[[bytes], Awaitable[bytes]] | None,
     ) -> None:
         self.node = ""  # the caller's id, as the latest grant has it
-        self._streams, self._at_home = streams, at_home
+        self._loop, self._streams, self._at_home = loop, streams, at_home
+        self._gathered: list[tuple[Head, LoopFuture[tuple[Head, bytes]]]] = []
         self.is_here = at_home is not None
         self._about = {
             "index": (claim.index_file.size, claim.index_file.digest),
@@ -54,12 +59,33 @@ class CallerLink:
     async def ask(self, request: Head) -> tuple[Head, bytes]:
         """Return the answer to a request; NO_ANSWER if there is none."""
         try:
-            head, body = await self._ask({**request, "may_refer": True})
+            ask = self._gather if request.get("is_small") else self._ask
+            head, body = await ask({**request, "may_refer": True})
             if head.get("referred"):
                 return await self._follow(request, head, body)
             return head, body
         except (KeyError, OSError, ValueError):
             return NO_ANSWER, b""
+
+    async def _gather(self, request: Head) -> tuple[Head, bytes]:
+        """Send the small requests of one turn as one, to save streams and threads."""
+        answer: LoopFuture[tuple[Head, bytes]] = LoopFuture()
+        if not len(self._gathered) % SEVERAL_MAX:
+            self._loop.call_soon(lambda: spawn(self._ask_several()))
+        self._gathered.append((request, answer))
+        return await answer
+
+    async def _ask_several(self) -> None:
+        batch = self._gathered[:SEVERAL_MAX]
+        del self._gathered[:SEVERAL_MAX]
+        try:
+            requests = [request for request, _ in batch]
+            _, body = await self._ask({"ask": "several", "requests": requests})
+            answers = list(take_messages(bytearray(body)))
+        except (KeyError, OSError, ValueError):
+            answers = []
+        for _, future in batch:
+            future.resolve(answers.pop(0) if answers else (NO_ANSWER, b""))
 
     async def _ask(self, request: Head) -> tuple[Head, bytes]:
         data = json.dumps({**self._about, **request}).encode("ascii")

@@ -38,6 +38,11 @@ def expand(stored: bytes, path: str, number: int) -> bytes:
     if stored.startswith(OWN_COPY):
         data = own_chunk(path, number)
         return data if stored == OWN_COPY + short_hash(data).encode() else b""
+    return inflate(stored)
+
+
+def inflate(stored: bytes) -> bytes:
+    """Return up to a chunk of bytes from their compressed form; b'' if damaged."""
     stream = zlib.decompressobj()
     try:
         data = stream.decompress(stored, CHUNK_BYTES + 1)

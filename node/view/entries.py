@@ -68,6 +68,7 @@ class FileRow(NamedTuple):
         return self._replace(mode=stat.S_IFLNK | 0o777, size=size)
 
 
+_ROW_TYPES = int, int, int, int, int, bool, str, int
 Folder = Dict[str, FileRow]  # by name
 GONE = FileRow(
     stat.S_IFREG, 1
@@ -86,6 +87,11 @@ def whole(value: object, least: int = 0, most: int = SIGNED_MAX) -> int:
 
 def parse_row(value: object) -> FileRow:
     """Parse a FileRow. Raises ValueError."""
+    if isinstance(value, list) and tuple(map(type, value)) == _ROW_TYPES:
+        row = FileRow._make(value)  # A cold start parses thousands, so this is quicker.
+        numbers = row[1] | row[2] | row[3] | row[4] | row[7]
+        if 0 <= row.mode <= 0o177777 and 0 <= numbers <= SIGNED_MAX:
+            return row
     mode, size, modified_ns, changed_ns, inode, is_mine, target, *more = sequence(value)
     (device,) = more or [0]  # Format 4 has none.
     return FileRow(

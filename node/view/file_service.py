@@ -13,7 +13,7 @@ import json
 import threading
 from collections import OrderedDict
 from functools import partial
-from typing import Awaitable, Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Awaitable, Callable, Mapping, Sequence
 
 from node.links.streams import Stream
 from node.loop import Loop
@@ -22,11 +22,16 @@ from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import read_index
 from node.view.entries import Denied, parse_absolute, parse_row
 from node.view.file_source import Asker, FileSource, SourceSite
-from node.view.view_frames import join_message
+from node.view.job_outlook import JobOutlook
+from node.view.view_frames import join_message, with_length
 from records.checks import DIGEST, flag, mapping, sequence, string
+
+if TYPE_CHECKING:
+    from node.view.packs.pack_service import PackService
 
 REQUEST_BYTES_MAX = 16 << 20
 CHUNKS_MAX = 64  # in one request
+SEVERAL_MAX = 64  # requests that travel as one
 SOURCES_MAX = 8  # indexes that are kept parsed
 HOLDERS_MAX = 20_000  # chunks whose first recipient is remembered: 2.5 GB of files
 IDLE_S = 30.0  # after the last request, all of that is forgotten
@@ -48,6 +53,12 @@ def answer(
     """In a thread: answer a node. Raises KeyError or ValueError for a bad request."""
     asker = Asker(string(request["job"]), entries.whole(request["since"]), node == HOME)
     kind = request["ask"]
+    if kind == "several":
+        parts = [{**request, **mapping(each)} for each in sequence(request["requests"])]
+        if len(parts) > SEVERAL_MAX or any(part["ask"] == kind for part in parts):
+            raise ValueError("those are too many requests")
+        answers = (answer(source, part, node, holders) for part in parts)
+        return join_message({}, b"".join(map(with_length, answers)))
     try:
         if kind == "list":
             path = parse_absolute(request["path"])
@@ -100,6 +111,8 @@ def _read(
                 holders.popitem(last=False)
         return [number for number in numbers if number not in referred]
 
+    if request.get("is_small"):  # a guess, which --resume must not count
+        asker = asker._replace(job="")
     chunks = source.read(asker, path, row, wanted, claim)
     sizes = [(number, len(data)) for number, data in chunks.items()]
     stays = asker.is_at_home and bool(chunks) and source.is_withheld(asker, path, row)
@@ -111,12 +124,18 @@ class FileService:
     """One node's answers. `find` gets a content into the store."""
 
     def __init__(
-        self, loop: Loop, site: SourceSite, find: Find, serves_views: bool
+        self,
+        loop: Loop,
+        site: SourceSite,
+        find: Find,
+        serves_views: bool,
+        outlook: JobOutlook,
     ) -> None:
         self._loop, self._site, self._find = loop, site, find
-        self._serves_views = serves_views
+        self._serves_views, self._outlook = serves_views, outlook
+        self._packs: PackService | None = None
         self._cache = ChunkCache(site.own[0])
-        self._sources: dict[tuple[str, bool], FileSource] = {}  # as for `_source`
+        self._sources: dict[tuple[str, bool], FileSource] = {}  # as for `source`
         self._holders: OrderedDict[str, str] = OrderedDict()  # by a chunk's name
 
     async def serve(self, stream: Stream) -> None:
@@ -133,7 +152,6 @@ class FileService:
 
     async def answer(self, data: bytes, node: str) -> bytes:
         """Answer a request of a node. Raises KeyError, OSError or ValueError."""
-        self._loop.timers[self._forget] = self._loop.clock() + IDLE_S
         try:
             request = mapping(json.loads(data))
         except RecursionError:
@@ -141,12 +159,26 @@ class FileService:
         if not self._serves_views and request["ask"] != "take":
             raise ValueError("this node serves no views")
         size, digest = sequence(request["index"])
-        source = await self._source(
+        source = await self.source(
             DIGEST(digest), entries.whole(size), flag(request["outer"])
         )
+        if request["ask"] in ("packs", "sources", "used"):
+            return await self.packs().answer(source, request, node)
         return await self._loop.in_thread(answer, source, request, node, self._holders)
 
-    async def _source(self, digest: str, size: int, is_outer: bool) -> FileSource:
+    def packs(self) -> PackService:
+        """Return this node's packs, which jobs of short tasks at home never load."""
+        if self._packs is None:
+            from node.view.packs.library import PackLibrary
+            from node.view.packs.pack_service import PackService
+
+            library = PackLibrary(self._site.own[0], self._site.contents)
+            self._packs = PackService(self._loop, library, self._outlook)
+        return self._packs
+
+    async def source(self, digest: str, size: int, is_outer: bool) -> FileSource:
+        """Return the answers for an index. Raises OSError or ValueError."""
+        self._loop.timers[self._forget] = self._loop.clock() + IDLE_S
         source = self._sources.get((digest, is_outer))
         if source is None:
             await self._find(digest, size)
@@ -166,6 +198,8 @@ class FileService:
 
     def _forget(self) -> None:
         self._sources.clear()
+        if self._packs is not None:
+            self._packs.forget()
         self._holders = OrderedDict()  # A thread may still use the old one.
 
     async def serve_chunks(self, stream: Stream, names: list[str]) -> None:

@@ -26,7 +26,7 @@ from node.contents.content_store import ContentStore
 from node.errors import InputError
 from node.view import entries, indexing, places
 from node.view.added_names import AddedNames
-from node.view.directory_index import DirectoryIndex
+from node.view.directory_index import DirectoryIndex, Scope
 from node.view.entries import (
     CHANGED,
     CHUNK_BYTES,
@@ -94,6 +94,11 @@ class FileSource:
         self._rules = IgnoreRules()
         with suppress(OSError):
             self._rules = ignore_rules(Tree(index.scope.directory, lambda path: False))
+
+    @property
+    def scope(self) -> Scope:
+        """That of the index."""
+        return self._scope
 
     # --- names ------------------------------------------------------------------------
 
@@ -260,6 +265,24 @@ class FileSource:
                 chunks[number] = _compressed(chunk(number))
         self._note(asker, {path: row})
         return chunks
+
+    def public_file(self, path: str) -> FileRow | None:
+        """Return the entry for a file that may be sent before a task has opened it."""
+        row = self._public(path)
+        return row if row and row.is_file else None
+
+    def is_public_folder(self, path: str) -> bool:
+        """Return whether a directory may be named to other nodes."""
+        row = self._public(path)
+        return row is not None and row.is_directory
+
+    def _public(self, path: str) -> FileRow | None:
+        with suppress(OSError):
+            status = os.lstat(path)
+            is_plain = real_path(path) == path and os.access(path, os.R_OK)
+            if is_plain and self._exposure.may_read(path, path, status):
+                return indexing.describe(path, status)
+        return None
 
     def is_withheld(self, asker: Asker, path: str, row: FileRow) -> bool:
         """Return whether other nodes may not have a file. Raises Denied."""

@@ -10,7 +10,7 @@ import struct
 from enum import IntEnum
 from typing import Sequence
 
-from node.view.entries import CHUNK_BYTES, FileRow
+from node.view.entries import FileRow
 from records.compat import NamedTuple
 
 HEADER = struct.Struct("=IIQQIII4x")  # length, opcode, unique, node, uid, gid, pid
@@ -85,11 +85,11 @@ def reply(unique: int, result: bytes | int) -> bytes:
     return REPLY_HEADER.pack(REPLY_HEADER.size + len(result), 0, unique) + result
 
 
-def greeting(request: KernelRequest) -> bytes:
+def greeting(request: KernelRequest, ahead_bytes: int) -> bytes:
     """Return the body of the answer to INIT."""
     version, flags = (MAJOR, min(request.first, MINOR)), request.second & WANTED_FLAGS
     return struct.pack(
-        "=4I2H2I36x", *version, CHUNK_BYTES, flags, 64, 48, PAGE_BYTES, 1
+        "=4I2H2I36x", *version, ahead_bytes, flags, 64, 48, PAGE_BYTES, 1
     )
 
 

@@ -36,7 +36,7 @@ from records.checks import mapping, sequence, string
 from records.compat import Protocol
 from records.ended import Lack
 from records.needs import File, parse_file
-from records.record import Content, Record
+from records.record import Record
 from records.submitter import MISSES_MAX
 
 SMALL_FILE_BYTES, SMALL_BYTES_MAX = 1 << 20, 32 << 20  # fetched after a first miss
@@ -78,7 +78,6 @@ class KnownJob:
         self.missed_often: set[str] = set()
         self.written: set[str] = set()  # lent inputs that its tasks here have touched
         self.small_files: Sequence[File] | None = None  # once they have been fetched
-        self.extended: set[Content | None] = set()  # the traces that it has built on
         self.is_local = False  # This node sees the same files as the submitter.
         self.entries: dict[str, Entry] = {}  # for placeholders, made once
         self.withheld = WithheldInputs()  # for a plain workspace at home

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import os
 import stat
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from contextlib import suppress
 from functools import partial
 from typing import Callable, Collection, Iterable, Mapping, Sequence
 
 from node.packed_json import OverLimit
-from node.view import chunk_cache, entries, places, twins
+from node.view import chunk_cache, entries, twins
 from node.view.chunk_cache import OWN_COPY, ChunkCache
 from node.view.directory_index import Scope
 from node.view.entries import (
@@ -27,6 +27,16 @@ from node.view.entries import (
     FileRow,
     Folder,
 )
+from node.view.packs.footprint import (
+    CHUNK_PAGES,
+    FILE_BYTES_MAX,
+    PAGE_BYTES,
+    WHOLE_CHUNK,
+    Footprint,
+    is_installed,
+    span,
+)
+from node.view.packs.pack_file import PackedPages, split
 from node.view.trace_file import TraceFile
 from node.view.view_frames import Head
 from records.checks import sequence, string
@@ -36,6 +46,12 @@ COMPARED_CHUNKS = 16  # in one request, if they are probably here already
 NEIGHBOURS_MAX = 16  # in a folder whose files are compared together, as in a locale
 AHEAD_CHUNKS_MAX = 24  # of a file that is read from start to end
 HELD_CHUNKS = 64  # the latest stay in memory, in case the cache has no room
+OPENED_MAX = 256  # expanded chunks of which the kernel has yet to ask for some pages
+SIBLING_BYTES = 192 << 10  # take about as long as a round trip, once compressed
+FILE_BYTES = 8 << 10  # ... and as the handling of one more file
+SUBFOLDERS_MAX = 40  # that are listed because one of them is needed
+NAMES_MAX = 400  # in a folder whose subfolders probably belong together
+PACKAGE_DEPTH = 4  # Folders above this, as in /usr/share, are large and unrelated.
 REPORTED_MAX = 1000  # files in one request
 
 OnAnswer = Callable[[Head, bytes], None]
@@ -54,6 +70,7 @@ class Supply:
         self.ask, self.scope = ask, scope
         self.is_local = is_local  # The caller's files can be read directly.
         self.trace: TraceFile | None = None
+        self.packs = PackedPages()
 
 
 class Mirror:
@@ -81,6 +98,12 @@ class Mirror:
         self._runs: dict[str, tuple[int, int]] = {}  # a file's last chunks in a row
         self._reported: set[str] = set()  # files that the caller knows to be in use
         self._unreported: dict[str, FileRow] = {}
+        self.touched: dict[str, int] = {}  # the masks of the pages that were read
+        self.absences = 0  # requests for chunks that the caller has not answered
+        self._opened: dict[tuple[str, int], dict[int, bytes]] = {}  # pages, by chunk
+        self._misses: Counter[tuple[str, str]] = Counter()  # by folder and extension
+        self._used_files: set[str] = set()  # since `add_use_to`
+        self._used_folders: set[str] = set()
 
     def forget_denials(self) -> None:
         """Ask again next time: all that waited for the latest answer has seen it."""
@@ -132,6 +155,7 @@ class Mirror:
         return self.listed[path]
 
     def _folder(self, path: str) -> Folder:
+        self._used_folders.add(path)
         if path in self.folders or path in self._invented:
             return self.folders.get(path, {})
         if path in self._denied:
@@ -143,20 +167,48 @@ class Mirror:
                 raise denial
             return self.folders.setdefault(path, folder)
         if path not in self._asked:
-            self._asked.add(path)
-            self.supply.ask({"ask": "list", "path": path}, partial(self._on_list, path))
+            is_package = path.count("/") >= PACKAGE_DEPTH and self._is_installed(path)
+            self._list(path, int(is_package))
+            if is_package:
+                self._list_below(os.path.dirname(path), 1)
         raise Unanswered
 
     def _may_stand_in(self, denial: Denied) -> bool:
         return denial.why == AWAY and self.supply.scope.is_program(denial.path)
 
-    def expect(self, folders: Iterable[str]) -> None:
-        """Ask for the listings of some folders and of those above, all at once."""
-        for path in sorted({"/"}.union(*map(places.descent, folders))):
-            with suppress(Denied, Unanswered):
-                self._folder(path)
+    def _is_installed(self, path: str) -> bool:
+        return not self.supply.is_local and is_installed(path, self.supply.scope)
 
-    def _on_list(self, path: str, head: Head, body: bytes) -> None:
+    def expect(self, folders: Iterable[str]) -> None:
+        """Ask for the listings of some folders, all at once."""
+        for path in sorted(folders):
+            self._list(path, 0)
+
+    def _list(self, path: str, levels: int) -> None:
+        """Ask for a listing, and then for those of so many levels below it."""
+        if not (path in self.folders or path in self._asked or path in self._invented):
+            self._asked.add(path)
+            request = {
+                "ask": "list",
+                "path": path,
+                "is_small": self._is_installed(path),
+            }
+            self.supply.ask(request, partial(self._on_list, path, levels))
+
+    def _list_below(self, path: str, levels: int) -> None:
+        parent, name = os.path.split(path)
+        own, rows = self.folders.get(parent, {}).get(name), self.folders.get(path, {})
+        if own is None or path.count("/") < PACKAGE_DEPTH - 1 or len(rows) > NAMES_MAX:
+            return
+        # Another file system may hang, and would hold up the requests beside it.
+        below = [
+            n for n, r in rows.items() if r.is_directory and r.device == own.device
+        ]
+        if len(below) <= SUBFOLDERS_MAX and self._is_installed(path):
+            for name in below:
+                self._list(f"{path}/{name}", levels)
+
+    def _on_list(self, path: str, levels: int, head: Head, body: bytes) -> None:
         self._asked.discard(path)
         if "denied" in head:
             self._denied[path] = Denied(string(head["denied"]), path)
@@ -166,6 +218,8 @@ class Mirror:
             self.folders[path] = entries.parse_folder(listing)
         except OverLimit:
             self._denied[path] = Denied(TOO_LARGE, path)
+        if levels:
+            self._list_below(path, levels - 1)
 
     def check_request(self) -> tuple[Head, str]:
         """Return the request that tests it for another job, and the right answer."""
@@ -194,16 +248,53 @@ class Mirror:
             self._read_directly(path, row, offset, end) if self.supply.is_local else b""
         )
         if not data:
-            first, last = offset // CHUNK_BYTES, (end - 1) // CHUNK_BYTES
-            chunks = [self._chunk(path, row, n) for n in range(first, last + 1)]
-            data = b"".join(chunks)[offset - first * CHUNK_BYTES :][: end - offset]
+            data = self._read_pages(path, row, offset, end)
         self.read_files[path] = row
         if path not in self._reported:
             self._unreported[path] = row
         return data
 
+    def _read_pages(self, path: str, row: FileRow, offset: int, end: int) -> bytes:
+        wanted = range(offset // PAGE_BYTES, -(-end // PAGE_BYTES))
+        found = []
+        for each in wanted:
+            number, page = divmod(each, CHUNK_PAGES)
+            pages = self._opened.get((path, number))
+            if pages is None or page not in pages:
+                pages = self._open(path, row, number, page)
+            found.append(pages.pop(page))  # The kernel keeps it.
+            if not pages:
+                del self._opened[path, number]
+        if row.size <= FILE_BYTES_MAX:
+            self.touched[path] = self.touched.get(path, 0) | span(offset, end)
+            self._used_files.add(path)
+        return b"".join(found)[offset % PAGE_BYTES :][: end - offset]
+
+    def _open(
+        self, path: str, row: FileRow, number: int, page: int
+    ) -> dict[int, bytes]:
+        """Expand pages of a chunk, among them a certain one."""
+        name, packs = f"{entries.version_key(path, row)}.{number}", self.supply.packs
+        pages = packs.pages(name, path) if packs.mask_of(name) >> page & 1 else {}
+        left = row.size - number * CHUNK_BYTES
+        sizes = ((len(data), left - n * PAGE_BYTES) for n, data in pages.items())
+        if page not in pages or any(n != min(most, PAGE_BYTES) for n, most in sizes):
+            pages = split(self._chunk(path, row, number), WHOLE_CHUNK)
+        if len(self._opened) >= OPENED_MAX:
+            del self._opened[next(iter(self._opened))]
+        self._opened[path, number] = pages
+        return pages
+
+    def add_use_to(self, footprint: Footprint) -> None:
+        """Add the programs that have been used since the last call."""
+        for path in filter(self._is_installed, self._used_files):
+            footprint.add(path, self.read_files[path].size, self.touched[path])
+        footprint.folders.update(filter(self._is_installed, self._used_folders))
+        self._used_files, self._used_folders = set(), set()
+
     def report_reads(self) -> None:
         """Tell the caller which files were read from the cache, for --resume."""
+        self._opened.clear()
         rows, self._unreported = list(self._unreported.items()), {}
         for start in range(0, len(rows), REPORTED_MAX):
             read = dict(rows[start : start + REPORTED_MAX])
@@ -258,15 +349,35 @@ class Mirror:
         """Ask for what often follows the start of a file, since a trip may be slow."""
         if ".so" in path:  # The loader reads a library's end next.
             self.fetch(path, row, [row.chunks - 1])
+        elif self._is_installed(path):
+            self._fetch_siblings(path)
+        if row.chunks <= BATCH_CHUNKS and self._is_installed(path):
+            self.fetch(path, row, range(row.chunks))
         parent = os.path.dirname(path)
         folder = self.folders.get(parent, {})
         for name, other in folder.items() if len(folder) <= NEIGHBOURS_MAX else ():
-            if other.is_file and _may_have(f"{parent}/{name}", other):
+            if other.is_file and twins.may_have(f"{parent}/{name}", other.size):
                 self.fetch(f"{parent}/{name}", other, range(BATCH_CHUNKS))
+
+    def _fetch_siblings(self, path: str) -> None:
+        """Ask for all modules of a folder, once its misses have cost as much."""
+        parent, extension = kind = os.path.dirname(path), os.path.splitext(path)[1]
+        self._misses[kind] += 1
+        room, wanted = SIBLING_BYTES * self._misses[kind], {}
+        for name, row in self.folders.get(parent, {}).items():
+            if row.is_file and row.chunks == 1 and name.endswith(extension):
+                if f"{parent}/{name}" not in self.read_files:
+                    room, wanted[f"{parent}/{name}"] = room - row.size - FILE_BYTES, row
+                if room < 0:
+                    return
+        for other, row in wanted.items():
+            name = f"{entries.version_key(other, row)}.0"
+            if not self.supply.packs.mask_of(name) and self.lacking(other, row, [0]):
+                self._ask_for(other, row, [0], is_guess=True)
 
     def _together(self, path: str, row: FileRow, number: int) -> list[int]:
         """Return the chunks to ask for at once. Those of an own copy cost nothing."""
-        if not _may_have(path, row):
+        if not twins.may_have(path, row.size):
             return [number]
         first = number - number % COMPARED_CHUNKS
         others = self.lacking(path, row, range(first, first + COMPARED_CHUNKS))
@@ -306,14 +417,23 @@ class Mirror:
         for start in range(0, len(lacking), BATCH_CHUNKS):
             self._ask_for(path, row, lacking[start : start + BATCH_CHUNKS])
 
-    def _ask_for(self, path: str, row: FileRow, numbers: Sequence[int]) -> None:
+    def _ask_for(
+        self, path: str, row: FileRow, numbers: Sequence[int], is_guess: bool = False
+    ) -> None:
         key, own = entries.version_key(path, row), dict.fromkeys(numbers, "")
-        if _may_have(path, row):
+        if twins.may_have(path, row.size):
             own = {n: entries.short_hash(chunk_cache.own_chunk(path, n)) for n in own}
         names = [f"{key}.{number}" for number in numbers] or [key]
         self._asked.update(names)
-        self._reported.add(path)
-        request = {"ask": "read", "path": path, "row": row, "chunks": list(own.items())}
+        if not is_guess:  # Otherwise it counts for --resume once it is read.
+            self._reported.add(path)
+        request = {
+            "ask": "read",
+            "path": path,
+            "row": row,
+            "chunks": list(own.items()),
+            "is_small": is_guess,
+        }
         self.supply.ask(request, partial(self._on_chunks, path, key, own, names))
 
     def _on_chunks(
@@ -327,6 +447,7 @@ class Mirror:
     ) -> None:
         self._asked.difference_update(names)
         if "denied" in head:
+            self.absences += head["denied"] == AWAY
             self._denied.update(
                 dict.fromkeys(names, Denied(string(head["denied"]), path))
             )
@@ -343,11 +464,3 @@ class Mirror:
                 self._cache.store(f"{key}.{number}", stored)
         while len(self._held) > HELD_CHUNKS:
             self._held.popitem(last=False)
-
-
-def _may_have(path: str, row: FileRow) -> bool:
-    """Return whether this machine seems to have the same system file."""
-    try:
-        return places.is_system(path) and os.path.getsize(path) == row.size
-    except OSError:
-        return False

@@ -70,9 +70,13 @@ class MountedTrees:
     """Serves the kernel. `on_denied` gets a mirror, the denial and the thread's id."""
 
     def __init__(
-        self, point: str, on_denied: Callable[[Mirror, Denied, int], bool]
+        self,
+        point: str,
+        ahead_bytes: int,
+        on_denied: Callable[[Mirror, Denied, int], bool],
     ) -> None:
         self._point, self._on_denied = point, on_denied
+        self._ahead_bytes = ahead_bytes
         self._owner = os.geteuid(), os.getegid()
         self._tops: dict[str, int] = {}  # by name
         self._inodes: dict[int, Inode] = {}
@@ -87,6 +91,7 @@ class MountedTrees:
         self.fd = os.open("/dev/fuse", os.O_RDWR | os.O_NONBLOCK)
         flags = entering.MS_RDONLY | entering.MS_NOSUID | entering.MS_NODEV
         options = OPTIONS % (self.fd, *self._owner)
+        os.mkdir(point)
         entering.call("mount", "leoronic", point, "fuse", flags, options)
 
     def show(self, tree: ShownTree) -> str:
@@ -124,9 +129,12 @@ class MountedTrees:
         return self._waited_s + bool(self._waiting) * (monotonic() - self._waits_since)
 
     def awaited(self) -> set[Mirror]:
-        """Return the mirrors for which requests are waiting."""
+        """Return the mirrors of other machines for which requests are waiting."""
+        if not self._waiting:
+            return set()
         inodes = (self._inodes.get(each.node) for each in self._waiting.values())
-        return {inode.tree.mirror for inode in inodes if inode}
+        mirrors = (inode.tree.mirror for inode in inodes if inode)
+        return {mirror for mirror in mirrors if not mirror.supply.is_local}
 
     def serve(self) -> None:
         """Take one request from the kernel."""
@@ -182,7 +190,7 @@ class MountedTrees:
 
     def _answer(self, request: KernelRequest) -> bytes | int:
         if request.opcode == Opcode.INIT:
-            return fuse.greeting(request)
+            return fuse.greeting(request, self._ahead_bytes)
         if request.opcode == Opcode.STATFS:
             return fuse.disk_status()
         if request.node == fuse.ROOT_NODE:

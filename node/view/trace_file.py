@@ -36,16 +36,21 @@ def write_trace(
         file.write(table + LENGTH.pack(len(table)))
 
 
+def read_table(path: str) -> bytes:
+    """Return the table at the end of a file. Raises OSError or ValueError."""
+    with open(path, "rb") as file:
+        end = file.seek(max(file.seek(0, os.SEEK_END) - LENGTH.size, 0))
+        (length,) = LENGTH.unpack(file.read().ljust(LENGTH.size, b"\xff"))
+        file.seek(end - entries.whole(length, 0, end))
+        return file.read(length)
+
+
 class TraceFile:
     """A trace that is open for reading. Raises OSError or ValueError."""
 
     def __init__(self, path: str) -> None:
         self.path = path
-        with open(path, "rb") as file:
-            end = file.seek(max(file.seek(0, os.SEEK_END) - LENGTH.size, 0))
-            (length,) = LENGTH.unpack(file.read().ljust(LENGTH.size, b"\xff"))
-            file.seek(end - entries.whole(length, 0, end))
-            folders, seen, spans = sequence(entries.unpack(file.read(length)))
+        folders, seen, spans = sequence(entries.unpack(read_table(path)))
         self.folders, self.seen = mapping(folders), mapping(seen)
         self._spans = mapping(spans)
 

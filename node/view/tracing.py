@@ -14,8 +14,9 @@ from typing import Iterator, Sequence
 from node.packed_json import OverLimit
 from node.view import entries, places
 from node.view.directory_index import Scope
-from node.view.entries import CHUNK_BYTES, FileRow
+from node.view.entries import FileRow
 from node.view.mirror import Mirror, Supply
+from node.view.packs.footprint import by_chunk
 from node.view.trace_file import TraceFile, write_trace
 from records.compat import NamedTuple
 
@@ -43,6 +44,7 @@ class Coverage:
     """Compares what the mirrors of a job have served with its trace, each path once."""
 
     def __init__(self, scope: Scope) -> None:
+        self.has_read_data = False  # whether or not a trace has it
         self._scope = scope
         self._trace: TraceFile | None = None
         self._compared: dict[Mirror, tuple[int, int, int]] = {}  # how many of each kind
@@ -69,6 +71,7 @@ class Coverage:
                 entries.version_key(path, row),
                 not self._scope.is_program(path),
             )
+            self.has_read_data |= is_data
             held = (trace and trace.has(f"{key}.{n}") for n in range(row.chunks))
             if not (all(held) if is_data else any(held)):
                 yield is_data
@@ -83,37 +86,59 @@ class Coverage:
 
 
 class Tracing:
-    """A trace in the making. Call `advance` until it returns True."""
+    """A trace in the making. Call `fetch_more` until it returns False, then `write`."""
 
-    def __init__(self, mirrors: Sequence[Mirror], supply: Supply, path: str) -> None:
-        self.is_written = False
-        self._mirrors, self._path, self._earlier = mirrors, path, supply.trace
+    def __init__(self, mirrors: Sequence[Mirror], supply: Supply) -> None:
+        self._mirrors, self._supply = mirrors, supply
+        self._absences = [mirror.absences for mirror in mirrors]
         self._files: list[Traced] = []
-        self._steps: list[tuple[Traced, range]] = []
-        read = (Traced(m, *each) for m in mirrors for each in m.read_files.items())
+        self._planned: set[tuple[str, int]] = set()  # paths and numbers of chunks
+        self._steps: list[tuple[Traced, list[int]]] = []
+
+    @property
+    def is_fetching(self) -> bool:
+        """Whether any request has not been answered."""
+        return any(mirror.is_fetching for mirror in self._mirrors)
+
+    def fetch_more(self) -> bool:
+        """Ask for further chunks; return False if none is left. Raises OSError."""
+        if self._absences != [mirror.absences for mirror in self._mirrors]:
+            raise OSError("the caller does not answer")
+        if not self._steps:  # Tasks may have read more meanwhile.
+            self._plan()
+        has_more, asked = bool(self._steps), 0
+        while self._steps and asked < STEP_CHUNKS:
+            (mirror, path, row), numbers = self._steps.pop()
+            asked += len(mirror.lacking(path, row, numbers))
+            mirror.fetch(path, row, numbers)
+        return has_more
+
+    def _plan(self) -> None:
+        read = (
+            Traced(m, *each) for m in self._mirrors for each in m.read_files.items()
+        )
         program_bytes = data_bytes = 0
+        self._files = []
         for file in sorted(read, key=lambda file: file.row.size):
-            if supply.scope.is_program(file.path):
+            # A pack may have supplied these, and it has no whole chunks.
+            numbers = [n for n, _ in by_chunk(file.mirror.touched.get(file.path, 0))]
+            if self._supply.scope.is_program(file.path):
                 program_bytes += file.row.size
-                self._files.append(file)
                 if program_bytes <= PROGRAM_BYTES_MAX:
-                    starts = range(0, file.row.chunks, STEP_CHUNKS)
-                    self._steps += ((file, range(n, n + STEP_CHUNKS)) for n in starts)
+                    numbers = list(range(file.row.chunks))
             elif data_bytes + file.row.size <= DATA_BYTES_MAX:
                 data_bytes += file.row.size
-                self._files.append(file)
+            else:
+                continue
+            self._files.append(file)
+            new = [n for n in numbers if (file.path, n) not in self._planned]
+            self._planned.update((file.path, number) for number in new)
+            starts = range(0, len(new), STEP_CHUNKS)
+            self._steps += ((file, new[n : n + STEP_CHUNKS]) for n in starts)
 
-    def advance(self) -> bool:
-        """Ask for more, or write the trace; return whether that is over."""
-        while self._steps and not self._is_fetching():
-            asked = 0
-            while self._steps and asked < STEP_CHUNKS * CHUNK_BYTES:
-                (mirror, path, row), numbers = self._steps.pop()
-                asked += len(mirror.lacking(path, row, numbers)) * CHUNK_BYTES
-                mirror.fetch(path, row, numbers)
-        if self._is_fetching():
-            return False
-        earlier = self._earlier
+    def write(self, target: str) -> None:
+        """Write the trace. Raises OSError or OverLimit."""
+        earlier = self._supply.trace
         folders, seen = (
             (dict(earlier.folders), dict(earlier.seen)) if earlier else ({}, {})
         )
@@ -125,18 +150,14 @@ class Tracing:
             folders.update(mirror.folders)
             seen.update(mirror.seen)
         try:
-            write_trace(self._path, folders, seen, self._chunks())
-            self.is_written = True
-        except (OSError, OverLimit):  # The job can do without.
+            write_trace(target, folders, seen, self._chunks())
+        except (OSError, OverLimit):
             with suppress(OSError):
-                os.unlink(self._path)
-        return True
-
-    def _is_fetching(self) -> bool:
-        return any(mirror.is_fetching for mirror in self._mirrors)
+                os.unlink(target)
+            raise
 
     def _chunks(self) -> Iterator[tuple[str, bytes]]:
-        earlier = self._earlier
+        earlier = self._supply.trace
         yield from earlier.chunks() if earlier else ()
         for mirror, path, row in self._files:
             key = entries.version_key(path, row)

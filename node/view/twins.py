@@ -6,8 +6,18 @@ time on every machine, and a cloned disk keeps its folders' inodes and times too
 
 from __future__ import annotations
 
-from node.view import chunk_cache
+import os
+
+from node.view import chunk_cache, places
 from node.view.entries import FileRow, Folder
+
+
+def may_have(path: str, size: int) -> bool:
+    """Return whether this machine seems to have a system file; a hash confirms it."""
+    try:
+        return places.is_system(path) and os.path.getsize(path) == size
+    except OSError:
+        return False
 
 
 def _own_row(path: str) -> FileRow | None:

@@ -31,7 +31,11 @@ def split_message(data: bytes) -> tuple[Head, bytes]:
 
 def framed(head: Head, body: bytes = b"") -> bytes:
     """Return a message with its length."""
-    message = join_message(head, body)
+    return with_length(join_message(head, body))
+
+
+def with_length(message: bytes) -> bytes:
+    """Like `framed`, for a message that is joined already."""
     return LENGTH.pack(len(message)) + message
 
 

@@ -6,51 +6,38 @@ A node imports this module when it first needs a view, or is asked for a file.
 from __future__ import annotations
 
 import os
+from collections import Counter
 from functools import partial
-from typing import Callable
+from typing import TYPE_CHECKING, Callable
 
-from node.config.node_settings import Settings
 from node.futures import spawn
-from node.links.streams import Streams
-from node.loop import Loop
 from node.running import processes
 from node.running.interfaces import Witness
-from node.transfer.fetching import Transfers
 from node.view import abilities
 from node.view.caller_link import CallerLink, JobClaim
 from node.view.directory_index import DirectoryIndex, ParentTask, read_index
 from node.view.file_service import HOME, FileService
-from node.view.file_source import SourceSite
 from node.view.guarded_runs import GuardedRun, KnownJob, PlaceholderRun
+from node.view.packs.usages import Usage, usage_of
 from node.view.view_frames import Head
+from node.view.view_parts import ViewParts
 from node.view.view_process import ENDED, ViewProcess
-from node.view.view_run import Admission, ViewRun
-from node.view.view_servers import ViewServers
-from node.workspace.workspace_slots import WorkspaceSlots
+from node.view.view_run import Admission, Success, ViewRun
 from records.checks import mapping, sequence, string
-from records.compat import NamedTuple
 from records.ended import Lack
 from records.needs import File
 from records.record import Record
 from records.submitter import DIRECTORY_NAME
 from records.ways import Way, way_of
 
+if TYPE_CHECKING:
+    from node.view.packs.priming import Priming
+    from node.view.trace_maker import TraceMaker
+
+WATCHED_RUNS, WATCH_S = 3, 0.04  # so many of a job's runs at home, after this long
 IDLE_S = 10.0  # after its last run, a view ends
 JOB_S = 600.0  # after the last start of a run, the jobs are forgotten
 JOBS_MAX = 8  # that are remembered besides those with runs
-
-
-class ViewParts(NamedTuple):
-    """The parts of a node that its views use."""
-
-    config: Settings
-    loop: Loop
-    streams: Streams
-    transfers: Transfers
-    slots: WorkspaceSlots
-    site: SourceSite
-    lasting_id: str
-    servers: ViewServers
 
 
 class CallersView:
@@ -65,6 +52,10 @@ class CallersView:
     ) -> None:
         self.runs: set[ViewRun] = set()
         self.jobs: dict[str, KnownJob] = {}  # by key
+        self.primings: dict[str, Priming] = {}  # by usage
+        self.primed: set[str] = set()  # the keys of the jobs that have their packs
+        self.makers: dict[str, TraceMaker] = {}  # by where their jobs are shown
+        self.watched: Counter[str] = Counter()  # runs, by the key of their job
         self._spare: list[Admission] = []
         self._denials = 0
         self._on_end = on_end
@@ -111,7 +102,10 @@ class CallersView:
 
     async def _pass_on(self, head: Head) -> None:
         job = self.jobs[string(head["job"]).partition(" ")[0]]
-        answer, body = await job.ask(mapping(head["request"]))
+        request = mapping(head["request"])
+        if request["ask"] == "used":  # The next job will be told more folders.
+            self.primings.pop(string(sequence(request["usage"])[0]), None)
+        answer, body = await job.ask(request)
         self.process.send({**answer, "do": "answer", "id": head["number"]}, body)
 
 
@@ -121,7 +115,7 @@ class ViewKeeper:
     def __init__(self, parts: ViewParts) -> None:
         self._parts, self._loop = parts, parts.loop
         self.service = FileService(
-            parts.loop, parts.site, self._find_index, parts.config.view
+            parts.loop, parts.site, self._find_index, parts.config.view, parts.outlook
         )
         self._jobs: dict[tuple[str, str, int, int], KnownJob] = {}
         self._views: dict[object, CallersView] = {}  # by caller and ids
@@ -170,7 +164,7 @@ class ViewKeeper:
         def link_to(lasting_id: str, claim: JobClaim) -> CallerLink:
             is_home = lasting_id == self._parts.lasting_id
             at_home = partial(self.service.answer, node=HOME) if is_home else None
-            return CallerLink(self._parts.streams, claim, at_home)
+            return CallerLink(self._loop, self._parts.streams, claim, at_home)
 
         submitter, outer = record.needs.submitter, index.outer
         assert submitter is not None
@@ -229,5 +223,68 @@ class ViewKeeper:
             view.runs.remove(run)
             if admission is not None:
                 view.release(admission)
-            if not view.runs:
-                self._loop.timers[view.process.close] = self._loop.clock() + IDLE_S
+            self._end_if_idle(view)
+
+    def _end_if_idle(self, view: CallersView) -> None:
+        if not (view.runs or any(maker.is_busy for maker in view.makers.values())):
+            self._loop.timers[view.process.close] = self._loop.clock() + IDLE_S
+
+    # --- packs and traces -------------------------------------------------------------
+
+    def prime(self, run: ViewRun, job: KnownJob, usage: Usage) -> Priming | None:
+        """Start getting an attached run's packs, unless its job has them."""
+        view, parts = self._view_of[run], self._parts
+        if job.key in view.primed:
+            return None
+        if usage.key not in view.primings:
+            from node.view.packs.priming import Priming
+
+            view.primings[usage.key] = Priming(parts)
+            spawn(view.primings[usage.key].run(usage, job.caller, view.process))
+        view.primings[usage.key].done.when_done(partial(view.primed.add, job.key))
+        return view.primings[usage.key]
+
+    def watch(self, run: ViewRun, job: KnownJob, record: Record) -> None:
+        """Learn from an attached run at home, if it is one of its job's first."""
+        watched = self._view_of[run].watched
+        if watched[job.key] < WATCHED_RUNS:
+            watched[job.key] += 1
+            spawn(self._watch(run, job, record))
+
+    async def _watch(self, run: ViewRun, job: KnownJob, record: Record) -> None:
+        def session() -> int:
+            return run.witness.parent_pid if run in self._view_of else 0
+
+        await self._loop.sleep(WATCH_S)
+        index, usage = record.needs.file(DIRECTORY_NAME), usage_of(record)
+        if index and usage and (session() or self._parts.outlook.backlog(record)):
+            from node.view.packs.pack_service import HomeRun
+
+            source = partial(self.service.source, index.digest, index.size, False)
+            home = HomeRun(record, usage, job.index.scope, session, source)
+            await self.service.packs().watch(home)
+
+    def trace(self, run: ViewRun, key: object, shown: str, success: Success) -> None:
+        """Start a trace for an attached run, if its job is worth one."""
+        view, record = self._view_of[run], success.record
+        is_granted = "safety" in record.runs[success.run].detail
+        if not (is_granted or self._parts.outlook.needs_safety(record)):
+            return
+        if shown not in view.makers:
+            from node.view.trace_maker import TraceMaker
+
+            idle = [name for name, each in view.makers.items() if not each.is_busy]
+            for name in idle[:-JOBS_MAX]:
+                del view.makers[name]
+            view.makers[shown] = TraceMaker(self._parts, view.process, key, shown)
+        view.makers[shown].add(success)
+        if not view.makers[shown].is_busy:
+            spawn(self._trace(view, view.makers[shown], record))
+
+    async def _trace(
+        self, view: CallersView, maker: TraceMaker, record: Record
+    ) -> None:
+        try:
+            await maker.work(record)
+        finally:
+            self._end_if_idle(view)

@@ -6,7 +6,7 @@ import os
 import re
 import time
 from contextlib import suppress
-from typing import Callable, Iterable
+from typing import TYPE_CHECKING, Callable, Iterable
 
 from leoronic.inputs.handover import WAY_VARIABLE
 from node.contents.delivery_notes import listed
@@ -19,6 +19,7 @@ from node.view import lending, upper_layers
 from node.view.directory_index import Outer, ParentTask, Scope
 from node.view.guarded_runs import Amendment, GuardedRun, KnownJob, RunHost
 from node.view.outside_files import OutsideFiles
+from node.view.packs.usages import Usage, usage_of
 from node.view.places import NODES_FOLDERS, is_within, is_within_any
 from node.view.upper_layers import DirectoryLayer
 from node.view.view_frames import Head
@@ -36,9 +37,11 @@ from records.record import Content, Record
 from records.submitter import CATALOG_NAME, DIRECTORY_NAME
 from records.ways import Way, way_of
 
+if TYPE_CHECKING:
+    from node.view.packs.priming import Priming
+
 DIRECTORY_SCRATCH = "directory", "work"
 ROOT_SCRATCH = "root", "root-work"
-TRACES_MAX = 5  # that one node makes of a job; each is copied to all comrades
 SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
 OWNER_ERROR = re.compile(r"(?i)(?:owner|chown).*Invalid argument")  # of an unmapped id
 CROSS_DEVICE_ERROR = re.compile(r"(?i)cross-device link|EXDEV")
@@ -56,6 +59,15 @@ class Admission(NamedTuple):
     waited_s: float | None = None  # the server's count at the end of its last run
 
 
+class Success(NamedTuple):
+    """A run that has needed more programs than the trace of its grant had."""
+
+    record: Record
+    run: str
+    trace: Content | None
+    has_data: bool  # that this trace lacks too
+
+
 class ViewHost(RunHost, Protocol):
     """What a run in a view needs besides; see view_keeper.py."""
 
@@ -70,6 +82,15 @@ class ViewHost(RunHost, Protocol):
 
     def detach(self, run: ViewRun, admission: Admission | None) -> None:
         """Undo `attach` and `admit`."""
+
+    def prime(self, run: ViewRun, job: KnownJob, usage: Usage) -> Priming | None:
+        """Start getting an attached run's packs, unless its job has them."""
+
+    def watch(self, run: ViewRun, job: KnownJob, record: Record) -> None:
+        """Learn from an attached run at home, if it is one of its job's first."""
+
+    def trace(self, run: ViewRun, key: object, shown: str, success: Success) -> None:
+        """Start a trace for an attached run, if its job is worth one."""
 
 
 class ViewRun(GuardedRun):
@@ -98,7 +119,11 @@ class ViewRun(GuardedRun):
         self._began_ns = time.time_ns()
         self._earlier: dict[str, Entry] = {}  # the results of earlier tasks
         self._staying: set[tuple[str, str, int]] = set()  # from `_looks`
+        is_served = self._way is Way.FULL and "caller" in self._grant
+        self._usage = usage_of(record) if is_served else None
+        self._shown = ""  # where the server shows the directory
         self._fetched_s = 0.0  # in the waits that are over
+        self._awaits_packs = False
         self._waits_since: float | None = None
 
     # --- before the run ---------------------------------------------------------------
@@ -107,6 +132,7 @@ class ViewRun(GuardedRun):
         """Build the workspace, and have the server show the caller's files."""
         job = await self._open_job()
         server = self._server = await self._views.attach(self, job, self._way)
+        priming = self._views.prime(self, job, self._usage) if self._usage else None
         # The server gets ready meanwhile, unless it must know of earlier results.
         begun = None if self._record.needs.after else await self._begin(job)
         task = await super().prepare()
@@ -118,13 +144,17 @@ class ViewRun(GuardedRun):
             self._admission = None
             self._witness.note(f"{UNMOUNTED}: {answer['error']}", Lack.NO_VIEW)
             return task
+        if priming is not None:
+            await self._await_packs(server, begun, priming)
+        elif self._way is Way.LOCAL and job.caller.is_here:
+            self._views.watch(self, job, self._record)
         await self._announce_lent(server, begun, self._slot.workspace.lent)
         self.waited_s = -(begun.waited_s or real(answer["waited"]))
         staying = mapping(answer["staying"])
         if staying:
             self._staying = await self._slot.thread.submit(_looks, staying.items())
         directory, machine = string(answer["directory"]), string(answer["machine"])
-        through = f"/proc/{server.pid}/root"
+        self._shown, through = directory, f"/proc/{server.pid}/root"
         self._lower, self._lower_root = through + directory, through + machine
         steps = [["overlay", directory, task.directory, "work", "directory"]]
         if machine:
@@ -180,6 +210,18 @@ class ViewRun(GuardedRun):
         self._admission = self._views.admit(self, request)
         return self._admission
 
+    async def _await_packs(
+        self, server: ViewProcess, begun: Admission, priming: Priming
+    ) -> None:
+        assert self._usage is not None
+        self._awaits_packs = True
+        self.on_waiting(True)
+        about = {"job": begun.request["job"], "usage": self._usage.key}
+        server.send({"do": "expect", "folders": await priming.folders, **about})
+        await priming.done
+        self._awaits_packs = False
+        self.on_waiting(False)
+
     async def _announce_lent(
         self, server: ViewProcess, begun: Admission, lent: dict[str, Entry]
     ) -> None:
@@ -234,6 +276,7 @@ class ViewRun(GuardedRun):
     def on_waiting(self, is_waiting: bool) -> None:
         """Learn whether its job is waiting for the caller's files now."""
         self._fetched_s = self.fetching_s()
+        is_waiting = is_waiting or self._awaits_packs
         self._waits_since = time.monotonic() if is_waiting else None
 
     def fetching_s(self) -> float:
@@ -257,12 +300,12 @@ class ViewRun(GuardedRun):
             self._server.receive()
 
     async def settle(self, has_succeeded: bool, errors: str) -> None:
-        """Hear the last denials, read the upper layers, and perhaps make a trace."""
+        """Hear the last denials, read the upper layers, and perhaps start a trace."""
         assert self._slot is not None
         if self._admission is None:
             return self._leave()
         try:
-            ended, layers = self._end(), None
+            ended, layers = self._end(has_succeeded and not self._witness.lack), None
             if not self._witness.lack:  # The server answers meanwhile.
                 layers = self._slot.thread.submit(self._read_layers, self._slot)
             answer = await ended
@@ -276,12 +319,8 @@ class ViewRun(GuardedRun):
                 if changed:
                     why = f"it changes {changed}, which is outside the directory"
                     self._witness.note(why, Lack.HOME)
-            if (
-                has_succeeded
-                and not self._witness.lack
-                and self._wants_trace(lacks_programs)
-            ):
-                await self._make_trace()
+            if has_succeeded and lacks_programs and not self._witness.lack:
+                self._start_trace(self._admission)
         except OSError:
             is_open = self._server is not None and self._server.is_open
             why = f"{self._record.adder} does not answer" if is_open else ENDED
@@ -289,10 +328,11 @@ class ViewRun(GuardedRun):
         finally:
             self._leave()
 
-    def _end(self, trace: str = "") -> LoopFuture[Head]:
+    def _end(self, has_succeeded: bool) -> LoopFuture[Head]:
         assert self._server is not None and self._admission is not None
         job = self._admission.request["job"]
-        return self._server.ask({"do": "end", "job": job, "trace": trace})
+        usage = self._usage if has_succeeded else None
+        return self._server.ask({"do": "end", "job": job, "usage": usage})
 
     def _leave(self) -> None:
         admission, self._admission = self._admission, None
@@ -360,40 +400,26 @@ class ViewRun(GuardedRun):
             return False
         has_data, has_programs = map(flag, sequence(answer["gaps"]))
         trace = self._grant.get("trace")
+        # Another trace may have been made during this run, and so have its data.
+        may_lack_data = has_data or flag(answer["has_read_data"])
         if trace is None:
-            self.is_untraced = has_data
+            self.is_untraced = may_lack_data
             return True
-        if answer["in"] != self._files.contents.path(trace.digest):  # It is not here.
-            return False
+        if answer["in"] != self._files.contents.path(trace.digest):
+            return not may_lack_data
         self.is_untraced, self.is_covered = has_data, not (has_data or has_programs)
         return has_programs
 
-    def _wants_trace(self, lacks_programs: bool) -> bool:
-        extended = self._job.extended
-        is_new = self._grant.get("trace") not in extended and len(extended) < TRACES_MAX
-        is_useful = self._way is not Way.LOCAL and "caller" in self._grant
-        has_more = self._record.label and self._files.expects_more(self._record)
-        submitter = self._record.needs.submitter
-        is_wanted = submitter is not None and submitter.wants_trace
+    def _start_trace(self, admission: Admission) -> None:
+        record, submitter = self._record, self._record.needs.submitter
+        is_wanted = submitter and submitter.wants_trace and "caller" in self._grant
         # A pool holds its other tasks back until it knows how long the first take.
-        return (
-            lacks_programs
-            and is_new
-            and is_useful
-            and is_wanted
-            and bool(has_more or self._is_of_pool)
-        )
-
-    async def _make_trace(self) -> None:
-        assert self._slot is not None
-        self._job.extended.add(self._grant.get("trace"))
-        contents = self._files.contents
-        path = contents.scratch_path()
-        with suppress(OSError):  # The run has counted already.
-            if (await self._end(trace=path)).get("traced"):
-                self.trace = await self._slot.thread.submit(
-                    _adopt, contents.adopt, path
-                )
+        has_more = self._is_of_pool or self._files.expects_more(record)
+        if is_wanted and record.label and has_more:
+            success = Success(
+                record, self._key, self._grant.get("trace"), self.is_untraced
+            )
+            self._views.trace(self, admission.request["job"], self._shown, success)
 
     def discard(self) -> None:
         """Stop building, and remove the workspace."""
@@ -433,11 +459,3 @@ def _written(scope: Scope, since_ns: int) -> str:
         if now is not None and now.st_ctime_ns >= since_ns:
             return path
     return ""
-
-
-def _adopt(adopt: Callable[[str], str], path: str) -> Content:
-    try:
-        return Content(os.path.getsize(path), adopt(path))
-    finally:
-        with suppress(FileNotFoundError):  # The store has taken it.
-            os.unlink(path)

@@ -5,7 +5,11 @@ with it, however it ends. Standard input is a socket to the node (view_process.p
 
     begin   a run of a job; the answer says how to mount its view
     lend    the stored contents from which some of its files are read; see lending.py
-    end     of a run, and perhaps make the job's trace. All denials precede the answer.
+    pack    a pack to read pages from; no answer, as for the next two
+    table   that of a pack whose pages this machine may have in its own files
+    expect  the folders that a job will probably look into
+    end     of a run. All denials precede the answer.
+    trace   take a step towards the job's trace; `untrace` gives that up
     leave   undo a `begin`, which may have served several runs in a row; no answer
     ping
     answer  from the caller, to a request that the server has sent with `ask`
@@ -13,6 +17,9 @@ with it, however it ends. Standard input is a socket to the node (view_process.p
 Each job has a mirror of its directory. The mirror of the rest of the machine, and with
 it all that the kernel has cached, serves a later job too if the caller confirms that
 nothing in it has changed.
+
+There are two file systems. In that for trees with programs, the kernel reads little
+ahead, so that it asks only for pages that a pack has, and shows which ones are needed.
 """
 
 from __future__ import annotations
@@ -32,14 +39,16 @@ from node.version import VERSION
 from node.view import abilities, entering, entries, places
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import DirectoryIndex, Scope, read_index
-from node.view.entries import CHANGED, Denied
+from node.view.entries import CHANGED, CHUNK_BYTES, Denied
 from node.view.mirror import Mirror, OnAnswer, Supply
 from node.view.mount_plan import MountPlan, MountPlanner, NodeFolders
 from node.view.mounted_trees import MountedTrees, ShownTree
+from node.view.packs.footprint import PAGE_BYTES, WINDOW_PAGES, Footprint
+from node.view.packs.pack_file import PackedPages
 from node.view.trace_file import TraceFile
 from node.view.tracing import Coverage, TraceGaps, Tracing
 from node.view.view_frames import Head, framed, take_messages
-from records.checks import flag, mapping, string
+from records.checks import flag, mapping, sequence, string
 from records.compat import NamedTuple
 
 PR_SET_PDEATHSIG = 1
@@ -54,6 +63,7 @@ class MachineTree(NamedTuple):
 
     mirror: Mirror
     path: str  # where it is mounted
+    usages: set[str]  # whose folders it has asked for
 
 
 class ViewJob:
@@ -65,7 +75,9 @@ class ViewJob:
         self.directory = ""  # where it is mounted
         self.machine: MachineTree | None = None
         self.coverage = Coverage(index.scope)
-        self.runs = 0
+        self.tracing: Tracing | None = None
+        self.runs = self.successes = 0
+        self.is_cold = True  # The kernel has cached nothing for an earlier job.
         self.is_stale = False  # A file has changed, so a next run starts anew.
         self.waiting: list[Callable[[], None]] | None = []  # None once it is ready
 
@@ -74,6 +86,31 @@ class ViewJob:
         for path, file in stored.items():
             full = places.child_of(self.index.scope.directory, path)
             self.mirrors[0].lent[full] = string(file)
+
+    def expect(self, usage: str, folders: set[str]) -> None:
+        """Ask for the listings that its programs will probably need."""
+        inside = {f for f in folders if places.is_within(f, self.index.scope.directory)}
+        self.mirrors[0].expect(inside)
+        if self.machine is not None and usage not in self.machine.usages:
+            self.machine.usages.add(usage)
+            self.machine.mirror.expect(folders - inside)
+
+    def report_use(self, usage: object) -> None:
+        """After a success: tell the caller about further pages, ever more rarely."""
+        self.successes += 1
+        if self.successes & self.successes - 1:  # not a power of two
+            return
+        used = Footprint(is_exact=self.is_cold and self.successes == 1)
+        for mirror in self.mirrors:
+            mirror.add_use_to(used)
+        if used.files:
+            request = {"ask": "used", "usage": usage, "used": used.encode()}
+            self.supply.ask(request, lambda head, body: None)
+
+    def use_trace(self, path: str) -> None:
+        """Change to another trace. Raises OSError or ValueError."""
+        if self.supply.trace is None or self.supply.trace.path != path:
+            self.supply.trace = TraceFile(path)
 
 
 class ViewServer:
@@ -84,9 +121,11 @@ class ViewServer:
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         self._cache, stage = ChunkCache(own.state), f"{own.state}/views/stage"
         entering.call("mount", "leoronic", stage, "tmpfs", 0, "mode=755")
-        os.mkdir(f"{stage}/trees")
         self.planner = MountPlanner(own, stage)
-        self._trees = MountedTrees(f"{stage}/trees", self._on_denied)
+        self._data = MountedTrees(f"{stage}/trees", CHUNK_BYTES, self._on_denied)
+        window = WINDOW_PAGES * PAGE_BYTES
+        self._programs = MountedTrees(f"{stage}/programs", window, self._on_denied)
+        self._mounts, self._packs = (self._data, self._programs), PackedPages()
         self._jobs: dict[str, ViewJob] = {}  # the most recent last
         self._requests: dict[int, OnAnswer] = {}
         self._numbers = count()
@@ -97,13 +136,13 @@ class ViewServer:
     def run(self) -> None:
         """Serve until the node closes the socket."""
         self._cache.trim()
+        fds = self._data.fd, self._programs.fd, self._node.fileno()
         while True:
-            wait_s = LOOK_S if self._trees.needs_looks else None
-            ready = select.select(
-                [self._trees.fd, self._node.fileno()], [], [], wait_s
-            )[0]
-            if self._trees.fd in ready:
-                self._trees.serve()
+            needs_looks = self._data.needs_looks or self._programs.needs_looks
+            ready = select.select(fds, (), (), LOOK_S if needs_looks else None)[0]
+            for trees in self._mounts:
+                if trees.fd in ready:
+                    trees.serve()
             if self._node.fileno() in ready:
                 size = self._node.recv_into(self._buffer)
                 if not size:
@@ -111,7 +150,9 @@ class ViewServer:
                 self._received += self._buffer[:size]
                 for head, body in take_messages(self._received):
                     self._handle(head, body)
-            self._trees.look()
+            for trees in self._mounts:
+                if trees.needs_looks:
+                    trees.look()
             self._report_waits()
             if self._unsent:
                 self._node.sendall(self._unsent)
@@ -121,21 +162,22 @@ class ViewServer:
         self._unsent += framed(head)
 
     def _report_waits(self) -> None:
-        awaited = {m for m in self._trees.awaited() if not m.supply.is_local}
+        awaited = self._data.awaited() | self._programs.awaited()
         if awaited != self._awaited:
             self._awaited, jobs = awaited, self._jobs.items()
             self._send({"waiting": [k for k, job in jobs if awaited & {*job.mirrors}]})
 
+    @property
+    def _waited_s(self) -> float:
+        return self._data.waited_s + self._programs.waited_s
+
     def _handle(self, head: Head, body: bytes) -> None:
         if head["do"] == "answer":
-            self._requests.pop(entries.whole(head["id"]))(head, body)
-            self._trees.retry()
-            for job in self._jobs.values():
-                for mirror in job.mirrors:
-                    mirror.forget_denials()
-        elif head["do"] == "begin":
+            self._on_answer(head, body)
+        elif head["do"] in ("begin", "trace"):
             try:
-                self._begin(string(head["job"]), head)
+                act = self._begin if head["do"] == "begin" else self._trace
+                act(string(head["job"]), head)
             except (OSError, ValueError) as error:
                 self._send({"id": head["id"], "error": str(error)})
         elif head["do"] == "lend":
@@ -146,12 +188,32 @@ class ViewServer:
         elif head["do"] == "leave":
             with suppress(KeyError):  # Its `begin` has failed.
                 self._jobs[string(head["job"])].runs -= 1
-        else:
+        elif head["do"] == "ping":
             self._send({"id": head["id"]})
-        for tracing in [each for each in self._tracings if each.advance()]:
-            self._send(
-                {"id": self._tracings.pop(tracing), "traced": tracing.is_written}
-            )
+        else:
+            with suppress(KeyError, ValueError):  # The job is gone, or a table damaged.
+                self._take_hint(head, body)
+        for tracing in [each for each in self._tracings if not each.is_fetching]:
+            self._send({"id": self._tracings.pop(tracing), "is_written": False})
+
+    def _on_answer(self, head: Head, body: bytes) -> None:
+        self._requests.pop(entries.whole(head["id"]))(head, body)
+        for trees in self._mounts:
+            trees.retry()
+        for job in self._jobs.values():
+            for mirror in job.mirrors:
+                mirror.forget_denials()
+
+    def _take_hint(self, head: Head, body: bytes) -> None:
+        if head["do"] == "pack":
+            self._packs.add_pack(string(head["path"]))
+        elif head["do"] == "table":
+            self._packs.add_table(body)
+        elif head["do"] == "expect":
+            folders = set(map(entries.parse_absolute, sequence(head["folders"])))
+            self._jobs[string(head["job"])].expect(string(head["usage"]), folders)
+        elif head["do"] == "untrace":
+            self._jobs[string(head["job"])].tracing = None
 
     def _ask(self, job: str, request: Head, on_answer: OnAnswer) -> None:
         number = next(self._numbers)
@@ -174,47 +236,60 @@ class ViewServer:
     def _begin(self, key: str, head: Head) -> None:
         job = self._jobs.pop(key, None)
         if job is not None and job.is_stale and not job.runs:
-            self._drop(job)
+            self._drop(*job.mirrors)
             job = None
         job = self._jobs[key] = job or self._new_job(key, head)
         job.runs += 1
-        known = job.supply.trace
-        if head["trace"] and (known is None or known.path != head["trace"]):
+        if head["trace"]:
             with suppress(OSError, ValueError):
-                job.supply.trace = TraceFile(string(head["trace"]))
+                job.use_trace(string(head["trace"]))
         if job.waiting is None:
             self._answer_begin(job, head["id"])
         else:
             job.waiting.append(partial(self._answer_begin, job, head["id"]))
         idle = [name for name, each in self._jobs.items() if not each.runs]
         for name in idle[:-IDLE_JOBS_MAX]:
-            self._drop(self._jobs.pop(name))
+            self._drop(*self._jobs.pop(name).mirrors)
 
     def _answer_begin(self, job: ViewJob, number: object) -> None:
         machine = job.machine.path if job.machine else ""
         paths = {"directory": job.directory, "machine": machine}
         plan = {"steps": job.plan.steps, "staying": job.plan.staying}
-        self._send({"id": number, "waited": self._trees.waited_s, **plan, **paths})
+        self._send({"id": number, "waited": self._waited_s, **plan, **paths})
 
     def _end(self, job: ViewJob | None, head: Head) -> None:
         for mirror in job.mirrors if job else ():
             mirror.report_reads()
-        if job is not None and head["trace"]:
-            tracing = Tracing(job.mirrors, job.supply, string(head["trace"]))
+        if job is not None and head["usage"]:
+            job.report_use(head["usage"])
+        gaps = job.coverage.gaps(job.mirrors, job.supply.trace) if job else TraceGaps()
+        trace = job and job.supply.trace and job.supply.trace.path
+        data = job is not None and job.coverage.has_read_data
+        coverage = {"gaps": gaps, "in": trace, "has_read_data": data}
+        self._send({"id": head["id"], "waited": self._waited_s, **coverage})
+
+    def _trace(self, key: str, head: Head) -> None:
+        job = self._jobs.get(key)
+        if job is None or job.is_stale or job.directory != head["directory"]:
+            raise OSError("the job's mirrors are gone")
+        if head["trace"]:
+            job.use_trace(string(head["trace"]))
+        elif job.supply.trace and not os.path.exists(job.supply.trace.path):
+            job.supply.trace = None
+        gaps = job.coverage.gaps(job.mirrors, job.supply.trace)
+        if not head["path"] or (head["trace"] and not gaps.has_programs):
+            return self._send({"id": head["id"], "gaps": gaps})
+        tracing = job.tracing = job.tracing or Tracing(job.mirrors, job.supply)
+        if tracing.fetch_more():
             self._tracings[tracing] = head["id"]
         else:
-            gaps = (
-                job.coverage.gaps(job.mirrors, job.supply.trace) if job else TraceGaps()
-            )
-            trace = job and job.supply.trace and job.supply.trace.path
-            waited_s = self._trees.waited_s
-            self._send(
-                {"id": head["id"], "waited": waited_s, "gaps": gaps, "in": trace}
-            )
+            tracing.write(string(head["path"]))
+            self._send({"id": head["id"], "is_written": True})
 
-    def _drop(self, job: ViewJob) -> None:
-        for mirror in job.mirrors:
-            self._trees.drop(mirror)
+    def _drop(self, *mirrors: Mirror) -> None:
+        for mirror in mirrors:
+            for trees in self._mounts:
+                trees.drop(mirror)
 
     def _new_job(self, key: str, head: Head) -> ViewJob:
         changes = mapping(head["changes"]).items()
@@ -243,19 +318,22 @@ class ViewServer:
             return path in copied or not (is_full or is_local)
 
         job.mirrors.append(mirror)
-        job.directory = self._trees.show(ShownTree(mirror, top, follows, False))
+        job.supply.packs = self._packs
+        has_programs = any(each.startswith(top + "/") for each in scope.prefixes)
+        trees = self._programs if is_full and has_programs else self._data
+        job.directory = trees.show(ShownTree(mirror, top, follows, False))
         earlier = self._earlier_like(job) if is_full else None
         if earlier is None or earlier.machine is None:
             self._equip(job, None, is_full)
             return job
         machine = earlier.machine
         self._jobs = {k: each for k, each in self._jobs.items() if each is not earlier}
-        self._trees.drop(earlier.mirrors[0])
+        self._drop(earlier.mirrors[0])
         request, expected = machine.mirror.check_request()
 
         def on_checked(answer: Head, body: bytes) -> None:
             if answer.get("sum") != expected:
-                self._trees.drop(machine.mirror)
+                self._drop(machine.mirror)
             self._equip(job, machine if answer.get("sum") == expected else None, True)
 
         job.supply.ask(request, on_checked)
@@ -267,7 +345,11 @@ class ViewServer:
                 job.index.scope,
                 job.plan.points,
             )
-            if is_alike and each.machine and not (each.runs or each.is_stale):
+            if (
+                is_alike
+                and each.machine
+                and not (each.runs or each.is_stale or each.tracing)
+            ):
                 mirror = each.machine.mirror
                 if len(mirror.seen) <= CHECKED_MAX and not mirror.is_fetching:
                     return each
@@ -276,7 +358,8 @@ class ViewServer:
     def _equip(self, job: ViewJob, machine: MachineTree | None, is_full: bool) -> None:
         """Give a job the mirror of its machine, and let its runs begin."""
         if machine is not None:
-            machine.mirror.supply = job.supply
+            machine.mirror.add_use_to(Footprint())  # That was another job's.
+            machine.mirror.supply, job.is_cold = job.supply, False
             machine.mirror.folders.clear()  # Only what the kernel has seen was checked.
         elif is_full:
             mirror = Mirror(job.supply, self._cache, job.plan.points, {})
@@ -284,12 +367,13 @@ class ViewServer:
                 with suppress(OSError), open(path, "rb") as file:
                     mirror.own_files[path] = file.read()
             tree = ShownTree(mirror, "/", lambda path: False, True)
-            machine = MachineTree(mirror, self._trees.show(tree))
+            machine = MachineTree(mirror, self._programs.show(tree), set())
         if machine is not None:
             job.machine = machine
             job.mirrors.append(machine.mirror)
             if not machine.mirror.seen:
-                machine.mirror.expect(_first_folders(job.index.scope))
+                first = map(places.descent, _first_folders(job.index.scope))
+                machine.mirror.expect({"/"}.union(*first))
         waiting, job.waiting = job.waiting or [], None
         for answer in waiting:
             answer()
@@ -299,7 +383,7 @@ def _first_folders(scope: Scope) -> list[str]:
     """Return the folders into which almost any task looks at its start."""
     libraries = "/usr/lib/" + getattr(sys.implementation, "_multiarch", "locale")
     return [
-        *("/etc", "/usr/bin", "/usr/sbin", "/usr/lib64", "/usr/share/locale"),
+        *("/etc", "/usr/bin", "/usr/sbin", "/usr/lib64", "/usr/share/locale", "/var"),
         *("/usr/lib/locale/C.utf8/LC_MESSAGES", f"{libraries}/gconv"),
         *(f"{prefix}/bin" for prefix in scope.prefixes),
         os.path.dirname(scope.directory),

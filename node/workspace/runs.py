@@ -18,7 +18,7 @@ from node.running.interfaces import Collected, Prepared, RunWorkspace, Witness
 from node.workspace.copies import Copies, run_name
 from node.workspace.copy_names import renames, unique_name
 from node.workspace.reuse import is_worth_keeping
-from records.record import Content, Record
+from records.record import Record
 
 LINGER_LARGE_S = 2.0  # idle copies of large files wait this long for a next task
 
@@ -94,7 +94,6 @@ class UnguardedRun:
     """A run that cannot tell whether it lacks a file."""
 
     difference = ""
-    trace: Content | None = None
     waited_s = 0.0
     is_untraced = is_covered = False
 

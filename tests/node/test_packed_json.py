@@ -7,6 +7,7 @@ import pytest
 
 from node import packed_json
 from node.view import entries
+from node.view.directory_index import Scope
 from node.view.mirror import Mirror, Supply, Unanswered
 
 LIMIT = 1 << 20
@@ -37,10 +38,11 @@ def test_a_listing_over_the_limit_is_denied_except_on_its_own_machine(monkeypatc
         entries, "EXPANDED_BYTES_MAX", entries.EXPANDED_BYTES_MAX // 100
     )
     row = entries.FileRow(0o100644, 10**6, 10**18, 10**18, 10**8)
+    scope = Scope("/w", "/w", "/home/ann", 1, 1, (), (), (), (), {}, ())
 
     def look_up(count, is_local):
         body = entries.pack({f"photo {n}.jpg": row for n in range(count)})
-        supply = Supply(lambda request, on_answer: on_answer({}, body), None, is_local)
+        supply = Supply(lambda request, on_answer: on_answer({}, body), scope, is_local)
         mirror = Mirror(supply, None, (), {})
         with pytest.raises(Unanswered):
             mirror.names("/")

@@ -56,7 +56,7 @@ LAYERS = {
         verbs old_shells attaching completion control
         programs
         borrow""",
-    "roles": """result_locations
+    "roles": """result_locations job_outlooks
         deliveries node_files output_readers gauges machine_sharing shared_inputs
         starting updating node_requests
         job_watch notices notice_services

@@ -43,6 +43,7 @@ from records.record import FINAL, LIVING, Phase, State
 from records.ways import Way, way_of
 
 FINISHED = (State.FAILED, State.DONE, State.DELETED)  # Late news may move a task on.
+AMENDED = "trace", "traced", "generation", "covered"
 BY_WORKER = (Phase.STARTED, Phase.RETURNED, Phase.ENDED)
 REQUESTS = ("add", "delete")
 
@@ -273,7 +274,13 @@ class Judge:
             if run in self.voids and value.phase is Phase.ENDED:
                 self._check_void_end(record, run)
         elif value.phase >= FINAL:
-            is_same = self.said[run, value.phase] == value.detail
+            said = self.said[run, value.phase]
+            if value.inc and value.is_good:  # A leader may have added a trace.
+                said = {
+                    **said,
+                    **{k: v for k, v in value.detail.items() if k in AMENDED},
+                }
+            is_same = said == value.detail
             self.check(is_same, "S8", "%s is reported in two ways", run)
 
     def _on_grant(self, process, record):

@@ -494,7 +494,7 @@ class Worker(Process, Store, Views):
             times = self.host.wall(), self.host.wall(), took
             outputs = self.output_of(run), [0, ""], *self.results_of(run, words)
             ended = Ended(run, code, cause, *times, *outputs)
-            ended = ended._replace(traced=traced, lack=lack, lack_kind=kind)
+            ended = ended._replace(lack=lack, lack_kind=kind)
             ended = ended._replace(waited=self.world.waits.get(run), peak=peak)
             ended = ended._replace(cpu=0.0 if "sleeps" in words else None)
             if "rare" in words and way_of(grant) in (Way.FULL, Way.DIRECTORY):
@@ -502,6 +502,8 @@ class Worker(Process, Store, Views):
             elif words and "trace" in grant and not (traced or lack):
                 ended = ended._replace(covered=True)
             self.tell(self.node.executor.on_ended, ended)
+            if traced:
+                self.tell(self.announce_trace, run, record, grant, traced)
 
     def output_of(self, run):
         return [0, ""]

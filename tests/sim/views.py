@@ -19,7 +19,7 @@ With the word `sleeps`, a task needs no processor.
 
 import hashlib
 
-from records.ended import Lack
+from records.ended import Lack, MadeTrace
 from records.needs import File, Workspace
 from records.record import SMALL_BYTES, Content
 from records.submitter import DIRECTORY_NAME, Submitter
@@ -28,6 +28,7 @@ from records.ways import Way, way_of
 HERE, FOREIGN = "x86_64", "aarch64"  # architectures; callers have the first
 NEW, OLD = "a new system on " + HERE, "an old system"
 NO_VIEWS = "it has no views"
+ANNOUNCED_MAX = 8
 LEASE_S = 3600
 INDEX = File(DIRECTORY_NAME, "%064x" % 3000, 10, 0)
 LARGE_TRACE_BYTES = 30 * SMALL_BYTES
@@ -103,6 +104,11 @@ class Views:
 
     def _can_get(self, digest):
         return any(digest in p.host.files for p in [self, *self._reachable()])
+
+    def announce_trace(self, run, record, grant, trace):
+        offer = self.node.executor.offer
+        made = MadeTrace(record.key, run, grant.get("trace"), trace)
+        offer["traces"] = [*offer["traces"], made][-ANNOUNCED_MAX:]
 
     def trace_of(self, run, record, grant):
         """Store and return the trace of a run that has succeeded, if it makes one."""

@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.contents.traces import Trace, Traces
+from records.ended import MadeTrace
 from records.needs import Needs
 from records.record import Content, NewTask, Phase
 from records.submitter import Submitter
@@ -38,6 +39,12 @@ class TracedQueue:
         self.queue.grant(record.key, run, V)
         self.queue.advance(record.key, run, Phase.ENDED, exit=code, **detail)
 
+    def offer(self, *made, lost=()):
+        """As the leader, hear of traces, each as a task, its base and itself."""
+        traces = [MadeTrace(task.key, min(task.runs), *rest) for task, *rest in made]
+        self.traces.hear([{"packs": {}, "traces": traces}])
+        self.traces.record_made(self.queue, lambda digest: digest not in lost)
+
     def announced(self):
         return [(trace.content, is_needed) for trace, is_needed in self.demands]
 
@@ -60,7 +67,7 @@ def test_a_reported_trace_is_demanded_once_from_the_worker_that_made_it(comrade)
     comrade.end(second)
     assert comrade.traces.of(third) == FIRST
     assert comrade.traces.needed() == {FIRST.digest}
-    assert comrade.demands == [(Trace(FIRST, first.key, V, A, (0, 0)), True)]
+    assert comrade.demands == [(Trace(FIRST, first.key, V, A, (0, 0, 0)), True)]
 
 
 def test_a_job_keeps_the_trace_that_was_reported_first(comrade):
@@ -143,3 +150,33 @@ def test_a_caller_may_be_asked_for_files_while_any_of_its_tasks_is_unfinished(co
     assert comrade.traces.has_unfinished(A)
     comrade.end(alone)
     assert not comrade.traces.has_unfinished(A) and comrade.traces.has_unfinished(B)
+
+
+ONE, TWO, THREE = (Content(n << 20, "%064x" % n) for n in (1, 2, 3))
+
+
+def test_a_trace_counts_only_if_it_extends_the_one_that_the_job_has(comrade):
+    first, second, third = comrade.add(3)
+    comrade.end(first)
+    comrade.end(second)
+    comrade.offer((first, None, ONE), (second, None, TWO))
+    assert comrade.traces.of(third) == ONE
+    comrade.offer((second, ONE, THREE))
+    assert comrade.traces.of(third) == THREE
+
+
+def test_a_trace_that_no_node_has_any_more_is_replaced(comrade):
+    first, second, third = comrade.add(3)
+    comrade.end(first, trace=ONE, traced=THREE)
+    comrade.end(second)
+    comrade.offer((second, None, TWO), lost=[THREE.digest])
+    assert comrade.traces.of(third) == TWO
+
+
+def test_packs_are_needed_while_their_job_is_unfinished(comrade):
+    (task,) = comrade.add(1)
+    comrade.traces.hear([{"packs": {task.label: [ONE]}, "traces": []}])
+    assert comrade.traces.packs_of(task) == [ONE]
+    assert comrade.traces.needed() == {ONE.digest}
+    comrade.end(task)
+    assert not comrade.traces.needed()

@@ -316,7 +316,9 @@ def test_at_home_a_missed_file_is_supplied_as_it_was_at_the_add(home):
 @pytest.mark.parametrize("name, is_kept", [("work/.env", False), ("work/open", True)])
 def test_a_view_at_home_neither_caches_nor_traces_a_secret(home, name, is_kept):
     job, path = Job(home, "ls"), str(home / name)
-    supply = Supply(lambda request, then: then(*job.ask(request, HOME)), None, False)
+    supply = Supply(
+        lambda request, then: then(*job.ask(request, HOME)), job.index.scope, False
+    )
     cache, row = ChunkCache(job.state), indexing.row_at(path)
     mirror, chunk = Mirror(supply, cache, (), {}), entries.version_key(path, row) + ".0"
     mirror.fetch(path, row, [0])

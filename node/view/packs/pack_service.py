@@ -1,0 +1,145 @@
+"""The caller's part in packs. It answers these requests of file_service.py:
+
+    packs    the folders and packs of a job, with the tables that the worker lacks
+    sources  from which workers to get some packs, since each leaves here once (D18)
+    used     a footprint that a view has seen
+
+It also samples a few runs of each usage on this machine. A pack is made only for a
+worker that asks, or for a job that seems long enough to be shared.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Awaitable, Callable, Sequence
+
+from node.futures import LoopFuture
+from node.loop import Loop
+from node.view.directory_index import Scope
+from node.view.file_source import FileSource
+from node.view.job_outlook import JobOutlook
+from node.view.packs.footprint import Footprint, parse_footprint
+from node.view.packs.library import PackLibrary, PackPlan
+from node.view.packs.sampling import Sampler
+from node.view.packs.usages import Usage
+from node.view.view_frames import Head, join_message
+from records.checks import DIGEST, matching, sequence, string
+from records.compat import NamedTuple
+from records.record import SMALL_BYTES, Content, Record
+
+JOBS_MAX = 4  # whose packs are announced
+SETTLE_S = 0.2  # after the last report, the packs for the next job are made
+SAMPLED_RUNS = 2  # of one usage
+# Programs load most of their parts at once, so the looks become rarer.
+LOOK_S, LOOK_GROWTH, LOOKING_S = 0.04, 0.15, 60.0
+LOADED_S = 1.0  # a run of this age has shown enough for a pack
+SHARED_S = 3.0  # a job with less work left for each core here gets no new pack
+_KEY = matching("[0-9a-f]{1,64}")
+
+
+class HomeRun(NamedTuple):
+    """A run on the machine that added it."""
+
+    record: Record
+    usage: Usage
+    scope: Scope
+    session: Callable[[], int]  # of its processes; 0 once it has ended
+    source: Callable[[], Awaitable[FileSource]]
+
+
+class PackService:
+    """One node's packs."""
+
+    def __init__(self, loop: Loop, library: PackLibrary, outlook: JobOutlook) -> None:
+        self._loop, self._library, self._outlook = loop, library, outlook
+        self._plans: dict[tuple[str, FileSource, str], LoopFuture[PackPlan]] = {}
+        self._recipients: dict[str, str] = {}  # the latest of each pack
+        self._announced: dict[str, Sequence[Content]] = {}  # by label
+        self._outdated: dict[str, tuple[Usage, FileSource]] = {}  # by key
+        self._samples: dict[str, int] = {}  # how many, by key
+
+    def forget(self) -> None:
+        """Free what only a job that is starting needs."""
+        self._plans.clear()
+        self._recipients.clear()
+
+    async def answer(self, source: FileSource, request: Head, node: str) -> bytes:
+        """Answer a node. Raises KeyError, OSError or ValueError."""
+        if request["ask"] == "sources":
+            digests = list(map(DIGEST, sequence(request["packs"])))
+            earlier = [self._recipients.get(digest, node) for digest in digests]
+            self._recipients.update(dict.fromkeys(digests, node))
+            return join_message({"nodes": ["" if n == node else n for n in earlier]})
+        key, programs, variables = sequence(request["usage"])
+        names = list(map(string, sequence(programs)))
+        usage = Usage(_KEY(key), names, DIGEST(variables) if variables else "")
+        if request["ask"] == "used":
+            footprint = await self._loop.in_thread(parse_footprint, request["used"])
+            if await self._learn(usage, footprint):
+                self._outdated[usage.key] = usage, source
+                self._loop.timers[self._update] = self._loop.clock() + SETTLE_S
+            return join_message({})
+        plan = await self._plan(usage, source, string(request["job"]))
+        held = sequence(request["held"])
+        tables = {p: b"" if p.digest in held else t for p, t in plan.tables.items()}
+        packs = [(*pack, len(table)) for pack, table in tables.items()]
+        head = {"folders": plan.folders, "packs": packs}
+        return join_message(head, b"".join(tables.values()))
+
+    async def _learn(self, usage: Usage, seen: Footprint) -> bool:
+        is_new = await self._loop.in_thread(self._library.learn, usage.key, seen)
+        if is_new:
+            self._plans = {k: p for k, p in self._plans.items() if k[0] != usage.key}
+        return is_new
+
+    def _update(self) -> None:
+        while self._outdated:
+            self._loop.in_thread(self._library.plan, *self._outdated.popitem()[1])
+
+    async def _plan(self, usage: Usage, source: FileSource, job: str) -> PackPlan:
+        key = usage.key, source, job
+        if key not in self._plans or not job:
+            self._plans = dict(list(self._plans.items())[-JOBS_MAX:])
+            self._plans[key] = self._loop.in_thread(self._library.plan, usage, source)
+        plan = await self._plans[key]
+        # A later pack would make the workers that have taught it seem cold.
+        if job and job not in self._announced:
+            packs = [pack for pack in plan.tables if pack.size > SMALL_BYTES]
+            self._announced = dict([*self._announced.items(), (job, packs)][-JOBS_MAX:])
+            self._outlook.announce_packs(self._announced)
+        return plan
+
+    async def watch(self, run: HomeRun) -> None:
+        """Learn from one of a job's first runs, and announce the job's packs."""
+        with suppress(OSError, ValueError):
+            await self._watch(run)
+
+    async def _watch(self, run: HomeRun) -> None:
+        loop, key, sampler = self._loop, run.usage.key, None
+        began, samples = loop.clock() - LOOK_S, self._samples.get(key, 0)
+        self._samples[key] = samples + 1
+        if samples >= SAMPLED_RUNS and not self._backlog(run):
+            return
+        known, packs = await loop.in_thread(self._library.recall, key)
+        if packs and self._backlog(run):
+            await self._plan(run.usage, await run.source(), run.record.label)
+        if samples < SAMPLED_RUNS and not known.is_exact:
+            sampler = Sampler(run.scope)
+        is_over = False
+        while not is_over and (sampler or self._backlog(run)):
+            age_s, session = loop.clock() - began, run.session()
+            is_over = not session or age_s > LOOKING_S
+            if sampler and session:
+                await loop.in_thread(sampler.look, session)
+            has_shown = is_over or age_s >= LOADED_S or bool(known.files)
+            is_due = has_shown and age_s * self._backlog(run) >= SHARED_S
+            if sampler and (is_over or is_due):
+                await self._learn(run.usage, await loop.in_thread(sampler.footprint))
+            if is_due:
+                await self._plan(run.usage, await run.source(), run.record.label)
+            await loop.sleep(max(LOOK_S, LOOK_GROWTH * age_s))
+
+    def _backlog(self, run: HomeRun) -> float:
+        label = run.record.label
+        is_open = label and label not in self._announced
+        return self._outlook.backlog(run.record) if is_open else 0.0

@@ -1,0 +1,90 @@
+"""What a comrade and a ghost can tell their views about jobs (JobOutlook)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Mapping, Sequence
+
+from node.loop import Loop
+from records.ended import MadeTrace
+from records.record import Content, Record
+
+if TYPE_CHECKING:
+    from cluster.base import Node
+    from cluster.core import Core
+    from cluster.ghostcore import GhostCore
+
+TRACES_MAX = 32  # in an offer
+ANNOUNCED_S = 30.0  # long enough for a new leader to be found
+UNKNOWN_BACKLOG = 10.0  # A ghost knows only whether any task waits.
+
+
+class _Announcer:
+    def __init__(self, loop: Loop, core: Node) -> None:
+        self._loop, self._node, self._offer = loop, core, core.executor.offer
+
+    def announce_packs(self, packs: Mapping[str, Sequence[Content]]) -> None:
+        self._offer["packs"] = packs
+        self._node.turn_by(self._node.now)
+
+    def announce_traces(self, traces: Sequence[MadeTrace]) -> None:
+        self._offer["traces"] = [*self._offer["traces"], *traces][-TRACES_MAX:]
+        self._loop.timers[self._withdraw] = self._loop.clock() + ANNOUNCED_S
+        self._node.turn_by(self._node.now)
+
+    def _withdraw(self) -> None:
+        self._offer["traces"] = []
+
+
+class ComradeOutlook(_Announcer):
+    """Answers from the queue."""
+
+    def __init__(self, loop: Loop, core: Core) -> None:
+        super().__init__(loop, core)
+        self._scheduler = core.scheduler
+
+    def backlog(self, record: Record) -> float:
+        """Return its further tasks for each core here; 0 if nobody needs packs."""
+        workers, offer = self._scheduler.workers.values(), self._offer
+        able = (w for w in workers if w.is_open and not (w.viewless or w.lease))
+        if all(worker.site == offer["site"] for worker in able):
+            return 0.0
+        further = max(self._scheduler.traces.unfinished(record) - 1, 0)
+        return further * record.needs.cores / max(offer["cores"], 1)
+
+    def is_unfinished(self, record: Record) -> bool:
+        """Return whether it has tasks left."""
+        return self._scheduler.traces.unfinished(record) > 0
+
+    def needs_safety(self, record: Record) -> bool:
+        """Return whether it is worth a trace by now."""
+        return self._scheduler.needs_safety(record, self._node.now)
+
+    def trace_of(self, record: Record, latest: Content | None) -> Content | None:
+        """Return its trace."""
+        return self._scheduler.trace_of(record)
+
+
+class GhostOutlook(_Announcer):
+    """Answers from the ghost's own runs and its clairvoyant's news."""
+
+    def __init__(self, loop: Loop, core: GhostCore) -> None:
+        super().__init__(loop, core)
+        self._core = core
+
+    def backlog(self, record: Record) -> float:
+        """Return a guess."""
+        return UNKNOWN_BACKLOG * self._core.are_tasks_waiting
+
+    def is_unfinished(self, record: Record) -> bool:
+        """Return whether it may have tasks left."""
+        running = map(self._core.queue.records.get, self._core.executor.mine.values())
+        is_here = any(each and each.label == record.label for each in running)
+        return is_here or self._core.are_tasks_waiting
+
+    def needs_safety(self, record: Record) -> bool:
+        """Return False, since only grants say so."""
+        return False
+
+    def trace_of(self, record: Record, latest: Content | None) -> Content | None:
+        """Return the latest trace that was granted or made here."""
+        return latest
