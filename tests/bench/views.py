@@ -1,19 +1,28 @@
 """What a view costs, on a Debian 11 that has only Python, over 100 Mbit/s (needs root).
 
     bash tests/run --bench views
+    python3 -m tests.bench.views convert:wifi pandas:wired      # only these cold starts
 
 *Cold* is the first task on a new worker, as the caller waits for it. The *warm* times
 run from a task's start to its end, as the queue has them, so they include entering the
 view. They and the local time are the best of several rounds, taken side by side.
+
+The second table has the *delay* of a cold worker's first task: the time of the call
+less the local time with one OpenMP thread, as a task has.
+The caller is drained. It has never seen the programs, or another
+machine has run them in a view, or it has run them only itself. *Again* is a new job on
+the same worker, after its view has ended.
 """
 
 import shlex
 import shutil
+import sys
 import time
 
 from tests.support import netlab
 from tests.support.bare_lan import Setup, bare_lan
 from tests.support.debian_roots import base_system
+from tests.support.nodes import await_component
 
 MB = 1_000_000
 SHORT_TASKS = 200
@@ -37,7 +46,9 @@ WORKS = {
     ),
     "make": (SOURCES, "make -sB"),
     "import numpy": (":", "python3 -c 'import numpy'"),
+    "pandas": (":", "python3 -c 'import pandas'"),
 }
+COLD_WORKS, LINKS = ("convert", "ffmpeg", "pandas"), ("wired", "wifi")
 
 
 def fetch_system():
@@ -89,6 +100,57 @@ def measure_work(name, rounds, worker):
     print("| %s |" % " | ".join(cells), flush=True)
 
 
+def restart(lan, machine, *lost):
+    """Restart a node without some folders of its state."""
+    machine.stop()
+    for name in lost:
+        shutil.rmtree(str(machine.home / name), ignore_errors=True)
+    machine.start()
+    lan.first.call("leoronic_undrain")
+    await_component(lan.all)
+    lan.drain_callers()
+
+
+def measure_cold(name, link):
+    """Print the delays of one work on one link."""
+    prepare, line = WORKS[name]
+    run = f"leoronic_run -n --no-results {shlex.quote(line)}"
+    with bare_lan(Setup()) as lan:
+        caller, (worker,), folder = lan.first, lan.workers, lan.first.folder("work")
+        local_folder = caller.folder("local")
+        caller.check(prepare + "\ncp -a . ../local\nsync -f .", folder)
+        local_s = min(
+            called_s(caller, local_folder, "OMP_NUM_THREADS=1 " + line)
+            for _ in range(2)
+        )
+        if link == "wifi":
+            lan.use_wifi(caller)
+
+        def delay(*lost):
+            restart(lan, worker, *lost)
+            before, seconds = caller.sent_bytes(), called_s(caller, folder, run)
+            return (
+                f"{seconds - local_s:.2f} ({(caller.sent_bytes() - before) / MB:.1f})"
+            )
+
+        cells = [name, link, delay(), delay(), delay("views", "files")]
+        restart(lan, caller, "views", "files")
+        caller.call("leoronic_undrain")
+        caller.check(run.replace(" -n ", f" -n --on {caller.name} "), folder)
+        cells.append(delay("views", "files"))
+    print("| %s |" % " | ".join(cells), flush=True)
+
+
+def measure_colds(rows):
+    """Print the second table, for rows that are named as WORK:LINK."""
+    print(
+        "| work | link | never seen, s (MB) | again | seen in a view | seen at home |"
+    )
+    print("|" + "---|" * 6)
+    for row in rows:
+        measure_cold(*row.split(":"))
+
+
 def short_task_ms(rounds):
     """Return the time per task of a map of `true`, with a view and without one."""
     with bare_lan(Setup(), Setup(has_views=False)) as lan:
@@ -123,9 +185,10 @@ def measure(rounds=5):
     with_view, plain = short_task_ms(rounds)
     print(
         f"\nA map of {SHORT_TASKS} `true`, one at a time: {with_view:.1f} ms for each "
-        f"task with a view, and {plain:.1f} ms without."
+        f"task with a view, and {plain:.1f} ms without.\n"
     )
+    measure_colds(f"{name}:{link}" for name in COLD_WORKS for link in LINKS)
 
 
 if __name__ == "__main__":
-    measure()
+    measure_colds(sys.argv[1:]) if sys.argv[1:] else measure()

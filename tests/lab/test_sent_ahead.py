@@ -1,0 +1,60 @@
+"""Programs travel as packs and are stored once, on workers that have only Python."""
+
+import json
+
+import pytest
+
+from tests.bench.views import MB, restart
+from tests.support.bare_lan import Setup, bare_lan
+from tests.support.helpers import until
+
+pytestmark = pytest.mark.timeout(1200)  # with debootstrap
+CONVERT = "convert rose: -resize 1500% jpg:- | cksum"
+
+
+def stored(machine, folder):
+    return [path.stat().st_size for path in (machine.home / folder).glob("*")]
+
+
+def test_known_programs_need_no_chunks_even_after_a_restart_of_the_caller():
+    with bare_lan(Setup(), rate="") as lan:
+        (laptop, worker), folder = lan.nodes, lan.first.folder("work")
+        expected = laptop.check(CONVERT, folder)
+        assert laptop.check(f"leoronic_run -n '{CONVERT}'", folder) == expected
+        restart(lan, worker, "views", "files")
+        restart(lan, laptop)
+        before = laptop.sent_bytes()
+        assert laptop.check(f"leoronic_run -n '{CONVERT}'", folder) == expected
+        assert laptop.sent_bytes() - before < 7 * MB
+        assert len(stored(worker, "views/chunks")) < 10
+
+
+def test_tiny_maps_store_their_programs_once_and_see_every_change():
+    with bare_lan(Setup(), rate="") as lan:
+        (laptop, worker), folder = lan.nodes, lan.first.folder("work")
+        script = """for n in {10..39}; do
+            printf '#!/bin/sh\\necho %s\\n' $n >~/tools/bin/tool; chmod +x ~/tools/bin/*
+            leoronic_map --at-most 1 'tool {}' -- a b
+        done"""
+        assert laptop.check(script, folder).split() == sorted(
+            2 * [*map(str, range(10, 40))]
+        )
+        assert sum(stored(worker, "files") + stored(worker, "views/chunks")) < 12 * MB
+        assert sum(stored(laptop, "files")) < 6 * MB
+
+
+@pytest.mark.parametrize("is_ghost", [False, True])
+def test_a_job_becomes_safe_while_its_second_task_still_runs(is_ghost):
+    with bare_lan(Setup(), Setup(is_ghost=is_ghost), rate="") as lan:
+        laptop, folder = lan.first, lan.first.folder("work")
+        laptop.check(f"leoronic_drain {lan.workers[0].address}")
+        line = (
+            f"leoronic_map --no-wait --at-most 1 '{CONVERT}; sleep {{}}' -- 0 900 901"
+        )
+        laptop.check(line, folder)
+
+        def done_and_safe():
+            (job,) = json.loads(laptop.call("leoronic_jobs", "--json"))
+            return job["done"], job["safe"]
+
+        until("the trace is copied", lambda: done_and_safe() == (1, 3), 60)
