@@ -58,3 +58,14 @@ def test_a_job_becomes_safe_while_its_second_task_still_runs(is_ghost):
             return job["done"], job["safe"]
 
         until("the trace is copied", lambda: done_and_safe() == (1, 3), 60)
+
+
+def test_the_first_task_at_home_makes_a_pack_only_if_its_job_is_long():
+    with bare_lan(Setup(), rate="", is_drained=False) as lan:
+        laptop, folder = lan.first, lan.first.folder("work")
+        line = f"--on {laptop.name} 'sleep 0.3; : {{}}'"
+        laptop.check(f"leoronic_map {line} -- 1 2", folder)
+        until("it has been sampled", lambda: stored(laptop, "views/footprints"))
+        assert not stored(laptop, "views/shelf")
+        laptop.check(f"leoronic_map --no-wait {line} -- {{1..200}}", folder)
+        until("a pack is made", lambda: stored(laptop, "views/shelf"))
