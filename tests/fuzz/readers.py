@@ -501,7 +501,7 @@ def kernel_request(dice):
     request = fuse.parse_request(mangled(data, dice))
     assert "/" not in request.name and request.name not in (".", "..")
     fuse.reply(
-        request.unique, fuse.greeting(request._replace(first=request.first % 99))
+        request.unique, fuse.greeting(request._replace(first=request.first % 99), 4096)
     )
 
 
