@@ -44,12 +44,10 @@ class ComradeOutlook(_Announcer):
 
     def backlog(self, record: Record) -> float:
         """Return its further tasks for each core here; 0 if nobody needs packs."""
-        workers, offer = self._scheduler.workers.values(), self._offer
-        able = (w for w in workers if w.is_open and not (w.viewless or w.lease))
-        if all(worker.site == offer["site"] for worker in able):
+        if not self._scheduler.end_times.has_use_for_packs(record, self._node.now):
             return 0.0
         further = max(self._scheduler.traces.unfinished(record) - 1, 0)
-        return further * record.needs.cores / max(offer["cores"], 1)
+        return further * record.needs.cores / max(self._offer["cores"], 1)
 
     def is_unfinished(self, record: Record) -> bool:
         """Return whether it has tasks left."""

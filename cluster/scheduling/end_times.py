@@ -20,12 +20,14 @@ from cluster.scheduling import journeys
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import FAVOUR, FIT, HISTORY, INPUTS, OPEN, ROOM
 from cluster.scheduling.outlook import FASTER, Course, LiveRun, Outlook
-from cluster.scheduling.pairing import Board, Pairing
+from cluster.scheduling.pairing import Board, Pairing, likeness_of
 from cluster.scheduling.speeds import job_of
 from records.ended import CauseKind, was_returned
 from records.record import LIVING, UNFINISHED, Phase, Record, Run, State
 
 LONG_S = 30.0  # during a longer job, its caller's machine may well be switched off
+SETTLING_S = 10.0  # a younger job seems longer than it is, since all caches are cold
+JUDGING_S = 0.5  # between two estimates of that length
 CAUTION = 1.1  # a slower worker must be in time even if it takes this much longer
 OVERDUE = 3.0  # a run that takes this many times the usual may never end ...
 OVERDUE_S = 600.0  # ... or this long, if no task like it has finished yet
@@ -33,7 +35,8 @@ REVIEW_S, REVIEW_SHARE = 0.05, 0.1  # the next look: after this, or of the job's
 GAIN_S = 0.5  # taking a run back must save this much
 TIE_S = 1e-6
 
-FOR_A_RIVAL = (*OPEN, *FAVOUR, INPUTS, *FIT, *HISTORY)  # another worker, maybe busy
+WILLING = (*OPEN, *FAVOUR, *FIT, *HISTORY)  # It may be busy.
+FOR_A_RIVAL = (INPUTS, *WILLING)
 
 
 def is_movable(record: Record) -> bool:
@@ -84,6 +87,10 @@ class EndTimes:
             elif self._runs.pop(run_key, None) and course is not None:
                 _note_end(course, course.runs.pop(run_key), run, now)
 
+    def on_workers(self) -> None:
+        """Learn that some worker's facts have changed."""
+        self._outlooks.clear()
+
     def outlook(self, record: Record, now: float) -> Outlook | None:
         """Return the estimates for a task's job, if its caller is connected."""
         caller = self._board.caller_of(record) if is_movable(record) else None
@@ -92,7 +99,7 @@ class EndTimes:
             return None
         if now != self._outlooks_at:
             self._outlooks, self._outlooks_at = {}, now
-        if job not in self._outlooks or self._outlooks[job].caller is not caller:
+        if job not in self._outlooks:
             course = self._courses[job]
             self._outlooks[job] = Outlook(self._board, course, record, caller, now)
         return self._outlooks[job]
@@ -103,16 +110,20 @@ class EndTimes:
         if outlook is None:
             return None
         pairing = Pairing(self._board, outlook.caller, record, now)
-        has_run = any(key in outlook.course.runs for key in outlook.caller.runs)
-        has_slot = has_run or _idle_slots(pairing)
-        return outlook if has_slot and pairing.passes(FOR_A_RIVAL) else None
+        known, likeness = outlook.suits_caller, likeness_of(record)
+        if likeness not in known:
+            has_run = any(key in outlook.course.runs for key in outlook.caller.runs)
+            has_slot = has_run or _idle_slots(pairing) > 0
+            known[likeness] = has_slot and pairing.passes(WILLING)
+        return outlook if known[likeness] and not INPUTS.forbids(pairing) else None
 
     # --- holding a worker back --------------------------------------------------------
 
     def is_outpaced(self, pairing: Pairing, is_hopeful: bool) -> bool:
         """Return whether a job ends sooner if a worker does not start a task now.
 
-        With `is_hopeful`, tasks of unknown length are taken to be long.
+        With `is_hopeful`, tasks of unknown length are taken to be long, unless the
+        worker is slower than the caller.
         """
         if len(self._board.workers) < 2:
             return False
@@ -132,8 +143,10 @@ class EndTimes:
 
     def _ends_last(self, pairing: Pairing, outlook: Outlook, is_hopeful: bool) -> bool:
         board, worker, record = self._board, pairing.worker, pairing.record
+        is_slower = outlook.pace(worker) > outlook.pace(outlook.caller)
+        is_hopeful &= not is_slower
         end_s = outlook.journey_s(pairing) + outlook.task_s(worker, is_hopeful) - TIE_S
-        if outlook.pace(worker) > outlook.pace(outlook.caller):
+        if is_slower:
             end_s *= CAUTION
         waiting = max(board.lines.waiting(record), 1)
         most = record.needs.at_most
@@ -171,7 +184,7 @@ class EndTimes:
         if not journeys.lacks_programs(pairing):
             return False
         outlook, worker = self.outlook(pairing.record, pairing.now), pairing.worker
-        if outlook is None or outlook.is_warm(worker):
+        if outlook is None or outlook.is_warm(worker) or outlook.has_run_line(worker):
             return False
         if self._with_caller(pairing.record, pairing.now) is None:
             return False
@@ -182,6 +195,20 @@ class EndTimes:
         reports = self._board.inventory.by_writer.get(worker.writer, {})
         holdings = (reports.get(file.digest) for file in journeys.absent_packs(pairing))
         return any(not each or each.presence is Presence.COMING for each in holdings)
+
+    def has_use_for_packs(self, record: Record, now: float) -> bool:
+        """Return whether a worker that lacks its programs should join a task's job."""
+        board = self._board
+        tasks = (lane.tasks[0] for lane in board.lines.lanes_of(record))
+        pairings = (
+            Pairing(board, w, t, now) for t in tasks for w in board.workers.values()
+        )
+        return any(
+            journeys.lacks_programs(each)
+            and each.passes(WILLING)
+            and not self.is_outpaced(each, is_hopeful=False)
+            for each in pairings
+        )
 
     def _is_too_slow(self, pairing: Pairing) -> bool:
         """Compare in multiples of a task's length, which need not be known."""
@@ -255,13 +282,17 @@ class EndTimes:
         if outlook is None:
             return False
         course = outlook.course
-        if not course.is_long:
-            writers = {run.writer for run in course.runs.values()}
-            workers = filter(None, map(self._board.workers.get, sorted(writers)))
-            cores = sum([w.cores / outlook.task_s(w) for w in workers])
-            tasks_s = cores / record.needs.cores or NEVER
-            age_s = max(now - course.began_at, 0.0)
-            course.is_long = age_s + course.unfinished / tasks_s > LONG_S
+        age_s = now - course.began_at
+        if not course.is_long and age_s > 0 and now > course.judged_at + JUDGING_S:
+            pairings = (
+                Pairing(self._board, w, record, now)
+                for w in self._board.workers.values()
+            )
+            able = (p.worker for p in pairings if p.passes((*OPEN, *FIT)))
+            rate = sum([w.cores / outlook.task_s(w) for w in able]) or NEVER
+            left_s = course.unfinished * record.needs.cores / rate
+            trust = min(age_s / SETTLING_S, 1.0)
+            course.is_long, course.judged_at = age_s + trust * left_s > LONG_S, now
         return course.is_long
 
     def scouts_for(self, worker: Worker, first: Record, now: float) -> list[Record]:

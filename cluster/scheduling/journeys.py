@@ -17,7 +17,7 @@ from records.ways import Way
 
 USUAL_BYTES_S = 11.5e6  # 100 Mbit/s, for a link that has not been timed
 TRIP_S_MIN = 0.002  # through two busy nodes
-BYTE_S = 8e-9  # of processor time at each end, for a byte that travels
+BYTE_S = 15e-9  # of processor time at each end, for a byte that travels
 PACKED_BYTE_S = 5e-8  # at a worker, to expand a byte of programs and show it to a task
 
 
@@ -32,7 +32,7 @@ class Cost(NamedTuple):
 GRANT = Cost(round_trips=2)
 VIEW = Cost(round_trips=4, processor_s=0.25)  # starting its server
 SAME_PROGRAMS = Cost(round_trips=40, processor_s=0.1)  # They are only compared.
-UNKNOWN_PROGRAMS = Cost(10e6, 100, 0.6)
+UNKNOWN_PROGRAMS = Cost(10e6, 30, 0.9)
 
 
 def is_beside(worker: Worker, caller: Worker) -> bool:
@@ -81,7 +81,7 @@ def cold_start(pairing: Pairing, has_run_line: bool) -> list[Cost]:
     packed = sum([pack.size for pack in pairing.board.traces.packs_of(pairing.record)])
     if not packed:
         return [VIEW, SAME_PROGRAMS if has_run_line else UNKNOWN_PROGRAMS]
-    absent = sum([file.size for file in absent_packs(pairing)])
+    absent = 0 if has_run_line else sum([file.size for file in absent_packs(pairing)])
     return [VIEW, transfer(absent), Cost(processor_s=packed * PACKED_BYTE_S)]
 
 

@@ -18,7 +18,7 @@ from records.record import Record
 
 FASTER = 1.25  # smaller differences in speed are ignored
 PREPARING_S = 2.0  # a run that has not started after this counts as running
-HOPED_S = 30.0  # copies are ordered for tasks of this length, until one has ended
+HOPED_S = 30.0  # fast workers get inputs as for such tasks, until one has ended
 
 
 class LiveRun:
@@ -41,7 +41,7 @@ class Course:
         self.runs: dict[str, LiveRun] = {}  # by key
         self.warm_since: dict[str, float] = {}  # writer -> the end of its first run
         self.waits_s: dict[str, float] = {}  # writer -> what its next run will wait
-        self.is_long = False
+        self.is_long, self.judged_at = False, -NEVER
         self.scouts = Scouts()
 
 
@@ -53,6 +53,7 @@ class Outlook:
     ) -> None:
         self._speeds, self._now = board.speeds, now
         self.course, self.caller = course, caller
+        self.suits_caller: dict[object, bool] = {}  # by `likeness_of`
         own = board.speeds.own(record)
         self._job = job = own or (course.earlier[-1] if course.earlier else None)
         self.is_measured = job is not None
@@ -104,6 +105,10 @@ class Outlook:
         """Return whether a worker has finished a task of this job."""
         return worker.writer in self.course.warm_since
 
+    def has_run_line(self, worker: Worker) -> bool:
+        """Return whether a worker should have the programs from an earlier job."""
+        return any(worker.name in job.nodes for job in self.course.earlier)
+
     def journey_s(self, pairing: Pairing) -> float:
         """Return what it costs to get a task to a worker, and its results home."""
         worker, course = pairing.worker, self.course
@@ -113,8 +118,7 @@ class Outlook:
         size = journeys.input_bytes(pairing, inputs) + self._result_bytes
         costs = [journeys.GRANT, journeys.transfer(size)]
         if not self.is_warm(worker):
-            has_run_line = any(worker.name in job.nodes for job in course.earlier)
-            costs += journeys.cold_start(pairing, has_run_line)
+            costs += journeys.cold_start(pairing, self.has_run_line(worker))
         pace = self._speeds.pace(worker.name, self._now)
         seconds = journeys.duration_s(costs, worker, self.caller, pace)
         return seconds + course.waits_s.get(worker.writer, 0.0)

@@ -65,6 +65,13 @@ class Board(Protocol):
         """Return whether a worker should get a job's programs before any task."""
 
 
+def likeness_of(record: Record) -> object:
+    """Return what is equal for waiting tasks that the rules treat alike."""
+    if record.runs or record.origin or not record.line:
+        return record.key
+    return id(record.line), record.label or record.key, record.needs.disk >> 20
+
+
 class Pairing:
     """A task and a worker, at some moment."""
 

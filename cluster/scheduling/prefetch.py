@@ -23,7 +23,7 @@ from cluster.scheduling.copy_orders import CopyOrders, Urgency
 from cluster.scheduling.eligibility import FIT, HISTORY, PROGRAMS, ROOM, SPEED_AHEAD
 from cluster.scheduling.journeys import absent_packs
 from cluster.scheduling.lines import job_for_turns
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.pairing import Pairing, likeness_of
 from cluster.scheduling.scheduler import CHOICES, Scheduler
 from records.needs import File
 from records.record import Record
@@ -72,11 +72,14 @@ class Round:
         self._appetite: dict[str, int] = {}  # writer -> cores to fill in this pass
         self._is_for_now = True
         self._examined: dict[str, Candidate] = {}  # by task; valid until the next order
+        self._answers: dict[object, bool] = {}  # of `_would_run`
 
     def run(self) -> int:
         """Order the copies; return how many tasks were examined."""
         self._send_programs()
         records = self._first_tasks()
+        if len(self._scheduler.workers) < 2:
+            return len(records)
         count, workers = len(records), self._workers.items()
         self._appetite = {w: self._idle_cores(worker) for w, worker in workers}
         records = self._assign(records)
@@ -126,14 +129,16 @@ class Round:
         scheduler, workers = self._scheduler, self._workers.values()
         most = min((1 + AHEAD) * sum(w.cores for w in workers) + SPARE_TASKS, SCAN)
         records: list[Record] = []
+        fitting: set[object] = set()
         for line in [line for line in scheduler.lines.in_turn() if line.shape.is_bulky]:
             for record in list(islice(line.upcoming(), most)):
                 files = scheduler.inputs.bulky[record.key]
                 if not all(scheduler.is_available(file.digest) for file in files):
                     scheduler.place(record)  # It leaves its line until they are back.
-                elif len(scheduler.workers) > 1 and any(
+                elif likeness_of(record) in fitting or any(
                     scheduler.fits(worker, record) for worker in workers
                 ):
+                    fitting.add(likeness_of(record))
                     records.append(record)
             if len(records) >= SCAN:
                 break
@@ -175,8 +180,15 @@ class Round:
         return self._examined[record.key]
 
     def _would_run(self, worker: Worker, record: Record) -> bool:
-        pairing = Pairing(self._scheduler, worker, record, self._now)
-        return pairing.passes(FOR_NOW if self._is_for_now else FOR_LATER)
+        task = self._examine(record)
+        is_there = self._scheduler.inventory.has_all(worker.writer, task.files)
+        key = worker, likeness_of(record), task.size >> 20, is_there, self._is_for_now
+        if key not in self._answers or worker.awaits:
+            pairing = Pairing(self._scheduler, worker, record, self._now)
+            self._answers[key] = pairing.passes(
+                FOR_NOW if self._is_for_now else FOR_LATER
+            )
+        return self._answers[key]
 
     def _claim(self, worker: Worker, record: Record) -> None:
         cores = worker.cores if record.is_alone() else record.needs.cores

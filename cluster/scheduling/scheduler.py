@@ -169,6 +169,7 @@ class Scheduler(Backlog):
         self._by_lasting_id = {w.lasting_id: w for w in self.workers.values()}
         self.traces.hear([facts for facts, _ in present.values()])
         self.speeds.know({w.name: w.processor for w in self.workers.values()})
+        self.end_times.on_workers()
         self._on_workers(has_newcomer)
 
     # --- picking ----------------------------------------------------------------------
