@@ -34,6 +34,7 @@ NOISE = 0.25  # the variance assumed for a job until its tasks show theirs
 WEIGHT_MAX = 100.0  # no job measures a node to better than 10%
 PRIOR_WEIGHT = 2.0  # nodes are assumed to differ by a factor of about 2
 TIMING_ERROR = 3.0  # the most by which other load is taken to slow the fixed work
+CONTENTION = 3.0  # A run also waits for a processor that its node and view are using.
 HALF = 0.5  # a run that waits for more of its time "mostly" waits
 
 _DIGITS, _WORD = re.compile("[0-9]+"), re.compile(r"[^\W_]+")
@@ -83,7 +84,7 @@ class JobSpeeds:
         self.line = line
         self.nodes: dict[str, Samples] = {}  # by name
         self.updated = 0.0
-        # Sums over its runs; the first is for a processor whose pace is 1.
+        # Sums over its runs, for a processor whose pace is 1.
         self.computing_s = self.waiting_s = self.result_bytes = 0.0
 
     @property
@@ -174,11 +175,11 @@ class Speeds:
         samples.processor_pace = pace = self.processor_pace(node)
         samples.add(log(seconds + START_S * pace))
         cores = self._processors.get(node, USUAL_PROCESSOR).share * record.needs.cores
-        busy_s = (
-            min(abs(detail["cpu"]) / cores, seconds) if "cpu" in detail else seconds
-        )
-        job.computing_s += busy_s / pace + START_S
-        job.waiting_s += seconds - busy_s
+        busy_s = CONTENTION * abs(detail.get("cpu", seconds * cores)) / cores
+        computing = busy_s / seconds if busy_s < seconds else 1.0
+        size_s = seconds / (1 + computing * (pace - 1))
+        job.computing_s += computing * size_s + START_S
+        job.waiting_s += (1 - computing) * size_s
         job.result_bytes += sum([file.size for file in detail.get("large", ())])
         job.updated, self._has_news = now, True
         self._is_unstored |= len(job.nodes) > 1
