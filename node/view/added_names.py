@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Collection, Container, Dict, Iterable, Sequence
 
 from leoronic.inputs.small_files import CACHES
-from leoronic.inputs.tree import TRANSIENT, directories_above, join
+from leoronic.inputs.tree import TRANSIENT, Tree, directories_above, join
 from node.contents.protected import BOOKKEEPING
 from node.disk import discard
 from node.view import entries
@@ -36,14 +36,17 @@ def is_ours(name: str) -> bool:
 
 
 def read_names(
-    top: str, sent: Iterable[str], words: Collection[str] | None, mounts: Container[str]
+    tree: Tree,
+    sent: Iterable[str],
+    words: Collection[str] | None,
+    mounts: Container[str],
 ) -> NamesByFolder:
     """List the folders with files that are sent, and others if there are `words`.
 
     Folders that a word names go first, and hidden ones and caches last. Another
-    file system may hang, so it is entered only if it is named.
+    file system may hang, so it is entered only if it is named and answers.
     """
-    paths = set(sent)
+    top, paths = tree.top, set(sent)
     wanted = paths.union(*map(directories_above, paths))
     found: NamesByFolder = {}
     pending, room, spare = [(0, 0, "")], NAMES_MAX, FOLDERS_MAX
@@ -58,7 +61,7 @@ def read_names(
             child = join(path, name)
             if child in wanted:
                 heapq.heappush(pending, (0, depth + 1, child))
-            elif words is not None and name in words:
+            elif words is not None and name in words and not tree.hangs(child):
                 heapq.heappush(pending, (1, depth + 1, child))
             elif words is not None and f"{top}/{child}" not in mounts:
                 is_minor = name.startswith(".") or name in CACHES

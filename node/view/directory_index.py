@@ -107,6 +107,7 @@ class DirectoryIndex(NamedTuple):
     outer: Outer | None = None
     withheld: Mapping[str, FileRow] = {}  # from the prefetch; by path, listed or not
     names: str = ""  # the key of what the caller keeps besides; see added_names.py
+    examined_max: int = entries.SIGNED_MAX  # see indexing.list_folder
 
     def as_mounted(self) -> DirectoryIndex:
         """Return it with the scope that its tasks see."""
@@ -166,7 +167,8 @@ def parse_index(data: bytes) -> DirectoryIndex:
         path and parse_absolute("/" + path)[1:]: entries.parse_folder(folder)
         for path, folder in mapping(listed).items()
     }
-    withheld, names = more or [{}, ""]  # Version 1.3 has neither.
+    # Version 1.3 has none of these.
+    withheld, names, examined_max = more or [{}, "", entries.SIGNED_MAX]
     links = [string(path) for path in sequence(followed)]
     return DirectoryIndex(
         _scope(scope),
@@ -181,6 +183,7 @@ def parse_index(data: bytes) -> DirectoryIndex:
             for path, row in mapping(withheld).items()
         },
         string(names),
+        entries.whole(examined_max),
     )
 
 

@@ -5,7 +5,7 @@ since a fork of Python costs twice as much as a short task. It gets this source 
 node, so this module must not import anything of Leoronic's. In a view, nothing may be
 imported at all.
 
-A *step* is a verb and its paths; mount_plan.py makes them.
+A *step* is a verb and its paths; mount_plan.py and lending.py make them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ MNT_DETACH = 2
 O_PATH = 0o10000000
 LEAVING_S = 0.0001  # between two looks at a thread that is ending
 # Without `volatile`, each unmount would sync the worker's whole disk.
-OVERLAY = "lowerdir={},upperdir={},workdir={},userxattr,volatile"
+OVERLAY = "userxattr,volatile,upperdir={},workdir={},lowerdir="
+REFERENCES = "userxattr,lowerdir={}::{}"  # The second layer supplies only data.
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -54,15 +55,54 @@ def make_namespaces(ids: tuple[int, int] | None) -> None:
     call("mount", None, "/", None, MS_REC | MS_SLAVE, None)
 
 
-def overlay(lower: str, upper: str, work: str, point: str) -> None:
-    """Mount an overlay. Descriptors stand for the paths, which may contain commas."""
-    fds = [os.open(path, O_PATH) for path in (lower, upper, work)]
-    options = OVERLAY.format(*(f"/proc/self/fd/{fd}" for fd in fds))
+def _mount_overlay(options: str, paths: tuple[str, ...], point: str) -> None:
+    """Descriptors stand for the paths in the options, since they may contain commas."""
+    fds = [os.open(path, O_PATH) for path in paths]
+    options = options.format(*(f"/proc/self/fd/{fd}" for fd in fds))
     try:
         call("mount", "leoronic", point, "overlay", 0, options)
     finally:
         for fd in fds:
             os.close(fd)
+
+
+def overlay(lower: str, upper: str, work: str, point: str, *between: str) -> None:
+    """Mount an overlay, perhaps with further layers between the lower and the upper."""
+    lowers = *between, lower
+    options = OVERLAY + ":".join(["{}"] * len(lowers))
+    _mount_overlay(options, (upper, work, *lowers), point)
+
+
+def _lend(held: list[int], point: str, store: str, *files: str) -> list[str]:
+    """Mount stored contents under other names, and return the layers that this made.
+
+    Opening each proves that it works, and protects it from removal while it is `held`.
+    """
+    try:
+        call("mount", "leoronic", point, "tmpfs", 0, "mode=700")
+        paths = [_make_reference(point, *file.split(" ", 4)) for file in files]
+        _mount_overlay(REFERENCES, (point, store), point)
+        for path in paths:
+            held.append(os.open(path, os.O_RDONLY))
+    except OSError:  # The server supplies the same bytes.
+        while os.path.ismount(point):
+            _detach(point)
+        return []
+    return [point]
+
+
+def _make_reference(
+    top: str, digest: str, size: str, mode: str, time_ns: str, name: str
+) -> str:
+    path = f"{top}/{name}"
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    os.mknod(path)
+    os.truncate(path, int(size))
+    os.setxattr(path, "user.overlay.metacopy", b"")
+    os.setxattr(path, "user.overlay.redirect", b"/" + digest.encode())
+    os.utime(path, ns=(int(time_ns), int(time_ns)))
+    os.chmod(path, int(mode))
+    return path
 
 
 def _empty(folder: str) -> None:
@@ -100,11 +140,15 @@ def _detach(point: str) -> None:
     call("umount2", point, MNT_DETACH)
 
 
-def _take_steps(steps: list[list[str]]) -> None:
+def _take_steps(steps: list[list[str]], held: list[int]) -> None:
+    lent: list[str] = []  # a layer for the next overlay
     for verb, *paths in steps:
         if verb == "overlay":
             _empty(paths[2])  # A volatile overlay leaves a mark against another mount.
-            overlay(*paths)
+            overlay(*paths, *lent)
+            lent = []
+        elif verb == "lend":
+            lent = _lend(held, *paths)
         elif verb == "detach":
             _detach(*paths)
         else:
@@ -152,6 +196,7 @@ class Guest:
         outcome: list[int | Exception] = []
 
         def visit() -> None:
+            held: list[int] = []
             try:
                 thread = os.readlink("/proc/thread-self").rpartition("/")[2]
                 self._root = f"/proc/{thread}/root"
@@ -159,13 +204,15 @@ class Guest:
                 self._join("mnt", CLONE_NEWNS)
                 call("unshare", CLONE_NEWNS)
                 os.chdir(scratch)
-                _take_steps(steps)
+                _take_steps(steps, held)
                 os.chdir(directory)
                 outcome.append(spawn(self._root))
             except Exception as error:  # It is raised again below.
                 outcome.append(error)
             self._entered.release()
             self._left.acquire()
+            for fd in held:
+                os.close(fd)
 
         try:
             threading.Thread(target=visit, daemon=True).start()

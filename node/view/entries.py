@@ -24,6 +24,7 @@ CHANGED = "changed"  # It is no longer as it was at the add.
 FORBIDDEN = "forbidden"  # The caller may not read it either.
 SET_ID = "set-id"  # The server says this: such a program cannot work in a view.
 TOO_LARGE = "too large"  # The server says this of a listing.
+UNFOLLOWED = "unfollowed"  # a link of the directory into a mount that hung at the add
 AWAY = "away"  # There was no answer.
 
 
@@ -74,6 +75,13 @@ GONE = FileRow(
     stat.S_IFREG, 1
 )  # A name that was removed after the add; it cannot be used.
 FOLDER = FileRow(stat.S_IFDIR | 0o755, 4096)  # one of which nothing more is known
+# These rows tell only the kind of an entry: one in a huge folder, or one that leads to
+# a mount which may hang. A view asks for the real row when a task looks the name up.
+SOME_FILE = FileRow(stat.S_IFREG, inode=0)
+SOME_LINK = FileRow(stat.S_IFLNK, inode=0)
+SOME_FOLDER = FileRow(stat.S_IFDIR, inode=0)
+SOME_MOUNT = FileRow(stat.S_IFDIR, 1, inode=0)
+UNEXAMINED = SOME_FILE, SOME_LINK, SOME_FOLDER, SOME_MOUNT
 
 
 def whole(value: object, least: int = 0, most: int = SIGNED_MAX) -> int:
@@ -92,6 +100,8 @@ def parse_row(value: object) -> FileRow:
         numbers = row[1] | row[2] | row[3] | row[4] | row[7]
         if 0 <= row.mode <= 0o177777 and 0 <= numbers <= SIGNED_MAX:
             return row
+    if isinstance(value, int) and 0 <= value < len(UNEXAMINED):
+        return UNEXAMINED[value]
     mode, size, modified_ns, changed_ns, inode, is_mine, target, *more = sequence(value)
     (device,) = more or [0]  # Format 4 has none.
     return FileRow(
@@ -132,6 +142,12 @@ def parse_folder(value: object) -> Folder:
 def pack(value: object) -> bytes:
     """Return a value as compressed JSON."""
     return zlib.compress(json.dumps(value, separators=(",", ":")).encode("ascii"), 1)
+
+
+def pack_folder(folder: Folder) -> bytes:
+    """Like `pack`, with a number for each unexamined row."""
+    numbers = {row: number for number, row in enumerate(UNEXAMINED)}
+    return pack({name: numbers.get(row, row) for name, row in folder.items()})
 
 
 def unpack(data: bytes, is_own: bool = False) -> object:

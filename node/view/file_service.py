@@ -60,9 +60,8 @@ def answer(
         answers = (answer(source, part, node, holders) for part in parts)
         return join_message({}, b"".join(map(with_length, answers)))
     try:
-        if kind == "list":
-            path = parse_absolute(request["path"])
-            return join_message({}, source.packed_listing(asker, path))
+        if kind in ("list", "look up", "examine"):
+            return _list(source, asker, request)
         if kind == "read":
             return _read(source, asker, request, node, holders)
         if kind == "check":
@@ -82,6 +81,20 @@ def answer(
     except Denied as denial:
         return join_message({"denied": denial.why, "path": denial.path})
     raise ValueError("that is not a request")
+
+
+def _list(source: FileSource, asker: Asker, request: Mapping[str, object]) -> bytes:
+    path = parse_absolute(request["path"])
+    if request["ask"] == "look up":
+        found = source.look_up(asker, path, string(request["name"]))
+    elif request["ask"] == "examine":
+        names = list(map(string, sequence(request["names"])))
+        found = source.examine(asker, path, names)
+    elif request.get("unless_huge") and source.is_huge(asker, path):
+        return join_message({"is_huge": True})
+    else:
+        return join_message({}, source.packed_listing(asker, path))
+    return join_message({}, entries.pack(found))
 
 
 def _read(

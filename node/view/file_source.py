@@ -1,6 +1,8 @@
 """The caller's answers about its files. They block, so each runs in a thread.
 
     list    a directory's entries
+    look up one of them, if the directory is huge
+    examine the real rows for some of them, which a listing has left unexamined
     check   whether all that an earlier job has looked at is unchanged
     read    chunks of one version of a file
     take    whole files of the directory, stored like inputs, to replace placeholders
@@ -20,12 +22,13 @@ from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
 from leoronic.inputs.ignore import IgnoreRules
 from leoronic.inputs.privacy import is_private
+from leoronic.inputs.remote_mounts import RemoteMounts
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, real_path, view_root
 from node.contents.content_store import ContentStore
 from node.errors import InputError
 from node.view import entries, indexing, places
-from node.view.added_names import AddedNames
+from node.view.added_names import AddedNames, is_ours
 from node.view.directory_index import DirectoryIndex, Scope
 from node.view.entries import (
     CHANGED,
@@ -112,12 +115,13 @@ class FileSource:
             path, self._scope.directory
         )
         if not (asker.since_ns and is_common):
-            return entries.pack(self.listing(asker, path))
+            return entries.pack_folder(self.listing(asker, path))
         with self._turn:
             if time.monotonic() > self._shared_until:
                 self._shared, self._shared_until = {}, time.monotonic() + SHARED_S
             if (asker, path) not in self._shared:
-                self._shared[asker, path] = entries.pack(self.listing(asker, path))
+                listing = self.listing(asker, path)
+                self._shared[asker, path] = entries.pack_folder(listing)
             return self._shared[asker, path]
 
     def listing(self, asker: Asker, path: str) -> Folder:
@@ -131,8 +135,10 @@ class FileSource:
             and is_wide(self._scope.directory, self._scope.home)
         ):
             raise Denied(CHANGED, path)  # Its names may have been private.
+        mounts = RemoteMounts(self._scope.directory).points
+        limits = self._index.examined_max, asker.since_ns if then is None else 0
         try:
-            folder = indexing.list_folder(real) if real else {}
+            folder = indexing.list_folder(real, mounts, *limits) if real else {}
         except OSError as error:
             raise _denial(error, path) from None
         self._note_links(real, folder.items())
@@ -140,11 +146,59 @@ class FileSource:
             folder = dict(
                 self._entry_then(asker, path, name, folder) for name in sorted(then)
             )
-        rows = (
-            (n, self._as_added(asker, real or path, n, row))
-            for n, row in folder.items()
-        )
-        return {name: row for name, row in rows if row is not None}
+        return self._all_as_added(asker, real or path, folder)
+
+    def is_huge(self, asker: Asker, path: str) -> bool:
+        """Return whether to look names up in a directory, instead of listing it.
+
+        A job's trace needs the listing, to tell which names are absent.
+        """
+        with suppress(Denied, OSError):
+            if asker.is_at_home or not asker.job:
+                real = self._open_folder(asker, path)
+                if indexing.has_more(real, self._index.examined_max):
+                    self._exposure.credentials.note_usual(real)
+                    return True
+        return False
+
+    def look_up(self, asker: Asker, path: str, name: str) -> Folder:
+        """Return the part of a listing that has a name."""
+        then = self._names_at_add(asker, path)
+        if then is not None:
+            listed = [each for each in (name, name + "/") if each in then]
+            return self.examine(asker, path, listed)
+        real = self._open_folder(asker, path)
+        return self._all_as_added(asker, real, self._rows_now(real, [name]))
+
+    def examine(self, asker: Asker, path: str, listed: Sequence[str]) -> Folder:
+        """Return some entries of a listing. The name of a folder ends with a slash."""
+        real = self._open_folder(asker, path)
+        names = [each.rstrip("/") for each in listed]
+        inside = os.path.relpath(path, self._scope.directory)
+        indexed = self._index.folders.get("" if inside == "." else inside, {})
+        if entries.SOME_LINK in map(indexed.get, names) and not asker.is_at_home:
+            raise Denied(entries.UNFOLLOWED, path)  # The scope lacks its target.
+        now = self._rows_now(real, names)
+        rows = (self._entry_then(asker, path, each, now) for each in listed if real)
+        return self._all_as_added(asker, real, dict(rows))
+
+    def _rows_now(self, real: str, names: Sequence[str]) -> Folder:
+        shown = (n for n in map(entries.parse_name, names) if real and not is_ours(n))
+        rows = ((n, indexing.row_at(places.child_of(real, n))) for n in shown)
+        folder = {name: row for name, row in rows if row is not None}
+        self._note_links(real, folder.items())
+        return folder
+
+    def _all_as_added(self, asker: Asker, real: str, folder: Folder) -> Folder:
+        """Amend some entries in place, and return them."""
+        rules, since_ns = bool(self._rules), asker.since_ns
+        for name in [n for n, r in folder.items() if rules or since_ns < r.changed_ns]:
+            row = self._as_added(asker, real, name, folder[name])
+            if row is None:
+                del folder[name]
+            else:
+                folder[name] = row
+        return folder
 
     def _names_at_add(self, asker: Asker, path: str) -> Sequence[str] | None:
         top = self._scope.directory

@@ -21,6 +21,7 @@ from node.view.entries import (
     FORBIDDEN,
     SET_ID,
     TOO_LARGE,
+    UNFOLLOWED,
     WITHHELD,
     FileRow,
 )
@@ -76,6 +77,7 @@ class KnownJob:
         self.ask = caller.ask if home is caller else NestedLink(home, caller, index).ask
         self.missed_once: set[str] = set()  # by its tasks here
         self.missed_often: set[str] = set()
+        self.lent: set[str] = set()  # see lending.direct_steps
         self.written: set[str] = set()  # lent inputs that its tasks here have touched
         self.small_files: Sequence[File] | None = None  # once they have been fetched
         self.is_local = False  # This node sees the same files as the submitter.
@@ -172,6 +174,8 @@ class GuardedRun(PrivateRun):
         elif why == TOO_LARGE:
             limit = "64 MiB or 500,000 names"
             self._witness.note(f"the listing for {shown} is over {limit}", Lack.HOME)
+        elif why == UNFOLLOWED:
+            self._witness.note(f"{shown} did not answer at the add", Lack.HOME)
         elif why == FORBIDDEN:
             self._witness.note(f"it opens {shown}, which cannot be read", Lack.VERSION)
         else:

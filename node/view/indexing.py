@@ -13,9 +13,9 @@ import threading
 from collections import deque
 from contextlib import suppress
 from functools import lru_cache
-from itertools import islice
 from typing import Collection, Container, Iterable, Iterator, Mapping
 
+from leoronic.inputs.credentials import has_known_name
 from leoronic.inputs.privacy import Consent, is_private
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, join, real_path, view_root
@@ -25,12 +25,23 @@ from node.software.mounts import mount_sources
 from node.view import places
 from node.view.added_names import AddedNames, is_ours, read_names
 from node.view.directory_index import DirectoryIndex, Outer, Scope
-from node.view.entries import SIGNED_MAX, FileRow, Folder
+from node.view.entries import (
+    SIGNED_MAX,
+    SOME_FILE,
+    SOME_FOLDER,
+    SOME_LINK,
+    SOME_MOUNT,
+    FileRow,
+    Folder,
+)
 from node.view.exposure import is_wide
 from records.compat import NamedTuple
 
 ENTRIES_MAX = 5000  # beyond these, folders are listed when a view uses them
 VIEWLESS_ENTRIES_MAX = 20_000  # if the caller's own machine needs placeholders
+# A larger folder is listed by names alone. A job with many inputs can afford more, and
+# its trace then has the rows that its tasks need while the caller is away.
+EXAMINED_MAX, EXAMINED_PER_INPUT = 20_000, 10
 NAMED_MAX = 20_000  # paths outside the directory; further ones must be public
 KEY_BYTES = 32
 _key_lock = threading.Lock()  # A node's first adds may come at the same time.
@@ -97,11 +108,50 @@ def row_at(path: str) -> FileRow | None:
         return None
 
 
-def list_folder(path: str) -> Folder:
-    """Return a directory's entries, without workspaces. Raises OSError."""
-    names = (name for name in sorted(os.listdir(path)) if not is_ours(name))
-    rows = ((name, row_at(places.child_of(path, name))) for name in names)
-    return {name: row for name, row in rows if row is not None}
+def list_folder(
+    path: str, mounts: Container[str] = (), most: int = SIGNED_MAX, since_ns: int = 0
+) -> Folder:
+    """Return a directory's entries, without workspaces. Raises OSError.
+
+    The `mounts` stay unexamined. With more than `most` entries so do all others, except
+    those that may have come after `since_ns` and links that may reveal a credential.
+    """
+    folder = _outline(path, mounts)
+    is_small = len(folder) <= most
+    has_news = 0 < since_ns < os.stat(path).st_ctime_ns
+    names = [n for n, r in folder.items() if is_small or has_news or r is SOME_LINK]
+    for name in names:
+        is_needed = is_small or (
+            folder[name] is SOME_LINK and has_known_name(f"{path}/{name}")
+        )
+        if (is_needed or has_news) and folder[name] is not SOME_MOUNT:
+            row = row_at(places.child_of(path, name))
+            if row is None:
+                del folder[name]
+            elif is_needed or row.changed_ns > since_ns:
+                folder[name] = row
+    return dict(sorted(folder.items())) if is_small else folder
+
+
+def has_more(path: str, most: int) -> bool:
+    """Return whether a directory has more than so many names. Raises OSError."""
+    with os.scandir(path) as names:
+        return any(count >= most for count, _ in enumerate(names))
+
+
+def _outline(path: str, mounts: Container[str]) -> Folder:
+    folder = {}
+    with os.scandir(path) as listing:
+        for each in listing:
+            if is_ours(each.name):
+                continue
+            if each.is_file(follow_symlinks=False):
+                folder[each.name] = SOME_FILE
+            elif each.is_symlink():
+                folder[each.name] = SOME_LINK
+            elif each.is_dir():
+                folder[each.name] = SOME_MOUNT if each.path in mounts else SOME_FOLDER
+    return folder
 
 
 def make_index(
@@ -146,7 +196,7 @@ def make_index(
     )
     names = ""
     if claims.keeps_names and not is_complete:
-        found = read_names(tree.top, claims.sent, claims.words, sources)
+        found = read_names(tree, claims.sent, claims.words, sources)
         found = {path: each for path, each in found.items() if path not in walk.folders}
         names = AddedNames(state).store(found) if found else ""
     signature = scope.signature(signing_key(state))
@@ -162,6 +212,7 @@ def make_index(
         claims.outer,
         withheld,
         names,
+        EXAMINED_MAX + EXAMINED_PER_INPUT * len(claims.sent),
     )
 
 
@@ -232,6 +283,7 @@ class _Walk:
         self.folders: dict[str, Folder] = {}
         self.targets: set[str] = set()  # of the links that lead out
         self._tree, self._claims, self._state = tree, claims, state
+        self._is_whole = True
         self._rules = ignore_rules(tree)
 
     def run(self, only_top: bool) -> bool:
@@ -240,17 +292,17 @@ class _Walk:
         while pending:
             path = pending.popleft()
             try:
-                with os.scandir(self._tree.full(path)) as names:
-                    if any(islice(names, max(room, 0), None)):
-                        return False
-                folder = dict(self._entries(path))
+                if has_more(self._tree.full(path), room):
+                    return False
+                folder = dict(self._entries(path, only_top))
             except OSError:  # A task that uses it gets the caller's answer then.
                 continue
             self.folders[path], room = folder, room - len(folder)
             if only_top:
                 return False
-            pending += (join(path, n) for n, row in folder.items() if row.is_directory)
-        return True
+            rows = (each for each in folder.items() if each[1] is not SOME_MOUNT)
+            pending += (join(path, name) for name, row in rows if row.is_directory)
+        return self._is_whole
 
     def withheld(self) -> Iterator[tuple[str, FileRow]]:
         """Yield the withheld files, wherever `run` has stopped."""
@@ -269,19 +321,33 @@ class _Walk:
             self._tree.full(database)
         )
 
-    def _entries(self, directory: str) -> Iterator[tuple[str, FileRow]]:
+    def _entries(self, directory: str, only_top: bool) -> Iterator[tuple[str, FileRow]]:
         full, sent = self._tree.full(directory).rstrip("/"), self._claims.sent
         if full == self._state:
             return
         is_named = places.is_within_any(directory, self._claims.unignored)
         is_named = is_named or "." in self._claims.unignored
-        for name, row in list_folder(full or "/").items():
+        real = self._tree.real_directory(directory)
+        for name, row in list_folder(real, self._tree.remote.points).items():
             path = join(directory, name)
             is_ignored = not is_named and self._rules.matches(path, row.is_directory)
             is_ignored |= path == self._claims.unlisted
             is_ignored &= path not in self._claims.withheld
             if path in sent or not (is_ignored or self._is_folded(path)):
-                yield name, self._behind(path, row) if row.target else row
+                found = self._examined(path, row, only_top)
+                if found is not None:
+                    yield name, found
+
+    def _examined(self, path: str, row: FileRow, only_top: bool) -> FileRow | None:
+        """Look behind a link or a mount point, unless that could hang for nothing."""
+        is_mount = row is SOME_MOUNT
+        if not (is_mount or row.target):
+            return row
+        if not self._is_chosen(path):
+            if (is_mount and only_top) or self._tree.hangs(path):
+                self._is_whole = False
+                return SOME_MOUNT if is_mount else SOME_LINK
+        return row_at(self._tree.full(path)) if is_mount else self._behind(path, row)
 
     def _behind(self, path: str, link: FileRow) -> FileRow:
         """Return what a link leads to, if that is the user's and lies outside."""

@@ -12,10 +12,11 @@ import stat
 from collections import Counter, OrderedDict
 from contextlib import suppress
 from functools import partial
-from typing import Callable, Collection, Iterable, Mapping, Sequence
+from itertools import islice
+from typing import Callable, Collection, Iterable, Mapping, NoReturn, Sequence
 
 from node.packed_json import OverLimit
-from node.view import chunk_cache, entries, twins
+from node.view import chunk_cache, entries, places, twins
 from node.view.chunk_cache import OWN_COPY, ChunkCache
 from node.view.directory_index import Scope
 from node.view.entries import (
@@ -52,6 +53,8 @@ FILE_BYTES = 8 << 10  # ... and as the handling of one more file
 SUBFOLDERS_MAX = 40  # that are listed because one of them is needed
 NAMES_MAX = 400  # in a folder whose subfolders probably belong together
 PACKAGE_DEPTH = 4  # Folders above this, as in /usr/share, are large and unrelated.
+LOOKUPS_MAX = 200  # in a huge folder; more round trips would cost more than its names
+EXAMINED_STEP, EXAMINED_MAX = 16, 4096  # names; 200,000 take 160 requests
 REPORTED_MAX = 1000  # files in one request
 
 OnAnswer = Callable[[Head, bytes], None]
@@ -89,6 +92,8 @@ class Mirror:
         self.read_files: dict[str, FileRow] = {}
         self.own_files: dict[str, bytes] = {}  # the node's, in place of the caller's
         self.lent: dict[str, str] = {}  # where the node's store has some of the files
+        self._huge: dict[str, int] = {}  # by folder: lookups left before it is listed
+        self._examining: dict[str, int] = {}  # by folder: the size of the next batch
         self._cache, self.points = cache, points
         self._invented: set[str] = set()  # the points that the caller does not have
         self._asked: set[str] = set()  # paths of directories, and names of chunks
@@ -137,12 +142,59 @@ class Mirror:
     def _look_up(self, path: str) -> FileRow | None:
         parent, name = os.path.split(path)
         try:
-            return self._folder(parent).get(name)
+            return self._entry(parent, name)
         except Denied as denial:
             trace = self.supply.trace
             if denial.why != AWAY or trace is None or not trace.knows(path):
                 raise Denied(denial.why, path) from None
             return trace.row(path)
+
+    def _entry(self, parent: str, name: str) -> FileRow | None:
+        path = places.child_of(parent, name)
+        if path + "/" in self._denied:
+            raise self._denied[path + "/"]
+        if path + "/" in self._asked:
+            raise Unanswered
+        if self._huge.get(parent) and not (
+            parent in self.folders or path in self.points
+        ):
+            self._huge[parent] -= 1
+            request = {"ask": "look up", "name": name}
+            self._ask_about(
+                path, request, lambda f: self.seen.update({path: f.get(name)})
+            )
+        folder = self._folder(parent)
+        row = folder.get(name)
+        if row is None or row not in entries.UNEXAMINED:
+            return row
+        is_mount = row == entries.SOME_MOUNT  # It may hang, so it is examined alone.
+        if is_mount and path in self.points:
+            raise Denied(entries.UNFOLLOWED, path)  # `row` can do without it.
+        count = 0 if is_mount else self._examining.get(parent, 0)
+        self._examining[parent] = min(count + EXAMINED_STEP, EXAMINED_MAX)
+        names = [name, *islice((n for n, r in folder.items() if r is row), count)]
+        self._ask_about(
+            path,
+            {"ask": "examine", "names": [n + "/" * row.is_directory for n in names]},
+            lambda found: folder.update((n, found.get(n, entries.GONE)) for n in names),
+        )
+
+    def _ask_about(
+        self, path: str, request: Head, then: Callable[[Folder], None]
+    ) -> NoReturn:
+        """Ask for the part of a listing that has a path, and raise Unanswered."""
+        key = path + "/"  # The path itself stands for its own listing.
+
+        def on_answer(head: Head, body: bytes) -> None:
+            self._asked.discard(key)
+            if "denied" in head:
+                self._denied[key] = Denied(string(head["denied"]), path)
+            else:
+                then(entries.parse_folder(entries.unpack(body)))
+
+        self._asked.add(key)
+        self.supply.ask({**request, "path": os.path.dirname(path)}, on_answer)
+        raise Unanswered
 
     def names(self, path: str) -> Sequence[tuple[str, FileRow]]:
         """Return a directory's entries, with those for itself and its parent."""
@@ -192,6 +244,7 @@ class Mirror:
                 "ask": "list",
                 "path": path,
                 "is_small": self._is_installed(path),
+                "unless_huge": path not in self._huge,
             }
             self.supply.ask(request, partial(self._on_list, path, levels))
 
@@ -212,6 +265,9 @@ class Mirror:
         self._asked.discard(path)
         if "denied" in head:
             self._denied[path] = Denied(string(head["denied"]), path)
+            return
+        if "is_huge" in head:
+            self._huge[path] = LOOKUPS_MAX
             return
         try:
             listing = entries.unpack(body, is_own=self.supply.is_local)

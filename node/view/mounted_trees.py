@@ -19,7 +19,16 @@ from time import monotonic
 from typing import Callable
 
 from node.view import entering, fuse, places
-from node.view.entries import CHANGED, FOLDER, FORBIDDEN, GONE, SET_ID, Denied, FileRow
+from node.view.entries import (
+    CHANGED,
+    FOLDER,
+    FORBIDDEN,
+    GONE,
+    SET_ID,
+    UNEXAMINED,
+    Denied,
+    FileRow,
+)
 from node.view.fuse import KernelRequest, Opcode
 from node.view.mirror import Mirror, Unanswered
 from records.compat import NamedTuple
@@ -251,6 +260,8 @@ class MountedTrees:
         return (0, 0) if self._owner == (0, 0) else (NOBODY, NOBODY)
 
     def _shown(self, tree: ShownTree, path: str, row: FileRow) -> FileRow:
+        if row in UNEXAMINED:  # In a listing, the number 0 would hide the name.
+            return FileRow(row.mode, inode=abs(hash(path)) or 1)
         row = self._inode_numbers[tree.mirror].distinct(row)
         return row.as_link() if row.target and not tree.follows(path) else row
 

@@ -63,6 +63,13 @@ class TraceFile:
         """Return whether `row` can tell what is at a path."""
         return path in self.seen
 
+    def is_unexamined(self, path: str) -> bool:
+        """Return whether a listing has a path's name, but not its real row."""
+        parent, name = os.path.split(path)
+        folder = self.folders.get(parent)
+        row = folder.get(name) if isinstance(folder, dict) else None
+        return isinstance(row, list) and tuple(row) in entries.UNEXAMINED
+
     def row(self, path: str) -> FileRow | None:
         """Return what was at a path that was looked up."""
         return None if self.seen[path] is None else entries.parse_row(self.seen[path])

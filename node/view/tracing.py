@@ -78,7 +78,10 @@ class Coverage:
         if trace is None:
             return
         paths = (p for p in islice(mirror.seen, seen, None) if p not in mirror.points)
-        folders = {os.path.dirname(path) for path in paths if not trace.knows(path)}
+        unknown = [path for path in paths if not trace.knows(path)]
+        for path in filter(trace.is_unexamined, unknown):
+            yield not self._scope.is_program(path)
+        folders = {os.path.dirname(path) for path in unknown}
         for folder in folders.union(islice(mirror.listed, listed, None)):
             if folder not in trace.folders:
                 is_inside = places.is_within(folder, self._scope.directory)

@@ -156,7 +156,9 @@ class ViewRun(GuardedRun):
         directory, machine = string(answer["directory"]), string(answer["machine"])
         self._shown, through = directory, f"/proc/{server.pid}/root"
         self._lower, self._lower_root = through + directory, through + machine
-        steps = [["overlay", directory, task.directory, "work", "directory"]]
+        store = self._files.contents.folder
+        steps = lending.direct_steps(self._slot.workspace.lent, store, job.lent)
+        steps.append(["overlay", directory, task.directory, "work", "directory"])
         if machine:
             steps.append(["overlay", machine, "outside", "root-work", "root"])
         if self._is_of_pool and self._way is Way.LOCAL:

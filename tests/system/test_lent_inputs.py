@@ -3,24 +3,29 @@
 import os
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 
 from node.contents.content_store import digest_of
-from node.view.lending import LENT_BYTES_MIN
+from node.view.lending import DIRECT_BYTES_MIN, LENT_BYTES_MIN, has_data_layers
+from records.ways import Way
 from tests.support.every_way import VIEWS, in_ways
+from tests.support.helpers import children_of
 
 pytestmark = pytest.mark.slow
 SIZE = LENT_BYTES_MIN + 12345
 
 
-@pytest.fixture
-def work(caller):
+@pytest.fixture(
+    params=[SIZE, pytest.param(DIRECT_BYTES_MIN + 12345, marks=pytest.mark.extra)]
+)
+def work(caller, request):
     top = caller.top
     (top / "work/part").mkdir(parents=True)
     (top / "work/whole").mkdir()
     for name in ("big", "part/big", "part/other", "whole/big"):
-        (top / "work" / name).write_bytes(os.urandom(SIZE))
+        (top / "work" / name).write_bytes(os.urandom(request.param))
     return top / "work"
 
 
@@ -69,7 +74,8 @@ def test_tasks_see_the_version_of_the_add_and_not_each_others_writes(caller, wor
 
 @in_ways(*VIEWS)
 def test_only_an_input_that_is_written_gets_a_copy(caller, work):
-    size = SIZE + 1  # The workspaces of other tests may still be there.
+    # The workspaces of other tests may still be there.
+    size = (work / "big").stat().st_size + 1
     for name in ("big", "part/big"):
         os.truncate(str(work / name), size)
     find = f"find '{caller.worker.directory}' -path '*/upper/*' -size {size}c"
@@ -85,3 +91,21 @@ def test_an_input_that_leaves_the_store_during_a_run_is_fetched(caller, work):
     (work / "evict").write_text(f'rm "$LEORONIC_HOME/files/{digest}"')
     code, out, err = caller.sh("leoronic_run 'sh evict && sha256sum big'", work)
     assert (code, out.split()) == (0, [digest, "big"]), err
+
+
+@in_ways(Way.FULL, Way.LOCAL)
+def test_the_largest_inputs_bypass_the_server_if_the_kernel_can(caller):
+    def served_bytes():
+        (pid,) = children_of(caller.worker.pid, b"node.view.view_server")
+        return int(Path(f"/proc/{pid}/io").read_text().split()[3])
+
+    data = os.urandom(4 * DIRECT_BYTES_MIN)
+    caller.check("mkdir -m 750 d; touch d/other; leoronic_run 'sha256sum d/other'")
+    (caller.folder / "d/a b,c").write_bytes(data)
+    line, before = 'sha256sum d/a*; stat -c "%h %a %u %y" d/a*', served_bytes()
+    assert caller.check(f"leoronic_run '{line}'") == caller.check(line)
+    assert (served_bytes() - before < len(data)) == has_data_layers()
+    caller.check("leoronic_run 'cp d/a* copy; echo >>d/a*; mv d/a* moved'")
+    assert (caller.folder / "copy").read_bytes() == data
+    assert (caller.folder / "moved").read_bytes() == data + b"\n"
+    assert (caller.folder / "d").stat().st_mode & 0o777 == 0o750

@@ -51,3 +51,16 @@ def test_a_program_that_is_replaced_during_a_map_is_named(caller, line):
     code, _, err = caller.sh(script)
     assert code == 0 and err.count("changed after") == 1
     assert "bin/tool changed after job was added" in err
+
+
+@pytest.mark.extra
+@in_ways(*VIEWS)
+def test_a_folder_that_is_listed_by_names_alone_is_as_at_the_add(caller):
+    caller.check("seq 32000 | xargs touch; echo a >9998; ln -s 9998 link; mkdir sub")
+    caller.check("echo 'cat link n$()ew; ls | cksum' >s.sh")
+    caller.check("echo 'find . ! -empty ! -type d | sort' >>s.sh")
+    expected = caller.check("sh s.sh")
+    assert caller.check(added_before(caller, "sh s.sh", "echo b >new")) == expected
+    for change in ("echo b >9998", "rm 9998"):
+        code, _, err = caller.sh(added_before(caller, "sh s.sh", change))
+        assert code == 1 and "9998 has changed since the task was added" in err

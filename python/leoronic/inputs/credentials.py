@@ -101,6 +101,10 @@ class Credentials:
         for link in filter(has_known_name, links):
             self.note(link)
 
+    def note_usual(self, folder: str) -> None:
+        """Like `note_links` for the usual names, in a folder that is not listed."""
+        self.note_links(_found_in(folder))
+
     def note(self, path: str) -> bool:
         """Learn where a credential really is; return whether that can be one."""
         real = real_path(path)

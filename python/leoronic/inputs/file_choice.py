@@ -23,6 +23,7 @@ class Reason(str, Enum):
     CREDENTIAL = "it may hold credentials"
     MANY_FILES = "beyond the first 20 MB or 1,000 files"
     CHANGING = "it keeps changing"
+    HANGING = "its file server does not answer"
 
     @property
     def is_withheld(self) -> bool:

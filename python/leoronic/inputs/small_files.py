@@ -21,6 +21,8 @@ from .tree import Location, Outside, Tree, join
 
 SMALL_FILE_BYTES_MAX, SMALL_BYTES_MAX, SMALL_FILES_MAX = 1 << 20, 20 << 20, 1000
 SMALL_LOOKS_MAX = 20_000  # entries examined in search of small files
+# The search would reach only an arbitrary part of such a folder, so it ends sooner.
+HUGE_NAMES, HUGE_LOOK_COST = 50_000, 20
 RULES_BYTES_MAX = 1 << 20  # of a .leoronicignore; the rest is not read
 
 CACHES = frozenset(["__pycache__", "node_modules", "site-packages", "lost+found"])
@@ -42,7 +44,10 @@ def add_small_files(
         return
     budget = _Budget()
     # The files are judged last, when all links are known that lead to them.
-    for path, location in list(_candidates(tree, choice, skipped, privacy, budget)):
+    candidates = list(_candidates(tree, choice, skipped, privacy, budget))
+    if privacy and candidates and budget.is_spent:  # The search ended within a folder.
+        privacy.credentials.note_usual(os.path.dirname(tree.full(candidates[-1][0])))
+    for path, location in candidates:
         is_new = location.is_file and location.path not in choice.paths
         reason = _reason_to_omit(tree, location, privacy, budget) if is_new else None
         if reason is None:
@@ -71,15 +76,17 @@ def _candidates(
                 continue
             if rules.matches(path, False) and rules.matches(path, True):
                 continue  # It costs no look, however many there are.
-            if not budget.may_look():
+            if not budget.may_look(tree.count_in(directory)):
                 choice.omit(directory, Reason.MANY_FILES, is_named=False)
                 return
+            if tree.hangs(path):
+                choice.omit(path, Reason.HANGING, is_named=False)
+                continue
             with suppress(Outside):
                 location = tree.locate("./" + path)
                 names = {path, location.path}  # A link would bring its target.
-                if any(rules.matches(n, location.is_directory) for n in names):
-                    continue
-                if _is_candidate(tree, choice, location, path):
+                is_ignored = any(rules.matches(n, location.is_directory) for n in names)
+                if not is_ignored and _is_candidate(tree, choice, location, path):
                     yield path, location
                     # A link's target is visited by its own name.
                     if location.is_directory and location.path == path:
@@ -142,9 +149,13 @@ class _Budget:
         self._bytes, self._files = SMALL_BYTES_MAX, SMALL_FILES_MAX
         self._looks = SMALL_LOOKS_MAX
 
-    def may_look(self) -> bool:
-        self._looks -= 1
-        return self._looks >= 0
+    @property
+    def is_spent(self) -> bool:
+        return self._looks < 0
+
+    def may_look(self, among: int) -> bool:
+        self._looks -= HUGE_LOOK_COST if among > HUGE_NAMES else 1
+        return not self.is_spent
 
     def take(self, size: int) -> bool:
         if not self._files or size > self._bytes:

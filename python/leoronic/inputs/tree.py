@@ -24,7 +24,7 @@ from fnmatch import fnmatchcase
 from itertools import filterfalse
 from typing import Callable, Container, Iterator, NamedTuple
 
-from .remote_mounts import LINK_HOPS_MAX
+from .remote_mounts import LINK_HOPS_MAX, RemoteMounts
 
 ABSENT = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG, errno.ELOOP, errno.EINVAL)
 # Workspaces and unfinished transfers, where a node works in the caller's directory.
@@ -121,6 +121,29 @@ class Tree:
         self._top_names: set[str] | None = None
         self._listings: dict[str, list[str]] = {}
         self._directories: dict[str, os.stat_result] = {}
+        self._real_directories = {"": self.top}
+        self._remote: RemoteMounts | None = None
+
+    @property
+    def remote(self) -> RemoteMounts:
+        """The mounts of file servers, except those that the top is in."""
+        self._remote = self._remote or RemoteMounts(self.top)
+        return self._remote
+
+    def real_directory(self, path: str) -> str:
+        """Return the absolute name of a directory, without links."""
+        if path not in self._real_directories:
+            self._real_directories[path] = real_path(self.full(path))
+        return self._real_directories[path]
+
+    def hangs(self, path: str) -> bool:
+        """Return whether the last name of a path leads to a mount that hangs."""
+        if not self.remote.points or view_root(self.top):
+            return False
+        directory, _, name = path.rpartition("/")
+        full = os.path.join(self.real_directory(directory), name)
+        is_border = full in self.remote.points or os.path.islink(full)
+        return is_border and self.remote.hangs(full)
 
     @property
     def is_home(self) -> bool:
@@ -253,6 +276,10 @@ class Tree:
         if self._is_protected(full):  # It was asked for by name.
             return iter(names)
         return (name for name in names if not self._is_protected(f"{full}/{name}"))
+
+    def count_in(self, directory: str) -> int:
+        """Return how many names a directory has. Raises OSError."""
+        return len(self._listing(directory))
 
     def _listing(self, directory: str) -> list[str]:
         if directory not in self._listings:
