@@ -18,7 +18,6 @@ A task that needs more than the earlier ones did cannot be foreseen. It waits.
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from enum import Enum
 from itertools import islice
@@ -28,6 +27,7 @@ from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import CONDITIONS, FIT, SOFTWARE, asks_of
 from cluster.scheduling.pairing import Board, Pairing
 from cluster.scheduling.scheduler import Scheduler
+from cluster.scheduling.scouts import TYPES_MAX, type_of
 from records.record import (
     NO_CONTENT,
     SMALL_BYTES,
@@ -44,8 +44,6 @@ if TYPE_CHECKING:
 
 DISK_STEP_BYTES = 64 << 20  # tasks whose inputs differ by less fit on the same disks
 UNPACKED_MAX = 50  # finished tasks of a job that are examined in one look: a few ms
-TYPES_MAX = 4  # the commonest of a job, for which a success is awaited
-_EXTENSION = re.compile(r"\.(\d?[a-z][a-z\d]{0,7})(?= |$)")
 
 
 class Leave(Enum):
@@ -72,11 +70,6 @@ class _BoardWithout:
         return caller if caller and caller.writer in self._staying else None
 
 
-def _type_of(record: Record) -> str:
-    """Return the extensions in a task's value."""
-    return " ".join(_EXTENSION.findall(record.value.lower()))
-
-
 class _Precedents:
     """How the finished tasks of one job have succeeded."""
 
@@ -94,7 +87,7 @@ class _Precedents:
 
     def type_of(self, record: Record) -> str:
         if record.key not in self._types:
-            self._types[record.key] = _type_of(record)
+            self._types[record.key] = type_of(record)
             self.counts[self._types[record.key]] += 1
         return self._types[record.key]
 

@@ -41,6 +41,7 @@ class Worker:
         self.units_kept_for = ""  # the same for its counted resources alone
         self.failed = 1  # runs that failed in a row; 1 also before its first run ends
         self.next_at = 0.0  # when it gets its next task, if its runs keep failing
+        self.held: dict[str, float] = {}  # jobs left to other workers -> until when
         # Lines in which it has no task's inputs -> the versions when that was found.
         self.fruitless_scans: dict[Shape, tuple[int, int]] = {}
         self.know(facts, name)

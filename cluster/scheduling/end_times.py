@@ -32,6 +32,7 @@ CAUTION = 1.1  # a slower worker must be in time even if it takes this much long
 OVERDUE = 3.0  # a run that takes this many times the usual may never end ...
 OVERDUE_S = 600.0  # ... or this long, if no task like it has finished yet
 REVIEW_S, REVIEW_SHARE = 0.05, 0.1  # the next look: after this, or of the job's age
+HOLD_S = 0.25  # the longest for which a comparison is not repeated
 GAIN_S = 0.5  # taking a run back must save this much
 TIE_S = 1e-6
 
@@ -137,6 +138,23 @@ class EndTimes:
             self._review_soon(outlook, pairing.now)
         return is_held
 
+    def hold(self, pairing: Pairing) -> None:
+        """Spare the next turns a comparison that has just kept a worker from a job."""
+        record, now = pairing.record, pairing.now
+        outlook = self._with_caller(record, now) if record.label else None
+        if outlook is not None and not journeys.is_beside(
+            pairing.worker, outlook.caller
+        ):
+            if len(list(self._board.lines.lanes_of(record))) == 1:
+                pairing.worker.held[record.label] = min(self.review_at, now + HOLD_S)
+
+    def held_jobs(self, worker: Worker, now: float) -> set[str]:
+        """Return the jobs for which that still applies."""
+        if worker.held:
+            worker.held = {job: at for job, at in worker.held.items() if at > now}
+            self.review_at = min([self.review_at, *worker.held.values()])
+        return set(worker.held)
+
     def _review_soon(self, outlook: Outlook, now: float) -> None:
         pause_s = max(REVIEW_S, REVIEW_SHARE * (now - outlook.course.began_at))
         self.review_at = min(self.review_at, now + pause_s)
@@ -146,6 +164,7 @@ class EndTimes:
         is_slower = outlook.pace(worker) > outlook.pace(outlook.caller)
         is_hopeful &= not is_slower
         end_s = outlook.journey_s(pairing) + outlook.task_s(worker, is_hopeful) - TIE_S
+        end_s += outlook.repaying_s(pairing)
         if is_slower:
             end_s *= CAUTION
         waiting = max(board.lines.waiting(record), 1)
@@ -160,7 +179,7 @@ class EndTimes:
             return False  # This is usual, and needs no look at the runs.
         for other, task_s in sorted(rivals, key=lambda pair: pair[1]):
             rival = Pairing(board, other, record, pairing.now)
-            time_s = end_s - outlook.journey_s(rival)
+            time_s = end_s - outlook.journey_s(rival) - outlook.repaying_s(rival)
             if time_s < task_s or not self._would_take(rival, outlook, worker):
                 continue
             runs = (key for key in other.runs if key in outlook.course.runs)

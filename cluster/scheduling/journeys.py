@@ -18,6 +18,7 @@ from records.ways import Way
 USUAL_BYTES_S = 11.5e6  # 100 Mbit/s, for a link that has not been timed
 TRIP_S_MIN = 0.002  # through two busy nodes
 BYTE_S = 15e-9  # of processor time at each end, for a byte that travels
+PACKING_S = 1.2  # at the caller, to find, compress and send unknown programs
 PACKED_BYTE_S = 5e-8  # at a worker, to expand a byte of programs and show it to a task
 
 

@@ -123,6 +123,16 @@ class Outlook:
         seconds = journeys.duration_s(costs, worker, self.caller, pace)
         return seconds + course.waits_s.get(worker.writer, 0.0)
 
+    def repaying_s(self, pairing: Pairing) -> float:
+        """Return how long a worker takes to make up for its part of a first pack."""
+        board, worker = pairing.board, pairing.worker
+        is_known = self.is_warm(worker) or self.has_run_line(worker)
+        if is_known or not self.computes or board.traces.packs_of(pairing.record):
+            return 0.0
+        sharers = (len(board.workers) - 1) * max(worker.cores, 1)
+        packing_s = journeys.PACKING_S * journeys.lacks_programs(pairing)
+        return packing_s * self.pace(worker) / sharers
+
     def is_cheaper_at_home(self, pairing: Pairing) -> bool:
         """Return whether the caller would work longer to send a task than to run it."""
         if not self.is_measured or journeys.is_beside(pairing.worker, self.caller):

@@ -37,7 +37,7 @@ from records.record import Phase, Record, State
 
 ROUND_S = 0.01  # the least time between two rounds ...
 TASK_S = 0.0003  # ... plus this for each task examined, to leave the loop time for more
-CALM_S = 0.3  # ... plus this while every worker is busy, and only feeding is due
+CALM_S = 0.3  # ... plus this while no worker needs more than the last round gave it
 BATCH = 100  # tasks examined in one round, for second copies and for each spreading
 LOST_S = 20.0  # a result that no node has for this long is made again
 
@@ -66,7 +66,7 @@ class Placement:
         self._kept: Counter[str] = Counter()  # a comrade -> second copies given to it
         self._lost_since: dict[str, float] = {}  # by digest
         self._yielding: dict[str, bool] = {}  # by job, during one round
-        self._has_spares = False  # The last round has worked on spare copies.
+        self._met: object = None  # the demand, if the last round left nothing to order
         self._versions: tuple[int, ...] = ()  # of what the last round was based on
         self._not_before, self._again_at = 0.0, NEVER
         self._inputs.bulky_listeners.append(self._on_bulky)
@@ -92,26 +92,39 @@ class Placement:
         has_news = versions != self._versions or owner.is_due(self._again_at)
         if not has_news or not owner.is_due(self._not_before):
             return
-        is_calm = all(w.is_full() and w.runs for w in scheduler.workers.values())
-        if is_calm and not (
-            self._has_spares or owner.is_due(self._not_before + CALM_S)
-        ):
+        demand = self._demand()
+        if demand == self._met and not owner.is_due(self._not_before + CALM_S):
             return
         self._versions, self._again_at = versions, owner.now + PAUSE_S
         transfers.review()
         self._follow_comrades()
-        examined = Round(scheduler, transfers, owner.now).run()
+        feeding = Round(scheduler, transfers, owner.now)
+        examined = feeding.run()
         self._yielding.clear()
         self._make_second_copies()
         if not transfers.is_urgent():
             for writer, todo in self._unspread.items():
                 self._work_through(todo, partial(self._spread, self._comrades[writer]))
-        self._has_spares = not all(self._yielding.values())
+        is_met = not feeding.lacks_links and all(self._yielding.values())
+        self._met = demand if is_met else None
         self._remake_lost_results()
         self._not_before = owner.now + ROUND_S + TASK_S * examined
         has_work = self._unsafe or any(self._unspread.values()) or self._lost_since
         if has_work or transfers.under_way or scheduler.ready:  # A setback may expire.
             owner.turn_by(self._again_at)
+
+    def _demand(self) -> object:
+        """Return what changes when a worker may need more. Tasks at home need nothing."""
+        caller_of = self._scheduler.caller_of
+        return [
+            (
+                w.writer,
+                w.is_open,
+                len(w.meets),
+                [caller_of(r) is w or k for k, r in w.runs.items()],
+            )
+            for w in self._scheduler.workers.values()
+        ]
 
     def reset(self) -> None:
         """Drop the to-do lists: there is nothing to place, or another node leads."""
@@ -133,6 +146,7 @@ class Placement:
         self._comrades = comrades
 
     def _on_bulky(self, key: str) -> None:
+        self._met = None
         if len(self._comrades) > 1:
             for todo in (self._unsafe, *self._unspread.values()):
                 todo.append(key)

@@ -71,6 +71,7 @@ class Round:
         self._workers = {w: one for w, one in scheduler.workers.items() if one.is_open}
         self._appetite: dict[str, int] = {}  # writer -> cores to fill in this pass
         self._is_for_now = True
+        self.lacks_links = False  # A copy has to wait for the end of another.
         self._examined: dict[str, Candidate] = {}  # by task; valid until the next order
         self._answers: dict[object, bool] = {}  # of `_would_run`
 
@@ -163,6 +164,7 @@ class Round:
             # An order for an earlier task may have covered a file that they share.
             task = self._examine(task.record)
             if not any(map(self._transfers.has_free_source, task.files)):
+                self.lacks_links = True
                 continue
             takers = self._takers(task)
             if self._feed(task, takers):
@@ -255,6 +257,7 @@ class Round:
         for worker in takers:
             missing = self._missing(task, worker)
             started = [self._transfers.start(f, worker, Urgency.FEED) for f in missing]
+            self.lacks_links |= not all(started)
             if any(started):
                 self._examined.clear()
             # With a head start of its own, it is worth waiting for this worker's links.

@@ -266,7 +266,7 @@ class Scheduler(Backlog):
         is_own = shape.demands and shape.demands.node == worker.lasting_id
         if is_doubted and not is_own:
             return None
-        held: set[str] = set()  # jobs
+        held = self.end_times.held_jobs(worker, now)
         for record in self._candidates(worker, line, held, now):
             pairing = Pairing(self, worker, record, now)
             rule = pairing.first_against(FOR_A_GRANT)
@@ -280,7 +280,8 @@ class Scheduler(Backlog):
                     break
             if rule.covers_job:
                 held.add(job_for_turns(record))
-            if rule.covers_line(pairing) or len(held) == len(line.open):
+                self.end_times.hold(pairing)
+            if rule.covers_line(pairing) or held >= line.lanes.keys():
                 break
         return None
 
@@ -288,6 +289,8 @@ class Scheduler(Backlog):
         self, worker: Worker, line: TaskLine, held: set[str], now: float
     ) -> Iterator[Record]:
         """Yield tasks of a line whose inputs a worker has, but none of `held` jobs."""
+        if held >= line.lanes.keys():
+            return
         for record in self.end_times.scouts_for(worker, line.first, now):
             if not INPUTS.forbids(Pairing(self, worker, record, now)):
                 yield record
