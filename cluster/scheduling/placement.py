@@ -114,7 +114,7 @@ class Placement:
             owner.turn_by(self._again_at)
 
     def _demand(self) -> object:
-        """Return what changes when a worker may need more. Tasks at home need nothing."""
+        """Return what changes when a worker may need more; its own tasks do not."""
         caller_of = self._scheduler.caller_of
         return [
             (
