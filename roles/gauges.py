@@ -16,8 +16,9 @@ from sandbox import LocalRun, Sandbox
 
 SORTED, TRIALS = 5000, 8  # the fixed work: sorting numbers, alike in every Python
 USUAL_SORT_S = 0.0008
-LOOK_S = 0.5  # while anything runs or is fetched
-FETCHING_SHARE = 0.25  # of the time since the last look, spent in waiting for files
+LOOK_S = 0.5  # after a run's start, and while anything is fetched
+LOOK_SHARE, LOOK_MOST_S = 0.5, 10.0  # later: this share of the time since then
+FETCHING_SHARE = 0.25  # of LOOK_S, spent in waiting for files since the last look
 RESTING_SHARE = 0.1  # of the processor time that a run could have had
 RATES_MAX = 32  # the slowest links are reported
 
@@ -51,6 +52,7 @@ class Gauges:
         self._streams, self._links, self._offer = streams, links, core.executor.offer
         self._waited_s: dict[str, float] = {}  # by run, at the last look
         self._awaited: set[str] = set()  # digests that are fetched for a task
+        self._active_at = 0.0
         self._received = 0  # bytes, before this node began to fetch
 
     def measure_links(self) -> None:
@@ -66,7 +68,9 @@ class Gauges:
         self._awaited.update(digests)
         if self._look not in self._loop.timers:
             self._received = self._streams.received_bytes
-            self._loop.timers[self._look] = clock() + LOOK_S
+        self._active_at, timers = clock(), self._loop.timers
+        soon = self._active_at + LOOK_S
+        timers[self._look] = min(timers.get(self._look, soon), soon)
 
     def _look(self) -> None:
         offer, runs, before = self._offer, self._sandbox.runs, self._waited_s
@@ -82,11 +86,14 @@ class Gauges:
         offer["resting"] = [key for key, run in runs.items() if self._is_resting(run)]
         incoming, writer = self._core.inventory.incoming, self._core.me.writer
         self._awaited = {each for each in self._awaited if (writer, each) in incoming}
-        if not (offer["fetching"] or self._awaited):
+        if offer["fetching"] or self._awaited:
+            self._active_at = clock()
+        else:
             self._received = self._streams.received_bytes
         offer["fetched"] = self._streams.received_bytes - self._received
         if runs or self._awaited:
-            self._loop.timers[self._look] = clock() + LOOK_S
+            pause_s = max(LOOK_SHARE * (clock() - self._active_at), LOOK_S)
+            self._loop.timers[self._look] = clock() + min(pause_s, LOOK_MOST_S)
 
     def _is_resting(self, run: LocalRun) -> bool:
         execution, submitter = run.execution, run.record.needs.submitter
