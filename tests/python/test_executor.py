@@ -12,7 +12,6 @@ from tests.support.helpers import CHECKOUT, PATIENCE_S, is_alive
 from tests.support.nodes import Cluster, until
 from tests.support.pool_scripts import AS_TASKS, VERSIONS, begin, run
 from tests.support.real_ghosts import GhostCluster
-from tests.support.tiers import extra
 
 SQUARES = """
 import time
@@ -55,9 +54,9 @@ def minor(version):
     return int(version.partition(".")[2])
 
 
-@pytest.mark.slow
+@pytest.mark.extra
 @pytest.mark.timeout(200)
-@pytest.mark.parametrize("version", ["3.7", extra(max([*VERSIONS, "3.13"], key=minor))])
+@pytest.mark.parametrize("version", ["3.7", max([*VERSIONS, "3.13"], key=minor)])
 def test_a_pool_passes_the_executor_tests_of_the_standard_library(version):
     python = VERSIONS.get(version)
     probe = "import pkgutil, test; [m[1] for m in pkgutil.iter_modules(test.__path__)]"

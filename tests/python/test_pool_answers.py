@@ -340,7 +340,7 @@ print([value for value, *_ in found])
     assert run(near, folder, text, 250, FAR=FAR) == "[8]\n"
 
 
-@pytest.mark.slow
+@pytest.mark.extra
 @pytest.mark.timeout(400)  # The first run installs the libraries.
 def test_a_real_notebook_sends_its_live_objects(near, folder, scientific):
     cells = [

@@ -288,7 +288,7 @@ def test_another_copy_is_made_when_a_holder_is_lost():
     assert world.until(lambda: world.node("a").safe_count(records(world)) == 3, 6)
 
 
-@pytest.mark.slow
+@pytest.mark.extra
 def test_tasks_with_unavailable_inputs_block_no_others_and_run_when_those_return():
     world = cluster(3)
     world.hosts["b"].bandwidth = world.hosts["c"].bandwidth = 1000
