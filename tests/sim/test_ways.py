@@ -119,7 +119,7 @@ def test_a_server_that_keeps_crashing_is_tried_ever_more_rarely():
 
 def test_a_borrowed_node_gets_no_view_and_a_miss_sends_the_task_home():
     world = cluster(b="old", x="borrowed")
-    add(world, 12, "0.5 0 unsent")
+    add(world, 12, "4 0 unsent")
     assert finish(world) == {State.DONE} and world.judge.traces
     histories = [runs(world, record) for record in job(world)]
     borrowed = [run for history in histories for run in history if run[0] == "x"]
