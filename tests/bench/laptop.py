@@ -6,6 +6,9 @@
 Cgroup quotas give the laptop 0.9 of a core and each other machine 0.2, so the limit is
 1.67 times the laptop's speed. Each row has a new cluster with empty caches. The same
 line runs in a local loop before and after the two maps, and all results must be equal.
+
+A shared host's speed changes by 40% within a minute. So the tasks with a given length
+compute until they have used their processor time, and not for a number of steps.
 """
 
 import shlex
@@ -19,8 +22,11 @@ from tests.support.bare_lan import CALLER, Setup, bare_lan
 
 LAPTOP, OLD = CALLER._replace(share=0.9), Setup(share=0.2)
 LINKS = "wired", "wifi"
-SUM = "awk 'BEGIN { for (i = 0; i < STEPS; i++) s += i % 7; print ARGV[1], s }' {}"
-SUM_IN_R = "Rscript -e 's <- 0; for (i in 1:STEPS) s <- s + i %% 7; print(s)' {}"
+SUM = (
+    'awk \'BEGIN { f = "/proc/self/schedstat"; while ($1 < BUSY * 1e9) { s = 0; '
+    "for (i = 0; i < 10000; i++) s += i % 7; getline <f; close(f) }; print {} }'"
+)
+SUM_IN_R = "Rscript -e 'while (sum(proc.time()[-3]) < BUSY) sum(sqrt(1:1e5)); {}'"
 PHOTOS = """
 convert -size 400x300 -seed 1 plasma: -resize 1600x1200 model.jpg
 for n in $(seq 60); do { cat model.jpg; echo $n; } >p$n.jpg; done
@@ -30,8 +36,10 @@ LARGE = "for n in $(seq 12); do head -c 40MB /dev/urandom >$n.bin; done"
 SWEEP = """
 python3 -m venv --without-pip --system-site-packages .venv
 cat >fit.py <<END
-import sys, pandas
-print(sys.argv[2], pandas.Series([sum(i % 7 for i in range(int(sys.argv[1])))]).sum())
+import sys, time, pandas
+while time.process_time() < float(sys.argv[1]):
+    pandas.Series(range(100000)).sum()
+print(sys.argv[2])
 END
 """
 
@@ -39,7 +47,7 @@ END
 class Job(NamedTuple):
     line: str
     values: str
-    task_s: float = 0  # STEPS in the line is chosen so that the laptop takes this long
+    task_s: float = 0  # on the laptop; BUSY in the line is the processor time for that
     prepare: str = ":"
 
 
@@ -48,7 +56,7 @@ JOBS = {
     "many": Job(SUM, "{1..80}", 0.55),
     "photos": Job("convert {} -resize 25% small-{}", "p*.jpg", prepare=PHOTOS),
     "R": Job(SUM_IN_R, "{1..12}", 1.2),
-    "sweep": Job(".venv/bin/python fit.py STEPS {}", "{1..6}", 1.4, SWEEP),
+    "sweep": Job(".venv/bin/python fit.py BUSY {}", "{1..6}", 1.4, SWEEP),
     "checksums": Job("sha512sum {}", "*.bin", prepare=LARGE),
     "short": Job(SUM, "{1..1000}", 0.02),
 }
@@ -56,19 +64,6 @@ JOBS = {
 
 def loop_of(line, values):
     return "for value in %s; do %s; done" % (values, line.replace("{}", "$value"))
-
-
-def calibrated(laptop, folder, job):
-    """Return the job's line with its number of steps."""
-    if not job.task_s:
-        return job.line
-    trial = 10_000_000
-    _, start_s, trial_s = (
-        called_s(laptop, folder, loop_of(line, "1") + " >/dev/null")
-        for line in (job.line.replace("STEPS", str(n)) for n in (1, 1, trial))
-    )
-    steps = trial * (job.task_s - start_s) / (trial_s - start_s)
-    return job.line.replace("STEPS", str(max(round(steps), 1)))
 
 
 def measure_job(name, link):
@@ -79,7 +74,7 @@ def measure_job(name, link):
         if link == "wifi":
             lan.use_wifi(laptop)
         laptop.check(job.prepare + "\nsync -f .", folder)
-        line = calibrated(laptop, folder, job)
+        line = job.line.replace("BUSY", f"{job.task_s * LAPTOP.share:.3f}")
 
         def timed(command):
             seconds = called_s(laptop, folder, command + " >../printed")

@@ -3,7 +3,8 @@
 from pathlib import Path
 
 TOP = Path("/sys/fs/cgroup")
-PERIOD_US = 100_000
+# With the usual 100 ms, a busy node would freeze for 80, unlike one on a slow machine.
+PERIOD_US = 20_000
 IS_UNIFIED = (TOP / "cgroup.controllers").exists()
 # `ip netns exec` mounts a new /sys, in which a node would not find its quota.
 MOUNT = (
@@ -20,8 +21,12 @@ class Quota:
     def __init__(self, name, share):
         self._path = TOP / name if IS_UNIFIED else TOP / "cpu" / name
         self._path.mkdir()
-        limit = self._path / ("cpu.max" if IS_UNIFIED else "cpu.cfs_quota_us")
-        limit.write_text(str(round(share * PERIOD_US)))
+        quota_us = round(share * PERIOD_US)
+        if IS_UNIFIED:
+            (self._path / "cpu.max").write_text(f"{quota_us} {PERIOD_US}")
+        else:
+            (self._path / "cpu.cfs_period_us").write_text(str(PERIOD_US))
+            (self._path / "cpu.cfs_quota_us").write_text(str(quota_us))
         enter = 'echo $$ >"$0/cgroup.procs" && exec "$@"'
         self.prefix = ["sh", "-c", enter, str(self._path)]
 
