@@ -42,6 +42,7 @@ GONE_SILENT_S = 14.5  # after its link ended (net.DEAD_S): 20 s in all, with gos
 MISSING_S = 3600.0  # a lost node is listed this long
 MISSED_MAX = 500  # lost nodes that are listed; ghosts may come and go all the time
 DEAD_MAX, DEAD_TOLD = 10000, 200  # dead processes that are remembered, and gossiped
+FASTER = 2.0  # a comrade that is this much faster than the leader takes its place
 
 NO_FACTS = cast(Facts, {})  # of a node that is unknown; it is false, and has no fields
 
@@ -357,10 +358,17 @@ class Membership:
         if not valid:
             if candidates and self.node_id == min(candidates):
                 self._raise_ballot()
+        elif self._should_relieve(comrades[min(valid).writer]):
+            self._raise_ballot()
         elif min(valid).leader != self.node_id:
             self.tell(ballot=min(valid))
         elif has_joined or min(valid) != self.facts["ballot"]:
             self._raise_ballot()
+
+    def _should_relieve(self, leader: Facts) -> bool:
+        """Each free core waits for the leader, so a slow one delays all others."""
+        may_lead = self.term < TERM_MAX and not self.facts["stopping"]
+        return may_lead and _pace(leader) > FASTER * _pace(self.facts)
 
     def _raise_ballot(self) -> None:
         self.term = min(self.term + 1, TERM_MAX)
@@ -408,6 +416,12 @@ class Membership:
     def shown_name(self, node_id: str) -> str:
         """Return the name of one node as users see it."""
         return self.names().get(node_id) or self.facts_of(node_id)["name"]
+
+
+def _pace(facts: Facts) -> float:
+    """Return the pace of a node's own process, which uses one core at most."""
+    processor = facts["processor"]
+    return processor.pace / min(processor.share * max(facts["cores"], 1), 1.0)
 
 
 def in_order(addresses: Iterable[str]) -> list[str]:

@@ -81,6 +81,25 @@ def test_old_promises_do_not_count_after_a_new_link():
     assert view.may_grant()
 
 
+@pytest.mark.parametrize(
+    "pace, share, cores, leader",
+    [(1.9, 1, 1, C), (2.1, 1, 8, A), (1, 0.2, 1, A), (1, 0.25, 8, C), (0.1, 1, 1, C)],
+)
+def test_only_a_much_slower_leader_is_relieved(pace, share, cores, leader):
+    view = View(c="a")
+    view.hear(C, ballot=ballot_of(9, C), processor=["", pace, share], cores=cores)
+    assert view.ballot == ballot_of(9 + (leader == A), leader)
+    assert not view.may_grant()
+
+
+@pytest.mark.parametrize("term, is_stopping", [(9, True), (TERM_MAX, False)])
+def test_a_comrade_that_cannot_lead_follows_a_slow_leader(term, is_stopping):
+    view = View(c="a")
+    view.tell(stopping=is_stopping)
+    view.hear(C, ballot=ballot_of(term, C), processor=["", 5, 1])
+    assert view.ballot == ballot_of(term, C)
+
+
 def test_a_leader_chooses_a_term_above_all_known_terms():
     view = View(c="a")
     view.hear(C, ballot=ballot_of(9, A))
