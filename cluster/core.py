@@ -45,6 +45,7 @@ from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.end_times import REVIEW_S
 from cluster.scheduling.placement import Placement
 from cluster.scheduling.scheduler import Scheduler
+from cluster.scheduling.taking_back import to_take_back
 from cluster.working.releasing import Releases
 from cluster.working.worker import Identity
 from records.keys import NUMBER_MAX, run_order
@@ -194,7 +195,7 @@ class Core(Node):
         workers = filter(None, map(self.scheduler.workers.get, local))
         if any(w.waits for w in workers) and self.is_due(self._take_back_at):
             self._take_back_at = self.now + REVIEW_S
-            for worker, run_key in self.scheduler.end_times.to_take_back(self.now):
+            for worker, run_key in to_take_back(self.scheduler, self.now):
                 if worker.writer == self.me.writer:
                     self.executor.take_back([run_key])
                 elif worker.writer in local:

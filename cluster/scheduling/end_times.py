@@ -11,8 +11,7 @@ come from finished tasks alone.
 
 from __future__ import annotations
 
-from collections import Counter
-from typing import Callable, Iterator
+from typing import Callable
 
 from cluster.frames import Presence
 from cluster.owner import NEVER
@@ -33,7 +32,6 @@ OVERDUE = 3.0  # a run that takes this many times the usual may never end ...
 OVERDUE_S = 600.0  # ... or this long, if no task like it has finished yet
 REVIEW_S, REVIEW_SHARE = 0.05, 0.1  # the next look: after this, or of the job's age
 HOLD_S = 0.25  # the longest for which a comparison is not repeated
-GAIN_S = 0.5  # taking a run back must save this much
 TIE_S = 1e-6
 
 WILLING = (*OPEN, *FAVOUR, *FIT, *HISTORY)  # It may be busy.
@@ -114,7 +112,7 @@ class EndTimes:
         known, likeness = outlook.suits_caller, likeness_of(record)
         if likeness not in known:
             has_run = any(key in outlook.course.runs for key in outlook.caller.runs)
-            has_slot = has_run or _idle_slots(pairing) > 0
+            has_slot = has_run or idle_slots(pairing) > 0
             known[likeness] = has_slot and pairing.passes(WILLING)
         return outlook if known[likeness] and not INPUTS.forbids(pairing) else None
 
@@ -184,7 +182,7 @@ class EndTimes:
                 continue
             runs = (key for key in other.runs if key in outlook.course.runs)
             busy_s = [outlook.left_s(other, key, is_hopeful) for key in runs]
-            idle = min(_idle_slots(rival), allowed)
+            idle = min(idle_slots(rival), allowed)
             waiting -= int(idle * (time_s // task_s))
             waiting -= sum([int(max(time_s - each, 0) // task_s) for each in busy_s])
             allowed -= idle
@@ -240,7 +238,7 @@ class EndTimes:
             ratio = own / pace(other)
             rival = Pairing(board, other, record, now) if ratio >= FASTER else None
             if rival is not None and rival.passes(FOR_A_RIVAL):
-                capacity += _idle_slots(rival) * int(ratio)
+                capacity += idle_slots(rival) * int(ratio)
                 capacity += self._timely_runs(rival) * (int(ratio) - 1)
         return board.lines.count <= capacity and capacity > 0
 
@@ -264,34 +262,6 @@ class EndTimes:
             for run_key, task in pairing.worker.runs.items()
             if run_key in self._runs
         )
-
-    # --- taking runs back -------------------------------------------------------------
-
-    def to_take_back(self, now: float) -> Iterator[tuple[Worker, str]]:
-        """Yield the runs that mostly wait for files, if an idle core is sooner."""
-        workers = self._board.workers.values()
-        runs = [(k, w) for w in workers for k in w.waits if k in w.runs]
-        promised: Counter[str] = Counter()  # idle slots, by writer
-        for run_key, worker in sorted(runs, key=lambda pair: pair[0]):
-            record = worker.runs[run_key]
-            outlook = self.outlook(record, now) if _may_take_back(record) else None
-            if outlook is None or self._board.lines.waiting(record):
-                continue
-            left_s = outlook.left_s(worker, run_key)
-            for other in workers:
-                rival = Pairing(self._board, other, record, now)
-                is_ready = other is outlook.caller or outlook.is_warm(other)
-                if (
-                    is_ready
-                    and other is not worker
-                    and _idle_slots(rival) > promised[other.writer]
-                    and rival.passes(FOR_A_RIVAL)
-                    and left_s - GAIN_S
-                    > outlook.journey_s(rival) + outlook.task_s(other)
-                ):
-                    promised[other.writer] += 1
-                    yield worker, run_key
-                    break
 
     # --- safety -----------------------------------------------------------------------
 
@@ -343,15 +313,7 @@ def _note_end(course: Course, live: LiveRun, run: Run, now: float) -> None:
         course.waits_s[run.worker] = now - live.granted_at
 
 
-def _may_take_back(record: Record) -> bool:
-    submitter, runs = record.needs.submitter, record.runs.values()
-    if not (submitter and submitter.may_repeat and record.state is State.RUNNING):
-        return False
-    is_first = not any(was_returned(run, CauseKind.TAKEN_BACK) for run in runs)
-    return is_first and not record.needs.race  # That gets a second copy instead.
-
-
-def _idle_slots(pairing: Pairing) -> int:
+def idle_slots(pairing: Pairing) -> int:
     """Count the tasks like this one that a worker could start now."""
     worker, record = pairing.worker, pairing.record
     if worker.is_full() or not pairing.passes(ROOM):

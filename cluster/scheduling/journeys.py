@@ -1,7 +1,7 @@
 """What it costs to move a task away from its caller's machine. Pure (D6).
 
-Processor times are for a pace of 1 (speeds.py). They are round figures for `convert`,
-ffmpeg and pandas, as tests/bench/views.py runs them.
+Processor times are for a pace of 1 (speeds.py). They are rough: one figure stands for
+programs as different as those that tests/bench/views.py measures.
 """
 
 from __future__ import annotations
