@@ -44,7 +44,6 @@ from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, was_returned
 from records.record import NO_CONTENT, Content, Record
 from records.units import format_size
 
-COLD_SHARE = 0.1  # of a run's time, spent in waiting for the caller's files
 # `wait` knows only bash's own children. Descriptor 9 reaches all that they start too.
 LEFT_RUNNING = (
     "background processes were stopped, so their results may be incomplete. "
@@ -458,11 +457,9 @@ class Sandbox:
             return ended._replace(exit=1, lack=lack, lack_kind=kind)
         difference = run.workspace.difference or difference
         waited_s = min(max(run.workspace.waited_s, 0.0), ended.took)
-        cold = waited_s > COLD_SHARE * ended.took or None
         return ended._replace(
             difference=difference,
             waited=round(waited_s, 2) or None,
-            cold=cold,
             untraced=run.workspace.is_untraced or None,
             covered=run.workspace.is_covered or None,
             build=watch.setting.other_build or None,

@@ -105,7 +105,6 @@ class Ended(NamedTuple):
     cpu: float | None = None  # seconds of processor time
     peak: int | None = None  # bytes of memory
     waited: float | None = None
-    cold: bool | None = None
     untraced: bool | None = None
     covered: bool | None = None
     build: str | None = None

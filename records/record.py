@@ -120,7 +120,7 @@ class Detail(TypedDict, total=False):
     traced: Content  # the trace that was made after this run
     generation: int  # of that trace: 1 for the job's first
     waited: float  # seconds of `took` in which it waited for the caller's files
-    cold: bool  # that was much of its time, so it says little about speed
+    cold: bool  # only in runs of format 4; `waited` says more
     untraced: bool  # its view has served data files that are not in the job's trace
     covered: bool  # the trace of its grant has all that its view has served
     build: str  # a program of which it had another build than the submitter's

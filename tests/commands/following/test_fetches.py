@@ -84,7 +84,7 @@ def test_the_time_left_does_not_rise_while_a_machine_fetches(cluster):
 
 def test_a_cold_start_is_not_expected_of_later_tasks(cluster):
     cluster.finish("old1")
-    cluster.finish("old2", took=310.0, waited=300.0, cold=True)
+    cluster.finish("old2", took=310.0, waited=300.0)
     assert time_left(cluster) == 110
     assert b"up to 5m00s of it fetching" in shown(cluster, "why", "job").out
 
