@@ -23,7 +23,7 @@ from tests.support.bare_lan import CALLER, Setup, bare_lan
 LAPTOP, OLD = CALLER._replace(share=0.9), Setup(share=0.2)
 LINKS = "wired", "wifi"
 SUM = (
-    'awk \'BEGIN { f = "/proc/self/schedstat"; while ($1 < BUSY * 1e9) { s = 0; '
+    'awk \'BEGIN { f = "/proc/self/schedstat"; while ($1 < BUSY * 1e9) { '
     "for (i = 0; i < 10000; i++) s += i % 7; getline <f; close(f) }; print {} }'"
 )
 SUM_IN_R = "Rscript -e 'while (sum(proc.time()[-3]) < BUSY) sum(sqrt(1:1e5)); {}'"
@@ -42,6 +42,14 @@ while time.process_time() < float(sys.argv[1]):
 print(sys.argv[2])
 END
 """
+MODEL = (
+    SWEEP
+    + """
+head -c 150MB /dev/urandom >../model
+sed -i '1a weights = open("../model", "rb").read()' fit.py
+"""
+)
+FIT = ".venv/bin/python fit.py BUSY {}"
 
 
 class Job(NamedTuple):
@@ -56,7 +64,8 @@ JOBS = {
     "many": Job(SUM, "{1..80}", 0.55),
     "photos": Job("convert {} -resize 25% small-{}", "p*.jpg", prepare=PHOTOS),
     "R": Job(SUM_IN_R, "{1..12}", 1.2),
-    "sweep": Job(".venv/bin/python fit.py BUSY {}", "{1..6}", 1.4, SWEEP),
+    "sweep": Job(FIT, "{1..6}", 1.4, SWEEP),
+    "model": Job(FIT, "{1..6}", 6, MODEL),
     "checksums": Job("sha512sum {}", "*.bin", prepare=LARGE),
     "short": Job(SUM, "{1..1000}", 0.02),
 }

@@ -1,9 +1,15 @@
 """A laptop beside a machine with a slow processor or a slow link (D22)."""
 
+import os
+import shlex
+
 import pytest
 
+from commands.following.progress import MAY_LEAVE
+from tests.bench.laptop import OLD, SUM
 from tests.support.bare_lan import CALLER, Setup, bare_lan
 from tests.support.helpers import until
+from tests.support.lan_faults import on_a_terminal
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -36,3 +42,16 @@ def test_a_run_that_fetches_is_shown_and_taken_back_by_an_idle_laptop(is_ghost):
         laptop.call("leoronic_undrain")
         laptop.check("leoronic_wait last; cksum ../model | cmp - sum", folder, 60)
         assert [row["node"] for row in laptop.rows()] == ["old1"]
+
+
+def test_the_laptop_may_be_switched_off_early_in_a_job_of_a_minute():
+    with bare_lan(OLD, OLD, OLD, first=LAPTOP, is_drained=False) as lan:
+        laptop, folder = lan.first, lan.first.folder("work")
+        line = shlex.quote(SUM.replace("BUSY", "0.5"))
+        job, shown = f"leoronic_map {line} -- {{1..170}}", b""
+        with on_a_terminal(laptop, job, folder) as screen:
+            while MAY_LEAVE.encode() not in shown:
+                shown += os.read(screen, 4096)
+            done = list(laptop.states().values()).count("done")
+        print(f"{done} of 170 tasks were done")
+        assert done < 85

@@ -23,6 +23,7 @@ import random
 import re
 from unittest import mock
 
+from cluster.frames import Processor
 from cluster.replication import replication
 from cluster.scheduling.racing import COPIES_MAX
 from cluster.scheduling.scheduler import DOUBT_S
@@ -227,6 +228,10 @@ class Faulty(World):
         self.claimed = set()
         self.has_races = seed % 11 in RACE_SEEDS
         self.races_rng = random.Random(f"races {seed}")
+        if seed % 3 == 0:  # Faster comrades then take the lead among the faults.
+            for name, host in self.hosts.items():
+                pace = random.Random(f"pace {name} {seed}").choice([1, 1.8, 3, 7])
+                host.processor = Processor(name, pace)
 
     def add(self, *args, **needs):
         return super().add(*args, race=self.has_races, **needs)
