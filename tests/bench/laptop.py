@@ -24,9 +24,10 @@ LAPTOP, OLD = CALLER._replace(share=0.9), Setup(share=0.2)
 LINKS = "wired", "wifi"
 SUM = (
     'awk \'BEGIN { f = "/proc/self/schedstat"; while ($1 < BUSY * 1e9) { '
-    "for (i = 0; i < 10000; i++) s += i % 7; getline <f; close(f) }; print {} }'"
+    "for (i = 0; i < 10000; i++) s += i % 7; getline <f; close(f) }; print ARGV[1] }'"
+    " {}"
 )
-SUM_IN_R = "Rscript -e 'while (sum(proc.time()[-3]) < BUSY) sum(sqrt(1:1e5)); {}'"
+SUM_IN_R = "Rscript -e 'while (sum(proc.time()[-3]) < BUSY) sum(sqrt(1:1e5)); 1' {}"
 PHOTOS = """
 convert -size 400x300 -seed 1 plasma: -resize 1600x1200 model.jpg
 for n in $(seq 60); do { cat model.jpg; echo $n; } >p$n.jpg; done

@@ -129,6 +129,7 @@ def measure_cold(name, link):
         def delay(*lost):
             restart(lan, worker, *lost)
             before, seconds = caller.sent_bytes(), called_s(caller, folder, run)
+            time.sleep(2)  # The worker is still reporting the pages that it has read.
             return (
                 f"{seconds - local_s:.2f} ({(caller.sent_bytes() - before) / MB:.1f})"
             )
