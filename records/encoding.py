@@ -102,6 +102,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "at": real,
     "why": _message,
     "original": _run_key,
+    "inherits": NUMBER,
     "exit": number_to(255),
     "cause": _message,
     "end": real,

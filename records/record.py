@@ -100,6 +100,7 @@ class Detail(TypedDict, total=False):
     at: float
     why: str  # why it was handed back
     original: str  # from the grant of a second copy (--race): the key of the first run
+    inherits: int  # from the grant: how many results of earlier tasks it receives
     exit: int
     cause: str  # why it failed
     end: float

@@ -81,7 +81,9 @@ class TaskFiles:
             queue = None
             if self._has_queue:
                 locator = ResultLocator(self._core)
-                queue = ChainQueue(locator.locate, self._core.on_result_lost)
+                queue = ChainQueue(
+                    locator.locate, locator.is_behind, self._core.on_result_lost
+                )
             chains = EarlierResults(self._owner.streams, self._owner.files, queue)
             self._slots = WorkspaceSlots(self.runs, chains)
         return self._slots

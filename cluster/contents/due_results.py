@@ -19,7 +19,7 @@ from cluster.contents.inheritance import Chains, Parents, parents_of
 from cluster.effects import Bring
 from cluster.owner import Owner
 from records.encoding import WORDS_CHARS
-from records.record import HOME, Home, Phase, Record, State
+from records.record import HOME, UNFINISHED, Home, Phase, Record, State
 from taskqueue import Queue
 
 AT_ONCE = 8  # deliveries to one directory
@@ -76,6 +76,8 @@ class DueResults:
         if not is_gone and record.is_away:
             self.away[key] = home
         elif self.away.pop(key, None) is None:
+            if home in self._due and record.state not in UNFINISHED:
+                self._changed[home] = None  # A later task may have overtaken it.
             return
         due = self._due.setdefault(home, {})
         line = due
@@ -157,11 +159,21 @@ class DueResults:
             if parents not in must_wait:
                 earlier = self.due_among(self._chains.inheritance(parents).keys)
                 must_wait[parents] = any(self._is_due(each, home) for each in earlier)
-            if key not in self._under_way and not must_wait[parents]:
-                record = self._queue.records[key]
+            if key in self._under_way or must_wait[parents]:
+                continue
+            record = self._queue.records[key]
+            if not (parents and self._has_overtaken(record)):
                 self._under_way[key] = home
                 self._owner.emit(Bring(record, record.telling_run() or "", node))
                 room -= 1
+
+    def _has_overtaken(self, record: Record) -> bool:
+        """Return whether the end of a task before this one has yet to arrive."""
+        if not self._chains.is_behind(record, record.telling_run() or ""):
+            return False
+        roots = self._chains.inheritance(parents_of(record)).ancestry.tasks
+        earlier = filter(None, map(self._queue.newest, roots))
+        return any(t.state in UNFINISHED and t.home == record.home for t in earlier)
 
     def on_outcome(self, key: str, run_key: str, outcome: Delivery, text: str) -> None:
         """Record the outcome of a delivery, with a remark or a reason for the user."""

@@ -159,6 +159,14 @@ class Chains:
             del self._cache[next(iter(self._cache))]
         return found
 
+    def is_behind(self, record: Record, run_key: str) -> bool:
+        """Return whether a run's leader knew of results that this comrade does not.
+
+        The ends of tasks come from their workers, so a later task may overtake them.
+        """
+        known = self.inheritance(parents_of(record)).results
+        return len(known) < record.runs[run_key].detail.get("inherits", 0)
+
     def ancestors(self) -> dict[str, InheritedResult | None]:
         """Return every task that an unfinished task is an heir of, by its root."""
         if self._of_all is None:

@@ -26,6 +26,7 @@ from __future__ import annotations
 from itertools import chain, islice
 from typing import Callable, Iterator, Mapping
 
+from cluster.contents.inheritance import parents_of
 from cluster.contents.inventory import Inventory
 from cluster.frames import Ballot, Facts
 from cluster.owner import NEVER
@@ -468,6 +469,9 @@ class Scheduler(Backlog):
         attempt, terms = record.next_attempt(), self._terms(worker, record, now)
         if original:
             attempt, terms["original"] = run_order(original)[0], original
+        inherited = self.chains.inheritance(parents_of(record)).results
+        if inherited:
+            terms["inherits"] = len(inherited)
         self._grants += 1
         run_key = "%d.%d.%s.%d" % (attempt, ballot.term, ballot.writer, self._grants)
         self.queue.grant(record.key, run_key, worker.writer, worker.name, **terms)

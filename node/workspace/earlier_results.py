@@ -20,13 +20,14 @@ from node.legacy.format2 import load_manifest
 from node.legacy.format4 import result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
-from node.loop import Thread
+from node.loop import Thread, clock
 from node.transfer.fetching import Transfers
 from node.workspace.result_index import EarlierResult, ResultIndex
 from records.compat import NamedTuple
 from records.record import Record
 
 ANSWER_S = 20.0  # for the clairvoyant; then the run is handed back
+NEWS_S, LOOK_S = 5.0, 0.01  # the same for the end of an earlier task
 CLAIRVOYANT = ""  # in a stream's address
 KEPT_MAX = 8  # lists of results; more than the jobs that a node runs at once
 
@@ -55,6 +56,7 @@ class ChainQueue(NamedTuple):
 
     # Returns the results behind the task with a key, oldest first.
     links: Callable[[str], Sequence[ResultLocation]]
+    is_behind: Callable[[str], bool]  # whether the ends of some have yet to arrive
     report_lost: Callable[[str, str], object]  # task and run: it is to run again
 
 
@@ -90,7 +92,7 @@ class EarlierResults:
     async def links(self, record: Record) -> Sequence[ResultLocation]:
         """Return the results that a task receives, oldest first. Raises OSError."""
         if self._queue is not None:
-            return self._queue.links(record.key)
+            return await self._own_links(self._queue, record.key)
         known = dict(self._answers)
         stream = self._streams.open(
             CLAIRVOYANT, Service.CHAIN, ANSWER_S, key=record.key, known=list(known)
@@ -100,6 +102,14 @@ class EarlierResults:
             known[name] = [ResultLocation(*row) for row in rows]
             self._answers.append(_Answer(name, known[name]))
         return known[name]
+
+    async def _own_links(self, queue: ChainQueue, key: str) -> Sequence[ResultLocation]:
+        until = clock() + NEWS_S
+        while queue.is_behind(key):
+            if clock() > until:
+                raise OSError("a result of an earlier task is not known here yet")
+            await self._streams.loop.sleep(LOOK_S)
+        return queue.links(key)
 
     async def receive(
         self, record: Record, directory: str, thread: Thread, is_pilot: bool
@@ -164,7 +174,7 @@ class EarlierResults:
     async def serve_links(self, stream: Stream, key: str, known: list[str]) -> None:
         """On a comrade: serve Service.CHAIN."""
         assert self._queue is not None
-        links = self._queue.links(key)
+        links = await self._own_links(self._queue, key)
         name = next((each.name for each in self._answers if each.links is links), "")
         if not name:
             name = os.urandom(8).hex()

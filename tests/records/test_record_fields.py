@@ -20,9 +20,9 @@ FIELDS = {
     "race most units start",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace pkg above home paths unlisted mount usage",
-    "Detail": "node at why original exit cause end took out err left large borrowed "
-    "cpu peak oom way caller trace safety traced generation waited cold untraced "
-    "covered build lack void missed beyond awaits sign blame",
+    "Detail": "node at why original inherits exit cause end took out err left large "
+    "borrowed cpu peak oom way caller trace safety traced generation waited cold "
+    "untraced covered build lack void missed beyond awaits sign blame",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "StartTime": "text delay_s writer due node wall",

@@ -1,5 +1,7 @@
 """The results that a chain of tasks hands on, and when they are kept and delivered."""
 
+import pytest
+
 from cluster.contents.due_results import AT_ONCE, Delivery
 from cluster.effects import Bring
 from records import table
@@ -28,9 +30,9 @@ class DrainedComrade:
         self.core.queue.join(self.core.queue.new(key, task, "me", 0.0))
         return key
 
-    def end(self, key, code=0):
+    def end(self, key, code=0, **terms):
         run = f"1.1.{process(A)}.{key.partition('-')[0]}"
-        self.core.queue.grant(key, run, V)
+        self.core.queue.grant(key, run, V, **terms)
         self.core.queue.advance(key, run, Phase.ENDED, exit=code, left=[9, result(key)])
         return run
 
@@ -176,3 +178,18 @@ def test_a_location_says_whether_the_result_is_still_to_be_delivered():
     assert [each.is_due for each in locate(heir)] == [False, True]
     comrade.core.on_delivery(keys[1], runs[1], Delivery.FAILED)
     assert [each.is_due for each in locate(heir)] == [False, False]
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_a_result_waits_at_home_for_the_end_that_it_has_overtaken(code):
+    comrade = DrainedComrade()
+    first = comrade.add()
+    second = comrade.add(first)
+    run = comrade.end(second, inherits=1)
+    assert comrade.core.chains.is_behind(comrade.core.queue.records[second], run)
+    assert comrade.brought() == []
+    earlier_run = comrade.end(first, code)
+    brought = comrade.brought()
+    comrade.core.on_delivery(first, earlier_run, Delivery.DELIVERED)
+    assert second in brought if code else brought == [first]
+    assert sorted(brought + comrade.brought()) == [first, second]
