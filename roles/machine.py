@@ -22,6 +22,7 @@ from cluster.working.worker import Identity
 from commands.control import Control
 from commands.web.web import resume_metrics
 from node import wire
+from node.compiler import Compiler
 from node.config import node_settings
 from node.futures import spawn
 from node.kept_sources import keep_sources
@@ -67,6 +68,7 @@ class Machine(Generic[CoreT]):
         self.stop_by: float | None = None  # the deadline, once it is stopping
         self._stuck = ""  # why this node takes no tasks, as the user was last told
         self._notices: NoticeServices | None = None  # A pilot has none.
+        self._compiler: Compiler | None = None  # A pilot has none either.
         notices = [
             node_settings.place_notice(config),
             *self.store.open(config.former_homes),
@@ -148,6 +150,7 @@ class Machine(Generic[CoreT]):
     def begin(self) -> None:
         """Start accepting commands and signals."""
         keep_sources(self.config.home)
+        self._compiler = Compiler(self.loop)
         self.task_files.try_views()
         self._notices = NoticeServices(self.control, self.tell)
         self.control.open(self.config.home)
@@ -300,6 +303,8 @@ class Machine(Generic[CoreT]):
 
     def close(self) -> None:
         """End all tasks and finish writing, without waiting long for a hanging disk."""
+        if self._compiler is not None:
+            self._compiler.stop()
         self.control.close()
         self.sandbox.close()
         self.sharing.close()

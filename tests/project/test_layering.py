@@ -41,7 +41,7 @@ LAYERS = {
         state
         legacy
         store running
-        software transfer update
+        compiler software transfer update
         workspace
         view
         delivery

@@ -19,12 +19,13 @@ import shutil
 import stat
 import tempfile
 from contextlib import contextmanager
+from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple, Optional, Tuple
 
 from tests.support import netlab, quotas
 from tests.support.debian_roots import base_system
-from tests.support.helpers import until
+from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import await_component
 
 HOST = None  # this host's own root, with all of its programs
@@ -103,6 +104,9 @@ class UserMachine(netlab.Machine):
         for path in (self.home, self.directory):
             path.mkdir(parents=True)
         root = self._make_root(scratch / self.name)
+        for name in _bytecode_for(setup.system) if setup.system == BARE else ():
+            (self.program / name).parent.mkdir(exist_ok=True)
+            shutil.copy2(str(CHECKOUT / name), str(self.program / name))
         path = PATH
         if setup.is_caller:
             tools = self.user_home / "tools" / "bin"
@@ -233,6 +237,19 @@ class BareLan(netlab.Lan):
         finally:
             if hasattr(self, "scratch"):  # Lan's constructor closes after an error.
                 shutil.rmtree(str(self.scratch))
+
+
+@lru_cache()
+def _bytecode_for(system):
+    """Compile the checkout with a system's Python, as each node would at its start."""
+    script = """mount --bind "$1" "$0/mnt" && exec chroot "$0" sh -c 'cd /mnt &&
+        python3 -m compileall -qq *.py cluster commands node python records roles
+        python3 -c "import sys; print(sys.implementation.cache_tag)"'"""
+    root = str(base_system(*system, "python3"))
+    tag = netlab.run("unshare", "--mount", "sh", "-c", script, root, str(CHECKOUT))
+    found = CHECKOUT.glob(f"**/__pycache__/*.{tag.strip()}.pyc")
+    names = (path.relative_to(CHECKOUT) for path in found)
+    return [name for name in names if name.parts[0] != "tests"]
 
 
 def _make_devices(folder):
