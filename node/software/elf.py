@@ -27,6 +27,7 @@ ARCHITECTURES = {  # by e_machine, as `uname -m` calls them
 DYNAMIC, DEFINED_VERSIONS, NEEDED_VERSIONS = 6, 0x6FFFFFFD, 0x6FFFFFFE  # sh_type
 CONTENTS, ZEROS = 1, 8  # sh_type
 WRITABLE, MAPPED, CODE = 1, 2, 4  # sh_flags
+DATA_BYTES = 512 << 10  # of a section; more is usually tables without any addresses
 NEEDED = 1  # d_tag
 WEAK = 2  # vna_flags: the program runs without that version
 
@@ -65,7 +66,7 @@ def _loaded(sections: list[_Section]) -> Iterator[tuple[int, int]]:
         elif (
             flags & MAPPED and kind != ZEROS and (kind != CONTENTS or flags & WRITABLE)
         ):
-            yield offset, offset + size
+            yield offset, offset + (min(size, DATA_BYTES) if kind == CONTENTS else size)
 
 
 class _ElfReader:
