@@ -149,11 +149,15 @@ def read_process(pid: int, with_mark: bool = False) -> Process | None:
 
 
 class ProcessTable:
-    """A snapshot of every process on this machine."""
+    """A snapshot of every process on this machine, with its mark.
 
-    def __init__(self, with_marks: bool = True) -> None:
-        pids = map(int, filter(str.isdigit, os.listdir("/proc")))
-        self._all = list(filter(None, (read_process(pid, with_marks) for pid in pids)))
+    With `below`, it may have only those processes and their descendants, and no marks.
+    That costs far less, and is enough for a measurement.
+    """
+
+    def __init__(self, below: Sequence[int] = ()) -> None:
+        pids = _families(below) or map(int, filter(str.isdigit, os.listdir("/proc")))
+        self._all = list(filter(None, (read_process(pid, not below) for pid in pids)))
         self._children: dict[int, list[Process]] = {}
         for process in self._all:
             self._children.setdefault(process.parent, []).append(process)
@@ -175,6 +179,21 @@ class ProcessTable:
                     seen.add(child.pid)
                     ordered.append(child)
         return ordered
+
+
+def _families(parents: Sequence[int]) -> list[int]:
+    """Return some processes and their descendants; [] if the kernel lists none."""
+    if not (parents and os.path.exists("/proc/thread-self/children")):
+        return []
+    pids, seen = list(parents), set(parents)
+    for pid in pids:  # It grows as we go.
+        with suppress(OSError):
+            for thread in os.listdir("/proc/%d/task" % pid):
+                with open("/proc/%d/task/%s/children" % (pid, thread), "rb") as file:
+                    children = set(map(int, file.read().split())) - seen
+                pids += children
+                seen |= children
+    return pids
 
 
 def memory_of(processes: Sequence[Process]) -> int:

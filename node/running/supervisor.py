@@ -260,6 +260,7 @@ def _members(table: ProcessTable, execution: Execution) -> list[Process]:
 
 def _measure(executions: Sequence[Execution]) -> list[tuple[list[Process], int]]:
     """In a thread: return the processes of each execution, and their memory."""
-    table = ProcessTable(with_marks=False)
+    has_orphans = not all(each.slot.is_reaper for each in executions)
+    table = ProcessTable([] if has_orphans else [each.slot.pid for each in executions])
     groups = [_members(table, execution) for execution in executions]
     return [(members, processes.memory_of(members)) for members in groups]
