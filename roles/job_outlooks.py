@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Mapping, Sequence
 
+from cluster.scheduling.journeys import is_alike, is_beside
 from node.loop import Loop
 from records.ended import MadeTrace
 from records.record import Content, Record
@@ -21,6 +22,9 @@ UNKNOWN_BACKLOG = 10.0  # A ghost knows only whether any task waits.
 class _Announcer:
     def __init__(self, loop: Loop, core: Node) -> None:
         self._loop, self._node, self._offer = loop, core, core.executor.offer
+
+    def is_idle(self) -> bool:
+        return not self._node.executor.mine
 
     def announce_packs(self, packs: Mapping[str, Sequence[Content]]) -> None:
         self._offer["packs"] = packs
@@ -49,6 +53,18 @@ class ComradeOutlook(_Announcer):
         further = max(self._scheduler.traces.unfinished(record) - 1, 0)
         return further * record.needs.cores / max(self._offer["cores"], 1)
 
+    def has_strangers(self, record: Record) -> bool:
+        """Return whether some worker could use its programs only through a view."""
+        submitter, caller = record.needs.submitter, self._scheduler.caller_of(record)
+        if submitter is None or caller is None:
+            return False
+        return any(
+            not (
+                w.viewless or w.lease or is_beside(w, caller) or is_alike(w, submitter)
+            )
+            for w in self._scheduler.workers.values()
+        )
+
     def is_unfinished(self, record: Record) -> bool:
         """Return whether it has tasks left."""
         return self._scheduler.traces.unfinished(record) > 0
@@ -72,6 +88,10 @@ class GhostOutlook(_Announcer):
     def backlog(self, record: Record) -> float:
         """Return a guess."""
         return UNKNOWN_BACKLOG * self._core.are_tasks_waiting
+
+    def has_strangers(self, record: Record) -> bool:
+        """Return False, since a ghost knows no other workers."""
+        return False
 
     def is_unfinished(self, record: Record) -> bool:
         """Return whether it may have tasks left."""

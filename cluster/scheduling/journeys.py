@@ -13,6 +13,7 @@ from cluster.scheduling.pairing import Pairing
 from records.compat import NamedTuple
 from records.needs import File
 from records.record import SMALL_BYTES
+from records.submitter import Submitter
 from records.ways import Way
 
 USUAL_BYTES_S = 11.5e6  # 100 Mbit/s, for a link that has not been timed
@@ -41,13 +42,18 @@ def is_beside(worker: Worker, caller: Worker) -> bool:
     return worker is caller or bool(worker.site and worker.site == caller.site)
 
 
+def is_alike(worker: Worker, submitter: Submitter) -> bool:
+    """Return whether a worker's programs are the same files as a caller's."""
+    has_builds = all(map(worker.meets.get, submitter.likeness))
+    return has_builds and worker.system == submitter.system
+
+
 def lacks_programs(pairing: Pairing) -> bool:
     """Return whether the caller's programs would have to travel."""
     submitter, worker = pairing.guest, pairing.worker
     if submitter is None or pairing.choice.way is not Way.FULL:
         return False
-    is_alike = all(map(worker.meets.get, submitter.likeness))
-    return not (is_alike and worker.system == submitter.system)
+    return not is_alike(worker, submitter)
 
 
 def absent_packs(pairing: Pairing) -> list[File]:

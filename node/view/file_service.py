@@ -189,6 +189,11 @@ class FileService:
             self._packs = PackService(self._loop, library, self._outlook)
         return self._packs
 
+    def on_run_over(self) -> None:
+        """Learn that this machine may have become idle."""
+        if self._packs is not None:
+            self._packs.on_run_over()
+
     async def source(self, digest: str, size: int, is_outer: bool) -> FileSource:
         """Return the answers for an index. Raises OSError or ValueError."""
         self._loop.timers[self._forget] = self._loop.clock() + IDLE_S

@@ -15,6 +15,12 @@ class JobOutlook(Protocol):
     def backlog(self, record: Record) -> float:
         """Return its further tasks for each core here; 0 if nobody needs packs."""
 
+    def has_strangers(self, record: Record) -> bool:
+        """Return whether some worker could use its programs only through a view."""
+
+    def is_idle(self) -> bool:
+        """Return whether this node runs no task. Any thread may ask."""
+
     def is_unfinished(self, record: Record) -> bool:
         """Return whether it has tasks left."""
 

@@ -224,6 +224,7 @@ class ViewKeeper:
             if admission is not None:
                 view.release(admission)
             self._end_if_idle(view)
+            self.service.on_run_over()
 
     def _end_if_idle(self, view: CallersView) -> None:
         if not (view.runs or any(maker.is_busy for maker in view.makers.values())):

@@ -22,10 +22,12 @@ import time
 from tests.support import netlab
 from tests.support.bare_lan import Setup, bare_lan
 from tests.support.debian_roots import base_system
+from tests.support.helpers import until
 from tests.support.nodes import await_component
 
 MB = 1_000_000
 SHORT_TASKS = 200
+SETTLED_S = 4  # for the worker's report of its pages, and the idle caller's new pack
 SOURCES = r"""
 for n in $(seq 20); do
     printf '#include <stdio.h>\nint f%d(void) { return puts("f"); }\n' $n >f$n.c
@@ -129,7 +131,7 @@ def measure_cold(name, link):
         def delay(*lost):
             restart(lan, worker, *lost)
             before, seconds = caller.sent_bytes(), called_s(caller, folder, run)
-            time.sleep(2)  # The worker is still reporting the pages that it has read.
+            time.sleep(SETTLED_S)
             return (
                 f"{seconds - local_s:.2f} ({(caller.sent_bytes() - before) / MB:.1f})"
             )
@@ -138,6 +140,8 @@ def measure_cold(name, link):
         restart(lan, caller, "views", "files")
         caller.call("leoronic_undrain")
         caller.check(run.replace(" -n ", f" -n --on {caller.name} "), folder)
+        shelf = caller.home / "views" / "shelf"
+        until("the idle caller has made a pack", lambda: any(shelf.glob("*")), 60)
         cells.append(delay("views", "files"))
     print("| %s |" % " | ".join(cells), flush=True)
 

@@ -1,9 +1,11 @@
 """Programs travel as packs and are stored once, on workers that have only Python."""
 
 import json
+import time
 
 import pytest
 
+from node.view.packs.pack_service import SETTLE_S
 from tests.bench.views import MB, restart
 from tests.support.bare_lan import Setup, bare_lan
 from tests.support.helpers import until
@@ -60,12 +62,17 @@ def test_a_job_becomes_safe_while_its_second_task_still_runs(is_ghost):
         until("the trace is copied", lambda: done_and_safe() == (1, 3), 60)
 
 
-def test_the_first_task_at_home_makes_a_pack_only_if_its_job_is_long():
+def test_a_job_at_home_makes_a_pack_when_it_is_over_unless_another_machine_can_help():
     with bare_lan(Setup(), rate="", is_drained=False) as lan:
         laptop, folder = lan.first, lan.first.folder("work")
-        line = f"--on {laptop.name} 'sleep 0.3; : {{}}'"
-        laptop.check(f"leoronic_map {line} -- 1 2", folder)
-        until("it has been sampled", lambda: stored(laptop, "views/footprints"))
-        assert not stored(laptop, "views/shelf")
-        laptop.check(f"leoronic_map --no-wait {line} -- {{1..200}}", folder)
-        until("a pack is made", lambda: stored(laptop, "views/shelf"))
+        line = f"--no-wait --on {laptop.name} 'sleep {{}}'"
+        laptop.check(f"leoronic_map {line} -- 0.3 0.4 900", folder)
+        until("two are done", lambda: list(laptop.states().values()).count("done") == 2)
+        time.sleep(2 * SETTLE_S)
+        assert stored(laptop, "views/footprints") and not stored(laptop, "views/shelf")
+        laptop.check("leoronic_del_task last")
+        until("the idle laptop makes a pack", lambda: stored(laptop, "views/shelf"))
+        before = len(stored(laptop, "views/shelf"))
+        line = "--no-wait 'perl -e \"sleep 1\" {}'"
+        laptop.check(f"leoronic_map {line} -- {{1..200}}", folder)
+        until("a long job does", lambda: len(stored(laptop, "views/shelf")) > before)

@@ -94,8 +94,17 @@ class PackLibrary:
             self._remember(key, known, packs)
             return True
 
-    def plan(self, usage: Usage, source: FileSource) -> PackPlan:
-        """Return the packs for a job, and make what they lack. Raises OSError."""
+    def plan(
+        self,
+        usage: Usage,
+        source: FileSource,
+        is_idle: Callable[[], bool] | None = None,
+    ) -> PackPlan:
+        """Return the packs for a job, and make what they lack. Raises OSError.
+
+        With `is_idle`, no job is waiting. Packs with much that is unused are then
+        replaced too, and the work is given up as soon as the machine has other work.
+        """
         with self._locks.setdefault(usage.key, threading.Lock()):
             known, packs = self.recall(usage.key)
             judge = lru_cache(maxsize=None)(partial(_judge, source))
@@ -107,13 +116,13 @@ class PackLibrary:
             expected = known if known.is_exact else self._completed(known, usage)
             lacking = _affordable(expected, judge)
             folders = {*expected.folders, *map(os.path.dirname, lacking)}
-            kept = self._useful(packs, lacking, judge)
+            kept = self._useful(packs, lacking, judge, is_idle is not None)
             if _is_worth_a_pack(lacking) and len(kept) >= PACKS_MAX:
                 lacking = _affordable(expected, judge)
-                kept = self._useful(kept[:1], lacking, judge)
+                kept = self._useful(kept[:1], lacking, judge, False)
             if _is_worth_a_pack(lacking) and self._contents.has_spare_room():
                 for masks in _by_owner(lacking, source.scope):
-                    kept.append(self._store(_pack_of(masks, judge), masks))
+                    kept.append(self._store(_pack_of(masks, judge), masks, is_idle))
             self._remember(usage.key, known, kept)
             self._shelf.note(PACK, kept)
             paths = {digest: self._contents.path(digest) for digest in kept}
@@ -140,6 +149,7 @@ class PackLibrary:
         packs: Sequence[str],
         lacking: dict[str, int],
         judge: Callable[[str], FileRow | None],
+        is_strict: bool,
     ) -> list[str]:
         """Return the packs that can be used, and take their pages from `lacking`."""
         kept = []
@@ -147,17 +157,24 @@ class PackLibrary:
             with suppress(OSError, ValueError):
                 table = parse_table(read_table(self._contents.path(digest)))
                 is_current = (_is_version(judge(file.path), file) for file in table)
-                if not _is_wasteful(table, lacking) and all(is_current):
+                if not _is_wasteful(table, lacking, is_strict) and all(is_current):
                     kept.append(digest)
                     for file in (file for file in table if file.path in lacking):
                         for number, mask, *_ in file.pieces:
                             lacking[file.path] &= ~(mask << number * CHUNK_PAGES)
         return kept
 
-    def _store(self, pack: Iterator[bytes], masks: Mapping[str, int]) -> str:
+    def _store(
+        self,
+        pack: Iterator[bytes],
+        masks: Mapping[str, int],
+        is_idle: Callable[[], bool] | None,
+    ) -> str:
         size = PAGE_BYTES * sum(map(count, masks.values()))
         with self._contents.part(size) as part:
             for piece in pack:
+                if is_idle is not None and not is_idle():
+                    raise InterruptedError("the machine has other work")
                 part.write(piece)
             return self._contents.adopt(part.path, part.close(), is_fresh=False)
 
@@ -194,14 +211,17 @@ def _by_owner(masks: Mapping[str, int], scope: Scope) -> Iterator[dict[str, int]
             yield some
 
 
-def _is_wasteful(table: Sequence[PackedFile], wanted: Mapping[str, int]) -> bool:
+def _is_wasteful(
+    table: Sequence[PackedFile], wanted: Mapping[str, int], is_strict: bool
+) -> bool:
     total = waste = 0
     for file in table:
         for piece in file.pieces:
             used = wanted.get(file.path, 0) >> piece.number * CHUNK_PAGES
             waste += piece.size * count(piece.mask & ~used) // count(piece.mask)
             total += piece.size
-    return waste == total or waste > max(WASTE_SHARE * total, WASTE_BYTES)
+    is_much = waste > max(WASTE_SHARE * total, WASTE_BYTES)
+    return waste == total or (is_strict and is_much)
 
 
 def _pack_of(

@@ -4,8 +4,9 @@
     sources  from which workers to get some packs, since each leaves here once (D18)
     used     a footprint that a view has seen
 
-It also samples a few runs of each usage on this machine. A pack is made only for a
-worker that asks, or for a job that seems long enough to be shared.
+It also samples a few runs of each usage on this machine. Making a pack takes the
+processor from the tasks here, so during a job it is made only for a worker that asks,
+or if the job seems long enough to be shared. The rest waits until this machine is idle.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Awaitable, Callable, Sequence
 
-from node.futures import LoopFuture
+from node.futures import LoopFuture, spawn
 from node.loop import Loop
 from node.view.directory_index import Scope
 from node.view.file_source import FileSource
@@ -28,7 +29,7 @@ from records.compat import NamedTuple
 from records.record import SMALL_BYTES, Content, Record
 
 JOBS_MAX = 4  # whose packs are announced
-SETTLE_S = 0.2  # after the last report, the packs for the next job are made
+SETTLE_S = 1.0  # after the last report or run, the packs for the next job are made
 SAMPLED_RUNS = 2  # of one usage
 # Programs load most of their parts at once, so the looks become rarer.
 LOOK_S, LOOK_GROWTH, LOOKING_S = 0.04, 0.15, 60.0
@@ -76,8 +77,7 @@ class PackService:
         if request["ask"] == "used":
             footprint = await self._loop.in_thread(parse_footprint, request["used"])
             if await self._learn(usage, footprint):
-                self._outdated[usage.key] = usage, source
-                self._loop.timers[self._update] = self._loop.clock() + SETTLE_S
+                self._make_later(usage, source)
             return join_message({})
         plan = await self._plan(usage, source, string(request["job"]))
         held = sequence(request["held"])
@@ -92,9 +92,29 @@ class PackService:
             self._plans = {k: p for k, p in self._plans.items() if k[0] != usage.key}
         return is_new
 
-    def _update(self) -> None:
-        while self._outdated:
-            self._loop.in_thread(self._library.plan, *self._outdated.popitem()[1])
+    def _make_later(self, usage: Usage, source: FileSource) -> None:
+        self._outdated[usage.key] = usage, source
+        self._outdated = dict(list(self._outdated.items())[-JOBS_MAX:])
+        self.on_run_over()
+
+    def on_run_over(self) -> None:
+        """Learn that this machine may have become idle."""
+        if self._outdated:
+            self._loop.timers[self._on_settled] = self._loop.clock() + SETTLE_S
+
+    def _on_settled(self) -> None:
+        spawn(self._update())
+
+    async def _update(self) -> None:
+        is_idle = self._outlook.is_idle
+        while self._outdated and is_idle():
+            _, (usage, source) = self._outdated.popitem()
+            try:
+                await self._loop.in_thread(self._library.plan, usage, source, is_idle)
+            except InterruptedError:
+                self._make_later(usage, source)
+            except OSError:  # A job that needs the packs tries again.
+                continue
 
     async def _plan(self, usage: Usage, source: FileSource, job: str) -> PackPlan:
         key = usage.key, source, job
@@ -125,6 +145,7 @@ class PackService:
             await self._plan(run.usage, await run.source(), run.record.label)
         if samples < SAMPLED_RUNS and not known.is_exact:
             sampler = Sampler(run.scope)
+        is_wanted = self._outlook.has_strangers(run.record)
         is_over = False
         while not is_over and (sampler or self._backlog(run)):
             age_s, session = loop.clock() - began, run.session()
@@ -134,7 +155,9 @@ class PackService:
             has_shown = is_over or age_s >= LOADED_S or bool(known.files)
             is_due = has_shown and age_s * self._backlog(run) >= SHARED_S
             if sampler and (is_over or is_due):
-                await self._learn(run.usage, await loop.in_thread(sampler.footprint))
+                seen = await loop.in_thread(sampler.footprint)
+                if await self._learn(run.usage, seen) and is_wanted:
+                    self._make_later(run.usage, await run.source())
             if is_due:
                 await self._plan(run.usage, await run.source(), run.record.label)
             await loop.sleep(max(LOOK_S, LOOK_GROWTH * age_s))

@@ -153,6 +153,19 @@ def test_each_page_is_stored_once_however_many_jobs_use_it(caller):
     assert not caller.asked
 
 
+def test_a_wasteful_pack_is_replaced_only_while_the_machine_stays_idle(caller):
+    library, sampled = PackLibrary(caller.state, caller.contents), Footprint()
+    sampled.add(str(caller.library), SIZE, span(0, SIZE))
+    library.learn(USAGE.key, sampled)
+    _, large = caller.packs()  # The first has the guesses about `cat`.
+    caller.learn(caller.library)
+    with pytest.raises(InterruptedError):
+        library.plan(USAGE, caller.source, lambda: False)
+    assert list(caller.packs()) == [large] and len(caller.contents.held) == 2
+    (small,) = library.plan(USAGE, caller.source, lambda: True).tables
+    assert small.size < large.size / 10 and list(caller.packs()) == [small]
+
+
 def test_unknown_programs_are_guessed_and_a_twin_needs_only_the_table(caller):
     bash, mirror = os.path.realpath("/bin/bash"), caller.mirror(())
     assert {bash, os.path.realpath("/bin/cat")} < caller.packed()
