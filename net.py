@@ -218,7 +218,7 @@ class Link:
 
     def _on_writable(self) -> object:
         self.flush()
-        return NO_NEWS if self._wire and self.ended is None else None
+        return NO_NEWS if self.ended is None else None
 
     def watch(self) -> None:
         """Have the loop watch the socket, also for writing if something is waiting."""

@@ -40,6 +40,7 @@ from cluster.frames import Fields, Order, first_facts, parse_order
 from cluster.replication.acknowledging import Adding, Safety
 from cluster.replication.adding import Adder, IdConflict
 from cluster.replication.membership import Membership
+from cluster.replication.replication import Need
 from cluster.scheduling.backlog import Matcher
 from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.end_times import REVIEW_S
@@ -50,7 +51,7 @@ from cluster.working.releasing import Releases
 from cluster.working.worker import Identity
 from records.keys import NUMBER_MAX, run_order
 from records.needs import File
-from records.record import FINAL, SMALL_BYTES, UNFINISHED, NewTask, Record, State
+from records.record import FINAL, SMALL_BYTES, UNFINISHED, NewTask, Phase, Record, State
 
 if TYPE_CHECKING:
     from cluster.scheduling.racing import Races
@@ -71,7 +72,7 @@ class Core(Node):
         facts = first_facts(self.executor.offer, me.node_id, me.writer, me.starts)
         self.members = Membership(facts, self)
         self.replicas.hears = self.members.hears
-        self.replicas.may_wait = self._may_wait
+        self.replicas.need_of = self._need_of
         self.scheduler = Scheduler(queue, search, inventory)
         self.chains, self.inputs = self.scheduler.chains, self.scheduler.inputs
         self.inputs.unneeded_listeners.append(self._on_unneeded)
@@ -178,7 +179,11 @@ class Core(Node):
             self.members.has_gap = False
             self.replicas.close_gap()
         # Records go before facts: whoever has our promise must know what runs (D2).
+        for peer, link in self.members.links.items():
+            if link.news:
+                self.replicas.hurry(peer)
         self.replicas.flush()
+        self.executor.look()  # A routine run starts as soon as its grant is sent.
         self.members.gossip(self.replicas.may_gossip)
         self.reports.flush()
         self._clairvoyance.send_news()
@@ -292,7 +297,8 @@ class Core(Node):
             elif source in self.members.links:
                 for size, digest in run.outputs:
                     if size <= SMALL_BYTES:
-                        self.emit(Want(digest, size, source, False))
+                        may_wait = self._is_bystander(self.me.node_id, record)
+                        self.emit(Want(digest, size, source, False, may_wait))
         if new in UNFINISHED and old not in UNFINISHED:
             for file in record.needs.files:
                 if file.digest not in self.stock.files and not is_large(file):
@@ -334,22 +340,34 @@ class Core(Node):
     def _on_unneeded(self, digest: str) -> None:
         self.executor.stop_awaiting(digest)
 
-    def _may_wait(self, peer: str, record: Record) -> bool:
-        """Return whether a peer can do without a change for a moment.
+    def _need_of(self, peer: str, record: Record) -> Need:
+        """Return when a peer needs a change.
 
-        The leader and the task's workers cannot, nor can the witness: the one peer that
-        must know of a run before it starts here (D2). A clairvoyant stands for its
-        ghosts.
+        The leader and the task's workers wait for it. The witness is the one peer that
+        has to know of a run before it starts here (D2), and that keeps a second copy of
+        its end. A clairvoyant stands for its ghosts.
         """
         members, links = self.members, self.members.links
         if peer == members.facts["ballot"].leader or peer not in links:
-            return False
+            return Need.NOW
         workers = {
             members.facts_of(run.worker).get("at") or run.worker
             for run in record.runs.values()
         }
-        is_witness = self.me.writer in workers and peer == min(links)
-        return links[peer].writer not in workers and not is_witness
+        if links[peer].writer in workers:
+            return Need.NOW
+        if self.me.writer in workers and peer == min(links):
+            is_granted = any(run.phase is Phase.GRANTED for run in record.runs.values())
+            is_urgent = is_granted or not self.executor.is_routine(record)
+            return Need.NOW if is_urgent else Need.SOON
+        return Need.LATER if self._is_bystander(peer, record) else Need.SOON
+
+    def _is_bystander(self, node_id: str, record: Record) -> bool:
+        """Return whether another comrade follows a task's job, and more is to come."""
+        caller = self.scheduler.caller_of(record) if record.runs else None
+        if caller is None or self.members.place_of(caller.node_id) == node_id:
+            return False
+        return bool(record.label) and self.scheduler.lines.waiting(record) > 0
 
     # --- requests of users ------------------------------------------------------------
 

@@ -73,6 +73,7 @@ class Want(NamedTuple):
     size: int
     peer: str
     is_file: bool
+    may_wait: bool = False  # for others from that peer, to be fetched together
 
 
 class Fetch(NamedTuple):

@@ -210,7 +210,7 @@ class Machine(Generic[CoreT]):
         self, effect: effects.Want | effects.Fetch | effects.Abandon | effects.Bring
     ) -> None:
         if isinstance(effect, effects.Want):
-            self.files.want(effect.digest, effect.size, effect.peer, effect.is_file)
+            self.files.want(*effect)
         elif isinstance(effect, effects.Fetch):
             self.fetch(effect)
             if not effect.is_spare:

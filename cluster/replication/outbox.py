@@ -36,7 +36,8 @@ class Outbox:
         self.came: dict[str, None] = {}  # the tasks that a ghost sent since its mark
         self.files: set[str] = set()  # the files named so far for its next mark
         self.asked: list[Mark] = []  # its marks whose files have not arrived yet
-        self.differs = 0  # heartbeats in a row that showed another root hash
+        self.root = ""  # the last hash in a heartbeat
+        self.differs = 0.0  # heartbeats in a row that showed another root hash
         self.was_equal = False  # a heartbeat has shown the same root hash
 
     def lacks(self, key: str) -> bool:

@@ -3,9 +3,10 @@
 Pure (D6). This module knows records and peers, but not who should run what.
 
 Each peer has an Outbox of the tasks that it lacks, those with live runs first. At most
-WINDOW frames are unanswered. A peer that a change does not concern (`may_wait`) gets
-it within SOON_S, together with others. A *mark* asks whether the peer has everything
-before it on disk; a link keeps its order, so one answer covers all of that.
+WINDOW frames are unanswered. A peer that does not wait for a change gets it together
+with others (`Need`), since a frame costs it more than a record does. A *mark* asks
+whether the peer has everything before it on disk; a link keeps its order, so one answer
+covers all of that.
 
 Where copies may differ (on a new link, or when heartbeats show another root hash), each
 side sends its 256 branch hashes, receives the leaves of those that differ (Merkle,
@@ -22,6 +23,7 @@ D10  `keep` calls back once tasks are on this disk and on another comrade's, or 
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from functools import partial
 from itertools import islice
 from typing import Callable, Iterable
@@ -36,18 +38,27 @@ from records.record import Record
 from taskqueue import Queue
 
 WINDOW = 8  # unanswered frames to one peer
-SOON_S = 0.05  # changes that a peer does not wait for collect this long
+SOON_S, LATER_S = 0.05, 0.5  # changes that a peer does not wait for collect this long
 FRAME_RECORDS = 200  # in one frame, but no more than about ...
 FRAME_BYTES = 32768  # ... this many bytes: 5 ms of a 64 Mbit/s link
 FRAME_INTERVALS = 200  # in one PURGED frame, though a writer's are never split
 FRAME_FILES = 1000  # digests in one MARK frame
 FRAME_BRANCHES = 16  # in one LEAF frame: 70 KB for a long queue
 DIFFERS = 3  # heartbeats in a row with another root hash, before copies are compared
+MOVING = 0.2  # ... of which one counts this much if the hash has changed since the last
 COPY_S = 3.0  # a grant waits this long for another comrade to know of it
 PATIENCE_S = 1.9  # for another comrade's disk: 2 s including a turn
 
 # Receives this disk's error or '', and whether another comrade has confirmed.
 OnKept = Callable[[str, bool], None]
+
+
+class Need(Enum):
+    """When a peer needs a change."""
+
+    NOW = auto()
+    SOON = auto()
+    LATER = auto()
 
 
 class Keeping:
@@ -75,7 +86,7 @@ class Replication:
         self._files = files  # the digests in this node's store
         # A comrade replaces these two with what its membership knows.
         self.hears: Callable[[str, str], bool] = lambda peer, source: False
-        self.may_wait: Callable[[str, Record], bool] = lambda peer, record: False
+        self.need_of: Callable[[str, Record], Need] = lambda peer, record: Need.NOW
         self.boxes: dict[str, Outbox] = {}  # by peer
         self.comrades: list[Outbox] = []  # the boxes that are not ghosts'
         self.living: dict[str, float] = {}  # tasks with live runs -> since when
@@ -123,11 +134,17 @@ class Replication:
             if is_gone:
                 box.drop(key)
             elif not (self.source and self.hears(box.peer, self.source)):
-                if not self.may_wait(box.peer, record):
-                    box.quiet_until = 0.0
-                elif not (box.first or box.rest):
-                    box.quiet_until = self._owner.now + SOON_S
+                self._send_by(box, self.need_of(box.peer, record))
                 self._put(box, key)
+
+    def _send_by(self, box: Outbox, need: Need) -> None:
+        pause_s = LATER_S if need is Need.LATER and box.was_equal else SOON_S
+        due = 0.0 if need is Need.NOW else self._owner.now + pause_s
+        box.quiet_until = min(box.quiet_until, due) if box.first or box.rest else due
+
+    def hurry(self, peer: str) -> None:
+        """Send a peer its changes now, because facts are waiting behind them."""
+        self.boxes[peer].quiet_until = 0.0
 
     def _put(self, box: Outbox, key: str, is_old: bool = False) -> None:
         """Queue a task for a peer; one that runs or just ended goes before facts (D2).
@@ -152,12 +169,17 @@ class Replication:
         """Wait for a witness again, because a running task has got another run."""
         self.living[key] = self._owner.now
 
-    def is_shared(self, key: str) -> bool:
-        """Return whether a grant is known elsewhere, or need not be (D2)."""
+    def is_shared(self, key: str, is_routine: bool = False) -> bool:
+        """Return whether a grant is known elsewhere, or need not be (D2).
+
+        A routine one need only be on its way. It then arrives even if this process is
+        killed, and if the machine fails instead, the run ends with it.
+        """
         since = self.living.get(key, 0.0)
         # A comrade that was linked at the time of the grant may be back at once.
         if self.comrades or since <= self._alone_since:
-            is_known = any(not box.lacks(key) for box in self.comrades)
+            lacks = Outbox.holds if is_routine else Outbox.lacks
+            is_known = any(not lacks(box, key) for box in self.comrades)
             return is_known or self._owner.is_due(since + COPY_S)
         # A task that crashes this node at each start must be counted, on the disk.
         disk = self._disk
@@ -323,8 +345,9 @@ class Replication:
         root = frames.parse_heartbeat(fields)
         if root == "%x" % self._queue.root:
             box.differs, box.was_equal = 0, True
-        elif root:
-            box.differs += 1
+        elif root:  # While tasks run, some change is nearly always on its way.
+            box.differs += 1 if box.root in ("", root) else MOVING
+        box.root = root or box.root
         if box.differs >= DIFFERS and self.is_sent(box.peer):
             box.differs = 0
             box.rest[COMPARE] = None

@@ -10,7 +10,8 @@ A run that is no longer wanted is killed. What the sandbox reports becomes the r
 next phase.
 
 D2   A run starts once, from GRANTED, on the worker that it was granted to. If this
-     process granted it, it starts when another comrade knows of it.
+     process granted it, it starts when another comrade knows of it; a routine one,
+     when it has been sent there.
 D3   A worker that sees a smaller run of its task STARTED stops its own.
 D4   A grant is handed back if its term is old, if the task runs elsewhere, or if no
      core is free: its leader did not know what this node knows.
@@ -23,6 +24,7 @@ that fails while its rival may still succeed is handed back, so only the last on
 
 from __future__ import annotations
 
+from collections import deque
 from typing import Callable, Iterable, Mapping, Sequence
 
 from cluster.effects import Check, Kill, Start, Want
@@ -45,6 +47,8 @@ AWAITED_MAX = 100  # inputs that take longer, and that the leader is told about
 FOUND_S = 1.0  # while tasks wait, this machine is measured this often
 MUCH_MEMORY = 64 << 20  # a task that frees this much causes a measurement at once
 SIZE_STEP = 1 << 20  # free space is rounded to this, or it would change all the time
+SIZE_DRIFT = 0.005  # ... and is gossiped again once it has changed by this share
+PROVEN_MAX = 8  # jobs that are remembered to have succeeded here
 CLAIRVOYANT = "clairvoyant"  # the tag of a comrade that has ghosts
 
 # Why a run was stopped or handed back, besides DELETED and HANDED_BACK.
@@ -88,7 +92,7 @@ class RunKeeper:
     """One process's offer and its runs.
 
     `files` holds the digests in this node's store. `is_shared` says whether another
-    comrade knows of a task's newest grant.
+    comrade knows of a task's newest grant, or if that is enough, has been sent it.
     """
 
     def __init__(
@@ -96,7 +100,7 @@ class RunKeeper:
         queue: Queue,
         me: Identity,
         files: set[str],
-        is_shared: Callable[[str], bool],
+        is_shared: Callable[[str, bool], bool],
         owner: Owner,
     ) -> None:
         self._queue, self._is_shared, self._owner = queue, is_shared, owner
@@ -112,6 +116,7 @@ class RunKeeper:
         self.is_measured = False  # Until then, it offers no disk space.
         self.check_at = 0.0  # when the last measurement of this machine expires
         self._holders: dict[tuple[str, int], str] = {}  # a unit -> its latest run
+        self._proven_jobs: deque[str] = deque(maxlen=PROVEN_MAX)  # their labels
         self._troubles: dict[str, str] = {}  # a disk -> how it fails, or ''
         self._lacked: dict[str, float] = {}  # digest -> when a grant first needed it
         self._asked: frozenset[str] | None = None  # the conditions of a pending Check
@@ -147,8 +152,13 @@ class RunKeeper:
         self.is_measured = True
         self._owner.turn_by(self._owner.now)
         self.offer["holds"] = clipped(holds)
-        self.offer["free_memory"] = None if memory is None else _rounded(memory)
-        self.offer["free_disk"] = _rounded(disk)
+        tasks = filter(None, map(self._queue.records.get, self.mine.values()))
+        if memory is not None:  # A leader counts reserved memory until it gets news.
+            is_reserved = any(task.needs.memory for task in tasks)
+            before = 0 if is_reserved else self.offer["free_memory"] or 0
+            memory = _steady(memory, before)
+        self.offer["free_memory"] = memory
+        self.offer["free_disk"] = _steady(disk, self.offer["free_disk"])
 
     # --- starting and stopping runs, as the records say -------------------------------
 
@@ -205,12 +215,26 @@ class RunKeeper:
             why = NO_FILE
         if why:
             self._advance(record.key, run_key, Phase.RETURNED, why=why)
-        elif lacked or (leader == self.writer and not self._is_shared(record.key)):
+        elif lacked or (leader == self.writer and self._awaits_witness(record)):
             self.changed.add(record.key)
         else:
             self.mine[run_key] = record.key
             units = self._take_units(record, run_key)
             self._owner.emit(Start(run_key, record, attempt, units))
+
+    def _awaits_witness(self, record: Record) -> bool:
+        return not self._is_shared(record.key, self.is_routine(record))
+
+    def is_routine(self, record: Record) -> bool:
+        """Return whether a task's run may go uncounted, should this machine crash.
+
+        It is the first run of a task that may repeat, and writes only to a workspace.
+        A task of its job has succeeded here, so it is unlikely to be the cause.
+        """
+        submitter = record.needs.submitter
+        if not (submitter and submitter.may_repeat and record.needs.has_workspace):
+            return False
+        return len(record.runs) == 1 and record.label in self._proven_jobs
 
     def _free_units(self, name: str) -> list[int]:
         indices = range(self.offer["resources"].get(name, 0))
@@ -305,6 +329,12 @@ class RunKeeper:
             evidence = Detail(why=why, void=why, oom=True, peak=peak)
             self._advance(key, end.run, Phase.RETURNED, **evidence)
         else:
+            if (
+                has_succeeded
+                and record
+                and record.label not in ("", *self._proven_jobs)
+            ):
+                self._proven_jobs.append(record.label)
             fields = end._asdict().items()
             detail = {k: v for k, v in fields if v is not None and k not in UNRECORDED}
             self._advance(key, end.run, Phase.ENDED, **{**detail, **evidence})
@@ -360,8 +390,9 @@ def _with_architecture(tags: list[str], architecture: str) -> list[str]:
     return tags if architecture in ("", *tags) else [*tags, architecture]
 
 
-def _rounded(size: int) -> int:
-    return size // SIZE_STEP * SIZE_STEP
+def _steady(size: int, before: int) -> int:
+    is_near = abs(size - before) < SIZE_DRIFT * size
+    return before if is_near else size // SIZE_STEP * SIZE_STEP
 
 
 def unwanted(record: Record, run_key: str) -> str:

@@ -251,7 +251,11 @@ class Store:
         """Return those of these small outputs that are here."""
         if not digests or self._lock < 0:
             return {}
-        found = await self._journal.thread.submit(lambda: list(map(self.find, digests)))
+        recent = self._journal.recent_outputs
+        found = [self.printed.get(digest, recent.get(digest)) for digest in digests]
+        if None in found:
+            thread = self._journal.thread
+            found = await thread.submit(lambda: list(map(self.find, digests)))
         return {d: data for d, data in zip(digests, found) if data is not None}
 
     def find(self, digest: str) -> bytes | None:

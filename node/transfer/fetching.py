@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 COMING_MAX = 4  # wanted files that come at once, and as many batches of small ones
 OUTPUTS_MAX = 10_000  # wanted at once; others are fetched when a user asks for them
 BATCH_MAX = 100  # small contents in one request
+GATHER_S = 2.0  # for outputs that nobody here waits for
 STALL_S = 20.0  # without a byte, the next node is asked; nine may share 64 kbit/s
 AGAIN_S = 2.0  # until nodes are asked again for what none of them had ...
 AGAIN_EACH_S = 0.003  # ... plus this for each, so 10,000 cost no more than 600
@@ -128,6 +129,7 @@ class Transfers:
         self._store, self._owner, self._core = store, owner, core
         self._downloads = self.server.downloads
         self._wanted: set[tuple[str, bool]] = set()  # digest and is_file
+        self._gathered: list[Wanted] = []  # those that are in no queue yet
         # Two queues, so that a small content never waits for a large one.
         self._small, self._large = FetchQueue(), FetchQueue()
 
@@ -166,13 +168,25 @@ class Transfers:
         if error not in ("", ABANDONED):
             self._core.stock.on_fetch_failed(digest)
 
-    def want(self, digest: str, size: int, node: str, is_file: bool) -> None:
+    def want(
+        self, digest: str, size: int, node: str, is_file: bool, may_wait: bool = False
+    ) -> None:
         """Get a content in its turn. A file is tried until it arrives."""
-        if (digest, is_file) in self._wanted:
-            return
-        if is_file or len(self._wanted) < OUTPUTS_MAX:
+        is_new = (digest, is_file) not in self._wanted
+        if is_new and (is_file or len(self._wanted) < OUTPUTS_MAX):
             self._wanted.add((digest, is_file))
-            self._enqueue(Wanted(digest, size, node, is_file))
+            self._gathered.append(Wanted(digest, size, node, is_file))
+        if not may_wait:
+            self._enqueue_gathered()
+        elif self._gathered:
+            due = self._loop.clock() + GATHER_S
+            self._loop.timers.setdefault(self._enqueue_gathered, due)
+
+    def _enqueue_gathered(self) -> None:
+        self._loop.timers.pop(self._enqueue_gathered, None)
+        gathered, self._gathered = self._gathered, []
+        for wanted in gathered:
+            self._enqueue(wanted)
 
     def abandon(self, digest: str) -> None:
         """Stop getting a file, unless a `find` is waiting for it."""

@@ -7,7 +7,8 @@ Broken at once, with the name of the rule:
     S2, S11  a run first appears where it was granted, and a task where it was added; a
              run's worker never changes, and no key is used twice (D8)
     S3, S4   a copy only grows (D7); a finished task changes state only on late news
-    S6       a grant to the leader or its ghost starts only once it has a second copy
+    S6       a grant to the leader or its ghost starts only once it has a second copy,
+             unless it is routine
     S7       the earliest of a task's duplicate runs is never stopped (D3)
     S8       a run's start and end come from its worker first, and never change
     S9       only finished tasks are purged, and a purged task never returns
@@ -71,7 +72,7 @@ class Life:
 
     def __init__(self, run, record, process, t):
         self.run, self.key, self.cores = run, record.key, record.needs.cores
-        self.process, self.host = process, process.host
+        self.process, self.host, self.label = process, process.host, record.label
         self.original = record.runs[run].original
         self.begun, self.ended = t, None  # None: it still runs
         self.fate = ""  # "0", "1", why it was killed, or "died"
@@ -380,7 +381,14 @@ class Judge:
             is_alone = is_alone or by[0] is not process
         copies = [p for p in comrades if run in runs_at(p, key)]
         is_late = t - self.granted[run][1] >= COPY_S or t - self.last_death < COPY_S
-        is_kept = len(copies) >= 2 or is_late or is_alone
+        record = process.node.queue.records[key]
+        siblings = (x for x in self.lives.values() if x.process is process and x.label)
+        submitter = record.needs.submitter
+        is_routine = submitter and submitter.may_repeat and len(record.runs) == 1
+        is_routine = is_routine and any(
+            life.label == record.label and life.fate == "0" for life in siblings
+        )
+        is_kept = len(copies) >= 2 or is_late or is_alone or is_routine
         self.check(is_kept, "S6", "%s has one copy only", run)
 
     def on_fetch(self, process, effect):

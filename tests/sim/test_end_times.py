@@ -29,8 +29,7 @@ def test_no_mix_of_machines_is_slower_than_the_laptop_alone_d22(seed):
     count, seconds = pick([1, 2, 3, 5, 8, 13, 30, 60]), pick([0.05, 0.3, 1, 3, 10])
     job = count, f"{seconds} 0", pick([0, 0, MB, 20 * MB])
     alone_s, world = Home(*home).map(*job), Home(*home, **paces)
-    # Each start waits for another comrade's word, and a timing may be wrong.
-    most_s = 1.1 * alone_s + 0.1 + 2 * world.delay * count
+    most_s = 1.1 * alone_s + 0.1  # A timing may be wrong.
     for _ in range(2):
         before, took_s = taken_back(world), world.map(*job)
         # The size of unknown programs cannot be foreseen; that costs one late start.

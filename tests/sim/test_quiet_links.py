@@ -1,0 +1,43 @@
+"""During a job, no core waits for a slow comrade, and bystanders get few frames."""
+
+import pytest
+
+from records.record import State
+from tests.sim.homes import Home
+from tests.sim.scenes import begun
+from tests.sim.test_placement import is_over, submit
+
+SLOW = dict(b=50, c=50, d=50)  # They get no task, and the laptop leads.
+
+
+@pytest.mark.parametrize("may_repeat", [True, False])
+def test_only_the_first_task_waits_for_a_witness_if_tasks_may_repeat(may_repeat):
+    world = Home(**SLOW)
+    world.delay = 0.05
+    alone_s = Home().map(40, "0.1 0", may_repeat=may_repeat)
+    extra_s = world.map(40, "0.1 0", may_repeat=may_repeat) - alone_s
+    assert begun(world) == ["a"] * 40
+    assert extra_s < 0.5 if may_repeat else extra_s > 1
+
+
+def test_a_bystander_gets_the_changes_of_a_job_together_and_the_last_ones_soon():
+    world = Home(**SLOW)
+    boxes = world.node("a").replicas.boxes.values()
+    before = [box.sent for box in boxes]
+    took_s = world.map(100, "0.1 0")
+    frames = sorted(box.sent - sent for box, sent in zip(boxes, before))
+    assert frames[1] < 3 * took_s < frames[2]
+    world.run(0.1)
+    assert all(world.node(name).queue.counts[State.DONE] == 100 for name in "bcd")
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_ends_that_only_the_witness_has_heard_reach_the_next_leader(seed):
+    """The judge fails if a task starts again whose end any comrade knew."""
+    world = Home(seed, b=50, c=50, d=20)  # b is the witness, and d leads next.
+    world.judge.is_healthy = True
+    submit(world, world.tasks(30, "0.1 0"))
+    world.run(1.2 + seed * 0.13)
+    world.play("kill a; 5 start a")
+    world.run(6)
+    assert world.until(lambda: is_over(world), 100)
