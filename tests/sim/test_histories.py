@@ -143,7 +143,7 @@ def test_a_late_grant_is_not_started_once_another_comrade_leads():
     world.run(0.1)
     world.cut("ab", "ac", "ad")  # a still hears all, and grants the next task to d.
     (key,) = added(world, "c", 1, "9 0", **LATE)
-    world.slow["bd"] = world.slow["cd"] = 1.0
+    world.slow["bd"] = world.slow["cd"] = 1.5
     assert world.until(lambda: begun(world, key) == ["c"], 10, 0)
     world.mend("a", "d")  # The old grant arrives before news of the new one.
     world.run(3)
