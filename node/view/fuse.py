@@ -23,6 +23,7 @@ MAJOR, MINOR = 7, 31
 WANTED_FLAGS = 1 | 1 << 18 | 1 << 23
 FOREVER_S = 1 << 30
 PAGE_BYTES = 4096
+KEEP_CACHE, NOTIFY_STORE = 2, 4
 
 
 class Opcode(IntEnum):
@@ -32,6 +33,7 @@ class Opcode(IntEnum):
     FORGET = 2
     GETATTR = 3
     READLINK = 5
+    OPEN = 14
     READ = 15
     STATFS = 17
     INIT = 26
@@ -91,6 +93,18 @@ def greeting(request: KernelRequest, ahead_bytes: int) -> bytes:
     return struct.pack(
         "=4I2H2I36x", *version, ahead_bytes, flags, 64, 48, PAGE_BYTES, 1
     )
+
+
+def opened() -> bytes:
+    """Return the body of the answer to OPEN."""
+    return struct.pack("=8xI4x", KEEP_CACHE)
+
+
+def stored(node: int, offset: int, data: bytes) -> bytes:
+    """Return the message that puts pages of a file into the kernel's cache."""
+    body = struct.pack("=QQI4x", node, offset, len(data))
+    size = REPLY_HEADER.size + len(body) + len(data)
+    return REPLY_HEADER.pack(size, NOTIFY_STORE, 0) + body + data
 
 
 def disk_status() -> bytes:

@@ -12,8 +12,8 @@ import stat
 from collections import Counter, OrderedDict
 from contextlib import suppress
 from functools import partial
-from itertools import islice
-from typing import Callable, Collection, Iterable, Mapping, NoReturn, Sequence
+from itertools import count, islice, takewhile
+from typing import Callable, Collection, Iterable, Iterator, Mapping, NoReturn, Sequence
 
 from node.packed_json import OverLimit
 from node.view import chunk_cache, entries, places, twins
@@ -74,6 +74,7 @@ class Supply:
         self.is_local = is_local  # The caller's files can be read directly.
         self.trace: TraceFile | None = None
         self.packs = PackedPages()
+        self.is_foreseen = False  # The packs are from a view, and need no refining.
 
 
 class Mirror:
@@ -170,9 +171,9 @@ class Mirror:
         is_mount = row == entries.SOME_MOUNT  # It may hang, so it is examined alone.
         if is_mount and path in self.points:
             raise Denied(entries.UNFOLLOWED, path)  # `row` can do without it.
-        count = 0 if is_mount else self._examining.get(parent, 0)
-        self._examining[parent] = min(count + EXAMINED_STEP, EXAMINED_MAX)
-        names = [name, *islice((n for n, r in folder.items() if r is row), count)]
+        batch = 0 if is_mount else self._examining.get(parent, 0)
+        self._examining[parent] = min(batch + EXAMINED_STEP, EXAMINED_MAX)
+        names = [name, *islice((n for n, r in folder.items() if r is row), batch)]
         self._ask_about(
             path,
             {"ask": "examine", "names": [n + "/" * row.is_directory for n in names]},
@@ -305,10 +306,35 @@ class Mirror:
         )
         if not data:
             data = self._read_pages(path, row, offset, end)
+        self._note_read(path, row)
+        return data
+
+    def _note_read(self, path: str, row: FileRow) -> None:
         self.read_files[path] = row
         if path not in self._reported:
             self._unreported[path] = row
-        return data
+
+    def packed(self, path: str, row: FileRow) -> Iterator[tuple[int, bytes]]:
+        """Yield offsets and bytes that a job is known to read. They count as read."""
+        if path in self.own_files or path in self.lent:
+            return
+        key = entries.version_key(path, row)
+        for number in range(row.chunks if row.size <= FILE_BYTES_MAX else 0):
+            pages = self._from_packs(f"{key}.{number}", path, row, number)
+            if pages:
+                self._note_read(path, row)
+            for first in pages.keys() - {page + 1 for page in pages}:
+                following = takewhile(pages.__contains__, count(first))
+                offset = number * CHUNK_BYTES + first * PAGE_BYTES
+                yield offset, b"".join([pages[page] for page in following])
+
+    def _from_packs(
+        self, name: str, path: str, row: FileRow, number: int
+    ) -> dict[int, bytes]:
+        pages = self.supply.packs.pages(name, path)
+        left = row.size - number * CHUNK_BYTES
+        sizes = ((len(data), left - n * PAGE_BYTES) for n, data in pages.items())
+        return pages if all(n == min(most, PAGE_BYTES) for n, most in sizes) else {}
 
     def _read_pages(self, path: str, row: FileRow, offset: int, end: int) -> bytes:
         wanted = range(offset // PAGE_BYTES, -(-end // PAGE_BYTES))
@@ -331,10 +357,9 @@ class Mirror:
     ) -> dict[int, bytes]:
         """Expand pages of a chunk, among them a certain one."""
         name, packs = f"{entries.version_key(path, row)}.{number}", self.supply.packs
-        pages = packs.pages(name, path) if packs.mask_of(name) >> page & 1 else {}
-        left = row.size - number * CHUNK_BYTES
-        sizes = ((len(data), left - n * PAGE_BYTES) for n, data in pages.items())
-        if page not in pages or any(n != min(most, PAGE_BYTES) for n, most in sizes):
+        is_packed = packs.mask_of(name) >> page & 1
+        pages = self._from_packs(name, path, row, number) if is_packed else {}
+        if page not in pages:
             pages = split(self._chunk(path, row, number), WHOLE_CHUNK)
         if len(self._opened) >= OPENED_MAX:
             del self._opened[next(iter(self._opened))]

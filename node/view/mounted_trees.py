@@ -6,6 +6,11 @@ local disk never fails a stat with EINTR.
 
 When a mirror is denied something, the node hears of it first. The error reaches the
 task only after a delay, by which time it has been stopped.
+
+A program would fault thousands of times on the pages of its pack. So while a server is
+new, it hears of each `open`, and hands the kernel a file's pages at the first. That is
+the only safe moment: later the kernel may hold a page for a request that this process
+has yet to answer, and the two would wait for each other for ever.
 """
 
 from __future__ import annotations
@@ -37,6 +42,7 @@ NOBODY = 65534
 NUMBER_STEP = 2**31 - 1  # odd, so that repeated steps reach every number
 ERROR_DELAY_S = 1.0
 NAMES_MAX = 128  # in one answer; a page holds no more
+OPENS_MAX = 1500  # that are heard of; each costs two requests
 OPTIONS = "fd=%d,rootmode=40000,user_id=%d,group_id=%d,default_permissions"
 
 
@@ -96,6 +102,8 @@ class MountedTrees:
         self._failing: dict[int, float] = {}  # those that get an error, and when
         self._interrupted: set[int] = set()
         self._waited_s = self._waits_since = 0.0
+        self._opens_left = OPENS_MAX
+        self._opened: set[int] = set()
         # The device must be opened in the user namespace that mounts it.
         self.fd = os.open("/dev/fuse", os.O_RDWR | os.O_NONBLOCK)
         flags = entering.MS_RDONLY | entering.MS_NOSUID | entering.MS_NODEV
@@ -216,8 +224,10 @@ class MountedTrees:
             return fuse.status(row, self._owner_of(inode))
         if request.opcode == Opcode.READLINK:
             return os.fsencode(row.target)
+        is_set_id = row.mode & stat.S_ISUID or row.mode & 0o2010 == 0o2010
+        if request.opcode == Opcode.OPEN:
+            return self._open(request.node, inode, bool(is_set_id))
         if request.opcode == Opcode.READ:
-            is_set_id = row.mode & stat.S_ISUID or row.mode & 0o2010 == 0o2010
             if is_set_id and tree.refuses_set_id and not row.is_mine:
                 raise Denied(SET_ID, path)
             return tree.mirror.read(path, callers, request.first, request.second)
@@ -227,8 +237,25 @@ class MountedTrees:
                 (n, self._shown(tree, places.child_of(path, n), r)) for n, r in rows
             ]
             return fuse.names(shown, request.first, request.second)
-        # For OPEN and OPENDIR, ENOSYS tells the kernel not to ask at all.
+        # For OPENDIR, ENOSYS tells the kernel not to ask at all.
         return errno.ENOTTY if request.opcode == Opcode.IOCTL else errno.ENOSYS
+
+    def _open(self, number: int, inode: Inode, is_set_id: bool) -> bytes | int:
+        mirror = inode.tree.mirror
+        if not (self._opens_left and mirror.supply.is_foreseen):
+            self.stop_priming()  # After this answer, the kernel reports no `open`.
+            return errno.ENOSYS
+        self._opens_left -= 1
+        if number not in self._opened and not is_set_id:
+            self._opened.add(number)
+            with suppress(OSError):  # The kernel then asks for them.
+                for offset, data in mirror.packed(inode.path, inode.callers):
+                    os.write(self.fd, fuse.stored(number, offset, data))
+        return fuse.opened()
+
+    def stop_priming(self) -> None:
+        """Have the kernel open files without asking, from now on."""
+        self._opens_left = 0
 
     def _answer_at_root(self, request: KernelRequest) -> bytes | int:
         if request.opcode == Opcode.GETATTR:

@@ -219,7 +219,8 @@ class ViewRun(GuardedRun):
         self._awaits_packs = True
         self.on_waiting(True)
         about = {"job": begun.request["job"], "usage": self._usage.key}
-        server.send({"do": "expect", "folders": await priming.folders, **about})
+        hints = {"folders": await priming.folders, "exact": priming.is_exact}
+        server.send({"do": "expect", **hints, **about})
         await priming.done
         self._awaits_packs = False
         self.on_waiting(False)

@@ -7,7 +7,7 @@ with it, however it ends. Standard input is a socket to the node (view_process.p
     lend    the stored contents from which some of its files are read; see lending.py
     pack    a pack to read pages from; no answer, as for the next two
     table   that of a pack whose pages this machine may have in its own files
-    expect  the folders that a job will probably look into
+    expect  the folders that a job will probably look into, and if its packs are exact
     end     of a run. All denials precede the answer.
     trace   take a step towards the job's trace; `untrace` gives that up
     leave   undo a `begin`, which may have served several runs in a row; no answer
@@ -100,7 +100,11 @@ class ViewJob:
         self.successes += 1
         if self.successes & self.successes - 1:  # not a power of two
             return
-        used = Footprint(is_exact=self.is_cold and self.successes == 1)
+        used = Footprint(
+            is_exact=self.is_cold
+            and self.successes == 1
+            and not self.supply.is_foreseen
+        )
         for mirror in self.mirrors:
             mirror.add_use_to(used)
         if used.files:
@@ -211,7 +215,9 @@ class ViewServer:
             self._packs.add_table(body)
         elif head["do"] == "expect":
             folders = set(map(entries.parse_absolute, sequence(head["folders"])))
-            self._jobs[string(head["job"])].expect(string(head["usage"]), folders)
+            job = self._jobs[string(head["job"])]
+            job.expect(string(head["usage"]), folders)
+            job.supply.is_foreseen = flag(head["exact"])
         elif head["do"] == "untrace":
             self._jobs[string(head["job"])].tracing = None
 
@@ -258,6 +264,8 @@ class ViewServer:
         self._send({"id": number, "waited": self._waited_s, **plan, **paths})
 
     def _end(self, job: ViewJob | None, head: Head) -> None:
+        for trees in self._mounts:
+            trees.stop_priming()
         for mirror in job.mirrors if job else ():
             mirror.report_reads()
         if job is not None and head["usage"]:

@@ -31,6 +31,21 @@ def test_known_programs_need_no_chunks_even_after_a_restart_of_the_caller():
         assert len(stored(worker, "views/chunks")) < 10
 
 
+def test_a_program_whose_pages_were_never_asked_for_is_in_the_trace():
+    with bare_lan(Setup(), rate="") as lan:
+        (laptop, worker), folder = lan.nodes, lan.first.folder("work")
+        expected = laptop.check(f"leoronic_run -n '{CONVERT}'", folder)
+        restart(lan, worker)
+        line = f"leoronic_map --no-wait --at-most 1 '{CONVERT}; sleep {{}}' -- 0 8 0.1"
+        laptop.check(line, folder)
+        job = lambda: json.loads(laptop.call("leoronic_jobs", "--json"))[-1]  # noqa: E731
+        until("the trace is copied", lambda: job()["safe"] == 3 and job()["done"], 60)
+        laptop.stop()
+        worker.restart()  # The kernel forgets the pages.
+        assert worker.wait(seconds=90) == 0
+        assert worker.output(worker.rows()[-1]["id"]).decode() == expected
+
+
 def test_tiny_maps_store_their_programs_once_and_see_every_change():
     with bare_lan(Setup(), rate="") as lan:
         (laptop, worker), folder = lan.nodes, lan.first.folder("work")

@@ -52,6 +52,7 @@ class PackPlan(NamedTuple):
 
     folders: Sequence[str]
     tables: Mapping[Content, bytes]  # by pack
+    is_exact: bool  # as its footprint
 
 
 class PackLibrary:
@@ -133,6 +134,7 @@ class PackLibrary:
                     Content(os.path.getsize(p), d): read_table(p)
                     for d, p in paths.items()
                 },
+                known.is_exact,
             )
 
     def _completed(self, known: Footprint, usage: Usage) -> Footprint:

@@ -83,7 +83,7 @@ class PackService:
         held = sequence(request["held"])
         tables = {p: b"" if p.digest in held else t for p, t in plan.tables.items()}
         packs = [(*pack, len(table)) for pack, table in tables.items()]
-        head = {"folders": plan.folders, "packs": packs}
+        head = {"folders": plan.folders, "packs": packs, "exact": plan.is_exact}
         return join_message(head, b"".join(tables.values()))
 
     async def _learn(self, usage: Usage, seen: Footprint) -> bool:

@@ -14,7 +14,7 @@ from node.view.entries import whole
 from node.view.packs.pack_file import PackedPages, parse_table
 from node.view.view_parts import ViewParts
 from node.view.view_process import ViewProcess
-from records.checks import DIGEST, sequence, string
+from records.checks import DIGEST, flag, sequence, string
 from records.record import Content
 
 RECENT_MAX = 6  # packs of other jobs in which pages are sought too
@@ -27,6 +27,7 @@ class Priming:
 
     def __init__(self, parts: ViewParts) -> None:
         self.folders: LoopFuture[Sequence[object]] = LoopFuture()  # to be listed
+        self.is_exact = False  # known with `folders`: a view has seen the pages read
         self.done: LoopFuture[None] = LoopFuture()
         self._loop, self._transfers = parts.loop, parts.transfers
         self._contents, state = parts.site.contents, parts.config.home
@@ -59,6 +60,7 @@ class Priming:
         for size, digest, length in map(sequence, sequence(head["packs"])):
             tables[Content(whole(size), DIGEST(digest))] = body[: whole(length)]
             body = body[whole(length) :]
+        self.is_exact = flag(head["exact"])
         self.folders.resolve(sequence(head["folders"]))
         return tables
 

@@ -117,6 +117,21 @@ def test_a_page_counts_for_resume_once_it_has_been_read(caller):
     assert caller.notes.changed("job") == [str(caller.library)]
 
 
+def test_only_whole_pages_of_the_current_version_are_handed_to_the_kernel(caller):
+    caller.learn(caller.library, mask=FIRST_PAGES * 11)  # 11: pages 0, 1 and 3
+    mirror, path = caller.mirror(caller.packs()), str(caller.library)
+    data, pieces = (
+        caller.library.read_bytes(),
+        mirror.packed(path, indexing.row_at(path)),
+    )
+    spans = [(at, 2 * PAGE_BYTES) for at in STARTS]
+    spans += [(at + 3 * PAGE_BYTES, PAGE_BYTES) for at in STARTS[:-1]]
+    assert dict(pieces) == {at: data[at : at + size] for at, size in spans}
+    assert path in mirror.read_files  # for the trace, and for --resume
+    caller.install("env/library")
+    assert not list(mirror.packed(path, indexing.row_at(path)))
+
+
 def test_the_pages_of_an_earlier_version_are_neither_read_nor_sent(caller):
     caller.learn(caller.library)
     old = caller.packs()
