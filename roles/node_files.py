@@ -13,7 +13,7 @@ from node.links.services import Service
 from node.links.streams import Stream
 from node.running.interfaces import RunWorkspace, Witness
 from node.view.view_servers import ViewServers
-from node.workspace.runs import RunFiles
+from node.workspace.run_files import RunFiles
 from records.record import Content, Record, State
 from records.submitter import DIRECTORY_NAME
 
@@ -91,7 +91,7 @@ class TaskFiles:
     def _open_private(self, key: str, record: Record, witness: Witness) -> RunWorkspace:
         if record.needs.file(DIRECTORY_NAME):
             return self.views().open(key, record, witness)
-        from node.workspace.private_run import PrivateRun
+        from node.workspace.run_directory import PrivateRun
 
         return PrivateRun(self._workspaces(), key, record)
 

@@ -18,7 +18,7 @@ from leoronic.inputs.tree import Tree, as_task_sees, view_root
 from node.view import entries
 from node.view.indexing import Claims, make_index
 from node.view.kept_versions import FetchNotes
-from node.workspace.private_run import POOL_COPIES
+from node.workspace.run_directory import POOL_COPIES
 from records.submitter import DIRECTORY_NAME
 
 

@@ -11,9 +11,9 @@ import os
 from contextlib import suppress
 
 from node.contents.shelf import TRACE, Shelf
+from node.runs.view_way import Success
 from node.view.view_parts import ViewParts
 from node.view.view_process import ViewProcess
-from node.view.view_run import Success
 from records.checks import flag, sequence
 from records.ended import MadeTrace
 from records.record import Content, Record

@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING, Callable
 from node.futures import spawn
 from node.running import processes
 from node.running.interfaces import Witness
+from node.runs.placeholder_way import GuardedRun, KnownJob, PlaceholderRun
+from node.runs.view_way import Admission, Success, ViewRun
 from node.view import abilities
 from node.view.caller_link import CallerLink, JobClaim
 from node.view.directory_index import DirectoryIndex, ParentTask, read_index
 from node.view.file_service import HOME, FileService
-from node.view.guarded_runs import GuardedRun, KnownJob, PlaceholderRun
 from node.view.packs.usages import Usage, usage_of
 from node.view.view_frames import Head
 from node.view.view_parts import ViewParts
 from node.view.view_process import ENDED, ViewProcess
-from node.view.view_run import Admission, Success, ViewRun
 from records.checks import mapping, sequence, string
 from records.ended import Lack
 from records.needs import File

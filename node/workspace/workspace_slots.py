@@ -16,7 +16,7 @@ from node.contents.manifest import Manifest
 from node.legacy.format2 import load_manifest
 from node.workspace.earlier_results import EarlierResults
 from node.workspace.layout import Layout
-from node.workspace.runs import LINGER_LARGE_S, RunFiles
+from node.workspace.run_files import LINGER_LARGE_S, RunFiles
 from node.workspace.workspace import WorkspaceDirectory
 
 LINGER_S = 0.3  # a small idle workspace waits this long for the next task

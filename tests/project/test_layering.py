@@ -43,7 +43,7 @@ LAYERS = {
         store running
         compiler software transfer update
         workspace
-        view
+        view runs
         delivery
         relay""",
     "commands": """port

@@ -15,8 +15,8 @@ from node import futures
 from node.loop import Loop, clock
 from node.running import disks
 from node.workspace.earlier_results import EarlierResults
-from node.workspace.private_run import PrivateRun
-from node.workspace.runs import RunFiles
+from node.workspace.run_directory import PrivateRun
+from node.workspace.run_files import RunFiles
 from node.workspace.workspace_slots import WorkspaceSlots
 from records.needs import File, Needs
 from records.record import Record

@@ -22,17 +22,17 @@ from leoronic.pool.task_folder import Errand, write_description
 from node.contents.content_store import ContentStore
 from node.futures import spawn
 from node.loop import Loop
+from node.runs.placeholder_way import KnownJob, PlaceholderRun
 from node.view import entries, file_service, indexing
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import Outer, parse_index, read_index
 from node.view.file_service import HOME
 from node.view.file_source import FileSource, SourceSite
-from node.view.guarded_runs import KnownJob, PlaceholderRun
 from node.view.kept_versions import FetchNotes, KeptVersions
 from node.view.mirror import Mirror, Supply
 from node.view.upper_layers import complete_folders
 from node.view.view_frames import split_message
-from node.workspace.runs import RunFiles
+from node.workspace.run_files import RunFiles
 from node.workspace.workspace_slots import WorkspaceSlots
 from records.ended import Lack
 from records.needs import Needs, Workspace

@@ -30,7 +30,7 @@ from node.view.withheld_inputs import WithheldInputs
 from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import Layout
 from node.workspace.placeholder_files import EVERYTHING
-from node.workspace.private_run import PrivateRun
+from node.workspace.run_directory import PrivateRun
 from node.workspace.snapshot import MANIFEST_NAME
 from node.workspace.workspace_slots import WorkspaceSlots
 from records.checks import mapping, sequence, string

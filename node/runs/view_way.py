@@ -15,9 +15,9 @@ from node.contents.manifest import Entry, Item, Kind
 from node.contents.repositories import root_of
 from node.futures import LoopFuture
 from node.running.interfaces import UNMOUNTED, Prepared, ViewEntry, Witness
+from node.runs.placeholder_way import Amendment, GuardedRun, KnownJob, RunHost
 from node.view import lending, upper_layers
 from node.view.directory_index import Outer, ParentTask, Scope
-from node.view.guarded_runs import Amendment, GuardedRun, KnownJob, RunHost
 from node.view.outside_files import OutsideFiles
 from node.view.packs.usages import Usage, usage_of
 from node.view.places import NODES_FOLDERS, is_within, is_within_any
@@ -46,7 +46,7 @@ SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|
 OWNER_ERROR = re.compile(r"(?i)(?:owner|chown).*Invalid argument")  # of an unmapped id
 CROSS_DEVICE_ERROR = re.compile(r"(?i)cross-device link|EXDEV")
 
-with open(os.path.join(os.path.dirname(__file__), "entering.py")) as _file:
+with open(os.path.join(os.path.dirname(__file__), "../view/entering.py")) as _file:
     ENTERING = _file.read()
 
 

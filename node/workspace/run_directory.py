@@ -17,7 +17,7 @@ from node.workspace.copies import run_name
 from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import Layout
 from node.workspace.result_capture import CapturedResult, ResultCapture
-from node.workspace.runs import UnguardedRun
+from node.workspace.run_files import UnguardedRun
 from node.workspace.snapshot import layers_of
 from node.workspace.workspace_slots import WorkspaceSlot, WorkspaceSlots
 from records.record import Record
