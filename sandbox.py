@@ -5,9 +5,10 @@ The sandbox decides nothing about tasks. It answers each `start` with the execut
 may hang (the state directory, the working directory, a folder on the PATH) is touched
 only in threads.
 
-`Sandbox._carry_out` leads one run through its life, using the parts in node/running/:
+`Sandbox._carry_out` leads each run through one sequence: prepare, start, watch, collect
+and judge. node/runs/ explains those steps, and has the ways in which a run gets its
+files. They use the parts in node/running/:
 
-    workspace    puts the inputs in place, and collects the results
     disks        says whether the disks work and how much room there is
     supervisor   starts, stops, pauses and measures the task's processes
     output       captures what the task prints
@@ -17,9 +18,7 @@ node/software/sentry.py adds the submitter's variables, and notices missing prog
 
 from __future__ import annotations
 
-import errno
 import os
-import time
 from functools import partial
 from typing import Callable, Iterable, Mapping, Sequence
 
@@ -27,31 +26,27 @@ import conditions
 from conditions import Condition
 from node.config.counted_resources import variables_for
 from node.config.node_settings import Settings
-from node.futures import Activity, Event, spawn
+from node.futures import Event, spawn
 from node.loop import Loop, clock
-from node.running import heap
-from node.running.disks import ANSWER_S, FRESH_S, NO_SPACE, DiskWatch, Evictor, describe
+from node.running import heap, processes
+from node.running.disks import ANSWER_S, DiskWatch, Evictor, describe
 from node.running.environment import task_environ, which
 from node.running.execution import GRACE_S, LINGER_S, Execution
-from node.running.interfaces import UNMOUNTED, Prepared, Workspaces
+from node.running.interfaces import Prepared, Workspaces
 from node.running.output_capture import PIPE_BYTES, OutputCapture, OutputStore
 from node.running.resources import read_kernel_file
 from node.running.slots import Inherited, Slot
 from node.running.supervisor import Supervisor
-from node.software.sentry import Sentry, Watch
+from node.runs.batches import Batch, LocalRange, LocalRun
+from node.runs.judging import PARENT_LOST, Judge, lost_output
+from node.software.sentry import Sentry
 from records.compat import Protocol
-from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, was_returned
-from records.record import NO_CONTENT, Content, Record
-from records.units import format_size
+from records.ended import Ended
+from records.record import RANGE_S, Record
 
-# `wait` knows only bash's own children. Descriptor 9 reaches all that they start too.
-LEFT_RUNNING = (
-    "background processes were stopped, so their results may be incomplete. "
-    "To wait for them, write: set -o pipefail; ( COMMAND ) 9>&1 | cat"
-)
 CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
-VOID_GRACE_S = 0.2  # for a trap to clean up; a stub waits meanwhile
+LATE_S = 2 * RANGE_S  # then a range reports what is done, and returns the rest
 PAGE_BYTES = 4096
 TRIM_RUNS, TRIM_S = 1000, 3.0  # after so many runs and such a pause, memory is returned
 
@@ -69,6 +64,7 @@ class RunListener(Protocol):
     def on_found(self, holds: Iterable[str], memory: int | None, disk: int) -> None: ...
     def on_started(self, run_key: str, at: float) -> None: ...
     def on_refused(self, run_key: str, why: str) -> None: ...
+    def on_unstarted(self, run_key: str) -> None: ...
 
 
 class RunStore(OutputStore, Evictor, Protocol):
@@ -90,43 +86,6 @@ class SandboxHost(Protocol):
         """Take the end of a run, and its small contents by digest."""
 
 
-class LocalRun:
-    """The state of one run."""
-
-    def __init__(
-        self,
-        key: str,
-        record: Record,
-        workspaces: Workspaces,
-        capture: OutputCapture,
-        loop: Loop,
-    ) -> None:
-        self.key, self.record = key, record
-        self.capture = capture
-        self.changed = Event(loop.timers)  # it has printed, or is gone
-        self.activity: Activity | None = None
-        self.execution: Execution | None = None  # once it has been launched
-        self.units: Mapping[str, Sequence[int]] = {}
-        self.started_at = 0.0  # by the wall clock
-        self._granted_at = clock()
-        self.watch = Watch(self._on_lack)
-        self.workspace = workspaces.open(key, record, self.watch)
-
-    @property
-    def age_s(self) -> float:
-        """The time since its preparation began."""
-        return clock() - self._granted_at
-
-    def _on_lack(self) -> None:
-        if self.execution is not None and not self.execution.is_gone:
-            self.execution.stop("it lacks " + self.watch.lack, VOID_GRACE_S)
-
-    def refuse(self, why: str) -> None:
-        """Interrupt the preparation of a run that has not been launched."""
-        if self.execution is None and self.activity is not None:
-            self.activity.cancel(ValueError(why))
-
-
 class Sandbox:
     """All runs of one node."""
 
@@ -143,7 +102,8 @@ class Sandbox:
         self._store, self._workspaces, self._owner = store, workspaces, owner
         self.has_file, self.may_place = workspaces.has_file, workspaces.may_place
         self._folder = os.path.join(config.home, "runs")
-        self.runs: dict[str, LocalRun] = {}
+        self.runs: dict[str, Batch] = {}  # by the key of each one's current run
+        self._ranges: dict[str, LocalRange] = {}
         self._pause_reason = ""
         self._untrimmed_runs = 0
         self._environ = environ = task_environ(config.home, config.program)
@@ -155,9 +115,8 @@ class Sandbox:
         self.disks = DiskWatch(
             loop, config.directory, self._folder, store, self._on_trouble
         )
-        self._finder, self._writer, self._keeper = (loop.thread() for _ in range(3))
-        # A thread starts at its first use. Later, tasks may use up all processes.
-        self._keeper.do(bool)
+        self._judge = Judge(loop, executor.killed, self.sentry, self.disks)
+        self._finder, self._writer = loop.thread(), loop.thread()
         os.makedirs(self._folder, 0o700, exist_ok=True)
         self._writer.do(partial(self._remove_outputs, os.listdir(self._folder)))
         # The control file outlives only a node that was killed; it ends with its pid.
@@ -217,8 +176,10 @@ class Sandbox:
             self._refuse_all(trouble)
 
     def _refuse_all(self, why: str) -> None:
-        for run in list(self.runs.values()):
-            run.refuse(why)
+        for each in list(self._ranges.values()):
+            self._close(each)
+            if each.batch is not None:
+                each.batch.refuse(why)
 
     # --- what the node asks for -------------------------------------------------------
 
@@ -235,19 +196,41 @@ class Sandbox:
             self._folder, run_key, self._store, self._writer, on_write
         )
         capture.is_merged = record.needs.merges_output
-        run = self.runs[run_key] = LocalRun(
-            run_key, record, self._workspaces, capture, self._loop
-        )
-        run.units = units or {}
-        run.activity = spawn(self._carry_out(run, attempt))
+        run, key = LocalRun(run_key, record, capture), record.range_of(run_key)
+        run.attempt, run.units = attempt, units or {}
+        known = self._ranges.get(key)
+        if known is not None and not known.is_open:
+            self._executor.on_unstarted(run_key)
+        elif known is not None:
+            known.waiting.append(run)
+        else:
+            new = self._ranges[key] = LocalRange(key, record.runs[run_key].is_in_range)
+            new.waiting.append(run)
+            if new.is_open:  # Its other runs follow in this turn of the loop.
+                self._loop.timers[partial(self._begin, new)] = 0.0
+            else:
+                self._begin(new)
+
+    def _begin(self, runs: LocalRange) -> None:
+        runs.activity = spawn(self._take_turns(runs))
 
     def kill(self, run_key: str, cause: str, grace_s: float) -> None:
-        """End a run: TERM now, KILL after the grace period."""
-        run = self.runs.get(run_key)
-        if run is not None and run.execution is not None:
-            run.execution.stop(cause, grace_s)
-        elif run is not None:
-            run.refuse(cause)
+        """End a run: TERM now, KILL after the grace period. That closes its range."""
+        for each in list(self._ranges.values()):
+            batch = each.batch
+            launched = [batch.run, *batch.followers] if batch else []
+            for run in [r for r in (*launched, *each.waiting) if r.key == run_key]:
+                run.stop = cause, grace_s
+                self._close(each)
+                if batch is not None and not batch.followers:
+                    _obey(batch)
+
+    def on_call_from(self, root: str) -> None:
+        """Let no sibling follow the task that has used a `view_root`."""
+        thread = processes.read_process(int(root.split("/")[2]))
+        for batch in list(self.runs.values()):
+            if thread is not None and batch.watch.parent_pid == thread.session:
+                self._close(batch.range)
 
     def pause(self, reason: str) -> None:
         """Freeze all tasks, and refuse runs that have not started; "" resumes them."""
@@ -267,65 +250,113 @@ class Sandbox:
 
     def is_void(self, run_key: str) -> bool:
         """Return whether a run has lacked anything so far. KeyError: it has ended."""
-        run = self.runs[run_key]
-        self.sentry.drain(run.watch)
-        if run.execution is not None:
-            run.workspace.drain()
-        return bool(run.watch.lack)
+        batch = self.runs[run_key]
+        self.sentry.drain(batch.watch)
+        if batch.execution is not None:
+            batch.way.drain()
+        return batch.watch.void is not None
 
     def void_test(self, run_key: str) -> Callable[[], bool]:
         """Return `is_void` for one run, in a form that also works after its end."""
         watch = self.runs[run_key].watch
         return lambda: (
-            self.is_void(run_key) if run_key in self.runs else bool(watch.lack)
+            self.is_void(run_key) if run_key in self.runs else watch.void is not None
         )
 
     def live_output(self, run_key: str, which: str) -> bytes | str:
         """Return a run's "out" or "err" so far, or its file. KeyError: it has ended."""
-        run = self.runs[run_key]
-        run.changed.set()  # Something may be waiting in its pipes.
+        batch = self.runs[run_key]
+        batch.changed.set()  # Something may be waiting in its pipes.
         if self.is_void(run_key):  # What it prints from now on is wrong.
             raise KeyError(run_key)
-        output = run.capture.err if which == "err" else run.capture.out
+        output = batch.run.capture.err if which == "err" else batch.run.capture.out
         return output.path if output.is_large else output.head
+
+    # --- ranges -----------------------------------------------------------------------
+
+    async def _take_turns(self, runs: LocalRange) -> None:
+        """Carry out the runs of a range, batch by batch."""
+        runs.waiting.sort(key=lambda run: run.record.order)
+        on_late = partial(self._close, runs)
+        if runs.is_open:
+            self._loop.timers[on_late] = clock() + LATE_S
+        try:
+            while runs.waiting:
+                batch = runs.batch = Batch(runs, self._workspaces, self._loop)
+                await self._carry_out(batch)
+                if batch.watch.void is not None or not runs.is_open:
+                    break
+        finally:
+            self._loop.timers.pop(on_late, None)
+            runs.batch = None
+            del self._ranges[runs.key]
+            self._close(runs)
+
+    def _close(self, runs: LocalRange) -> None:
+        """Let no further run of a range start, and report what is known of it."""
+        batch, was_open, runs.is_open = runs.batch, runs.is_open, False
+        if batch is not None and batch.followers and batch.execution is not None:
+            batch.execution.slot.cut()  # The last run must be known first.
+            return
+        (held, runs.held), (waiting, runs.waiting) = (runs.held, []), (runs.waiting, [])
+        for ended, small in held:
+            self._owner.on_run_ended(ended, small)
+        for run in waiting:
+            self._executor.on_unstarted(run.key)
+        self._untrimmed_runs += len(held)
+        if self._untrimmed_runs >= TRIM_RUNS:
+            self._loop.timers[self._trim] = clock() + TRIM_S
+        if batch is not None and was_open:  # Its last run is to be announced.
+            self._loop.timers[batch.changed.set] = 0.0
+
+    def _trim(self) -> None:
+        self._untrimmed_runs = 0
+        self._loop.in_thread(heap.trim)
 
     # --- the life of a run ------------------------------------------------------------
 
-    async def _carry_out(self, run: LocalRun, attempt: int) -> None:
-        """Lead a run from its inputs to its end."""
-        slot = None
+    async def _carry_out(self, batch: Batch) -> None:
+        """Lead a batch from its inputs to its ends."""
+        slots: list[Slot] = []
+        self.runs[batch.run.key] = batch
         try:
-            await self._check_conditions(run.record)
-            slot = self.supervisor.reserve()  # A new one starts meanwhile.
-            if run.record.needs.disk:
-                await self.disks.refresh()
-                await self.disks.make_room(run.record.needs.disk)
-            task = await run.workspace.prepare()
-            server = task.view.server if task.view else 0
-            if not slot.suits(server):
-                unsuited, slot = slot, self.supervisor.reserve(server)
-                self.supervisor.release(unsuited)
-            run.watch.parent_pid = slot.pid
-            task = await self.sentry.equip(run.watch, run.record.needs, task)
-            await slot.ready
-            await self._check_room(run.record)
-            execution = self._launch(run, attempt, task, slot)
-            await self._attend(run, execution)
+            task = await self._prepare(batch, slots)
+            execution = self._start(batch, task, slots[0])
+            await self._watch(batch, execution)
             refusal = execution.refusal
         except (OSError, ValueError) as error:
             refusal = describe(error) or "it was stopped"
         finally:
-            del self.runs[run.key]
-            run.capture.close()
-            self.sentry.release(run.watch)
-            if slot is not None:
+            del self.runs[batch.run.key]
+            batch.run.capture.close()
+            self.sentry.release(batch.watch)
+            for slot in slots:
                 self.supervisor.release(slot)
+        await self._judge.conclude(batch, None if refusal else execution)
         if refusal:
             self.disks.expire()
-            run.workspace.discard()
-            self._executor.on_refused(run.key, describe(refusal))
-        else:
-            await self._report(run, execution)
+            batch.way.discard()
+            batch.range.is_open = False
+            self._executor.on_refused(batch.run.key, describe(refusal))
+
+    async def _prepare(self, batch: Batch, slots: list[Slot]) -> Prepared:
+        """Put the inputs in place, and a slot that suits them into `slots`."""
+        record = batch.run.record
+        await self._check_conditions(record)
+        slots.append(self.supervisor.reserve())  # A new one starts meanwhile.
+        if record.needs.disk:
+            await self.disks.refresh()
+            await self.disks.make_room(record.needs.disk)
+        task = await batch.way.prepare()
+        server = task.view.server if task.view else 0
+        if not slots[0].suits(server):
+            slots.append(self.supervisor.reserve(server))
+            self.supervisor.release(slots.pop(0))
+        batch.watch.parent_pid = slots[0].pid
+        task = await self.sentry.equip(batch.watch, record.needs, task)
+        await slots[0].ready
+        await self._check_room(record)
+        return task
 
     async def _check_conditions(self, record: Record) -> None:
         """Raise ValueError unless the conditions of its grant still hold."""
@@ -346,191 +377,103 @@ class Sandbox:
         if self._config.memory is None and latest.free_memory < record.needs.memory:
             raise ValueError("not enough free memory")
 
-    def _launch(
-        self, run: LocalRun, attempt: int, task: Prepared, slot: Slot
-    ) -> Execution:
-        needs = run.record.needs
+    def _start(self, batch: Batch, task: Prepared, slot: Slot) -> Execution:
+        run, needs, waiting = batch.run, batch.run.record.needs, batch.range.waiting
         variables = {
             "OMP_NUM_THREADS": str(needs.cores),
             **task.variables,
             **variables_for(run.units, self._environ),
-            "LEORONIC_RUN": run.key,
-            "LEORONIC_TASK_ID": run.record.shown,
-            "LEORONIC_ATTEMPT": str(attempt),
             "LEORONIC_NODE": self._owner.shown_name(),
             "LEORONIC_CORES": str(needs.cores),
             "LEORONIC_MEMORY": str(needs.memory),
             "LEORONIC_STORAGE": str(needs.storage),
         }
-        if run.watch.lack:  # It is void already, so only the formalities are needed.
+        if batch.watch.void:  # It is void already, so only the formalities are needed.
             task = Prepared("/", "false")
-        run.started_at = time.time()
-        run.capture.connect(partial(slot.launch, task._replace(variables=variables)))
-        run.execution = self.supervisor.execute(slot, run.changed.set)
-        run.execution.oom_kills = self.disks.latest.oom_kills
+        # With other programs than its caller's, each run is examined by the sentry.
+        count = 0 if batch.watch.setting.catalog else len(task.followers)
+        followers = waiting[:count]  # none, if the range has been closed meanwhile
+        task = task._replace(
+            variables=variables, followers=task.followers[: len(followers)]
+        )
+        own = list(map(_variables_of, (run, *followers)))
+        if followers:
+            slot.launch_batch(task, own, run.capture.is_merged)
+            batch.followers, waiting[:count] = followers, []
+        else:
+            run.capture.connect(partial(slot.launch, task, own))
+        batch.execution = self.supervisor.execute(slot, batch.changed.set)
+        batch.execution.oom_kills = self.disks.latest.oom_kills
         if needs.has_workspace:  # Its files are collected as soon as it is gone.
-            run.execution.linger_s = LINGER_S
-        return run.execution
+            batch.execution.linger_s = LINGER_S
+        return batch.execution
 
-    async def _attend(self, run: LocalRun, execution: Execution) -> None:
-        """Report the start, and capture the output until every process is gone."""
-        await run.changed.wait(clock() + GATHER_S)
-        if not execution.is_gone:
-            self._executor.on_started(run.key, run.started_at)
-            self.supervisor.sample_soon()
+    async def _watch(self, batch: Batch, execution: Execution) -> None:
+        """Report the last run's start, and capture its output until all is gone."""
+        if batch.followers:
+            await self._await_last(batch, execution)
+        else:
+            await batch.changed.wait(clock() + GATHER_S)
+        run, is_announced = batch.run, False
         if run.record.needs.timeout:
             self.supervisor.limit(execution, run.record.needs.timeout)
         while not execution.is_gone:
+            if not batch.range.is_open and not is_announced:
+                self._executor.on_started(run.key, execution.at)
+                self.supervisor.sample_soon()
+                await self._judge.conclude(batch, None)
+                is_announced = True
+                self._close(batch.range)
             received = await run.capture.read()
             if run.capture.error is not None:
-                execution.stop(_lost_output(run.capture.error), GRACE_S)
-            if not execution.is_gone:
-                await self._wait_for_output(run, received)
+                execution.stop(lost_output(run.capture.error), GRACE_S)
+            if batch.range.is_open or is_announced:
+                await self._wait_for_output(batch, execution, received)
         await run.capture.read()
 
-    async def _wait_for_output(self, run: LocalRun, received: int) -> None:
+    async def _await_last(self, batch: Batch, execution: Execution) -> None:
+        while execution.pipes is None and not execution.is_gone:
+            await batch.changed.wait()
+        del self.runs[batch.run.key]
+        batch.take_last(execution)
+        self.runs[batch.run.key] = batch
+        if execution.pipes is None and not (execution.refusal or execution.mount_error):
+            self._executor.killed.setdefault(batch.run.key, PARENT_LOST)  # with output
+            batch.range.is_open = False
+        if not batch.range.is_open:
+            self._close(batch.range)
+        _obey(batch)
+
+    async def _wait_for_output(
+        self, batch: Batch, execution: Execution, received: int
+    ) -> None:
+        if execution.is_gone:
+            return
+        pipes, changed = batch.run.capture.pipes, batch.changed
         if 0 < received < PIPE_BYTES / 2:
             # Let lines accumulate. The fewer there are, the longer a pipe lasts.
-            await run.changed.wait(clock() + GATHER_S / (1 + received / PAGE_BYTES))
+            await changed.wait(clock() + GATHER_S / (1 + received / PAGE_BYTES))
             return
-        for fd in run.capture.pipes:
-            self._loop.watch(fd, run.changed.set)
-        await run.changed.wait()
-        for fd in run.capture.pipes:
+        for fd in pipes:
+            self._loop.watch(fd, changed.set)
+        await changed.wait()
+        for fd in pipes:
             self._loop.unwatch(fd)
 
-    async def _report(self, run: LocalRun, execution: Execution) -> None:
-        """Report the end of a run, with what it has printed and left."""
-        code, cause = execution.exit or 0, execution.cause
-        if run.capture.error is not None:
-            code, cause = code or 1, _lost_output(run.capture.error)
-        elif code and not cause:
-            cause = run.capture.errors.last_line()
-        took_s = round(execution.running_s, 4)
-        ended = Ended(run.key, code, cause, run.started_at, time.time(), took_s)
-        if execution.peak_bytes:  # Otherwise it killed the parent that measures it.
-            cpu_s = round(execution.cpu_s, 3)
-            ended = ended._replace(cpu=cpu_s, peak=execution.peak_bytes)
-        if run.record.needs.submitter is not None:
-            ended = await self._judge(run, execution, ended)
-        is_out_of_space = code and _has_run_out_of_space(run, execution)
-        if is_out_of_space and await self._was_crowded_out(run.record):
-            self._executor.killed.setdefault(run.key, CROWDED)
-        small: dict[str, bytes] = {}
-        try:
-            ended = await self._keep(run, ended, small)
-        except Exception as error:  # Whatever it is, the run must end.
-            why = "its results could not be kept: " + describe(error)
-            self._executor.killed.setdefault(run.key, why)  # Another node tries it.
-            ended = ended._replace(exit=code or 1, cause=cause or why)
-        self.disks.on_printed(ended.out.size + ended.err.size)
-        if ended.exit or took_s > FRESH_S:
-            self.disks.expire()  # What it used is free again.
-        if ended.exit:
-            await self.disks.refresh()
-            # A task that fills a disk would fill the next node's too, so it fails.
-            if self.disks.is_broken:
-                self._executor.killed.setdefault(run.key, self.disks.trouble)
-        self._owner.on_run_ended(ended, small)
-        self._trim_later()
 
-    def _trim_later(self) -> None:
-        self._untrimmed_runs += 1
-        if self._untrimmed_runs >= TRIM_RUNS:
-            self._loop.timers[self._trim] = clock() + TRIM_S
-
-    def _trim(self) -> None:
-        self._untrimmed_runs = 0
-        self._loop.in_thread(heap.trim)
-
-    async def _judge(self, run: LocalRun, execution: Execution, ended: Ended) -> Ended:
-        """Add what a run lacked, or how this machine differs. A lack is a failure."""
-        watch, errors, difference = run.watch, run.capture.errors.excerpt(), ""
-        if execution.mount_error:
-            run.workspace.drain()
-            watch.note(f"{UNMOUNTED}: {execution.mount_error}", Lack.NO_VIEW)
-        await run.workspace.settle(not ended.exit, errors)
-        if watch.setting.catalog:
-            difference = await self.sentry.read_errors(watch, errors)
-        if watch.lack:
-            lack, kind = watch.lack, watch.lack_kind
-            return ended._replace(exit=1, lack=lack, lack_kind=kind)
-        difference = run.workspace.difference or difference
-        waited_s = min(max(run.workspace.waited_s, 0.0), ended.took)
-        return ended._replace(
-            difference=difference,
-            waited=round(waited_s, 2) or None,
-            untraced=run.workspace.is_untraced or None,
-            covered=run.workspace.is_covered or None,
-            build=watch.setting.other_build or None,
-        )
-
-    async def _was_crowded_out(self, record: Record) -> bool:
-        """Return whether a task deserves one more run because the store took its room.
-
-        Only a run in a workspace can be repeated without a trace.
-        """
-        runs = record.runs.values()
-        is_repeated = any(was_returned(run, CauseKind.CROWDED) for run in runs)
-        if is_repeated or not record.needs.has_workspace:
-            return False
-        return await self.disks.yield_room(sum(f.size for f in record.needs.files))
-
-    async def _keep(
-        self, run: LocalRun, ended: Ended, small: dict[str, bytes]
-    ) -> Ended:
-        """Add a run's outputs and results to its end."""
-        is_requeued = self._executor.killed.get(run.key, DELETED) != DELETED
-        # The executor accepts a success that was quicker than the order to stop.
-        is_wanted = not ended.lack and (not is_requeued or not ended.exit)
-        notes = [LEFT_RUNNING] if _has_cut_work(run, ended) else []
-        try:
-            if notes and not run.record.needs.results:  # No delivery will report them.
-                await run.capture.add_error(f"leoronic: {LEFT_RUNNING}\n")
-            results = await run.workspace.collect(is_wanted, notes)
-        finally:
-            if run.capture.is_on_disk:
-                out, err = await self._keeper.submit(run.capture.keep, small)
-            else:
-                out, err = run.capture.keep(small)
-        small.update(results.small)
-        failure = results.failure or _cut_output(run, ended)
-        if failure:
-            ended = ended._replace(exit=ended.exit or 1, cause=failure)
-        large = list(results.large) or None
-        left = None if results.left is None else Content(*results.left)
-        if ended.lack_kind is Lack.FILE:  # It may have printed a placeholder's zeros.
-            out = NO_CONTENT
-        ended = ended._replace(out=Content(*out), err=Content(*err))
-        return ended._replace(left=left, large=large)
+def _obey(batch: Batch) -> None:
+    """Stop a batch's current run, if there is an order to."""
+    if batch.run.stop is None:
+        return
+    if batch.execution is None:
+        batch.refuse(batch.run.stop[0])
+    elif not batch.execution.is_gone:
+        batch.execution.stop(*batch.run.stop)
 
 
-def _has_run_out_of_space(run: LocalRun, execution: Execution) -> bool:
-    """Return whether a run failed on a full disk, by our error or by its command's."""
-    if run.capture.error is not None:
-        return run.capture.error.errno == errno.ENOSPC
-    return not execution.cause and NO_SPACE in run.capture.errors.last_line()
-
-
-def _has_cut_work(run: LocalRun, ended: Ended) -> bool:
-    """Return whether the user must hear that processes were stopped after bash."""
-    execution = run.execution
-    if execution is None or not execution.was_interrupted:
-        return False
-    is_private = run.record.needs.has_workspace
-    return execution.has_cut_consumers or (is_private and not ended.exit)
-
-
-def _cut_output(run: LocalRun, ended: Ended) -> str:
-    """Return why a run that succeeded fails nevertheless, if its stdout has a gap.
-
-    In a workspace, stdout is a result. For a seven-field task it may be a mere log.
-    """
-    dropped = run.capture.out.dropped
-    if not dropped or ended.exit or ended.cause or not run.record.needs.has_workspace:
-        return ""
-    return f"its output filled the node's disk, so {format_size(dropped)} were dropped"
-
-
-def _lost_output(error: OSError) -> str:
-    return "its output could not be kept: " + describe(error)
+def _variables_of(run: LocalRun) -> dict[str, str]:
+    return {
+        "LEORONIC_RUN": run.key,
+        "LEORONIC_TASK_ID": run.record.shown,
+        "LEORONIC_ATTEMPT": str(run.attempt),
+    }

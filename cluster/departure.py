@@ -105,7 +105,7 @@ class _Precedents:
 
     def _learn_run(self, run: Run, file_type: str) -> None:
         detail, way = run.detail, way_of(run.detail)
-        self._has_missed |= "missed" in detail
+        self._has_missed |= bool(run.evidence.missed)
         trace = detail.get("trace", NO_CONTENT)
         if "traced" in detail:
             self._extended[detail["traced"]], trace = trace, detail["traced"]
@@ -216,7 +216,11 @@ class Departure:
         fitting = self._fitting(board, record)
         if not fitting:  # With a trace, they may fit as they do while the caller is on.
             return Leave.NOT_YET if self._fitting(scheduler, record) else Leave.NO
-        if record.state is State.WAITING and record.line is None:
+        if (
+            record.line is None
+            and record.state is State.WAITING
+            and not record.living()
+        ):
             return Leave.NOT_YET
         if not loses_caller:
             return Leave.YES

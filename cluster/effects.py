@@ -46,7 +46,10 @@ class LookUp(NamedTuple):
 
 
 class Start(NamedTuple):
-    """Run a task here: `executor.on_refused`, or `on_started` and `on_ended`."""
+    """Run a task here: `executor.on_refused`, or `on_started` and `on_ended`.
+
+    A run of a range waits for its turn, or else gets `on_unstarted`.
+    """
 
     run: str
     record: Record

@@ -41,6 +41,7 @@ from commands.port.connection import Connection
 from commands.port.errors import NoComrade, Unreachable, UsageError
 from commands.port.role import Role
 from commands.port.wording import quoted
+from leoronic.inputs.tree import view_root
 from node.futures import NEVER, LoopFuture, spawn
 from node.links.services import Service
 from node.links.streams import UNREACHABLE, Stream
@@ -133,6 +134,8 @@ class Control(CallContext):
         if is_trial() and call.name != "get_tags":
             raise Unreachable("nothing was done: the node is being updated. Try again")
         if not call.ghost:  # Otherwise the ghost has done this, near the files.
+            if view_root(call.cwd):
+                self.role.sandbox.on_call_from(view_root(call.cwd))
             await old_shells.translate(call)
         if self.is_ghosts and not verbs.is_local(call.name, call.args):
             await self._await_comrade(call)

@@ -80,6 +80,13 @@ class Lack(Enum):
     VERSION = auto()  # a file as it was at the add; no further run could have it
 
 
+class Void(NamedTuple):
+    """Why a run does not count."""
+
+    kind: Lack
+    what: str  # a program or a file; for the other kinds, a whole clause
+
+
 class MadeTrace(NamedTuple):
     """A trace that has all programs of a run that has ended; see traces.py."""
 
@@ -109,6 +116,5 @@ class Ended(NamedTuple):
     covered: bool | None = None
     build: str | None = None
     # For verdicts.py, which decides what they mean.
-    lack: str = ""  # a program or a file; for the other kinds, a whole clause
-    lack_kind: Lack = Lack.PROGRAM
+    void: Void | None = None
     difference: str = ""  # of this machine's software, which may explain a failure

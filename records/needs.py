@@ -364,4 +364,5 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "unlisted": flag,
     "mount": flag,
     "usage": text_to(64),
+    "tools": flag,
 }

@@ -11,6 +11,7 @@ from records.needs import NO_NEEDS, File, Needs
 from records.submitter import Submitter
 
 SHOWN_CHARS = 16  # the longest generated id
+RANGE_S = 0.25  # the work in a range of tasks; see cluster/scheduling/ranges.py
 LOSSES_ALONE = 2  # after this many lost attempts a task gets a node to itself
 SMALL_BYTES = 65536  # a content up to this size is copied to every comrade at once
 
@@ -101,6 +102,8 @@ class Detail(TypedDict, total=False):
     why: str  # why it was handed back
     original: str  # from the grant of a second copy (--race): the key of the first run
     inherits: int  # from the grant: how many results of earlier tasks it receives
+    leads: bool  # from the grant: it is the first run of a range
+    behind: str  # from the grant of a range's other runs: the key of the first
     exit: int
     cause: str  # why it failed
     end: float
@@ -125,14 +128,48 @@ class Detail(TypedDict, total=False):
     untraced: bool  # its view has served data files that are not in the job's trace
     covered: bool  # the trace of its grant has all that its view has served
     build: str  # a program of which it had another build than the submitter's
-    # The evidence of void runs and suspect failures; see verdicts.py.
-    lack: str  # the program that it lacked
-    void: str  # any other reason why it does not count
-    missed: str  # the path that it needed, and had not been sent
-    beyond: bool  # it needed more than the trace, while the submitter was away
-    awaits: str  # FILES or PROGRAMS, if it needed those of the absent submitter
-    sign: str  # what its machine has that may have made it fail
-    blame: str  # what the job is to avoid: a node's lasting id, a system, or a way
+    # See Evidence, through which these are read.
+    lack: str
+    void: str
+    missed: str
+    beyond: bool
+    awaits: str
+    sign: str
+    blame: str
+
+
+class Evidence(NamedTuple):
+    """Why a run is void, or its failure suspect; see verdicts.py.
+
+    A Detail has those of these fields that are set.
+    """
+
+    lack: str = ""  # the program that it lacked
+    void: str = ""  # any other reason why it does not count
+    missed: str = ""  # the path that it needed, and had not been sent
+    beyond: bool = False  # it needed more than the trace, while the submitter was away
+    awaits: str = ""  # FILES or PROGRAMS, if it needed those of the absent submitter
+    sign: str = ""  # what its machine has that may have made it fail
+    blame: str = ""  # what the job is to avoid: a node's lasting id, a system, or a way
+
+    @property
+    def reason(self) -> str:
+        """Why the run is void, as a clause; '' if it is not."""
+        return self.void or (self.lack and f"it lacks {self.lack}")
+
+    def stored(self) -> dict[str, object]:
+        """Return it as fields of a Detail."""
+        return {name: value for name, value in self._asdict().items() if value}
+
+
+NO_EVIDENCE, _EVIDENCE_NAMES = Evidence(), frozenset(Evidence._fields)
+
+
+def evidence_in(detail: Detail) -> Evidence:
+    """Return the evidence among a run's details."""
+    if _EVIDENCE_NAMES.isdisjoint(detail):
+        return NO_EVIDENCE
+    return Evidence._make(map(detail.get, Evidence._fields, NO_EVIDENCE))
 
 
 class Run(NamedTuple):
@@ -149,9 +186,31 @@ class Run(NamedTuple):
         return self.phase is Phase.ENDED and self.detail.get("exit") == 0
 
     @property
+    def evidence(self) -> Evidence:
+        """Why it is void, or its failure suspect."""
+        return evidence_in(self.detail)
+
+    @property
     def is_suspect(self) -> bool:
         """Whether it failed with a sign that its machine was the cause."""
         return "sign" in self.detail and self.phase is Phase.ENDED and not self.is_good
+
+    @property
+    def is_in_range(self) -> bool:
+        """Whether it was granted in a range, and its start has not been announced."""
+        detail = self.detail
+        return ("behind" in detail or "leads" in detail) and "at" not in detail
+
+    @property
+    def is_queued(self) -> bool:
+        """Whether it waits for its turn in a range, as far as anyone knows."""
+        return self.phase is Phase.GRANTED and "behind" in self.detail
+
+    @property
+    def is_unstarted(self) -> bool:
+        """Whether it was handed back merely because its range ended before its turn."""
+        is_returned = self.phase is Phase.RETURNED and "why" not in self.detail
+        return is_returned and self.is_in_range
 
     @property
     def original(self) -> str:
@@ -289,6 +348,10 @@ class Record:
         keys = [key for key, run in self.runs.items() if run.phase in LIVING]
         return sorted(keys, key=run_order) if len(keys) > 1 else keys
 
+    def range_of(self, run_key: str) -> str:
+        """Return the key of the first run in a run's range, or else its own."""
+        return self.runs[run_key].detail.get("behind", run_key)
+
     def rivals(self, run_key: str) -> list[Run]:
         """Return the second copies of a run, or the original of a second copy."""
         original = self.runs[run_key].original
@@ -321,7 +384,8 @@ class Record:
         for key, run in self.runs.items():
             counts_as = Phase.LOST if run.phase is Phase.UNDONE else run.phase
             if counts_as is phase and not (run.is_good or self.is_excused(run)):
-                attempts.add(run_order(key)[0])
+                if not run.is_in_range:
+                    attempts.add(run_order(key)[0])
         return attempts
 
     def next_attempt(self) -> int:
@@ -346,12 +410,12 @@ class Record:
             copies = [key for key in good if self.runs[key].original]
             return min(copies or good, key=run_order)
         if self.state is State.RUNNING:
-            return self.living()[0]
+            return next(key for key in self.living() if not self.runs[key].is_queued)
         kept = (
             key
             for key, run in runs
             if run.phase is not Phase.RETURNED
-            and not (self.is_excused(run) or self.is_reserve(run))
+            and not (run.is_in_range or self.is_excused(run) or self.is_reserve(run))
         )
         return max(kept, key=run_order, default=None)
 
@@ -397,7 +461,7 @@ def derive(record: Record) -> State:
     state, failures = State.WAITING, 0
     for run in record.runs.values():
         if run.phase in LIVING:
-            state = State.RUNNING
+            state = state if run.is_queued else State.RUNNING
         elif record.counts(run):
             return State.DONE
         elif run.phase is Phase.ENDED and not failures:

@@ -66,6 +66,7 @@ class Submitter(NamedTuple):
     is_unlisted: bool = False  # It may use files that would get no placeholders.
     needs_view: bool = False  # For `above` or that, even on the submitter's machine.
     usage: str = ""  # equal for jobs that probably load the same programs and modules
+    is_tools_only: bool = False  # It calls only well-known tools, and runs no code.
 
     @property
     def requirements(self) -> tuple[str, ...]:
@@ -100,6 +101,7 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         above=submitter.above and "..",
         paths=(),
         usage="",
+        is_tools_only=False,
     )
 
 

@@ -12,7 +12,8 @@ from cluster.frames import Processor
 from node.links.streams import Streams
 from node.loop import Loop, clock
 from node.running import resources
-from sandbox import LocalRun, Sandbox
+from node.runs.batches import Batch
+from sandbox import Sandbox
 
 SORTED, TRIALS = 5000, 8  # the fixed work: sorting numbers, alike in every Python
 USUAL_SORT_S = 0.0008
@@ -74,16 +75,17 @@ class Gauges:
 
     def _look(self) -> None:
         offer, runs, before = self._offer, self._sandbox.runs, self._waited_s
-        waited = self._waited_s = {k: r.workspace.fetching_s() for k, r in runs.items()}
+        waited = self._waited_s = {k: r.way.fetching_s() for k, r in runs.items()}
         least_s = FETCHING_SHARE * LOOK_S
         offer["fetching"] = [k for k in runs if waited[k] > before.get(k, 0) + least_s]
         offer["waits"] = {
             key: round(waited[key], 1)
-            for key, run in runs.items()
+            for key, batch in runs.items()
             # What it has printed may have reached the user, so it is not repeated.
-            if waited[key] > max(LOOK_S, run.age_s / 2) and not run.capture.out.size
+            if waited[key] > max(LOOK_S, batch.age_s / 2)
+            and not batch.run.capture.out.size
         }
-        offer["resting"] = [key for key, run in runs.items() if self._is_resting(run)]
+        offer["resting"] = [key for key, each in runs.items() if self._is_resting(each)]
         incoming, writer = self._core.inventory.incoming, self._core.me.writer
         self._awaited = {each for each in self._awaited if (writer, each) in incoming}
         if offer["fetching"] or self._awaited:
@@ -95,8 +97,8 @@ class Gauges:
             pause_s = max(LOOK_SHARE * (clock() - self._active_at), LOOK_S)
             self._loop.timers[self._look] = clock() + min(pause_s, LOOK_MOST_S)
 
-    def _is_resting(self, run: LocalRun) -> bool:
-        execution, submitter = run.execution, run.record.needs.submitter
+    def _is_resting(self, batch: Batch) -> bool:
+        execution, submitter = batch.execution, batch.run.record.needs.submitter
         if not (
             execution and submitter and submitter.node == self._offer["lasting_id"]
         ):

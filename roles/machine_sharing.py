@@ -86,7 +86,7 @@ class Sharing:
         else:
             self._core.pausing.pause(None if seconds is None else float(seconds))
         self.apply()
-        return {"paused": self._reason, "running": len(self._core.executor.mine)}
+        return {"paused": self._reason, "running": len(self._core.executor.ranges)}
 
     def problems(self) -> list[tuple[str, str]]:
         """Return the setting that has no effect, and the fix, for leoronic_doctor."""

@@ -11,11 +11,13 @@ from node.delivery.working_directory import Folder
 from node.futures import spawn
 from node.links.services import Service
 from node.links.streams import Stream
-from node.running.interfaces import RunWorkspace, Witness
+from node.running.interfaces import Granted, RunWay, Witness
+from node.runs.shared_way import SharedWay
 from node.view.view_servers import ViewServers
 from node.workspace.run_files import RunFiles
 from records.record import Content, Record, State
 from records.submitter import DIRECTORY_NAME
+from records.ways import Way, way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -43,9 +45,7 @@ class TaskFiles:
         self._slots: WorkspaceSlots | None = None
         self._has_queue = False
         notes, contents = os.path.join(config.home, "runs"), owner.store.contents
-        self.runs = RunFiles(
-            loop, config.directory, notes, contents, self._open_private
-        )
+        self.runs = RunFiles(loop, config.directory, notes, contents, self._open_way)
         self._deliveries: ResultDeliveries | None = None
         streams.handlers[Service.DELIVER] = self._on_deliver
         self._offer, self._views = offer, None
@@ -88,12 +88,21 @@ class TaskFiles:
             self._slots = WorkspaceSlots(self.runs, chains)
         return self._slots
 
-    def _open_private(self, key: str, record: Record, witness: Witness) -> RunWorkspace:
-        if record.needs.file(DIRECTORY_NAME):
-            return self.views().open(key, record, witness)
-        from node.workspace.run_directory import PrivateRun
+    def _open_way(self, runs: Sequence[Granted], witness: Witness) -> RunWay:
+        key, record = runs[0]
+        if not record.needs.has_workspace:
+            return SharedWay(self.runs, runs[0])
+        if record.needs.file(DIRECTORY_NAME) is None:
+            from node.runs.plain_way import PlainWay
 
-        return PrivateRun(self._workspaces(), key, record)
+            return PlainWay(self._workspaces(), runs[0])
+        if way_of(record.runs[key].detail) is Way.PLAIN:
+            from node.runs.placeholder_way import PlaceholderWay
+
+            return PlaceholderWay(self._workspaces(), self.views(), runs[0], witness)
+        from node.runs.view_way import ViewWay
+
+        return ViewWay(self.views(), runs, witness)
 
     # --- views ------------------------------------------------------------------------
 
@@ -116,6 +125,8 @@ class TaskFiles:
 
     def views(self) -> ViewKeeper:
         """Return this node's views."""
+        if self._views is not None:
+            return self._views
         from node.view.file_source import SourceSite
         from node.view.kept_versions import FetchNotes, KeptVersions
         from node.view.view_keeper import ViewKeeper

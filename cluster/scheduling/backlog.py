@@ -215,6 +215,9 @@ class Backlog:
             self.lines.move(record, None)
             return
         self.inputs.inherit(record)
+        if record.runs and record.living():  # It has its place in a range.
+            self.lines.move(record, None)
+            return
         large = self.inputs.bulky.get(record.key, ())
         for file in large:
             if not self.is_available(file.digest):

@@ -9,7 +9,48 @@ from records.compat import NamedTuple
 from records.needs import Needs
 from records.record import Record, Shape
 
-Runs = Dict[str, Record]  # the keys of live runs -> their tasks
+
+class Runs(Dict[str, Record]):
+    """One worker's live runs, by key, with their tasks. One stands for each range."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._ranges: dict[str, dict[str, Record]] = {}  # all runs, by their range
+
+    def add(self, run_key: str, record: Record) -> bool:
+        """Add or renew a run; return whether it takes further room."""
+        members = self._ranges.setdefault(record.range_of(run_key), {})
+        is_new, members[run_key] = not members, record
+        if is_new or run_key in self:
+            self[run_key] = record
+        return is_new
+
+    def remove(self, run_key: str, record: Record) -> bool:
+        """Remove a run; return whether it was here."""
+        first = record.range_of(run_key)
+        members = self._ranges.get(first, {})
+        if members.pop(run_key, None) is None:
+            return False
+        if self.pop(run_key, None) is not None and members:
+            self.update([next(iter(members.items()))])
+        if not members:
+            del self._ranges[first]
+        return True
+
+    def length_at(self, run_key: str) -> int:
+        """Return how many runs one stands for."""
+        return len(self._ranges.get(self[run_key].range_of(run_key), ()))
+
+    def each(self) -> list[tuple[str, Record]]:
+        """Return all runs, including those that another stands for."""
+        return [item for members in self._ranges.values() for item in members.items()]
+
+
+class Stride(NamedTuple):
+    """What a worker has shown with one job; see ranges.py."""
+
+    ended: int = 0  # runs, since the last mishap
+    mean_s: float = 0.0
 
 
 class Room(NamedTuple):
@@ -41,6 +82,7 @@ class Worker:
         self.units_kept_for = ""  # the same for its counted resources alone
         self.failed = 1  # runs that failed in a row; 1 also before its first run ends
         self.next_at = 0.0  # when it gets its next task, if its runs keep failing
+        self.strides: dict[str, Stride] = {}  # by job, the latest last
         self.held: dict[str, float] = {}  # jobs left to other workers -> until when
         # Lines in which it has no task's inputs -> the versions when that was found.
         self.fruitless_scans: dict[Shape, tuple[int, int]] = {}

@@ -13,7 +13,7 @@ import conditions
 from cluster.owner import Owner
 from cluster.replication.membership import Membership
 from cluster.scheduling.backlog import SCAN
-from cluster.scheduling.capacity import Worker
+from cluster.scheduling.capacity import Runs, Worker
 from cluster.scheduling.eligibility import (
     CONDITIONS,
     FIT,
@@ -135,7 +135,7 @@ class DeadEnds:
         for facts in self._members.everyone().values():
             if facts["writer"] in scheduler.workers:
                 continue
-            worker = Worker(facts["writer"], {}, facts, facts["name"])
+            worker = Worker(facts["writer"], Runs(), facts, facts["name"])
             worker.holds = frozenset(c for c in wanted if conditions.may_hold(c, facts))
             if scheduler.fits(worker, record):
                 return True

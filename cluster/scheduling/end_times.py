@@ -181,7 +181,11 @@ class EndTimes:
             if time_s < task_s or not self._would_take(rival, outlook, worker):
                 continue
             runs = (key for key in other.runs if key in outlook.course.runs)
-            busy_s = [outlook.left_s(other, key, is_hopeful) for key in runs]
+            busy_s = [
+                outlook.left_s(other, key, is_hopeful)
+                + task_s * (other.runs.length_at(key) - 1)
+                for key in runs
+            ]
             idle = min(idle_slots(rival), allowed)
             waiting -= int(idle * (time_s // task_s))
             waiting -= sum([int(max(time_s - each, 0) // task_s) for each in busy_s])

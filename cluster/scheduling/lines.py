@@ -186,7 +186,9 @@ class Lines:
             self.move(record, None)
         before, runs = self._runs.pop(record.key, 0), 0
         if new is not None:
-            runs = sum([run.phase in LIVING for run in record.runs.values()])
+            runs = sum(
+                [r.phase in LIVING and not r.is_queued for r in record.runs.values()]
+            )
         if runs:
             self._runs[record.key] = runs
         tasks = bool(runs or new in UNFINISHED) - bool(before or old in UNFINISHED)

@@ -13,7 +13,7 @@ from cluster.scheduling import journeys
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.pairing import Board, Pairing
 from cluster.scheduling.scouts import Scouts
-from cluster.scheduling.speeds import START_S, Evidence, JobSpeeds
+from cluster.scheduling.speeds import START_S, JobKind, JobSpeeds
 from records.record import Record
 
 FASTER = 1.25  # smaller differences in speed are ignored
@@ -59,7 +59,7 @@ class Outlook:
         self.is_measured = job is not None
         self.computes = not any(key in course.runs for key in caller.resting)
         if job is not None:
-            self.computes = job.kind is Evidence.COMPUTING and (
+            self.computes = job.kind is JobKind.COMPUTING and (
                 self.computes or bool(own)
             )
         self._paces = {caller.writer: self._exact_pace(caller)}
@@ -72,7 +72,7 @@ class Outlook:
 
     def _exact_pace(self, worker: Worker) -> float:
         if self._job is None and not self.computes:
-            return self._speeds.paces(self._now, Evidence.WAITING).get(worker.name, 1.0)
+            return self._speeds.paces(self._now, JobKind.WAITING).get(worker.name, 1.0)
         return self._speeds.pace(worker.name, self._now, self._job)
 
     def pace(self, worker: Worker) -> float:

@@ -136,6 +136,11 @@ class Rule(NamedTuple):
     # How `borrow` describes such tasks, as in "3 tasks needing ..."; {} is the message.
     for_borrow: str = "held back: {}"
 
+    @property
+    def is_for_whole_line(self) -> bool:
+        """Whether it always treats the tasks of a line alike."""
+        return self.covers_line is _always
+
     def explain(self, pairing: Pairing) -> list[str]:
         """Return the messages for a pairing that it forbids."""
         text = self.message if isinstance(self.message, str) else self.message(pairing)

@@ -116,7 +116,7 @@ class Races:
                 self._fetch_inputs(record, worker)
                 idle.remove(worker)  # It gets the inputs of one task at a time.
             else:
-                self._scheduler.grant(record, worker, now, ballot, original=run_key)
+                self._scheduler.grant([record], worker, now, ballot, original=run_key)
                 granted.append(record.key)
         return granted
 

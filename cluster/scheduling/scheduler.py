@@ -17,19 +17,21 @@ The policy:
 7. A worker whose runs all fail, while others succeed, gets one task each DOUBT_S,
    besides those that were added there: they fail as they would in the caller's shell.
 8. A task that lost its worker twice runs alone; after LOSSES_MAX it is given up.
+9. Short tasks are granted in ranges (ranges.py).
 
 Void runs and suspect failures (verdicts.py) count for neither 6 nor 7.
 """
 
 from __future__ import annotations
 
-from itertools import chain, islice
-from typing import Callable, Iterator, Mapping
+from itertools import chain, islice, takewhile
+from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
 from cluster.contents.inheritance import parents_of
 from cluster.contents.inventory import Inventory
 from cluster.frames import Ballot, Facts
 from cluster.owner import NEVER
+from cluster.scheduling import ranges
 from cluster.scheduling.backlog import SCAN, Backlog, Matcher
 from cluster.scheduling.capacity import Refusal, Runs, Worker
 from cluster.scheduling.eligibility import (
@@ -94,27 +96,28 @@ class Scheduler(Backlog):
     ) -> None:
         """Follow one change of the queue."""
         for run_key, run in record.runs.items():
-            runs, worker = (
-                self.runs.setdefault(run.worker, {}),
-                self.workers.get(run.worker),
-            )
+            runs, worker = self._runs_of(run.worker), self.workers.get(run.worker)
             if run.phase in LIVING and new is not None:
-                if worker is not None and run_key not in runs:
+                if runs.add(run_key, record) and worker is not None:
                     worker.fresh.add(run_key)
-                runs[run_key] = record
-            elif runs.pop(run_key, None) is not None:
-                if worker is not None:
-                    worker.fresh.discard(run_key)
-                    self._on_run_over(worker, record, run, now)
+            elif runs.remove(run_key, record) and worker is not None:
+                worker.fresh.discard(run_key)
+                self._on_run_over(worker, record, run, now)
         self.follow(record, old, new)
         self.end_times.on_change(record, old, new, now)
         if new is not State.WAITING and (old is State.WAITING or new not in UNFINISHED):
             self._forget_waiting(record)
 
+    def _runs_of(self, writer: str) -> Runs:
+        if writer not in self.runs:
+            self.runs[writer] = Runs()
+        return self.runs[writer]
+
     def _on_run_over(
         self, worker: Worker, record: Record, run: Run, now: float
     ) -> None:
-        if "blame" in run.detail or "missed" in run.detail:
+        ranges.note_end(worker, record, run)
+        if run.evidence.blame or run.evidence.missed or run.is_unstarted:
             return
         if run.phase is Phase.RETURNED:
             # With many workers, refusals would otherwise use up RUNS_MOST in minutes.
@@ -154,7 +157,7 @@ class Scheduler(Backlog):
         for writer, (facts, name) in present.items():
             worker = self.workers.get(writer)
             if worker is None:
-                runs = self.runs.setdefault(writer, {})
+                runs = self._runs_of(writer)
                 worker = self.workers[writer] = Worker(writer, runs, facts, name)
                 worker.reserved = self.peaks.reserved
             else:
@@ -436,7 +439,7 @@ class Scheduler(Backlog):
 
     def lose(self, writer: str) -> None:
         """Declare all runs of a process lost."""
-        for run_key, record in list(self.runs.get(writer, {}).items()):
+        for run_key, record in self._runs_of(writer).each():
             run = record.runs.get(run_key)  # A misbehaving peer may have replaced it.
             if run is not None and run.phase in LIVING:
                 if record.needs.race and not run.original:
@@ -454,27 +457,51 @@ class Scheduler(Backlog):
             cause = f"lost its node {LOSSES_MAX} times"
             self.queue.change(record.key, "given_up", cause)
         else:
-            self.grant(record, worker, now, ballot)
+            followers = self._followers(Pairing(self, worker, record, now))
+            self.grant([record, *followers], worker, now, ballot)
         return True
+
+    def _followers(self, head: Pairing) -> list[Record]:
+        """Return the tasks that a worker should get in one range with a task."""
+        count, record = ranges.length_for(head) - 1, head.record
+        if not count or record.line is None or self.is_failing(head.worker):
+            return []
+        line = self.lines.by_shape[record.line]
+        tasks: Iterable[Record] = line.lanes[job_for_turns(record)].tasks
+        if line.shape.is_bulky:
+            tasks = self._at_hand(head.worker, line, head.now)
+        return ranges.followers(head, takewhile(self.is_unblocked, tasks), count)
 
     def grant(
         self,
-        record: Record,
+        tasks: Sequence[Record],
         worker: Worker,
         now: float,
         ballot: Ballot,
         original: str = "",
     ) -> None:
-        """Add a run. A second copy belongs to the same attempt as its `original`."""
-        attempt, terms = record.next_attempt(), self._terms(worker, record, now)
+        """Add a run of a task, or a range. A second copy names its `original`."""
+        terms = self._terms(worker, tasks[0], now)
+        place: dict[str, object] = {"leads": True} if tasks[1:] else {}
         if original:
-            attempt, terms["original"] = run_order(original)[0], original
+            place["original"] = original
+        first = self._add_run(tasks[0], worker, ballot, {**terms, **place})
+        for record in tasks[1:]:
+            self._add_run(record, worker, ballot, {**terms, "behind": first})
+
+    def _add_run(
+        self, record: Record, worker: Worker, ballot: Ballot, terms: dict[str, object]
+    ) -> str:
+        attempt, original = record.next_attempt(), str(terms.get("original", ""))
+        if original:
+            attempt = run_order(original)[0]
         inherited = self.chains.inheritance(parents_of(record)).results
         if inherited:
             terms["inherits"] = len(inherited)
         self._grants += 1
         run_key = "%d.%d.%s.%d" % (attempt, ballot.term, ballot.writer, self._grants)
         self.queue.grant(record.key, run_key, worker.writer, worker.name, **terms)
+        return run_key
 
     def _terms(self, worker: Worker, record: Record, now: float) -> dict[str, object]:
         """Return what a grant says about the way to run; a ghost could not know it."""

@@ -53,7 +53,7 @@ def _line_of(record: Record) -> str:
     return str(hash64(" ".join(words)))
 
 
-class Evidence(Enum):
+class JobKind(Enum):
     """The jobs from which paces are fitted."""
 
     COMPUTING = auto()
@@ -98,18 +98,18 @@ class JobSpeeds:
         return self.computing_s / (self.computing_s + self.waiting_s)
 
     @property
-    def kind(self) -> Evidence:
+    def kind(self) -> JobKind:
         """The jobs with which it is compared."""
-        return Evidence.COMPUTING if self.computing >= HALF else Evidence.WAITING
+        return JobKind.COMPUTING if self.computing >= HALF else JobKind.WAITING
 
     def pace_with(self, processor_pace: float) -> float:
         """Return the pace of its tasks on a processor."""
         return 1 + self.computing * (processor_pace - 1)
 
-    def rows(self, kind: Evidence) -> dict[str, tuple[float, float]]:
+    def rows(self, kind: JobKind) -> dict[str, tuple[float, float]]:
         """Return each node's weight and mean; nothing if no two can be compared."""
         nodes = {name: s for name, s in self.nodes.items() if s.count >= SAMPLES_MIN}
-        if len(nodes) < 2 or kind not in (self.kind, Evidence.ALL):
+        if len(nodes) < 2 or kind not in (self.kind, JobKind.ALL):
             return {}
         if max(samples.mean for samples in nodes.values()) < log(SHORTEST_S):
             return {}
@@ -117,7 +117,7 @@ class JobSpeeds:
         variance = squares / (1 + sum(samples.count - 1 for samples in nodes.values()))
         rows = {}
         for name, each in nodes.items():
-            pace = 1.0 if kind is Evidence.ALL else self.pace_with(each.processor_pace)
+            pace = 1.0 if kind is JobKind.ALL else self.pace_with(each.processor_pace)
             rows[name] = min(each.count / variance, WEIGHT_MAX), each.mean - log(pace)
         return rows
 
@@ -150,7 +150,7 @@ class Speeds:
     def __init__(self) -> None:
         self._jobs: dict[str, JobSpeeds] = {}  # the most recently updated last
         self._processors: dict[str, Processor] = {}
-        self._fits: dict[Evidence, dict[str, float]] = {}
+        self._fits: dict[JobKind, dict[str, float]] = {}
         self._fitted = -MEMORY_S
         self._has_news = self._is_unstored = False
 
@@ -185,7 +185,7 @@ class Speeds:
         self._is_unstored |= len(job.nodes) > 1
         if len(self._jobs) > JOBS_MAX:  # Single runs must not displace a useful job.
             others = list(self._jobs.items())[:-1]
-            useless = (n for n, other in others if not other.rows(Evidence.ALL))
+            useless = (n for n, other in others if not other.rows(JobKind.ALL))
             del self._jobs[next(useless, others[0][0])]
 
     # --- across restarts --------------------------------------------------------------
@@ -195,7 +195,7 @@ class Speeds:
         if not self._is_unstored:
             return ""
         self._is_unstored = False
-        useful = (job for job in self._jobs.values() if job.rows(Evidence.ALL))
+        useful = (job for job in self._jobs.values() if job.rows(JobKind.ALL))
         rows = [job.as_row() for job in useful]
         return json.dumps(rows[-STORED_MAX:]) if rows else ""
 
@@ -215,7 +215,7 @@ class Speeds:
         processor = self._processors.get(node, USUAL_PROCESSOR)
         return processor.pace / processor.share
 
-    def paces(self, now: float, kind: Evidence = Evidence.ALL) -> dict[str, float]:
+    def paces(self, now: float, kind: JobKind = JobKind.ALL) -> dict[str, float]:
         """Return the fitted factor of each node; that of a missing one is 1."""
         if now - self._fitted >= (REFIT_S if self._has_news else MEMORY_S / 10):
             self._fitted, self._has_news, self._fits = now, False, {}
@@ -230,8 +230,8 @@ class Speeds:
         """Return a node's pace for a job. An unknown one is taken to compute."""
         processor_pace = self.processor_pace(node)
         if job is None:
-            fit = self.paces(now, Evidence.COMPUTING)
-            fit = fit or self.paces(now, Evidence.WAITING)
+            fit = self.paces(now, JobKind.COMPUTING)
+            fit = fit or self.paces(now, JobKind.WAITING)
             return processor_pace * fit.get(node, 1.0)
         return job.pace_with(processor_pace) * self.paces(now, job.kind).get(node, 1.0)
 

@@ -32,14 +32,16 @@ from typing import Callable, Hashable, Iterator
 
 from cluster.frames import Offer
 from records.compat import NamedTuple
-from records.ended import Ended, Lack
+from records.ended import Ended, Lack, Void
 from records.record import (
     FILES,
+    NO_EVIDENCE,
     PROGRAMS,
     UNFINISHED,
     UNRESTRICTED,
     Checking,
     Detail,
+    Evidence,
     Phase,
     Record,
     Run,
@@ -70,76 +72,83 @@ def views_on(machine: str) -> str:
     return "a view on " + machine
 
 
+class Verdict(NamedTuple):
+    """What becomes of a run that has ended here."""
+
+    evidence: Evidence = NO_EVIDENCE
+    is_repeated: bool = False  # It is handed back, and does not count as an attempt.
+    cause: str = ""  # of its failure, if it is void and yet not repeated
+    exit: int = 0  # likewise, if not its own
+
+
 def verdict_on(
     end: Ended, submitter: Submitter | None, offer: Offer, grant: Detail
-) -> tuple[Phase, Detail]:
-    """Return the phase for a run that has ended here, and the evidence to record."""
-    if submitter is None:
-        return Phase.ENDED, {}
+) -> Verdict:
+    """Return the verdict on a run."""
+    if submitter is None or not (end.exit or end.void):
+        return Verdict()
     machine, way = offer["lasting_id"], way_of(grant)
-    if end.lack:
-        return _verdict_on_void(end, submitter, machine, grant)
+    if end.void:
+        return _verdict_on_void(end.void, submitter, machine, grant)
     if submitter.is_pool:  # A warm worker cannot be run again as a check.
         if end.exit != ILLEGAL_INSTRUCTION or way is not Way.FULL:
-            return Phase.ENDED, {}
+            return Verdict()
         why = "the script's packages need a newer processor"
-        return Phase.RETURNED, Detail(void=why, why=why, blame=full_view_on(machine))
+        return Verdict(Evidence(void=why, blame=full_view_on(machine)), True)
     is_exempt = submitter.is_for_one_machine or machine == submitter.node
-    if not end.exit or is_exempt or not submitter.may_repeat or way is Way.LOCAL:
-        return Phase.ENDED, {}
+    if is_exempt or not submitter.may_repeat or way is Way.LOCAL:
+        return Verdict()
+    return Verdict(_suspicion(end, submitter, offer, way))
+
+
+def _suspicion(end: Ended, submitter: Submitter, offer: Offer, way: Way) -> Evidence:
+    machine = offer["lasting_id"]
     if end.exit == ILLEGAL_INSTRUCTION:
         blame = full_view_on(machine) if way is Way.FULL else machine
-        return Phase.ENDED, {"sign": "an older processor", "blame": blame}
+        return Evidence(sign="an older processor", blame=blame)
     if way is Way.FULL:
-        suspicion = Detail(sign=end.difference, blame=ELSEWHERE)
-        return Phase.ENDED, suspicion if end.difference else {}
+        return Evidence(sign=end.difference, blame=end.difference and ELSEWHERE)
     if end.took <= QUICK_S and offer["system"] != submitter.system:
-        return Phase.ENDED, {"sign": offer["system"], "blame": offer["system"]}
+        return Evidence(sign=offer["system"], blame=offer["system"])
     if end.took <= QUICK_S and end.difference:
-        return Phase.ENDED, {"sign": end.difference, "blame": machine}
-    return Phase.ENDED, {}
+        return Evidence(sign=end.difference, blame=machine)
+    return NO_EVIDENCE
 
 
 def _verdict_on_void(
-    end: Ended, submitter: Submitter, machine: str, grant: Detail
-) -> tuple[Phase, Detail]:
-    kind, why = end.lack_kind, end.lack
-    if kind is Lack.VERSION:
-        return Phase.ENDED, Detail(void=why, cause=why)
+    void: Void, submitter: Submitter, machine: str, grant: Detail
+) -> Verdict:
+    kind, what = void
     if kind in (Lack.PROGRAM, Lack.PATH):
-        evidence = Detail(lack=end.lack, blame=machine)
+        evidence = Evidence(lack=what, blame=machine)
         if submitter.may_repeat or kind is Lack.PATH:
-            evidence["why"] = f"it lacks {end.lack}"
-            return Phase.RETURNED, evidence
-        evidence.update({"exit": NOT_FOUND, "cause": f"the machine lacks {end.lack}"})
-        return Phase.ENDED, evidence
-    evidence = Detail()
+            return Verdict(evidence, True)
+        return Verdict(evidence, False, f"the machine lacks {what}", NOT_FOUND)
+    evidence = Evidence(void=what)
     if kind is Lack.FILE:
-        why, evidence["missed"] = f"it needs {end.lack}, which was not sent", end.lack
+        evidence = Evidence(void=f"it needs {what}, which was not sent", missed=what)
     elif kind in (Lack.CALLER, Lack.CALLERS_FILE, Lack.CALLERS_PROGRAM):
-        evidence = _evidence_of_absence(kind, grant)
+        evidence = _evidence_of_absence(void, grant)
     elif kind is Lack.HOME and machine != submitter.node:
-        evidence["blame"] = ELSEWHERE
+        evidence = Evidence(void=what, blame=ELSEWHERE)
     elif kind is Lack.NO_VIEW and way_of(grant) is not Way.LOCAL:
-        evidence["blame"] = views_on(machine)
+        evidence = Evidence(void=what, blame=views_on(machine))
     elif kind in (Lack.HOME, Lack.NO_VIEW):
-        evidence["blame"] = ANY_VIEW
-    if not submitter.may_repeat:
-        return Phase.ENDED, {"void": why, "cause": why}
-    evidence.update({"void": why, "why": why})
-    return Phase.RETURNED, evidence
+        evidence = Evidence(void=what, blame=ANY_VIEW)
+    if kind is Lack.VERSION or not submitter.may_repeat:
+        return Verdict(Evidence(void=evidence.void), False, evidence.void)
+    return Verdict(evidence, True)
 
 
-def _evidence_of_absence(kind: Lack, grant: Detail) -> Detail:
+def _evidence_of_absence(void: Void, grant: Detail) -> Evidence:
     """Only a run that began without the caller is sure to have had the last trace."""
-    evidence = Detail()
-    if "trace" in grant and "caller" not in grant:
-        evidence["beyond"] = True
-    if kind is Lack.CALLERS_FILE:
-        evidence["awaits"] = FILES
-    elif kind is Lack.CALLERS_PROGRAM and "trace" in grant:
-        evidence["awaits"] = PROGRAMS
-    return evidence
+    has_trace, awaits = "trace" in grant, ""
+    if void.kind is Lack.CALLERS_FILE:
+        awaits = FILES
+    elif void.kind is Lack.CALLERS_PROGRAM and has_trace:
+        awaits = PROGRAMS
+    is_beyond = has_trace and "caller" not in grant
+    return Evidence(void=void.what, beyond=is_beyond, awaits=awaits)
 
 
 class Finding(NamedTuple):
@@ -171,9 +180,9 @@ class Findings:
         self.has_own_failure |= has_failed and bool(suspects)
         is_cleared = record.state is State.DONE and not (has_failed or record.upheld)
         for run in record.runs.values():
-            is_void = "blame" in run.detail and "sign" not in run.detail
+            is_void = run.evidence.blame and not run.evidence.sign
             if is_void or (is_cleared and run.is_suspect):
-                self.avoided.setdefault(run.detail.get("blame", ""), _finding(run))
+                self.avoided.setdefault(run.evidence.blame, _finding(run))
         self.witnesses.add(record.key)
         self.unchecked[record.key] = record
 
@@ -191,7 +200,7 @@ class Findings:
     def _open_blames(self, record: Record) -> set[str]:
         if record.upheld or record.state not in UNFINISHED:
             return set()
-        blames = {run.detail.get("blame", "") for run in _suspects(record)}
+        blames = {run.evidence.blame for run in _suspects(record)}
         return blames - self.avoided.keys()
 
 
@@ -211,7 +220,7 @@ class Verdicts:
         """Follow one change of the queue."""
         if record.needs.submitter is None:
             return
-        if not any("blame" in run.detail for run in record.runs.values()):
+        if not any(run.evidence.blame for run in record.runs.values()):
             return
         findings = self._jobs.setdefault(_job_of(record), Findings())
         before, affected = findings.standing, list(findings.unchecked)
@@ -238,13 +247,13 @@ class Verdicts:
     def standing(self, record: Record) -> Standing:
         """Return what its runs and the findings of its job mean for a waiting task."""
         standing = self._standing_in_job(record)
-        for run in record.runs.values():
-            if "missed" in run.detail:
+        for evidence in (run.evidence for run in record.runs.values()):
+            if evidence.missed:
                 standing = standing._replace(has_missed=True)
-            if "beyond" in run.detail:
+            if evidence.beyond:
                 standing = standing._replace(is_beyond_trace=True)
-            if "awaits" in run.detail:
-                awaits = standing.awaits | {run.detail["awaits"]}
+            if evidence.awaits:
+                awaits = standing.awaits | {evidence.awaits}
                 standing = standing._replace(awaits=awaits)
         return standing._replace(is_released=True) if record.released else standing
 
@@ -254,7 +263,7 @@ class Verdicts:
             return UNRESTRICTED
         if record.key not in findings.unchecked:
             return findings.standing
-        blames = frozenset(run.detail.get("blame", "") for run in _suspects(record))
+        blames = frozenset(run.evidence.blame for run in _suspects(record))
         check = Checking.DUE if record.key == findings.checked else Checking.AWAITED
         views = findings.standing.avoided & {ANY_VIEW}
         return Standing(views, blames & {ELSEWHERE}, check)
@@ -279,7 +288,7 @@ def _is_plain_failure(run: Run) -> bool:
 
 
 def _finding(run: Run) -> Finding:
-    detail = run.detail
+    detail, evidence = run.detail, run.evidence
     cause = detail.get("cause") or f"exit {detail.get('exit')}"
-    lack, sign = detail.get("lack", ""), detail.get("sign", "")
-    return Finding(detail.get("node", ""), lack, detail.get("void", ""), sign, cause)
+    lack, void, sign = evidence.lack, evidence.void, evidence.sign
+    return Finding(detail.get("node", ""), lack, void, sign, cause)

@@ -17,6 +17,9 @@ D4   A grant is handed back if its term is old, if the task runs elsewhere, or i
      core is free: its leader did not know what this node knows.
 D13  RETURNED and ENDED are written when the run is gone, not when it is told to stop.
 
+The runs of a range (scheduling/ranges.py) take the room of one. The sandbox gives each
+its turn. One that was declared LOST is not refuted, since it may never have started.
+
 A second copy (--race) and its original are *rivals*, and not duplicates. The original
 is stopped when the copy has succeeded, and the copy when the original has ended. A run
 that fails while its rival may still succeed is handed back, so only the last one fails.
@@ -59,10 +62,11 @@ SUSPENDED = "this process was suspended for a while"
 STALE = "granted by a leader of an older term"
 ELSEWHERE = "granted by a leader that did not know of another run"
 NO_ROOM = "granted by a leader that did not know what runs there"
+RANGE_LOST = "its range was taken for lost"
 NO_FILE = "an input file has not arrived yet"
 
 # The fields of Ended that Detail omits.
-UNRECORDED = ("run", "lack", "lack_kind", "difference")
+UNRECORDED = ("run", "void", "difference")
 
 
 class Identity(NamedTuple):
@@ -108,6 +112,8 @@ class RunKeeper:
         self.given_tags = clipped(me.tags)  # all but its architecture
         self.offer = _first_offer(me, self.given_tags)
         self.mine: dict[str, str] = {}  # what runs here: run key -> task key
+        self.ranges: dict[str, set[str]] = {}  # the same runs, by their range's first
+        self._range_of: dict[str, str] = {}
         self.killed: dict[str, str] = {}  # runs that are being stopped -> why
         self.term = 0  # grants of lower terms are stale
         self.is_stopping = False
@@ -168,15 +174,17 @@ class RunKeeper:
         for digest in self.files.intersection(self._lacked):
             self.stop_awaiting(digest)
         keys, self.changed = sorted(self.changed), set()
+        gone = {key for key in keys if key not in records}
         for record in filter(None, map(records.get, keys)):
             for run_key, run in sorted(record.runs.items()):
                 if run_key in self.mine:
                     self._look_at_own(record, run_key)
                 elif run.worker == self.writer and run.phase is Phase.GRANTED:
                     self._look_at_grant(record, run_key)
-        for run_key, key in self.mine.items():
-            if key not in records:
-                self.kill(run_key, SUPERFLUOUS, KILL_GRACE_S)
+        for run_key in (
+            [k for k, key in self.mine.items() if key in gone] if gone else ()
+        ):
+            self.kill(run_key, SUPERFLUOUS, KILL_GRACE_S)
         self.hindrance = HANDED_BACK if self.is_stopping else ""
 
     def stop_awaiting(self, digest: str) -> None:
@@ -186,9 +194,11 @@ class RunKeeper:
             self._owner.turn_by(self._owner.now)
 
     def _look_at_own(self, record: Record, run_key: str) -> None:
-        if record.runs[run_key].phase is Phase.LOST:
+        run = record.runs[run_key]
+        is_given_up = run.phase is Phase.LOST and run.is_in_range
+        if run.phase is Phase.LOST and not is_given_up:
             self._advance(record.key, run_key, Phase.STARTED)
-        why = unwanted(record, run_key)
+        why = unwanted(record, run_key) or (RANGE_LOST if is_given_up else "")
         others = _duplicates(record, run_key)
         started = (key for key in others if record.runs[key].phase is Phase.STARTED)
         if any(run_order(key) < run_order(run_key) for key in started):
@@ -203,7 +213,7 @@ class RunKeeper:
             why = STALE
         elif _runs_elsewhere(record, run_key):
             why = ELSEWHERE
-        elif not self._has_room(record):
+        elif not (record.range_of(run_key) in self.ranges or self._has_room(record)):
             why = NO_ROOM
         else:
             why = self.hindrance or self.offer["stuck"] or self.offer["paused"]
@@ -219,6 +229,8 @@ class RunKeeper:
             self.changed.add(record.key)
         else:
             self.mine[run_key] = record.key
+            first = self._range_of[run_key] = record.range_of(run_key)
+            self.ranges.setdefault(first, set()).add(run_key)
             units = self._take_units(record, run_key)
             self._owner.emit(Start(run_key, record, attempt, units))
 
@@ -234,7 +246,8 @@ class RunKeeper:
         submitter = record.needs.submitter
         if not (submitter and submitter.may_repeat and record.needs.has_workspace):
             return False
-        return len(record.runs) == 1 and record.label in self._proven_jobs
+        tried = sum([not run.is_unstarted for run in record.runs.values()])
+        return tried == 1 and record.label in self._proven_jobs
 
     def _free_units(self, name: str) -> list[int]:
         indices = range(self.offer["resources"].get(name, 0))
@@ -260,7 +273,8 @@ class RunKeeper:
         return bool(late)
 
     def _has_room(self, record: Record) -> bool:
-        records, keys = self._queue.records, self.mine.values()
+        records = self._queue.records
+        keys = [self.mine[next(iter(runs))] for runs in self.ranges.values()]
         running = [records[key] for key in keys if key in records]
         if len(running) < len(keys):
             return False  # A purged task is still stopping, and its size is unknown.
@@ -301,11 +315,26 @@ class RunKeeper:
         """Learn that a run cannot start here, for want of conditions, room or files."""
         self.check_at = 0.0
         why = self.killed.pop(run_key, why)
-        self._advance(self.mine.pop(run_key), run_key, Phase.RETURNED, why=why)
+        self._advance(self._let_go(run_key), run_key, Phase.RETURNED, why=why)
+
+    def on_unstarted(self, run_key: str) -> None:
+        """Learn that a range has ended before the turn of one of its runs."""
+        if run_key in self.killed:
+            self.on_refused(run_key, "")
+        else:
+            self._advance(self._let_go(run_key), run_key, Phase.RETURNED)
+
+    def _let_go(self, run_key: str) -> str:
+        """Forget one of our runs; return the key of its task."""
+        first = self._range_of.pop(run_key)
+        self.ranges[first].remove(run_key)
+        if not self.ranges[first]:
+            del self.ranges[first]
+        return self.mine.pop(run_key)
 
     def on_ended(self, end: Ended) -> None:
         """Learn that a run is over: ENDED, or RETURNED if it is void or was stopped."""
-        key = self.mine.pop(end.run)
+        key = self._let_go(end.run)
         record = self._queue.records.get(key)
         freed = max(record.needs.memory, end.peak or 0) if record else MUCH_MEMORY
         if self._checked or freed >= MUCH_MEMORY:
@@ -314,20 +343,23 @@ class RunKeeper:
         submitter = record.needs.submitter if record and why != DELETED else None
         run = record.runs.get(end.run) if record else None
         grant = run.detail if run else Detail()
-        phase, evidence = verdict_on(end, submitter, self.offer, grant)
+        verdict = verdict_on(end, submitter, self.offer, grant)
+        evidence = verdict.evidence.stored()
         has_succeeded = end.exit == 0 and not end.cause  # before TERM reached it
-        if phase is Phase.RETURNED:
-            self._advance(key, end.run, phase, **evidence)
-        elif why and why != DELETED and not (has_succeeded or end.lack):
+        if verdict.is_repeated:
+            why = verdict.evidence.reason
+            self._advance(key, end.run, Phase.RETURNED, why=why, **evidence)
+        elif why and why != DELETED and not (has_succeeded or end.void):
             self._advance(key, end.run, Phase.RETURNED, why=why)
         elif record and run and not has_succeeded and _defers(record, end.run):
-            how = evidence.get("cause") or end.cause or f"exit {end.exit}"
+            how = verdict.cause or end.cause or f"exit {end.exit}"
             why = why or f"it failed ({how}) while another copy ran"
             self._advance(key, end.run, Phase.RETURNED, why=why)
         elif record and not why and _deserves_more_memory(record, end):
             why, peak = "it ran out of memory", end.peak or 0
-            evidence = Detail(why=why, void=why, oom=True, peak=peak)
-            self._advance(key, end.run, Phase.RETURNED, **evidence)
+            self._advance(
+                key, end.run, Phase.RETURNED, why=why, void=why, oom=True, peak=peak
+            )
         else:
             if (
                 has_succeeded
@@ -335,9 +367,11 @@ class RunKeeper:
                 and record.label not in ("", *self._proven_jobs)
             ):
                 self._proven_jobs.append(record.label)
-            fields = end._asdict().items()
+            if verdict.cause:
+                end = end._replace(cause=verdict.cause, exit=verdict.exit or end.exit)
+            fields = zip(end._fields, end)
             detail = {k: v for k, v in fields if v is not None and k not in UNRECORDED}
-            self._advance(key, end.run, Phase.ENDED, **{**detail, **evidence})
+            self._advance(key, end.run, Phase.ENDED, **detail, **evidence)
 
     def _advance(self, key: str, run_key: str, phase: Phase, **detail: object) -> None:
         """Record the next phase of one of our runs, unless its task is purged."""

@@ -54,6 +54,7 @@ DATA_TOOLS = _names(
 PRINTERS = _names("echo printf expr seq sleep true false : exit yes basename dirname")
 # A directory among their arguments must exist, but its contents do not matter.
 DIRECTORY_ONLY = _names("mkdir mktemp realpath readlink df")
+PLAIN_TOOLS = DATA_TOOLS | PRINTERS | DIRECTORY_ONLY
 # For them a lone dot is a character, a filter or a destination.
 DOT_IS_TEXT = PRINTERS | _names(
     "tr cut jq yq sed awk gawk mawk sort paste join cd pushd mv ln install read test ["

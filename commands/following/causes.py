@@ -13,7 +13,7 @@ from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.wording import counted, lacking, listed
 from records.ended import CauseKind, classify
-from records.record import Record, State
+from records.record import Record, State, evidence_in
 from records.submitter import Submitter
 from records.ways import way_of
 
@@ -50,7 +50,7 @@ async def _examples(call: Call, group: TaskList) -> list[Record]:
     largest = group[0]
     for record in group:
         detail = reasons.detail(record)
-        kinds.setdefault((detail.get("node"), "sign" in detail), record)
+        kinds.setdefault((detail.get("node"), bool(evidence_in(detail).sign)), record)
         largest = max(largest, record, key=_peak)
         await call.checkpoint()
     return [*kinds.values(), largest]
@@ -111,11 +111,11 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
     detail, submitter = reasons.detail(record), record.needs.submitter
     if record.state is not State.FAILED or submitter is None:
         return ""
-    if "lack" in detail:
+    if evidence_in(detail).lack:
         return (
             "Install it there, or drop --retries 0 so that another machine takes over"
         )
-    if "void" in detail and not submitter.may_repeat:
+    if evidence_in(detail).void and not submitter.may_repeat:
         return "Drop --retries 0, so that it can run again with what it lacked"
     findings = core.scheduler.verdicts.findings(record)
     if _has_no_machine(record):
@@ -127,7 +127,7 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
     if classify(reasons.cause(record)) is CauseKind.TIMED_OUT:
         return "Allow more with --timeout"
     is_unchecked = findings is None or not findings.has_own_failure
-    if is_unchecked and all("sign" in reasons.detail(each) for each in group):
+    if is_unchecked and all(reasons.evidence(each).sign for each in group):
         remedy = "To use only its programs: --programs mine"
         if way_of(detail).has_callers_programs:
             remedy = f"To run it there: --on {record.adder}"

@@ -61,7 +61,7 @@ class Idleness:
     def note(self, record: Record) -> None:
         """Take in the runs of a finished task that came to nothing."""
         for key, run in record.runs.items():
-            if key != record.telling_run() or not run.is_good:
+            if not (run.is_unstarted or (run.is_good and key == record.telling_run())):
                 self._of_runs[run.detail.get("node", "")] = _fate(record, run)
 
     def watch(self) -> None:
@@ -70,7 +70,9 @@ class Idleness:
         for name, excuse in self._current.items():
             self._seconds[name][excuse] += core.now - self._watched_at
         self._current, self._watched_at = {}, core.now
-        while len(waiting) > 1 and waiting[-1].state is not State.WAITING:
+        while len(waiting) > 1 and (
+            waiting[-1].state is not State.WAITING or waiting[-1].living()
+        ):
             waiting.pop()
         if waiting:
             self._examine(waiting[-1])
@@ -127,8 +129,8 @@ def _lacks(what: list[str]) -> Excuse:
 
 def _fate(record: Record, run: Run) -> Excuse:
     """Say why a run did not count."""
-    if "lack" in run.detail:
-        return _lacks([run.detail["lack"]])
+    if run.evidence.lack:
+        return _lacks([run.evidence.lack])
     if record.state is State.DELETED:
         return Excuse("was stopped", "stopped")
     if was_returned(run, CauseKind.TAKEN_BACK):

@@ -38,7 +38,16 @@ from conditions import Condition, ConditionKind
 from records.compat import NamedTuple
 from records.ended import CauseKind, classify
 from records.keys import run_order
-from records.record import UNFINISHED, Detail, Label, Phase, Record, State
+from records.record import (
+    UNFINISHED,
+    Detail,
+    Evidence,
+    Label,
+    Phase,
+    Record,
+    State,
+    evidence_in,
+)
 from records.submitter import DIRECTORY_NAME
 from records.units import format_duration, format_size
 from records.ways import way_of
@@ -154,10 +163,10 @@ def _repeats(record: Record) -> Iterator[str]:
     for key in sorted(record.runs, key=run_order):
         run = record.runs[key]
         node = run.detail.get("node", "")
-        if run.phase is Phase.RETURNED and "lack" in run.detail:
-            yield f"a run on {node} was void: that machine lacks {run.detail['lack']}"
-        elif run.phase is Phase.RETURNED and "void" in run.detail:
-            yield f"a run on {node} was void: {run.detail['void']}"
+        if run.phase is Phase.RETURNED and run.evidence.lack:
+            yield f"a run on {node} was void: that machine lacks {run.evidence.lack}"
+        elif run.phase is Phase.RETURNED and run.evidence.void:
+            yield f"a run on {node} was void: {run.evidence.void}"
         elif run.is_suspect:
             outcome = "does not count" if record.is_excused(run) else "counts"
             if record.is_excused(run) and record.state in UNFINISHED:
@@ -263,6 +272,11 @@ def report(call: Call, problems: list[str], state: str = "failed") -> int:
     return 1 if problems else 0
 
 
+def evidence(record: Record) -> Evidence:
+    """Return why the run that represents a task is void, or its failure suspect."""
+    return evidence_in(detail(record))
+
+
 def reason(core: Core, record: Record) -> str:
     """Say in a few words why a task is waiting, failed, or was not delivered."""
     if record.state is State.FAILED:
@@ -315,6 +329,10 @@ def shown_objection(core: Core, objection: str) -> str:
 
 
 def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
+    for run in record.runs.values():
+        if run.is_queued:
+            text = f"it starts on {run.detail.get('node')} in a moment"
+            yield Requirement("its turn", False, text, is_about_tasks=True)
     for condition in record.needs.conditions:
         check = _condition_check(core, record, condition)
         yield check._replace(is_about_tasks=not condition.kind.is_worker)

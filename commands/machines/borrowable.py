@@ -7,7 +7,7 @@ from collections import Counter
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Iterator
 
-from cluster.scheduling.capacity import Worker
+from cluster.scheduling.capacity import Runs, Worker
 from cluster.scheduling.eligibility import FIT, HISTORY
 from cluster.scheduling.lines import job_for_turns
 from cluster.scheduling.pairing import Pairing
@@ -102,7 +102,7 @@ def _future_pilot(core: Core, cores: int, memory: int, lease_s: int) -> Worker:
     facts["free_disk"], facts["lease"] = NUMBER_MAX, max(lease_s, 1)
     facts["holds"] = [each for each in core.scheduler.wanted if _may_hold(each)]
     facts["awaits"], facts["resources"] = [], {}
-    return Worker(BORROWED, {}, facts, BORROWED)
+    return Worker(BORROWED, Runs(), facts, BORROWED)
 
 
 def _give_software(pilot: Worker, scheduler: Scheduler, session: str) -> None:

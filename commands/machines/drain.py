@@ -55,7 +55,7 @@ async def _wait_until_idle(call: Call, node_id: str, timeout: float) -> int:
 
 def _count_runs(core: Core, node_id: str) -> int:
     if node_id == core.me.node_id:
-        return len(core.executor.mine)
+        return len(core.executor.ranges)
     worker = core.scheduler.workers.get(
         core.members.facts_of(node_id).get("writer", "")
     )

@@ -188,7 +188,7 @@ async def _report(call: Call, record: Record) -> bool:
     ending = printable(reasons.ending(record))
     if record.delivery_error:
         call.put("U", ending)
-    if record.state is State.FAILED and "void" in reasons.detail(record):
+    if record.state is State.FAILED and reasons.evidence(record).void:
         call.put("V", ending)
     call.put("K", f"{record.name} {record.state.value} {ending}")
     return True

@@ -136,10 +136,8 @@ def _status(
 
 def _void(record: Record) -> tuple[str, str] | None:
     for run in record.runs.values():
-        detail = run.detail
-        if "void" in detail or "lack" in detail:
-            why = detail.get("void") or f"it lacks {detail['lack']}"
-            return why, detail.get("missed", "")
+        if run.evidence.reason:
+            return run.evidence.reason, run.evidence.missed
     return None
 
 

@@ -54,6 +54,13 @@ class Called:
         self._is_redefined = "BASH_ENV" in variables
         for line in lines:
             self._read(line, line is lines[0] and line.is_complete)
+        is_understood = (
+            all(line.is_complete for line in lines) and not self._is_redefined
+        )
+        # Whether it runs no code: every program is one whose behaviour is known.
+        self.is_tools_only = is_understood and not (
+            self.may_run_files or self.names.keys() - known_programs.PLAIN_TOOLS
+        )
 
     def _read(self, line: syntax.Line, is_outermost: bool) -> None:
         is_reached = is_outermost and not line.has_branches

@@ -120,6 +120,7 @@ class Surveyor:
         self._called: set[str] = set()
         self._links: dict[str, str] = {}
         self._runs_files = self._interprets = False
+        self._is_tools_only = True
         self._calls_set_id = False  # which would not work in a view
 
     def survey(self, commands: Sequence[str], code: Code, stores: bool) -> Survey:
@@ -136,6 +137,7 @@ class Surveyor:
             self._add_build(name)
         builds = sorted(self._builds.items(), key=lambda each: _commonness(each[0]))
         loads_packages = self._runs_files or self._interprets or code.is_run
+        is_all_read = 0 < len(commands) <= COMMANDS_MAX
         home = self._environ.get("HOME", "")
         self._absent = dict(list(self._absent.items())[:REQUIREMENTS_MAX])
         referred = self._referred([*self._shell.referred, *code.variables])
@@ -150,6 +152,7 @@ class Surveyor:
             variables_read=_hash_of(referred) if referred else "",
             serves_views=not self._calls_set_id,
             usage=self._usage(commands[0], code) if commands else "",
+            is_tools_only=is_all_read and self._is_tools_only and not loads_packages,
         )
         data, too_large = self._variables_data(referred)
         contents = {CATALOG_NAME: self._listed.data, VARIABLES_NAME: data}
@@ -180,6 +183,7 @@ class Surveyor:
     def _read(self, called: Called, sets_locale: bool) -> None:
         self._called.update(called.names)
         self._runs_files |= called.may_run_files
+        self._is_tools_only &= called.is_tools_only
         for name, is_certain in called.names.items():
             self._interprets |= known_programs.program_of(name) in WITH_MODULES
             certainty = None if name in called.probed else is_certain
@@ -205,6 +209,7 @@ class Surveyor:
 
     def _add_named(self, name: str, certainty: bool | None, sets_locale: bool) -> None:
         if probing.is_function(name, self._environ):
+            self._is_tools_only = False
             return
         folders = self._environ.get("PATH", "").split(os.pathsep)
         if any(not folder.startswith("/") for folder in folders):

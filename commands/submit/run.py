@@ -83,7 +83,12 @@ def _end_run(call: Call, record: Record) -> None:
     """Say why and where a run was unsuccessful, unless its own message says all."""
     detail, advice = reasons.detail(record), causes.next_step(call.core, [record])
     has_message = detail.get("err", (0, ""))[0] and record.state is State.FAILED
-    if not has_message or advice or record.delivery_error or "void" in detail:
+    if (
+        not has_message
+        or advice
+        or record.delivery_error
+        or reasons.evidence(record).void
+    ):
         call.err(causes.describe(call.core, [record]))
         return
     is_remote = record.runs[record.telling_run() or ""].worker != own_writer(call)

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from typing import Callable, Sequence
 
 from node.loop import clock
@@ -32,14 +33,20 @@ SIGNALLED = 128  # plus the signal's number: a shell's exit code for a killed co
 class Execution:
     """A task's processes in a slot.
 
-    `on_gone` is called once, when none is left. `on_stopping` asks the supervisor to
-    call `press` until then.
+    `on_news` is called when none is left, and when a batch has come to its last task.
+    `on_stopping` asks the supervisor to call `press` until none is left.
+
+    In a batch, all of this is about the last task. Whatever is done to an earlier one
+    first makes it the last.
     """
 
     def __init__(
-        self, slot: Slot, on_gone: Callable[[], None], on_stopping: Callable[[], None]
+        self, slot: Slot, on_news: Callable[[], None], on_stopping: Callable[[], None]
     ) -> None:
         self.slot = slot
+        self.quick_ends = slot.quick_ends  # of the tasks before it
+        self.at = time.time()  # its start
+        self.pipes: list[int] | None = None  # of its output, if a batch has made them
         self.oom_kills = 0  # the kernel's count before this run
         self.refusal = ""  # why bash could not be started
         self.mount_error = ""  # why its view could not be entered
@@ -56,7 +63,7 @@ class Execution:
         self.paused_at: float | None = None
         self._started_at = clock()  # moves forward by the length of each pause
         self._ended_at: float | None = None
-        self._on_gone, self._on_stopping = on_gone, on_stopping
+        self._on_news, self._on_stopping = on_news, on_stopping
         self._parent_signal = 0
         self._has_parent = True
         self._terminate_at = 0.0
@@ -90,6 +97,11 @@ class Execution:
             self._finish()
         elif kind == "unmounted":
             self.mount_error = rest
+        elif kind == "watch":
+            self.at, started_at = map(float, rest.split())
+            self._started_at = min(started_at, self.paused_at or started_at)
+            self.pipes = self.slot.take_pipes()
+            self._on_news()
         elif kind == "signal":
             self.on_parent_signalled(int(rest))
         else:
@@ -144,7 +156,7 @@ class Execution:
     def _finish(self) -> None:
         self.is_gone = True
         self.slot.on_reply = None
-        self._on_gone()
+        self._on_news()
 
     def on_sample(self, processes: Sequence[Process], memory_bytes: int) -> None:
         """Record a measurement; the kernel's own peak covers one process only."""
@@ -157,6 +169,7 @@ class Execution:
 
     def stop(self, cause: str, grace_s: float) -> None:
         """Send TERM now, and KILL after the grace period. The first cause is kept."""
+        self.slot.cut()
         if self.exit is None:
             self.cause = self.cause or cause
         elif cause and self._spared and not self.exit:  # Its work is not done.
@@ -222,6 +235,7 @@ class Execution:
 
         Parents stop first and continue last, so that none sees a child stopped.
         """
+        self.slot.cut()
         self.paused_at = self.paused_at or clock()
         running = [process.pid for process in processes if not process.is_stopped]
         stopped = [pid for pid in running if send_signal(pid, signal.SIGSTOP)]

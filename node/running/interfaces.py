@@ -1,4 +1,4 @@
-"""What sandbox.py needs from whoever handles a task's files (node/workspace/)."""
+"""What sandbox.py needs from the way in which a run gets its files (node/runs/)."""
 
 from __future__ import annotations
 
@@ -6,12 +6,29 @@ import os
 from typing import Mapping, Sequence
 
 from records.compat import NamedTuple, Protocol
-from records.ended import Lack
+from records.ended import Lack, Void
 from records.needs import File
 from records.record import Record
 from records.ways import Way
 
 UNMOUNTED = "its view could not be mounted"
+
+
+class Granted(NamedTuple):
+    """A run that this node is to carry out."""
+
+    key: str
+    record: Record
+
+
+class Undoing(NamedTuple):
+    """How a slot takes a task's writes out of a view; see node/view/undoing.py."""
+
+    source: str  # of that module
+    upper: str
+    lowers: list[str]  # the highest first
+    outside: str  # the upper layer of a full view's root, or ''
+    denials: str  # a file that grows whenever the server denies something
 
 
 class ViewEntry(NamedTuple):
@@ -22,15 +39,16 @@ class ViewEntry(NamedTuple):
     scratch: str  # the directory in which the steps begin
     steps: list[list[str]]
     way: Way
+    undoing: Undoing | None = None  # if further tasks follow
 
 
 class Witness(Protocol):
-    """Learns what a run has lacked, and stops it."""
+    """Learns what the last run of a batch has lacked, and stops it."""
 
-    lack: str
+    void: Void | None
     parent_pid: int  # of the process that starts its bash
 
-    def note(self, lack: str, kind: Lack = Lack.PROGRAM) -> None:
+    def note(self, what: str, kind: Lack = Lack.PROGRAM) -> None:
         """Record a lack, unless there is none or this is not the first."""
 
 
@@ -45,28 +63,43 @@ class Prepared(NamedTuple):
     executables: Mapping[str, str] = {}  # what it may run or load, with digests
     view: ViewEntry | None = None
     workspace: str = ""  # in a view: where the node sees the files of `directory`
+    followers: Sequence[str] = ()  # the commands of the next runs, to start likewise
+
+
+class Finished(NamedTuple):
+    """A run whose processes are gone."""
+
+    key: str
+    record: Record
+    has_succeeded: bool
+    errors: str  # from its stderr
+    at: float  # its start, by the wall clock
+    took_s: float
+    is_wanted: bool  # Its results count, unless it turns out to be void.
+    notes: Sequence[str] = ()  # for the user, to go with its results
+    is_last: bool = True  # of its batch; its writes are still where it made them
+    folder: str = ""  # otherwise: where they are in the scratch directory, if any
 
 
 class Collected(NamedTuple):
-    """The files that a run has left. Contents are given by size and digest."""
+    """What a run has left and shown. Contents are given by size and digest."""
 
     left: tuple[int, str] | None = None  # the result manifest
     large: Sequence[File] = ()  # the contents that it refers to
     small: Mapping[str, bytes] = {}  # by digest; these travel like small outputs
     failure: str = ""  # why results could not be kept: the task fails, and is not rerun
+    void: Void | None = None
+    difference: str = ""  # a sign that its view made it fail
+    waited_s: float = 0.0  # for the caller's files, at most
+    is_untraced: bool = False  # see Detail
+    is_covered: bool = False  # likewise
 
 
-class RunWorkspace(Protocol):
-    """The files of one run. Either `collect` or `discard` is called, once."""
-
-    # These are known after `settle`.
-    difference: str  # a sign that its view made it fail
-    waited_s: float  # for the caller's files, at most
-    is_untraced: bool  # see Detail
-    is_covered: bool  # likewise
+class RunWay(Protocol):
+    """The files of one batch: a run, and the `followers` that `prepare` names."""
 
     async def prepare(self) -> Prepared:
-        """Put the inputs in place. OSError and ValueError refuse the run.
+        """Put the inputs in place. OSError and ValueError refuse the first run.
 
         It may be interrupted with a ValueError where it waits.
         """
@@ -77,24 +110,21 @@ class RunWorkspace(Protocol):
     def drain(self) -> None:
         """Tell its witness about all files that the run has lacked so far."""
 
-    async def settle(self, has_succeeded: bool, errors: str) -> None:
-        """Finish that, once its processes are gone. `errors` is its stderr."""
+    async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
+        """Keep the wanted results of some runs; after the last, remove what was placed.
 
-    async def collect(self, wanted: bool, notes: Sequence[str]) -> Collected:
-        """Keep wanted results, with notes for the user; then remove what was placed.
-
-        Every process of the run is gone. After an exception the task is requeued.
+        After an exception their tasks are requeued.
         """
 
     def discard(self) -> None:
-        """Stop preparing, and remove what was placed: the run never started."""
+        """Stop preparing, and remove what was placed: there will be no last run."""
 
 
 class Workspaces(Protocol):
     """The files of all runs of a node."""
 
-    def open(self, run_key: str, record: Record, witness: Witness) -> RunWorkspace:
-        """Return the workspace of a new run, without touching a disk."""
+    def open(self, runs: Sequence[Granted], witness: Witness) -> RunWay:
+        """Return the way for the first of some runs, without touching a disk."""
 
     def has_file(self, name: str) -> bool:
         """In a thread: decide the condition worker:has_file."""

@@ -6,6 +6,7 @@ A thread writes larger ones to a file, which the store adopts when the run ends.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import re
@@ -144,6 +145,14 @@ class OutputCapture:
         finally:
             for fd in writing_ends:
                 os.close(fd)
+
+    def adopt(self, pipes: list[int]) -> None:
+        """Read from pipes that a batch has made, for stdout and for stderr."""
+        for fd, output in zip(pipes, (self.out, self.errors)):
+            os.set_blocking(fd, False)
+            self.pipes[fd] = output
+        if len(pipes) < 2:
+            self.error = OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
     async def read(self) -> int:
         """Take everything that is in the pipes now; return how many bytes that was."""

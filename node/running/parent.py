@@ -17,12 +17,23 @@ with the descriptors for the task's stdout and stderr. Replies are lines:
     exited STATUS CPU PEAK  bash has ended; STATUS is its wait status
     gone CPU PEAK           so has everything that it started (only from a reaper)
 
+A *batch* is several tasks in one view, one after the other. Its request comes with a
+*leash* instead of outputs: a pipe that the node closes to let no further task start.
+
+    quick STATUS CPU PEAK AT TOOK FOLDER OUT ERR    a task has ended without incident
+    watch AT CLOCK          this is the last task; the pipes of its output are attached
+
+After `watch`, it is reported like a single task. Anything unusual makes a task the
+last: a signal, much output, a process that it leaves, a denial by the view's server, or
+a write that cannot be undone. So only the node has rules for such cases.
+
 A reaper (PR_SET_CHILD_SUBREAPER) adopts orphans, so everything that a task starts stays
 below this process. When the socket closes, all of that is killed.
 """
 
 from __future__ import annotations
 
+import fcntl
 import marshal
 import os
 import resource
@@ -31,6 +42,7 @@ import signal
 import socket
 import struct
 import sys
+import termios
 import time
 
 TYPE_CHECKING = False  # typing would slow the start
@@ -45,9 +57,22 @@ if TYPE_CHECKING:
             scratch: str,
             steps: list[list[str]],
             directory: str,
-            spawn: Callable[[str], int],
-        ) -> int: ...
+            spawn: Callable[[str], None],
+        ) -> None: ...
         def leave(self) -> None: ...
+
+    class ViewCleaner(Protocol):
+        """The class Cleaner of node/view/undoing.py."""
+
+        def begin(self) -> None: ...
+
+        def undo(self, folder: str) -> bool | None: ...
+
+        def close(self) -> None: ...
+
+    Environ = dict[bytes, bytes]  # novm
+    View = tuple[str, int, str, list[list[str]]]  # novm
+    Tasks = list[tuple[bytes, Environ]]  # novm
 
 
 LENGTH = struct.Struct("I")
@@ -57,6 +82,10 @@ ARGUMENT_BYTES_MAX = (128 << 10) - 1  # Linux's limit for one argument
 PR_SET_CHILD_SUBREAPER = 36
 RLIMIT_LOCKS = 10  # carries the mark; see processes.py
 UNMOUNTED_STATUS = 126 << 8  # as if bash had found a command that it cannot execute
+FAILED_STATUS_MAX = 127 << 8  # A shell reports a signal by a higher exit code.
+CLOCK_BOOTTIME = 7  # as in node/loop.py
+FULL_LOOK_S = 0.02  # between two looks at whether a task of a batch has filled a pipe
+QUICK_BYTES_MAX, BATCH_BYTES_MAX = 64 << 10, 1 << 20  # of one output, and of all
 OOM_SCORE = "500"  # of 1000: the kernel kills tasks before their node
 RESERVED_PROCESSES = 256  # of the user's limit, for the node and for logins
 
@@ -172,6 +201,10 @@ def _arguments(command: bytes) -> list[bytes]:
     return [b"bash", b"-c", b'eval "set --; %s"' % joined, b"bash", *parts]
 
 
+def _bytes_in(pipe: int) -> int:
+    return int.from_bytes(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)), sys.byteorder)
+
+
 def children() -> list[int]:
     """Return the children of this process."""
     pids = []
@@ -196,6 +229,9 @@ class Parent:
         self._signals = catch_signals()
         self._shell = 0  # the pid of the task's bash, until that has ended
         self._guest: ViewGuest | None = None  # from its first task in a view on
+        self._make_cleaner: Callable[..., ViewCleaner] | None = None
+        self._status: int | None = None  # of the bash, until that is reported
+        self._noted: list[int] = []  # signals, likewise
         self._cpu_s, self._peak_bytes = 0.0, 0
 
     def serve(self) -> None:
@@ -233,9 +269,8 @@ class Parent:
     def _start(self) -> bool:
         """Wait for a request and start its bash; return whether that worked."""
         request, fds = self._receive()
-        command, directory, stdin, variables, umask, view = marshal.loads(request)
+        tasks, directory, stdin, variables, umask, view, batch = marshal.loads(request)
         os.umask(self._umask if umask is None else umask)
-        self._cpu_s, self._peak_bytes = 0.0, 0
         self._received_signals()  # Earlier ones are not this task's doing.
         soft, hard = resource.getrlimit(RLIMIT_LOCKS)
         try:
@@ -246,37 +281,52 @@ class Parent:
             environ = {**self._environ, **variables}
             for name in [name for name in variables if variables[name] is None]:
                 del environ[name]
-            argv = _arguments(command)
             if view:
-                self._start_in_view(argv, environ, fds, directory, view)
+                self._start_in_view(tasks, environ, fds, directory, view, batch)
             else:
-                self._shell = spawn(self._bash, argv, environ, fds)
+                self._spawn(tasks[0], environ, fds)
         except (OSError, ValueError) as error:
+            self._abandon()
             self._reply(["refused " + " ".join(str(error).splitlines())])
         finally:
             resource.setrlimit(RLIMIT_LOCKS, (soft, hard))
             os.chdir("/")  # An idle process must not keep a disk from being unmounted.
             for fd in fds:
                 os.close(fd)
-        return self._shell != 0
+        return self._shell != 0 or self._status is not None
+
+    def _spawn(
+        self, task: tuple[bytes, Environ], environ: Environ, fds: list[int]
+    ) -> None:
+        self._cpu_s, self._peak_bytes, self._status = 0.0, 0, None
+        argv = _arguments(task[0])
+        environ.update(task[1])
+        try:
+            self._shell = spawn(self._bash, argv, environ, fds)
+        except (FileNotFoundError, NotADirectoryError):
+            if self._guest is None:
+                raise
+            self._shell = spawn("/bin/bash", argv, environ, fds)  # on the caller's
 
     def _start_in_view(
         self,
-        argv: list[bytes],
-        environ: dict[bytes, bytes],
+        tasks: Tasks,
+        environ: Environ,
         fds: list[int],
         directory: str,
-        view: tuple[str, int, str, list[list[str]]],
+        view: View,
+        batch: tuple[object, ...] | None,
     ) -> None:
         """Start bash in a view, or report that the view cannot be entered."""
         source, server, scratch, steps = view
+        cleaner: ViewCleaner | None = None
 
-        def spawn_bash(root: str) -> int:
+        def start(root: str) -> None:
             environ[b"LEORONIC_VIEW_ROOT"] = root.encode()
-            try:
-                return spawn(self._bash, argv, environ, fds)
-            except (FileNotFoundError, NotADirectoryError):  # on the caller's machine
-                return spawn("/bin/bash", argv, environ, fds)
+            if batch is None or cleaner is None:
+                self._spawn(tasks[0], environ, fds)
+            else:
+                self._take_turns(tasks, environ, fds, cleaner, not batch[0])
 
         try:
             if self._guest is None:
@@ -285,35 +335,113 @@ class Parent:
                 entering: dict[str, Callable[[int], ViewGuest]] = {}
                 exec(source, entering)
                 self._guest = entering["Guest"](server)
-            self._shell = self._guest.start(scratch, steps, directory, spawn_bash)
+            cleaner = self._cleaner_for(*batch[1:]) if batch else None
+            self._guest.start(scratch, steps, directory, start)
         except BlockingIOError:  # The user's processes are used up.
             raise
         except OSError as error:
+            self._abandon()
             why = "unmounted " + " ".join(str(error).split())
             self._reply([why, "exited %d 0 0" % UNMOUNTED_STATUS, "gone 0 0"])
+        finally:
+            if cleaner is not None:
+                cleaner.close()
+
+    def _cleaner_for(self, source: object, *paths: object) -> ViewCleaner:
+        if self._make_cleaner is None:
+            undoing: dict[str, Callable[..., ViewCleaner]] = {}
+            exec(str(source), undoing)
+            self._make_cleaner = undoing["Cleaner"]
+        return self._make_cleaner(*paths)
+
+    # --- batches ----------------------------------------------------------------------
+
+    def _take_turns(
+        self,
+        tasks: Tasks,
+        environ: Environ,
+        fds: list[int],
+        view: ViewCleaner,
+        is_apart: bool,
+    ) -> None:
+        """In the view: run tasks until one is the last, and hand that one over.
+
+        Unless `is_apart`, stderr goes into stdout.
+        """
+        view.begin()
+        (stdin, leash, _), printed = fds, 0
+        for number, task in enumerate(tasks):
+            pipes = [*os.pipe(), *os.pipe()]
+            readers, writers = pipes[::2], pipes[1::2]
+            try:
+                at, began = time.time(), time.clock_gettime(CLOCK_BOOTTIME)
+                self._spawn(task, environ, [stdin, writers[0], writers[is_apart]])
+                is_quick = number + 1 < len(tasks) and self._ends_well(leash, writers)
+                took_s = time.clock_gettime(CLOCK_BOOTTIME) - began
+                sizes = list(map(_bytes_in, readers)) if is_quick else [0]
+                printed += sum(sizes)
+                is_quick &= max(sizes) <= QUICK_BYTES_MAX and printed < BATCH_BYTES_MAX
+                has_written = view.undo(f"left-{number}") if is_quick else None
+                if has_written is None:
+                    rights = socket.SOL_SOCKET, socket.SCM_RIGHTS
+                    line = b"watch %r %r\n" % (at, began)
+                    self._node.sendmsg([line], [(*rights, DESCRIPTORS.pack(*readers))])
+                    return
+                out, err = (os.read(*each).hex() for each in zip(readers, sizes))
+            finally:
+                for fd in pipes:
+                    os.close(fd)
+            folder = f"left-{number}" if has_written else ""
+            usage = f"{self._status} {self._cpu_s:.3f} {self._peak_bytes}"
+            self._status = None
+            self._reply([f"quick {usage} {at!r} {took_s:.4f} {folder} {out} {err}"])
+
+    def _ends_well(self, leash: int, writers: list[int]) -> bool:
+        """Wait for a task of a batch to be gone, unless something unusual happens."""
+        while True:
+            ready = select.select([leash, self._signals], [], [], FULL_LOOK_S)[0]
+            if not ready and select.select([], writers, [], 0)[1] == writers:
+                continue
+            if ready != [self._signals]:
+                return False
+            has_children, status = self._look(), self._status
+            if self._noted or (status is not None and has_children):
+                return False
+            if status is not None:
+                is_plain = os.WIFEXITED(status) and status <= FAILED_STATUS_MAX
+                return is_plain and not select.select([leash], [], [], 0)[0]
+
+    # --- a task in progress -----------------------------------------------------------
 
     def _supervise(self) -> None:
         """Report on the task until this process has no child left."""
-        has_children = True
-        while has_children:
+        while True:
+            has_children = self._look()
+            if self._guest is not None and not has_children:
+                self._guest.leave()
+            lines = ["signal %d" % number for number in self._noted[:1]]
+            usage = "%.3f %d" % (self._cpu_s, self._peak_bytes)
+            if self._status is not None:
+                lines.append("exited %d %s" % (self._status, usage))
+            if self._is_reaper and not has_children:
+                lines.append("gone " + usage)
+            self._status, self._noted = None, []
+            self._reply(lines)
+            if not has_children:
+                return
             # The node sends nothing during a task, so readable means closed.
             node = self._node.fileno()
             if node in select.select([node, self._signals], [], [])[0]:
                 raise EOFError
-            signals = self._received_signals()
-            status, has_children = self._reap()
-            if status is not None:  # It may have sent one just before it ended.
-                signals += self._received_signals()
-                has_children = self._reap()[1]  # That read may have taken a SIGCHLD.
-            if self._guest is not None and not has_children:
-                self._guest.leave()
-            lines = ["signal %d" % n for n in signals if n not in HARMLESS][:1]
-            usage = "%.3f %d" % (self._cpu_s, self._peak_bytes)
-            if status is not None:
-                lines.append("exited %d %s" % (status, usage))
-            if self._is_reaper and not has_children:
-                lines.append("gone " + usage)
-            self._reply(lines)
+
+    def _look(self) -> bool:
+        """Note signals and the end of bash; return whether any child is left."""
+        signals, has_children = self._received_signals(), self._reap()
+        if self._status is not None:  # It may have sent one just before it ended.
+            signals += self._received_signals()
+            has_children = has_children and self._reap()  # That took any SIGCHLD.
+        self._noted += [number for number in signals if number not in HARMLESS]
+        return has_children
 
     def _received_signals(self) -> bytes:
         try:
@@ -321,25 +449,29 @@ class Parent:
         except BlockingIOError:
             return b""
 
-    def _reap(self) -> tuple[int | None, bool]:
-        """Reap children; return bash's status if it ended, and whether any are left."""
-        shell_status = None
+    def _reap(self) -> bool:
+        """Reap children, and return whether any are left."""
         while True:
             try:
                 pid, status, usage = os.wait4(-1, os.WNOHANG)
             except ChildProcessError:
-                return shell_status, False
+                return False
             if not pid:
-                return shell_status, True
+                return True
             self._cpu_s += usage.ru_utime + usage.ru_stime
             self._peak_bytes = max(self._peak_bytes, usage.ru_maxrss << 10)
             if pid == self._shell:
-                self._shell, shell_status = 0, status
+                self._shell, self._status = 0, status
+
+    def _abandon(self) -> None:
+        """Forget a task of a batch that cannot be reported."""
+        self._kill_everything()
+        self._shell, self._status, self._noted = 0, None, []
 
     def _kill_everything(self) -> None:
         """Kill the children, then the orphans that this leaves, and so on."""
         for _ in range(KILL_ATTEMPTS):
-            if not self._reap()[1]:
+            if not self._reap():
                 return
             for pid in children():
                 for target in (-pid, pid):  # its process group too, if it leads one

@@ -7,17 +7,18 @@ import os
 import socket
 import struct
 import sys
+from contextlib import suppress
 from typing import Callable, Mapping, Sequence
 
 from node.futures import LoopFuture
-from node.loop import Loop
+from node.loop import NO_NEWS, Loop
 from node.running import processes
 from node.running.interfaces import Prepared
 from records.compat import NamedTuple
 
 LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
 MARSHAL_VERSION = 4  # every Python since 3.4 reads it
-READ_BYTES = 4096
+READ_BYTES = 1 << 16
 CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()  # as in fsencode
 
 # The source arrives over the socket, so that a running node does not depend on its
@@ -37,6 +38,19 @@ class Inherited(NamedTuple):
     umask: int
 
 
+class QuickEnd(NamedTuple):
+    """A task of a batch that has ended without incident."""
+
+    exit: int
+    cpu_s: float
+    peak_bytes: int
+    at: float  # its start, by the wall clock
+    took_s: float
+    folder: str  # see Finished
+    out: bytes
+    err: bytes
+
+
 class Slot:
     """One parent process. Its replies go to `on_reply`, split into kind and rest."""
 
@@ -49,6 +63,9 @@ class Slot:
         self.is_open = True
         self.is_killed = False  # It may die at any moment, so it gets no more tasks.
         self.on_reply: Callable[[str, str], None] | None = None
+        self.quick_ends: list[QuickEnd] = []  # of the latest batch
+        self._leash = -1  # of that batch, until it is cut
+        self._pipes: list[int] = []  # that have arrived for a `watch`
         self._loop = loop
         self._received = self._unsent = b""
         self._socket, theirs = socket.socketpair()
@@ -70,22 +87,53 @@ class Slot:
         """Return whether it can start a task in this server's view; 0: in none."""
         return self.server in (0, server)
 
-    def launch(self, task: Prepared, outputs: Sequence[int]) -> None:
-        """Ask for a task to be started, with these descriptors as stdout and stderr."""
-        variables = {
-            name.encode(*CODEC): None if text is None else text.encode(*CODEC)
-            for name, text in task.variables.items()
-        }
-        fields = os.fsencode(task.command), task.directory, task.stdin, variables
-        view = None
+    def launch(
+        self,
+        task: Prepared,
+        own: Sequence[Mapping[str, str]],
+        outputs: Sequence[int],
+        is_merged: bool = False,
+    ) -> None:
+        """Ask for a task to be started, with these descriptors as stdout and stderr.
+
+        `own` has further variables: for the task, and for each of its followers.
+        """
+        commands = map(os.fsencode, (task.command, *task.followers))
+        tasks = list(zip(commands, map(_encoded, own)))
+        fields = tasks, task.directory, task.stdin, _encoded(task.variables), task.umask
+        view = batch = None
         if task.view is not None:
             view, self.server = task.view[:4], task.view.server
-        request = marshal.dumps((*fields, task.umask, view), MARSHAL_VERSION)
+            if task.followers:
+                batch = is_merged, *(task.view.undoing or ())
+        self.quick_ends = []
+        request = marshal.dumps((*fields, view, batch), MARSHAL_VERSION)
         request = LENGTH.pack(len(request)) + request
         rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, DESCRIPTORS.pack(*outputs)
         self._unsent = request[self._socket.sendmsg([request], [rights]) :]
         if self._unsent:
             self._loop.watch(self._socket.fileno(), self.receive, self._send_rest)
+
+    def launch_batch(
+        self, task: Prepared, own: Sequence[Mapping[str, str]], is_merged: bool
+    ) -> None:
+        """Ask for a task and its followers to be run, until `cut`."""
+        theirs, self._leash = os.pipe()
+        try:
+            self.launch(task, own, [theirs, theirs], is_merged)
+        finally:
+            os.close(theirs)
+
+    def cut(self) -> None:
+        """Make the batch's task in progress its last. It may just be a further one."""
+        if self._leash >= 0:
+            os.close(self._leash)
+        self._leash = -1
+
+    def take_pipes(self) -> list[int]:
+        """After `watch`: return the task's stdout and stderr, to be closed."""
+        pipes, self._pipes = self._pipes, []
+        return pipes
 
     def _send_rest(self) -> None:
         try:
@@ -97,26 +145,43 @@ class Slot:
         if not self._unsent:
             self._loop.watch(self._socket.fileno(), self.receive)
 
-    def receive(self) -> None:
+    def receive(self) -> object:
         """Handle the replies that have arrived."""
+        space = socket.CMSG_SPACE(DESCRIPTORS.size)
         try:
-            data = self._socket.recv(READ_BYTES)
+            data, rights, _, _ = self._socket.recvmsg(
+                READ_BYTES, space, socket.MSG_CMSG_CLOEXEC
+            )
         except BlockingIOError:
-            return
+            return NO_NEWS
         except OSError:
-            data = b""
+            data, rights = b"", []
+        for _, _, numbers in rights:
+            self._pipes += memoryview(numbers).cast("i")
         if not data:  # SIGCHLD tells how it ended.
-            return self.close()
+            self.close()
         *lines, self._received = (self._received + data).split(b"\n")
+        has_news = not data
         for line in lines:
-            self._dispatch(line.decode("utf-8", "replace"))
+            if line.startswith(b"quick "):
+                self.quick_ends.append(_quick_end(line.decode()))
+            else:
+                self._dispatch(line.decode("utf-8", "replace"))
+                has_news = True
+        return None if has_news else NO_NEWS
+
+    def drain(self) -> None:
+        """Handle the last replies of a process that has ended."""
+        with suppress(OSError):
+            while self.is_open and self._socket.recv(1, socket.MSG_PEEK):
+                self.receive()
 
     def _dispatch(self, line: str) -> None:
         kind, _, rest = line.partition(" ")
         if kind == "ready":
             self.is_reaper = rest == "1"
             self.ready.resolve(None)
-        elif kind not in ("refused", "unmounted", "signal", "exited", "gone"):
+        elif kind not in ("refused", "unmounted", "watch", "signal", "exited", "gone"):
             self._loop.log("the parent process of tasks said: " + line)
         elif self.on_reply is not None:
             self.on_reply(kind, rest)
@@ -127,3 +192,20 @@ class Slot:
             self.is_open = False
             self._loop.unwatch(self._socket.fileno())
             self._socket.close()
+            self.cut()
+            for fd in self.take_pipes():
+                os.close(fd)
+
+
+def _encoded(variables: Mapping[str, str | None]) -> dict[bytes, bytes | None]:
+    return {
+        name.encode(*CODEC): None if text is None else text.encode(*CODEC)
+        for name, text in variables.items()
+    }
+
+
+def _quick_end(line: str) -> QuickEnd:
+    _, status, cpu_s, peak, at, took_s, folder, out, err = line.split(" ")
+    figures = float(cpu_s), int(peak), float(at), float(took_s)
+    printed = bytes.fromhex(out), bytes.fromhex(err)
+    return QuickEnd(os.WEXITSTATUS(int(status)), *figures, folder, *printed)

@@ -101,13 +101,14 @@ class Supervisor:
         self._slots[slot.pid] = slot
         return slot
 
-    def execute(self, slot: Slot, on_gone: Callable[[], None]) -> Execution:
+    def execute(self, slot: Slot, on_news: Callable[[], None]) -> Execution:
         """Follow the task that has just been launched in a slot."""
-        execution = self._executions[slot] = Execution(slot, on_gone, self._press_soon)
+        execution = self._executions[slot] = Execution(slot, on_news, self._press_soon)
         return execution
 
     def release(self, slot: Slot) -> None:
         """Take a slot back once its task is gone, or was never launched."""
+        slot.cut()
         execution = self._executions.pop(slot, None)
         if execution is not None and not execution.is_gone:  # only after an error
             slot.close()
@@ -147,8 +148,7 @@ class Supervisor:
 
     def _on_ended(self, slot: Slot, status: int) -> None:
         del self._slots[slot.pid]
-        if slot.is_open:
-            slot.receive()  # its last replies
+        slot.drain()
         slot.close()
         slot.ready.fail(OSError("Python cannot be started for tasks; see the log"))
         execution = self._executions.get(slot)

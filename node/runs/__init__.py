@@ -1,1 +1,17 @@
-"""The ways in which a run gets its files."""
+"""A run on this machine. sandbox.py leads it through one sequence:
+
+    prepare   its *way* puts the inputs in place
+    start     a slot starts its bash; in a batch, several of them in turn
+    watch     its output is captured until all its processes are gone
+    collect   the way keeps what it has written, and says what it has lacked
+    judge     all of that becomes its end
+
+A way is a part that is passed in (`RunWay` in node/running/interfaces.py):
+
+    shared_way        a seven-field task, in the node's working directory
+    plain_way         a workspace with what was sent, and nothing else
+    placeholder_way   the same, with placeholders for the rest of the directory
+    view_way          a view
+
+batches.py has the state of runs, and judging.py the last two steps.
+"""

@@ -1,44 +1,50 @@
-"""A run in a view: its workspace is the upper layer over the caller's directory."""
+"""A batch of runs in a full view or a directory view.
+
+The workspace is the upper layer over the caller's directory. The inputs are in it, or
+else in layers beneath it (input_layers.py). Only with those can a batch have several
+runs, since the upper layer then has nothing but what one task has written.
+"""
 
 from __future__ import annotations
 
 import os
 import re
-import time
-from contextlib import suppress
-from typing import TYPE_CHECKING, Callable, Iterable
+from functools import partial
+from itertools import islice, takewhile
+from typing import Iterable, Mapping, Sequence
 
-from leoronic.inputs.handover import WAY_VARIABLE
 from node.contents.delivery_notes import listed
-from node.contents.filesystem import status_of
-from node.contents.manifest import Entry, Item, Kind
+from node.contents.filesystem import remove_tree, status_of
+from node.contents.manifest import Entry, InodeFate, Item, Kind
 from node.contents.repositories import root_of
-from node.futures import LoopFuture
-from node.running.interfaces import UNMOUNTED, Prepared, ViewEntry, Witness
-from node.runs.placeholder_way import Amendment, GuardedRun, KnownJob, RunHost
+from node.running.interfaces import (
+    Collected,
+    Finished,
+    Granted,
+    Prepared,
+    Undoing,
+    ViewEntry,
+    Witness,
+)
+from node.runs.input_layers import InputLayers, may_follow
+from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of
+from node.runs.view_visit import Account, Visit
 from node.view import lending, upper_layers
-from node.view.directory_index import Outer, ParentTask, Scope
+from node.view.directory_index import Scope
 from node.view.outside_files import OutsideFiles
-from node.view.packs.usages import Usage, usage_of
 from node.view.places import NODES_FOLDERS, is_within, is_within_any
 from node.view.upper_layers import DirectoryLayer
 from node.view.view_frames import Head
-from node.view.view_process import ENDED, ViewProcess
+from node.view.view_keeper import ViewKeeper
 from node.workspace.changes import Changes
 from node.workspace.earlier_results import ReceivedResults
-from node.workspace.layout import Layout
-from node.workspace.result_capture import ResultCapture
-from node.workspace.workspace_slots import WorkspaceSlot, WorkspaceSlots
-from records.checks import flag, mapping, real, sequence, string
-from records.compat import NamedTuple, Protocol
-from records.ended import Lack
-from records.needs import File
-from records.record import Content, Record
-from records.submitter import CATALOG_NAME, DIRECTORY_NAME
-from records.ways import Way, way_of
-
-if TYPE_CHECKING:
-    from node.view.packs.priming import Priming
+from node.workspace.layout import NO_RESULTS, Layout
+from node.workspace.run_directory import RunDirectory
+from node.workspace.workspace import WorkspaceDirectory
+from records.checks import mapping, sequence, string
+from records.ended import Lack, Void
+from records.record import Record
+from records.ways import Way
 
 DIRECTORY_SCRATCH = "directory", "work"
 ROOT_SCRATCH = "root", "root-work"
@@ -46,388 +52,312 @@ SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|
 OWNER_ERROR = re.compile(r"(?i)(?:owner|chown).*Invalid argument")  # of an unmapped id
 CROSS_DEVICE_ERROR = re.compile(r"(?i)cross-device link|EXDEV")
 
-with open(os.path.join(os.path.dirname(__file__), "../view/entering.py")) as _file:
-    ENTERING = _file.read()
+BATCH_GROWTH = 8
+TICK_S = 0.01  # The times of files may lag behind the clock by this much.
 
 
-class Admission(NamedTuple):
-    """A `begin` that was sent to a server. It serves one run after another."""
-
-    request: Head
-    answer: LoopFuture[Head]
-    denials: int  # how many the server had reported before
-    waited_s: float | None = None  # the server's count at the end of its last run
+def _source_of(name: str) -> str:
+    with open(os.path.join(os.path.dirname(lending.__file__), name)) as file:
+        return file.read()
 
 
-class Success(NamedTuple):
-    """A run that has needed more programs than the trace of its grant had."""
-
-    record: Record
-    run: str
-    trace: Content | None
-    has_data: bool  # that this trace lacks too
+ENTERING, UNDOING = _source_of("entering.py"), _source_of("undoing.py")
 
 
-class ViewHost(RunHost, Protocol):
-    """What a run in a view needs besides; see view_keeper.py."""
-
-    async def attach(self, run: ViewRun, job: KnownJob, way: Way) -> ViewProcess:
-        """Return the server for a job, and pass its denials on. Raises OSError."""
-
-    async def await_ready(self, server: ViewProcess) -> None:
-        """Wait until a server has mounted its view. Raises OSError."""
-
-    def admit(self, run: ViewRun, request: Head) -> Admission:
-        """Have the server begin an attached run."""
-
-    def detach(self, run: ViewRun, admission: Admission | None) -> None:
-        """Undo `attach` and `admit`."""
-
-    def prime(self, run: ViewRun, job: KnownJob, usage: Usage) -> Priming | None:
-        """Start getting an attached run's packs, unless its job has them."""
-
-    def watch(self, run: ViewRun, job: KnownJob, record: Record) -> None:
-        """Learn from an attached run at home, if it is one of its job's first."""
-
-    def trace(self, run: ViewRun, key: object, shown: str, success: Success) -> None:
-        """Start a trace for an attached run, if its job is worth one."""
-
-
-class ViewRun(GuardedRun):
-    """A run in a full view or a directory view."""
-
-    _inner = "/upper"  # The slot's folder also has what the overlays need.
+class ViewWay:
+    """The files of a run, and of those after it that can share its view."""
 
     def __init__(
-        self,
-        slots: WorkspaceSlots,
-        host: ViewHost,
-        run_key: str,
-        record: Record,
-        witness: Witness,
+        self, views: ViewKeeper, runs: Sequence[Granted], witness: Witness
     ) -> None:
-        super().__init__(slots, host, run_key, record, witness)
-        self.witness, self._views = witness, host
-        self._grant = record.runs[run_key].detail
-        self._way = way_of(self._grant)
-        self._kind = self._way.value
-        self._server: ViewProcess | None = None
-        self._admission: Admission | None = None  # while the server knows this run
-        self._scratch = self._lower = self._lower_root = ""
-        self._has_dropped = False
-        self._outside = OutsideFiles(self._files.contents)
-        self._began_ns = time.time_ns()
-        self._earlier: dict[str, Entry] = {}  # the results of earlier tasks
+        self._visit, self._witness = Visit(views, runs[0], witness), witness
+        self._runs, self._record, self._way = runs, runs[0].record, self._visit.way
+        self._directory = RunDirectory(views.slots, runs[0], self._way)
+        self._directory.takes_all_results = EARLIER_RESULTS in misses_of(self._record)
+        self._outside = OutsideFiles(views.slots.files.contents)
+        self._layers: InputLayers | None = None
+        self._earlier = NO_RESULTS.latest  # the results of earlier tasks
+        self._lowers: list[str] = []  # of the directory, the highest first
+        self._lower_root = ""
         self._staying: set[tuple[str, str, int]] = set()  # from `_looks`
-        is_served = self._way is Way.FULL and "caller" in self._grant
-        self._usage = usage_of(record) if is_served else None
-        self._shown = ""  # where the server shows the directory
-        self._fetched_s = 0.0  # in the waits that are over
-        self._awaits_packs = False
-        self._waits_since: float | None = None
+        self._has_dropped = False
+        self._collected = 0  # runs
+        self.fetching_s = self._visit.fetching_s
 
-    # --- before the run ---------------------------------------------------------------
+    # --- before the runs --------------------------------------------------------------
 
     async def prepare(self) -> Prepared:
         """Build the workspace, and have the server show the caller's files."""
-        job = await self._open_job()
-        server = self._server = await self._views.attach(self, job, self._way)
-        priming = self._views.prime(self, job, self._usage) if self._usage else None
-        # The server gets ready meanwhile, unless it must know of earlier results.
-        begun = None if self._record.needs.after else await self._begin(job)
-        task = await super().prepare()
-        assert self._slot is not None
-        begun = begun or await self._begin(job)
-        await self._views.await_ready(server)
-        answer = await begun.answer
-        if "error" in answer:
-            self._admission = None
-            self._witness.note(f"{UNMOUNTED}: {answer['error']}", Lack.NO_VIEW)
+        visit, directory = self._visit, self._directory
+        await visit.attach()
+        if not self._record.needs.after:  # The server gets ready meanwhile.
+            await visit.begin(self._earlier)
+        received = await directory.take(visit.job.index.scope.directory)
+        outside = await self._receive_outside(received)
+        lay_out = partial(self._lay_out, received)
+        await directory.fill(lay_out, self._build, received, outside)
+        if visit.admission is None:
+            await visit.begin(self._earlier)
+        lent = self._layers.lent if self._layers else directory.slot.workspace.lent
+        plan, task = await visit.enter(lent), directory.prepared()
+        if plan is None:
             return task
-        if priming is not None:
-            await self._await_packs(server, begun, priming)
-        elif self._way is Way.LOCAL and job.caller.is_here:
-            self._views.watch(self, job, self._record)
-        await self._announce_lent(server, begun, self._slot.workspace.lent)
-        self.waited_s = -(begun.waited_s or real(answer["waited"]))
-        staying = mapping(answer["staying"])
+        staying = mapping(plan["staying"])
         if staying:
-            self._staying = await self._slot.thread.submit(_looks, staying.items())
-        directory, machine = string(answer["directory"]), string(answer["machine"])
-        self._shown, through = directory, f"/proc/{server.pid}/root"
-        self._lower, self._lower_root = through + directory, through + machine
-        store = self._files.contents.folder
-        steps = lending.direct_steps(self._slot.workspace.lent, store, job.lent)
-        steps.append(["overlay", directory, task.directory, "work", "directory"])
+            self._staying = await directory.slot.thread.submit(_looks, staying.items())
+        return self._in_view(task, self._entry(plan, lent))
+
+    async def _receive_outside(
+        self, received: ReceivedResults | None
+    ) -> Iterable[Item]:
+        """Get what earlier tasks wrote outside the directory; return what to fetch."""
+        if received is None or not received.wrote_outside:
+            return ()
+        if self._way is not Way.FULL:
+            await await_outside(self._directory, received)
+            return ()
+        thread, scope = self._directory.slot.thread, self._visit.job.index.scope
+        layout = await thread.submit(self._outside.inherit, received.outside, scope)
+        self._directory.notes += layout.notes
+        return layout.items.values()
+
+    def _lay_out(self, received: ReceivedResults | None) -> Layout:
+        """In the thread: decide where the inputs go; return those of the workspace."""
+        job, directory, needs = self._visit.job, self._directory, self._record.needs
+        others = (run.record for run in islice(self._runs, 1, job.batch_length))
+        tasks = [self._record, *takewhile(partial(may_follow, self._record), others)]
+        if received is None:
+            self._layers = InputLayers.if_suitable(directory, job, self._way, tasks)
+        if self._layers is not None:
+            return Layout()
+        layout = directory.lay_out(received)
+        for path, _ in needs.submitter.links if needs.submitter else ():
+            layout.drop(path)  # The environment itself is there.
+        self._visit.is_unsent_result, self._earlier = layout.is_unsent, layout.earlier
+        if any(file.size >= lending.LENT_BYTES_MIN for file in needs.files):
+            lending.lend(layout, job.index, directory.files.contents, job.written)
+        return layout
+
+    def _build(self, layout: Layout) -> None:
+        directory, index = self._directory, self._visit.job.index
+        scratch, workspace = directory.slot.folder, directory.slot.workspace
+        is_full = self._way is Way.FULL
+        if directory.claim():
+            for name in DIRECTORY_SCRATCH + ROOT_SCRATCH * is_full:
+                os.mkdir(f"{scratch}/{name}")
+        if self._layers is not None:
+            self._layers.build()
+        directory.build(layout)
+        workspace.set_top_mode(index.mode | 0o700)
+        if is_full:
+            self._outside.build(f"{scratch}/outside", directory.is_cancelled)
+        if not self._earlier:
+            upper_layers.seal_complete(workspace.path, workspace.placed, index)
+
+    def _entry(self, plan: Head, lent: Mapping[str, Entry]) -> ViewEntry:
+        """Return the steps that mount the view."""
+        visit, slot = self._visit, self._directory.slot
+        shown, machine = string(plan["directory"]), string(plan["machine"])
+        through = f"/proc/{visit.server.pid}/root"
+        layers = self._layers.paths if self._layers else []
+        self._lowers, self._lower_root = [*layers, through + shown], through + machine
+        store, upper = self._directory.files.contents.folder, slot.workspace.path
+        steps = lending.direct_steps(lent, store, visit.job.lent)
+        steps.append(["overlay", shown, upper, "work", "directory", *layers])
         if machine:
             steps.append(["overlay", machine, "outside", "root-work", "root"])
-        if self._is_of_pool and self._way is Way.LOCAL:
-            steps += _direct_packages(job.index.scope)
+        if self._directory.is_of_pool and self._way is Way.LOCAL:
+            steps += _direct_packages(visit.job.index.scope)
         submitter = self._record.needs.submitter
         if submitter is not None and self._way is Way.DIRECTORY:  # the node's own venv
             steps += (
                 ["bind if there", to, f"directory/{at}"] for at, to in submitter.links
             )
-        steps += [
-            list(map(string, sequence(each))) for each in sequence(answer["steps"])
-        ]
-        scope = job.index.scope
-        is_callers = self._way.has_callers_programs
+        steps += [list(map(string, sequence(each))) for each in sequence(plan["steps"])]
+        outside, denials = "outside" * bool(machine), through + string(plan["denials"])
+        undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
+        return ViewEntry(
+            ENTERING, visit.server.pid, slot.folder, steps, self._way, undoing
+        )
+
+    def _in_view(self, task: Prepared, view: ViewEntry) -> Prepared:
+        scope, is_callers = self._visit.job.index.scope, self._way.has_callers_programs
         shown = scope.shown if is_callers else scope.directory
         variables = {**task.variables, "LEORONIC_WORKSPACE": shown, "PWD": shown}
         if is_callers:  # The directory is a mount, at which git would stop looking.
             variables.setdefault("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1")
-        if self._is_of_pool:
-            variables[WAY_VARIABLE] = self._way.value
+        # A change to what stays on this node could not be traced to one task.
+        followers = self._layers.tasks[1:] if self._layers and not self._staying else ()
         return task._replace(
             directory=scope.directory,
-            command=self._record.needs.typed or task.command,
+            command=_as_typed(self._record),
             variables=variables,
             executables={} if is_callers else task.executables,
-            view=ViewEntry(ENTERING, server.pid, self._scratch, steps, self._way),
+            view=view,
             workspace=task.directory,
+            followers=list(map(_as_typed, followers)),
         )
 
-    async def _begin(self, job: KnownJob) -> Admission:
-        index, contents = self._record.needs.file(DIRECTORY_NAME), self._files.contents
-        assert index is not None
-        trace, trace_path = self._grant.get("trace"), ""
-        if trace is not None and trace.digest not in contents.held:
-            if "caller" not in self._grant:
-                await self._views.find(File("", trace.digest, trace.size, 0), "")
-                contents.release([trace.digest])
-        if trace is not None and trace.digest in contents.held:
-            trace_path = contents.path(trace.digest)
-        if job.amendment.earlier is not self._earlier:
-            job.amendment = Amendment(self._earlier)
-        request = {
-            "do": "begin",
-            "job": f"{job.key} {self._kind} {job.amendment.key}",
-            "index": contents.path(index.digest),
-            "changes": job.amendment.rows,
-            "trace": trace_path,
-            "is_full": self._way is Way.FULL,
-            "is_local": job.is_local,
-        }
-        self._admission = self._views.admit(self, request)
-        return self._admission
-
-    async def _await_packs(
-        self, server: ViewProcess, begun: Admission, priming: Priming
-    ) -> None:
-        assert self._usage is not None
-        self._awaits_packs = True
-        self.on_waiting(True)
-        about = {"job": begun.request["job"], "usage": self._usage.key}
-        hints = {"folders": await priming.folders, "exact": priming.is_exact}
-        server.send({"do": "expect", **hints, **about})
-        await priming.done
-        self._awaits_packs = False
-        self.on_waiting(False)
-
-    async def _announce_lent(
-        self, server: ViewProcess, begun: Admission, lent: dict[str, Entry]
-    ) -> None:
-        if not lent:
-            return
-        files = {path: self._files.contents.path(e.digest) for path, e in lent.items()}
-        with suppress(OSError):  # The server has ended, which voids the run.
-            await server.ask({"do": "lend", "job": begun.request["job"], "at": files})
-
-    async def _receive_outside(self, received: ReceivedResults) -> Iterable[Item]:
-        if self._way is not Way.FULL:
-            return await super()._receive_outside(received)
-        assert self._slot is not None
-        inherit, scope = self._outside.inherit, self._job.index.scope
-        layout = await self._slot.thread.submit(inherit, received.outside, scope)
-        self._notes = [*self._notes, *layout.notes]
-        return layout.items.values()
-
-    def _complete(self, layout: Layout) -> None:
-        submitter = self._record.needs.submitter
-        if submitter is not None:
-            for path, _ in submitter.links:  # The environment itself is there.
-                layout.drop(path)
-        self._is_unsent_result, self._earlier = layout.is_unsent, layout.earlier
-        if any(f.size >= lending.LENT_BYTES_MIN for f in self._record.needs.files):
-            job = self._job
-            lending.lend(layout, job.index, self._files.contents, job.written)
-
-    def _build(self, slot: WorkspaceSlot, make_layout: Callable[[], Layout]) -> None:
-        workspace, is_new = slot.workspace, not slot.is_noted
-        self._scratch = scratch = slot.folder
-        super()._build(slot, make_layout)
-        workspace.set_top_mode(self._job.index.mode | 0o700)
-        is_full = self._way is Way.FULL
-        if is_new:
-            for name in DIRECTORY_SCRATCH + ROOT_SCRATCH * is_full:
-                os.mkdir(f"{scratch}/{name}")
-        if is_full:
-            self._outside.build(f"{scratch}/outside", self._is_cancelled)
-        if not self._earlier:
-            upper_layers.seal_complete(
-                workspace.path, workspace.placed, self._job.index
-            )
-
-    # --- during and after the run -----------------------------------------------------
-
-    def belongs_to(self, view_key: object) -> bool:
-        """Return whether the server knows this run's job by a key."""
-        admission = self._admission
-        return admission is not None and view_key == admission.request["job"]
-
-    def on_waiting(self, is_waiting: bool) -> None:
-        """Learn whether its job is waiting for the caller's files now."""
-        self._fetched_s = self.fetching_s()
-        is_waiting = is_waiting or self._awaits_packs
-        self._waits_since = time.monotonic() if is_waiting else None
-
-    def fetching_s(self) -> float:
-        """Return how long it has waited for its caller's files and programs so far."""
-        since = self._waits_since
-        return self._fetched_s + (0.0 if since is None else time.monotonic() - since)
-
-    def as_parent(self, lasting_id: str) -> ParentTask | None:
-        """Return what it hands down to the tasks that it adds on this node."""
-        index, needs = self._job.index, self._record.needs
-        if needs.submitter is None or not self._way.has_callers_programs:
-            return None
-        first = index.outer or index
-        claim = first.scope, first.signature, self._job.since_ns
-        outer = Outer(*claim, index.scope.directory, lasting_id)
-        return ParentTask(outer, needs.submitter, needs.file(CATALOG_NAME))
+    # --- during and after the runs ----------------------------------------------------
 
     def drain(self) -> None:
         """Take note of all that the server has reported."""
-        if self._server is not None:
-            self._server.receive()
+        self._visit.server.receive()
 
-    async def settle(self, has_succeeded: bool, errors: str) -> None:
-        """Hear the last denials, read the upper layers, and perhaps start a trace."""
-        assert self._slot is not None
-        if self._admission is None:
-            return self._leave()
+    async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
+        """Hear the last denials, capture the results, and perhaps start a trace."""
+        visit, directory, is_over = self._visit, self._directory, runs[-1].is_last
+        account, silence = Account(), None
         try:
-            ended, layers = self._end(has_succeeded and not self._witness.lack), None
-            if not self._witness.lack:  # The server answers meanwhile.
-                layers = self._slot.thread.submit(self._read_layers, self._slot)
-            answer = await ended
-            waited_s = real(answer["waited"])
-            lacks_programs = self._compare_with_trace(answer)
-            self.waited_s += waited_s
-            self._admission = self._admission._replace(waited_s=waited_s)
-            await self._look_for_signs(has_succeeded, errors)
-            if layers is not None and not self._witness.lack:
-                changed = await layers
-                if changed:
-                    why = f"it changes {changed}, which is outside the directory"
-                    self._witness.note(why, Lack.HOME)
-            if has_succeeded and lacks_programs and not self._witness.lack:
-                self._start_trace(self._admission)
+            if visit.admission is not None:
+                has_succeeded = any(run.has_succeeded and run.is_wanted for run in runs)
+                account = await visit.account(has_succeeded)
         except OSError:
-            is_open = self._server is not None and self._server.is_open
-            why = f"{self._record.adder} does not answer" if is_open else ENDED
-            self._witness.note(why, Lack.CALLER if is_open else Lack.SERVER)
+            silence = visit.void_by_silence()
+        voids = [(run.is_last and self._witness.void) or silence for run in runs]
+
+        def capture_all() -> list[Collected]:
+            return list(map(self._capture, runs, voids))
+
+        try:
+            submit = directory.finish if is_over else directory.slot.thread.submit
+            captured = await submit(capture_all)
+            for run, each in zip(runs, captured):
+                if account.lacks_programs and run.has_succeeded and not each.void:
+                    visit.start_trace(run, account.is_untraced)
         finally:
-            self._leave()
+            self._collected += len(runs)
+            if is_over:
+                self._adapt_batches()
+                visit.leave()
+        share = account.waited_s / (sum(run.took_s for run in runs) or 1.0)
+        return [
+            each._replace(
+                waited_s=share * run.took_s,
+                is_untraced=account.is_untraced,
+                is_covered=account.is_covered,
+            )
+            for run, each in zip(runs, captured)
+        ]
 
-    def _end(self, has_succeeded: bool) -> LoopFuture[Head]:
-        assert self._server is not None and self._admission is not None
-        job = self._admission.request["job"]
-        usage = self._usage if has_succeeded else None
-        return self._server.ask({"do": "end", "job": job, "usage": usage})
+    def _adapt_batches(self) -> None:
+        """Prepare for few tasks at once if this job's batches end early."""
+        job, prepared = self._visit.job, len(self._layers.tasks) if self._layers else 0
+        if self._collected < prepared:
+            job.batch_length = 2 * self._collected
+        else:
+            job.batch_length = max(job.batch_length, BATCH_GROWTH * prepared)
 
-    def _leave(self) -> None:
-        admission, self._admission = self._admission, None
-        self.on_waiting(False)
-        self._views.detach(self, admission)
+    def _capture(self, run: Finished, void: Void | None) -> Collected:
+        """In the thread: keep what a run has written, unless it is or becomes void."""
+        directory, sign = self._directory, _sign_in(run)
+        workspace = directory.slot.workspace
+        if not run.is_last:
+            workspace = workspace.beside(f"{directory.slot.folder}/{run.folder}")
+        if sign and self._way is not Way.FULL:
+            void = void or self._void_by_sign(sign, run)
+        has_written = run.is_last or bool(run.folder)
+        try:
+            if has_written:
+                void = void or self._read_layers(run, workspace)
+            if void:
+                return Collected(void=void)
+            capture = directory.capture_at(workspace.path)
+            capture.root = self._outside.path
+            changes = self._changes(run, workspace) if has_written else _unchanged(run)
+            collected = directory.store(run, changes, capture)
+        finally:
+            if run.folder:
+                remove_tree(workspace.path)
+        return collected._replace(difference=sign and f"{sign} in a view")
 
-    async def _look_for_signs(self, has_succeeded: bool, errors: str) -> None:
-        sign = ""
-        if SET_ID_ERROR.search(errors) and os.geteuid():
-            sign = "a set-id program"
-        elif not has_succeeded and CROSS_DEVICE_ERROR.search(errors):
-            sign = "a cross-device error"
-        elif not has_succeeded and OWNER_ERROR.search(errors):
-            sign = "a change of owner"
-        if sign and self._way is Way.FULL:
-            self.difference = f"{sign} in a view"
-        elif sign:
-            assert self._slot is not None
-            scope, why = self._job.index.scope, f"it met {sign} in a view"
-            written = ""
-            if self._way is Way.LOCAL:
-                written = await self._slot.thread.submit(
-                    _written, scope, self._began_ns
-                )
-            if written:  # That was real, and another run would do it again.
-                why += f", after it had written to {scope.shown_path(written)}"
-            self._witness.note(why, Lack.VERSION if written else Lack.NO_VIEW)
+    def _void_by_sign(self, sign: str, run: Finished) -> Void:
+        scope, why = self._visit.job.index.scope, f"it met {sign} in a view"
+        since_ns = int((run.at - TICK_S) * 1e9)
+        written = _written(scope, since_ns) if self._way is Way.LOCAL else ""
+        if written:  # That was real, and another run would do it again.
+            why += f", after it had written to {scope.shown_path(written)}"
+        return Void(Lack.VERSION if written else Lack.NO_VIEW, why)
 
-    def _read_layers(self, slot: WorkspaceSlot) -> str:
-        """In the thread: return a path outside that the run has changed, or ''."""
-        workspace, scope = slot.workspace, self._job.index.scope
-        placed, lent = workspace.placed, workspace.lent
-        directory = DirectoryLayer(workspace.path, self._lower, placed, lent)
-        workspace.beneath = directory.beneath
-        self._job.written.update(lent.keys() & directory.beneath.keys())
-        if self._way is not Way.FULL:
-            return ""
+    def _read_layers(self, run: Finished, workspace: WorkspaceDirectory) -> Void | None:
+        """Complete the baseline of a workspace, and look at the writes outside."""
+        given = self._layers.entries if self._layers else workspace.lent
+        if self._layers is not None:
+            workspace.originals = self._layers.originals
+        try:
+            layer = DirectoryLayer(
+                workspace.path, self._lowers, workspace.placed, given
+            )
+            workspace.beneath = layer.beneath
+            if run.is_last:
+                lent = self._layers.lent if self._layers else workspace.lent
+                self._visit.job.written.update(lent.keys() & layer.beneath.keys())
+            is_outside_read = run.is_last and self._way is Way.FULL
+            return self._read_outside() if is_outside_read else None
+        except OSError:
+            return self._visit.void_by_silence()
+
+    def _read_outside(self) -> Void | None:
+        scope, notes = self._visit.job.index.scope, self._directory.notes
         layer = self._outside.read(self._lower_root, scope)
         if layer.dropped:
             paths = listed([scope.shown_path(path) for path in layer.dropped])
-            self._notes = [*self._notes, f"what it wrote to {paths} was dropped"]
+            notes.append(f"what it wrote to {paths} was dropped")
             self._has_dropped = True
         now = _looks(each[:2] for each in self._staying)
         folders = listed(sorted({folder for _, folder, _ in now - self._staying}))
         if folders:
-            node = self._grant.get("node")
-            self._notes = [*self._notes, f"what it wrote to {folders} stays on {node}"]
-        return layer.changed and scope.shown_path(layer.changed)
+            node = self._visit.grant.get("node")
+            notes.append(f"what it wrote to {folders} stays on {node}")
+        if not layer.changed:
+            return None
+        changed = scope.shown_path(layer.changed)
+        return Void(Lack.HOME, f"it changes {changed}, which is outside the directory")
 
-    def _result(self, changes: Changes, capture: ResultCapture) -> Changes:
-        assert self._slot is not None
-        changes, given = super()._result(changes, capture), self._record.needs.workspace
-        changes = self._outside.added_to(changes, self._slot.workspace)
-        capture.root = self._outside.path
+    def _changes(self, run: Finished, workspace: WorkspaceDirectory) -> Changes | None:
+        """Return what is to go home."""
+        changes, given = (
+            self._directory.changes(run, workspace),
+            run.record.needs.workspace,
+        )
+        if changes is None or not run.is_last:
+            return changes
+        old = [e for e in changes.entries if e.base and e.kind is not Kind.DIRECTORY]
+        if old[1:] and any(
+            e.kind is Kind.FILE and e.inode is not InodeFate.NEW for e in old
+        ):
+            self._visit.job.rewrites_files = True
+        changes = self._outside.added_to(changes, workspace)
         if self._has_dropped and given and given.mirror:
             kept = _without_mirrored(changes.entries)
             if kept != changes.entries:
-                self._notes = [*self._notes, "so --mirror has removed nothing"]
+                self._directory.notes.append("so --mirror has removed nothing")
                 return changes._replace(entries=kept)
         return changes
 
-    def _compare_with_trace(self, answer: Head) -> bool:
-        """Note whether the grant's trace would do; return whether it lacks programs."""
-        if self._way is Way.LOCAL:
-            return False
-        has_data, has_programs = map(flag, sequence(answer["gaps"]))
-        trace = self._grant.get("trace")
-        # Another trace may have been made during this run, and so have its data.
-        may_lack_data = has_data or flag(answer["has_read_data"])
-        if trace is None:
-            self.is_untraced = may_lack_data
-            return True
-        if answer["in"] != self._files.contents.path(trace.digest):
-            return not may_lack_data
-        self.is_untraced, self.is_covered = has_data, not (has_data or has_programs)
-        return has_programs
-
-    def _start_trace(self, admission: Admission) -> None:
-        record, submitter = self._record, self._record.needs.submitter
-        is_wanted = submitter and submitter.wants_trace and "caller" in self._grant
-        # A pool holds its other tasks back until it knows how long the first take.
-        has_more = self._is_of_pool or self._files.expects_more(record)
-        if is_wanted and record.label and has_more:
-            success = Success(
-                record, self._key, self._grant.get("trace"), self.is_untraced
-            )
-            self._views.trace(self, admission.request["job"], self._shown, success)
-
     def discard(self) -> None:
         """Stop building, and remove the workspace."""
-        self._leave()
-        super().discard()
+        self._visit.leave()
+        self._directory.discard()
+
+
+def _as_typed(record: Record) -> str:
+    return record.needs.typed or record.command
+
+
+def _unchanged(run: Finished) -> Changes | None:
+    return Changes([], [], [], {}, [], {}) if run.is_wanted else None
+
+
+def _sign_in(run: Finished) -> str:
+    """Return the limit of a view that a run's stderr suggests, or ''."""
+    if SET_ID_ERROR.search(run.errors) and os.geteuid():
+        return "a set-id program"
+    if not run.has_succeeded and CROSS_DEVICE_ERROR.search(run.errors):
+        return "a cross-device error"
+    if not run.has_succeeded and OWNER_ERROR.search(run.errors):
+        return "a change of owner"
+    return ""
 
 
 def _direct_packages(scope: Scope) -> list[list[str]]:

@@ -29,7 +29,7 @@ from node.software.job_setting import (
 )
 from node.software.stubs import Stubs
 from node.software.tripwire import Tripwire
-from records.ended import Lack
+from records.ended import Lack, Void
 from records.needs import Needs
 from records.submitter import (
     CATALOG_NAME,
@@ -60,17 +60,17 @@ class Watch:
     """What one run has lacked. `on_lack` is called as soon as there is something."""
 
     def __init__(self, on_lack: Callable[[], None]) -> None:
-        self.lack, self.lack_kind = "", Lack.PROGRAM
+        self.void: Void | None = None
         self.parent_pid = 0  # of the process that starts its bash
         self.setting = JobSetting({})
         self.environ: Mapping[str, str] = {}  # for lookups: the run's, without stubs
         self.tripwire: Tripwire | None = None
         self._on_lack = on_lack
 
-    def note(self, lack: str, kind: Lack = Lack.PROGRAM) -> None:
+    def note(self, what: str, kind: Lack = Lack.PROGRAM) -> None:
         """Record a lack, unless there is none or this is not the first."""
-        if lack and not self.lack:
-            self.lack, self.lack_kind = lack, kind
+        if what and self.void is None:
+            self.void = Void(kind, what)
             self._on_lack()
 
 
@@ -261,7 +261,7 @@ class Sentry:
         """Note a lack that a run's stderr shows; return any suspect difference."""
         setting = watch.setting
         names = [name for name in not_found_in(errors) if name in setting.catalog]
-        if names and not watch.lack:
+        if names and watch.void is None:
             try:
                 watch.note(await self._ask(_first_missing, names, watch.environ))
             except OSError:  # The message is then the only evidence.

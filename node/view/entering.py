@@ -145,7 +145,7 @@ def _take_steps(steps: list[list[str]], held: list[int]) -> None:
     for verb, *paths in steps:
         if verb == "overlay":
             _empty(paths[2])  # A volatile overlay leaves a mark against another mount.
-            overlay(*paths, *lent)
+            overlay(*paths[:4], *lent, *paths[4:])
             lent = []
         elif verb == "lend":
             lent = _lend(held, *paths)
@@ -187,13 +187,13 @@ class Guest:
         scratch: str,
         steps: list[list[str]],
         directory: str,
-        spawn: Callable[[str], int],
-    ) -> int:
-        """Add a run's mounts to a copy of the server's, and return `spawn(root)` there.
+        spawn: Callable[[str], None],
+    ) -> None:
+        """Add a run's mounts to a copy of the server's, and call `spawn(root)` there.
 
         `root` is a path that leads into the view until `leave`, and never into another.
         """
-        outcome: list[int | Exception] = []
+        errors: list[Exception] = []
 
         def visit() -> None:
             held: list[int] = []
@@ -206,9 +206,9 @@ class Guest:
                 os.chdir(scratch)
                 _take_steps(steps, held)
                 os.chdir(directory)
-                outcome.append(spawn(self._root))
+                spawn(self._root)
             except Exception as error:  # It is raised again below.
-                outcome.append(error)
+                errors.append(error)
             self._entered.release()
             self._left.acquire()
             for fd in held:
@@ -220,10 +220,9 @@ class Guest:
             raise BlockingIOError("no thread can be started") from None
         self._is_visiting = True
         self._entered.acquire()
-        if isinstance(outcome[0], Exception):
+        if errors:
             self.leave()
-            raise outcome[0]
-        return outcome[0]
+            raise errors[0]
 
     def leave(self) -> None:
         """End the thread in a view, if there is one, and wait until it has unmounted.

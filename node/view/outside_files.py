@@ -73,8 +73,8 @@ class OutsideFiles:
         """Return the changes in the directory and, by absolute path, those here."""
         if self._workspace is None or not self._may_differ:
             return changes
-        inputs = {path: placed.entry for path, placed in inside.placed.items()}
-        self._workspace.lent = {**inside.lent, **inputs}  # Results may be their copies.
+        inputs = (placed.entry for placed in inside.placed.values())
+        self._workspace.originals = [*inside.originals, *inputs]
         own = self._workspace.changes()
         entries = [entry._replace(path="/" + entry.path) for entry in own.entries]
         return changes._replace(

@@ -11,8 +11,7 @@ import os
 from contextlib import suppress
 
 from node.contents.shelf import TRACE, Shelf
-from node.runs.view_way import Success
-from node.view.view_parts import ViewParts
+from node.view.view_parts import Success, ViewParts
 from node.view.view_process import ViewProcess
 from records.checks import flag, sequence
 from records.ended import MadeTrace

@@ -1,8 +1,8 @@
 """What a run has done to its view, read from the upper layers of its overlays.
 
 The upper layer of the directory is the workspace itself, with the prefetch in it.
-`lower` is the caller's tree, as the server shows it. All of it may block, and raises
-OSError if the server cannot answer.
+The lowest layer is the caller's tree, as the server shows it. All of it may block, and
+raises OSError if the server cannot answer.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import contextmanager, suppress
-from typing import Collection, Container, Iterator, Mapping
+from typing import Collection, Container, Iterator, Mapping, Sequence
 
 from node.contents import git_index
 from node.contents.content_store import digest_of_all, pieces_of
@@ -27,14 +27,21 @@ ORIGIN = "user.overlay.origin"  # on a file that was copied from the lower layer
 NO_INODE = -1
 
 
-def complete_folders(paths: Mapping[str, object], index: DirectoryIndex) -> set[str]:
-    """Return the directories among some paths that have all their entries there too."""
+def complete_folders(
+    paths: Mapping[str, object], index: DirectoryIndex, more: Container[str] = ()
+) -> set[str]:
+    """Return the directories among some paths whose entries are there, or in `more`."""
     complete: set[str] = set()
     for path in sorted(index.folders.keys() & paths.keys(), reverse=True):
         children = (
             (f"{path}/{name}", row) for name, row in index.folders[path].items()
         )
-        if all(p in (complete if row.is_directory else paths) for p, row in children):
+        if all(
+            p in complete
+            if row.is_directory and p in paths
+            else p in paths or p in more
+            for p, row in children
+        ):
             complete.add(path)
     return complete
 
@@ -75,15 +82,19 @@ class DirectoryLayer:
     """Finds the caller's entries, outside the prefetch, that a run changed or removed.
 
     Afterwards the workspace is an ordinary directory, and `beneath` completes the
-    baseline with which it is compared.
+    baseline with which it is compared. `given` are the inputs that the `lowers` have.
     """
 
     def __init__(
-        self, upper: str, lower: str, placed: Collection[str], lent: Mapping[str, Entry]
+        self,
+        upper: str,
+        lowers: Sequence[str],
+        placed: Collection[str],
+        given: Mapping[str, Entry],
     ) -> None:
         self.beneath: dict[str, Placed] = {}
-        self._upper, self._lower, self._placed = upper, lower, placed
-        self._lent = lent
+        self._upper, self._lowers, self._placed = upper, lowers, placed
+        self._given = given
         with in_turn(len(placed)):
             self._visit("", hides_lower=False, has_lower=True)
         self._trace_inodes()
@@ -105,14 +116,31 @@ class DirectoryLayer:
                     inode = InodeFate.SAME
             self.beneath[path] = self.beneath[path]._replace(inode=inode)
 
+    def _below(self, path: str) -> tuple[str, os.stat_result] | None:
+        """Return where a path is in the lower layers, and its status."""
+        for lower in self._lowers if path in self._given else self._lowers[-1:]:
+            status = status_of(f"{lower}/{path}")
+            if status is not None:
+                return f"{lower}/{path}", status
+        return None
+
+    def _names_below(self, folder: str) -> set[str]:
+        lowers = self._lowers[:-1] if folder in self._given else ()
+        paths = (f"{lower}/{folder}" for lower in lowers)
+        names = {
+            name for path in filter(os.path.isdir, paths) for name in os.listdir(path)
+        }
+        return names.union(os.listdir(f"{self._lowers[-1]}/{folder}"))
+
     def _visit(self, prefix: str, hides_lower: bool, has_lower: bool) -> None:
         with _opened_up(f"{self._upper}/{prefix}") as is_opaque:
             hides_lower |= is_opaque
             if hides_lower and is_store(prefix[:-1]) and prefix[:-1] in self.beneath:
-                self._note(prefix[:-1], os.lstat(f"{self._lower}/{prefix}"), None)
+                lower = f"{self._lowers[-1]}/{prefix}"
+                self._note(prefix[:-1], lower, os.lstat(lower), None)
             children = list(os.scandir(f"{self._upper}/{prefix}"))
             if hides_lower and has_lower:
-                hidden = set(os.listdir(f"{self._lower}/{prefix}"))
+                hidden = self._names_below(prefix[:-1])
                 for name in hidden.difference(child.name for child in children):
                     self._note_gone(prefix + name)
             for child in children:
@@ -129,31 +157,32 @@ class DirectoryLayer:
         is_directory = stat.S_ISDIR(now.st_mode)
         if path in self._placed and not is_directory:
             return
-        before = status_of(f"{self._lower}/{path}") if has_lower else None
-        was_directory = before is not None and stat.S_ISDIR(before.st_mode)
+        before = self._below(path) if has_lower else None
+        was_directory = before is not None and stat.S_ISDIR(before[1].st_mode)
         if was_directory and not is_directory:
             self._note_gone(path)
         elif before is not None and path not in self._placed:
-            self._note(path, before, now)
+            self._note(path, *before, now)
         if is_directory:
             self._visit(path + "/", hides_lower, was_directory)
 
     def _note_gone(self, path: str) -> None:
-        before = status_of(f"{self._lower}/{path}")
+        before = self._below(path)
         if before is not None and path not in self._placed:
-            self._note(path, before, None)
-        if before is not None and stat.S_ISDIR(before.st_mode):
-            for name in os.listdir(f"{self._lower}/{path}"):
+            self._note(path, *before, None)
+        if before is not None and stat.S_ISDIR(before[1].st_mode):
+            for name in self._names_below(path):
                 self._note_gone(f"{path}/{name}")
 
     def _note(
-        self, path: str, before: os.stat_result, now: os.stat_result | None
+        self, path: str, lower: str, before: os.stat_result, now: os.stat_result | None
     ) -> None:
-        kind, lower = KINDS[stat.S_IFMT(before.st_mode)], f"{self._lower}/{path}"
+        kind = KINDS[stat.S_IFMT(before.st_mode)]
         entry = Entry(path, kind, before.st_mode & 0o777, before.st_mtime_ns)
         inode = NO_INODE if now is None else now.st_ino
-        if path in self._lent:  # A copy cannot be told from a new file in its place.
-            entry, inode = self._lent[path], NO_INODE
+        if path in self._given:  # A copy cannot be told from a new file in its place.
+            entry = self._given[path]
+            inode = inode if kind is Kind.DIRECTORY else NO_INODE
         elif kind is Kind.LINK:
             entry = entry._replace(target=os.readlink(lower))
         elif kind is Kind.FILE:

@@ -10,25 +10,25 @@ from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, Callable
 
-from node.futures import spawn
+from node.futures import LoopFuture, spawn
 from node.running import processes
 from node.running.interfaces import Witness
-from node.runs.placeholder_way import GuardedRun, KnownJob, PlaceholderRun
-from node.runs.view_way import Admission, Success, ViewRun
 from node.view import abilities
 from node.view.caller_link import CallerLink, JobClaim
 from node.view.directory_index import DirectoryIndex, ParentTask, read_index
 from node.view.file_service import HOME, FileService
+from node.view.known_jobs import KnownJob
 from node.view.packs.usages import Usage, usage_of
 from node.view.view_frames import Head
-from node.view.view_parts import ViewParts
+from node.view.view_parts import Success, ViewParts
 from node.view.view_process import ENDED, ViewProcess
 from records.checks import mapping, sequence, string
+from records.compat import NamedTuple, Protocol
 from records.ended import Lack
 from records.needs import File
 from records.record import Record
 from records.submitter import DIRECTORY_NAME
-from records.ways import Way, way_of
+from records.ways import Way
 
 if TYPE_CHECKING:
     from node.view.packs.priming import Priming
@@ -38,6 +38,34 @@ WATCHED_RUNS, WATCH_S = 3, 0.04  # so many of a job's runs at home, after this l
 IDLE_S = 10.0  # after its last run, a view ends
 JOB_S = 600.0  # after the last start of a run, the jobs are forgotten
 JOBS_MAX = 8  # that are remembered besides those with runs
+
+
+class Admission(NamedTuple):
+    """A `begin` that was sent to a server. It serves one run after another."""
+
+    request: Head
+    answer: LoopFuture[Head]
+    denials: int  # how many the server had reported before
+    waited_s: float | None = None  # the server's count at the end of its last run
+
+
+class Tenant(Protocol):
+    """A batch of runs in a view; see node/runs/view_visit.py."""
+
+    caller: str  # the lasting id of its submitter
+    witness: Witness
+
+    def belongs_to(self, view_key: object) -> bool:
+        """Return whether the server knows its job by a key."""
+
+    def on_denied(self, why: str, path: str) -> None:
+        """Learn that the caller has not supplied a path."""
+
+    def on_waiting(self, is_waiting: bool) -> None:
+        """Learn whether its job is waiting for the caller's files now."""
+
+    def as_parent(self, lasting_id: str) -> ParentTask | None:
+        """Return what it hands down to the tasks that it adds on this node."""
 
 
 class CallersView:
@@ -50,7 +78,7 @@ class CallersView:
     def __init__(
         self, parts: ViewParts, ids: tuple[int, int], on_end: Callable[[], object]
     ) -> None:
-        self.runs: set[ViewRun] = set()
+        self.runs: set[Tenant] = set()
         self.jobs: dict[str, KnownJob] = {}  # by key
         self.primings: dict[str, Priming] = {}  # by usage
         self.primed: set[str] = set()  # the keys of the jobs that have their packs
@@ -110,22 +138,16 @@ class CallersView:
 
 
 class ViewKeeper:
-    """Opens the runs of tasks that have an index, and serves this node's own jobs."""
+    """Has the servers for this node's runs, and serves this node's own jobs."""
 
     def __init__(self, parts: ViewParts) -> None:
-        self._parts, self._loop = parts, parts.loop
+        self._parts, self._loop, self.slots = parts, parts.loop, parts.slots
         self.service = FileService(
             parts.loop, parts.site, self._find_index, parts.config.view, parts.outlook
         )
         self._jobs: dict[tuple[str, str, int, int], KnownJob] = {}
         self._views: dict[object, CallersView] = {}  # by caller and ids
-        self._view_of: dict[ViewRun, CallersView] = {}
-
-    def open(self, run_key: str, record: Record, witness: Witness) -> GuardedRun:
-        """Return the files of a new run, without touching a disk."""
-        if way_of(record.runs[run_key].detail) is Way.PLAIN:
-            return PlaceholderRun(self._parts.slots, self, run_key, record, witness)
-        return ViewRun(self._parts.slots, self, run_key, record, witness)
+        self._view_of: dict[Tenant, CallersView] = {}
 
     async def find(self, file: File, node: str) -> bool:
         """Get a content into the store, as fresh; return whether that worked."""
@@ -187,7 +209,7 @@ class ViewKeeper:
     def _forget_jobs(self) -> None:
         self._jobs.clear()
 
-    async def attach(self, run: ViewRun, job: KnownJob, way: Way) -> ViewProcess:
+    async def attach(self, run: Tenant, job: KnownJob, way: Way) -> ViewProcess:
         """Return the server for a job, and pass its denials on. Raises OSError."""
         scope, ids = job.index.scope, (os.geteuid(), os.getegid())
         obstacle = await self._parts.servers.obstacle
@@ -212,11 +234,11 @@ class ViewKeeper:
         if obstacle:
             raise OSError(f"it cannot mount a view: {obstacle}")
 
-    def admit(self, run: ViewRun, request: Head) -> Admission:
+    def admit(self, run: Tenant, request: Head) -> Admission:
         """Have the server begin an attached run."""
         return self._view_of[run].admit(request)
 
-    def detach(self, run: ViewRun, admission: Admission | None) -> None:
+    def detach(self, run: Tenant, admission: Admission | None) -> None:
         """Undo `attach` and `admit`."""
         view = self._view_of.pop(run, None)
         if view is not None:
@@ -232,7 +254,7 @@ class ViewKeeper:
 
     # --- packs and traces -------------------------------------------------------------
 
-    def prime(self, run: ViewRun, job: KnownJob, usage: Usage) -> Priming | None:
+    def prime(self, run: Tenant, job: KnownJob, usage: Usage) -> Priming | None:
         """Start getting an attached run's packs, unless its job has them."""
         view, parts = self._view_of[run], self._parts
         if job.key in view.primed:
@@ -245,14 +267,14 @@ class ViewKeeper:
         view.primings[usage.key].done.when_done(partial(view.primed.add, job.key))
         return view.primings[usage.key]
 
-    def watch(self, run: ViewRun, job: KnownJob, record: Record) -> None:
+    def watch(self, run: Tenant, job: KnownJob, record: Record) -> None:
         """Learn from an attached run at home, if it is one of its job's first."""
         watched = self._view_of[run].watched
         if watched[job.key] < WATCHED_RUNS:
             watched[job.key] += 1
             spawn(self._watch(run, job, record))
 
-    async def _watch(self, run: ViewRun, job: KnownJob, record: Record) -> None:
+    async def _watch(self, run: Tenant, job: KnownJob, record: Record) -> None:
         def session() -> int:
             return run.witness.parent_pid if run in self._view_of else 0
 
@@ -265,7 +287,7 @@ class ViewKeeper:
             home = HomeRun(record, usage, job.index.scope, session, source)
             await self.service.packs().watch(home)
 
-    def trace(self, run: ViewRun, key: object, shown: str, success: Success) -> None:
+    def trace(self, run: Tenant, key: object, shown: str, success: Success) -> None:
         """Start a trace for an attached run, if its job is worth one."""
         view, record = self._view_of[run], success.record
         is_granted = "safety" in record.runs[success.run].detail

@@ -1,4 +1,4 @@
-"""What a node hands to its views."""
+"""What a node and its runs hand to its views."""
 
 from __future__ import annotations
 
@@ -11,6 +11,16 @@ from node.view.job_outlook import JobOutlook
 from node.view.view_servers import ViewServers
 from node.workspace.workspace_slots import WorkspaceSlots
 from records.compat import NamedTuple
+from records.record import Content, Record
+
+
+class Success(NamedTuple):
+    """A run that has needed more programs than the trace of its grant had."""
+
+    record: Record
+    run: str
+    trace: Content | None
+    has_data: bool  # that this trace lacks too
 
 
 class ViewParts(NamedTuple):

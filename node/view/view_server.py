@@ -125,6 +125,7 @@ class ViewServer:
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         self._cache, stage = ChunkCache(own.state), f"{own.state}/views/stage"
         entering.call("mount", "leoronic", stage, "tmpfs", 0, "mode=755")
+        self._denials = open(f"{stage}/denials", "ab", 0)  # noqa: SIM115; see undoing.py
         self.planner = MountPlanner(own, stage)
         self._data = MountedTrees(f"{stage}/trees", CHUNK_BYTES, self._on_denied)
         window = WINDOW_PAGES * PAGE_BYTES
@@ -230,6 +231,7 @@ class ViewServer:
         """Tell the node, unless it has asked itself; return whether it was told."""
         if os.path.exists(f"/proc/{os.getppid()}/task/{thread}"):
             return False
+        self._denials.write(b".")
         for key, job in self._jobs.items():
             if mirror in job.mirrors:
                 job.is_stale |= denial.why == CHANGED
@@ -260,6 +262,7 @@ class ViewServer:
     def _answer_begin(self, job: ViewJob, number: object) -> None:
         machine = job.machine.path if job.machine else ""
         paths = {"directory": job.directory, "machine": machine}
+        paths["denials"] = self._denials.name
         plan = {"steps": job.plan.steps, "staying": job.plan.staying}
         self._send({"id": number, "waited": self._waited_s, **plan, **paths})
 

@@ -15,7 +15,7 @@ import os
 import time
 from contextlib import suppress
 from itertools import groupby
-from typing import BinaryIO, Callable, Mapping
+from typing import BinaryIO, Callable, Iterable, Mapping
 
 from node.contents import git_index, permissions
 from node.contents.content_store import ContentStore
@@ -62,6 +62,7 @@ class WorkspaceDirectory:
         self.placeholders = PlaceholderFiles(path)
         self.beneath: dict[str, Placed] = {}  # what else a run in a view has changed
         self.lent: dict[str, Entry] = {}  # the inputs that its view supplies
+        self.originals: Iterable[Entry] = ()  # inputs elsewhere that it may have copied
         self._contents = contents
         self._placed: dict[str, Placed] = {}
         self._items: Mapping[str, Item] = {}  # of the latest layout
@@ -111,6 +112,7 @@ class WorkspaceDirectory:
 
     def _build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:
         self.beneath, self.lent, self._items = {}, layout.lent, layout.items
+        self.originals = layout.lent.values()
         try:
             self.placeholders.remove_others(layout.placeholders)
             self._remove_unwanted(layout)
@@ -262,12 +264,18 @@ class WorkspaceDirectory:
 
     # --- after a run ------------------------------------------------------------------
 
+    def beside(self, path: str) -> WorkspaceDirectory:
+        """Return a folder to which a run's writes to this empty one have been moved."""
+        other = WorkspaceDirectory(path, self._contents)
+        other._started_ns, other._has_modes = self._started_ns, self._has_modes
+        return other
+
     def changes(self) -> Changes:
         """Compare the directory with what was built. The task must be gone."""
         self.release()
         placed = {**self.beneath, **self._placed} if self.beneath else self._placed
         disk = self._started_ns, self._has_modes
-        others = self.placeholders.signatures, self.lent.values()
+        others = self.placeholders.signatures, self.originals
         start = Baseline(placed, *disk, self._stand_ins, *others)
         with in_turn(len(placed) + len(self.placeholders.signatures)):
             changes = Comparison(self.path, start, self._now_ns).changes()

@@ -12,7 +12,7 @@ import threading
 from functools import lru_cache, partial
 from typing import Sequence
 
-from node.contents.manifest import Manifest
+from node.contents.manifest import Entry, Manifest
 from node.legacy.format2 import load_manifest
 from node.workspace.earlier_results import EarlierResults
 from node.workspace.layout import Layout
@@ -22,6 +22,16 @@ from node.workspace.workspace import WorkspaceDirectory
 LINGER_S = 0.3  # a small idle workspace waits this long for the next task
 MANIFESTS_MAX = 256  # of inputs, kept parsed; neighbours in a job share theirs
 MANIFESTS_S = 5.0  # after the last workspace has gone, parsed manifests go too
+
+
+class LowerLayer:
+    """A folder of inputs beneath a workspace; see node/runs/input_layers.py."""
+
+    def __init__(self, directory: WorkspaceDirectory) -> None:
+        self.directory = directory
+        self.source: object = None  # what it was built from
+        self.entries: dict[str, Entry] = {}  # by path, including those that are lent
+        self.originals: list[Entry] = []  # those whose copies must keep an audience
 
 
 class WorkspaceSlot:
@@ -38,7 +48,24 @@ class WorkspaceSlot:
         self.thread = files.loop.thread()
         self.layout: Layout | None = None  # of the latest run
         self.is_noted = False  # so that it is removed after a crash
+        self.lowers: dict[str, LowerLayer] = {}  # in a view; by their folders' names
         self._slots = slots
+
+    @property
+    def is_slow_to_build(self) -> bool:
+        """Whether it has many files, or a large one."""
+        return any(each.is_slow_to_build for each in self._directories())
+
+    @property
+    def is_slow_to_remove(self) -> bool:
+        """Whether its removal would be a noticeable part of a task's time."""
+        has_lowers = any(
+            each.directory.is_slow_to_build for each in self.lowers.values()
+        )
+        return has_lowers or self.workspace.is_slow_to_remove
+
+    def _directories(self) -> list[WorkspaceDirectory]:
+        return [self.workspace, *(each.directory for each in self.lowers.values())]
 
     def retire(self) -> None:
         """Remove it, once its thread has finished what it is doing."""
@@ -74,7 +101,7 @@ class WorkspaceSlots:
         """Keep a workspace for the next task of a job."""
         slot.job = job
         self._idle.append(slot)
-        linger_s = LINGER_LARGE_S if slot.workspace.is_slow_to_build else LINGER_S
+        linger_s = LINGER_LARGE_S if slot.is_slow_to_build else LINGER_S
         self._loop.timers[slot.retire] = self._loop.clock() + linger_s
 
     def retire_idle(self) -> None:

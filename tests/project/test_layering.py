@@ -43,7 +43,8 @@ LAYERS = {
         store running
         compiler software transfer update
         workspace
-        view runs
+        view
+        runs
         delivery
         relay""",
     "commands": """port

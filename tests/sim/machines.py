@@ -19,7 +19,7 @@ from cluster.working import worker
 from ghost import FORMER_MAX
 from net import DEAD_S
 from node.relay import FRESH_S
-from records.ended import OUT_OF_MEMORY, Ended
+from records.ended import OUT_OF_MEMORY, Ended, Void
 from records.needs import File
 from records.submitter import PROGRAM, requirement
 from records.ways import Way, way_of
@@ -494,7 +494,7 @@ class Worker(Process, Store, Views):
             times = self.host.wall(), self.host.wall(), took
             outputs = self.output_of(run), [0, ""], *self.results_of(run, words)
             ended = Ended(run, code, cause, *times, *outputs)
-            ended = ended._replace(lack=lack, lack_kind=kind)
+            ended = ended._replace(void=Void(kind, lack))
             ended = ended._replace(waited=self.world.waits.get(run), peak=peak)
             ended = ended._replace(cpu=0.0 if "sleeps" in words else None)
             if "rare" in words and way_of(grant) in (Way.FULL, Way.DIRECTORY):

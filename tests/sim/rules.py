@@ -420,7 +420,7 @@ rule(
 
 rule(
     "a void run is no attempt",
-    (worker, "verdict_on", always((Phase.ENDED, {}))),
+    (worker, "verdict_on", always(verdicts.Verdict())),
     random_seeds,
     2,
 )

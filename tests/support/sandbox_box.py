@@ -14,12 +14,13 @@ from conditions import Condition
 from node import futures
 from node.loop import Loop, clock
 from node.running import disks
+from node.runs.plain_way import PlainWay
+from node.runs.shared_way import SharedWay
 from node.workspace.earlier_results import EarlierResults
-from node.workspace.run_directory import PrivateRun
 from node.workspace.run_files import RunFiles
 from node.workspace.workspace_slots import WorkspaceSlots
 from records.needs import File, Needs
-from records.record import Record
+from records.record import Phase, Record, Run
 from tests.support.helpers import CHECKOUT, Told, is_alive
 
 PATIENCE_S = 30.0  # for what takes milliseconds on an idle machine
@@ -51,10 +52,12 @@ class Box(Told):
         files.reclaimable_bytes = lambda directory: 0
         runs = facts.home + "/runs"
 
-        def open_private(run_key, record, witness):
-            return PrivateRun(slots, run_key, record)
+        def open_way(runs, witness):
+            if runs[0].record.needs.has_workspace:
+                return PlainWay(slots, runs[0])
+            return SharedWay(workspaces, runs[0])
 
-        workspaces = RunFiles(self.loop, facts.directory, runs, files, open_private)
+        workspaces = RunFiles(self.loop, facts.directory, runs, files, open_way)
         slots = WorkspaceSlots(workspaces, EarlierResults(None, None))
         self.sandbox = sandbox.Sandbox(self.loop, facts, self, files, workspaces, self)
 
@@ -88,6 +91,7 @@ class Box(Told):
         needs["conditions"] = tuple(map(Condition, needs.get("conditions", ())))
         record.command, record.needs = command, Needs(**needs)
         run = "1.1.%s.%d" % (self.base.name, self.count)
+        record.runs = {run: Run("me", 0, Phase.GRANTED, {})}
         self.sandbox.start(run, record, 1)
         return run
 

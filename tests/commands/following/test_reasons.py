@@ -5,7 +5,7 @@ import pytest
 from cluster.scheduling.scheduler import STREAK
 from commands.following.reasons import reason
 from commands.machines.nodes import node_rows
-from records.ended import Ended, Lack
+from records.ended import Ended, Lack, Void
 from records.needs import File, Needs
 from records.record import NewTask, Phase
 from records.submitter import CATALOG_NAME, Submitter
@@ -80,7 +80,7 @@ def test_a_task_that_lacked_a_file_is_not_said_to_wait_for_programs(
     comrade.core.add(lambda acked: None, [NewTask("true", needs, "void")], 1.0)
     comrade.settle()
     comrade.begin("void")
-    end = Ended(comrade.run_of("void"), 1, "", 1.0, 2.0, 1.0, lack="x", lack_kind=kind)
+    end = Ended(comrade.run_of("void"), 1, "", 1.0, 2.0, 1.0, void=Void(kind, "x"))
     comrade.core.executor.on_ended(end)
     comrade.settle()
     assert f"REASON {subject}: old1: " in why(comrade, "void")

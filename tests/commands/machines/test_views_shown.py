@@ -9,7 +9,7 @@ from commands.machines.nodes import node_rows
 from commands.port.columns import width_of
 from node.links.services import Service
 from node.view import abilities
-from records.ended import Ended, Lack
+from records.ended import Ended, Lack, Void
 from records.needs import File, Needs, Workspace
 from records.record import NewTask
 from records.submitter import DIRECTORY_NAME, NODE, Submitter
@@ -131,7 +131,7 @@ def add(comrade, caller="id", **wishes):
 def end_void(comrade, lack, kind):
     """End the run of t, and keep it from starting again."""
     comrade.core.executor.offer["draining"] = True
-    ended = Ended(comrade.run_of("t"), 1, "", 1.0, 2.0, 1.0, lack=lack, lack_kind=kind)
+    ended = Ended(comrade.run_of("t"), 1, "", 1.0, 2.0, 1.0, void=Void(kind, lack))
     comrade.core.executor.on_ended(ended)
     comrade.settle()
 

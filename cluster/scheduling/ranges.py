@@ -1,0 +1,107 @@
+"""How many of a job's tasks a worker gets at once. Pure (D6).
+
+A *range* is short tasks of one job that take turns on the same cores. They are granted,
+mounted, stored, replicated and delivered together, so they share those costs. Each has
+a run of its own. The first one `leads`; the others are `behind` it, and their tasks
+count as waiting, although they are in no line.
+
+A worker reports a range's ends together. If the range is late, the worker announces the
+run in progress, which is an ordinary one from then on, and returns the unstarted ones.
+The loss of a run that was never announced is nobody's fault: it uses up no attempt, but
+its task stays out of ranges, so that a task which crashes its node is still found.
+
+A worker gets one task of a job at first, then up to GROWTH times as many as it has
+finished. Towards the end the ranges shrink, so that all workers finish together (D22):
+this is guided self-scheduling (Polychronopoulos and Kuck, 1987).
+"""
+
+from __future__ import annotations
+
+from math import ceil
+from typing import Iterable
+
+from cluster.scheduling.capacity import Stride, Worker
+from cluster.scheduling.eligibility import FIT, HISTORY
+from cluster.scheduling.pairing import Pairing
+from records.record import RANGE_S, Phase, Record, Run
+
+LENGTH_MAX, GROWTH = 200, 8
+SMALL_S = 0.05  # Halving a range of less work costs more than it evens out.
+BETWEEN_S = 0.001  # from the end of a task to the start of the next
+NEWS_WEIGHT = 0.1  # of the latest run, in the mean
+RETURNS_MAX = 3  # Each adds a run to the task's record.
+JOBS_MAX = 8  # whose strides are remembered, for each worker
+TIMEOUT_MIN_S = 4 * RANGE_S  # Only an announced run is timed.
+
+
+def may_join(record: Record) -> bool:
+    """Return whether a task may be in a range."""
+    needs, submitter = record.needs, record.needs.submitter
+    if not (record.label and submitter and submitter.may_repeat):
+        return False
+    is_special = needs.race or needs.resources or needs.at_most or submitter.is_pool
+    if is_special or not needs.has_workspace or 0 < needs.timeout < TIMEOUT_MIN_S:
+        return False
+    is_untried = len(record.runs) < RETURNS_MAX and all(
+        run.is_unstarted for run in record.runs.values()
+    )
+    return is_untried and not record.is_alone()
+
+
+def note_end(worker: Worker, record: Record, run: Run) -> None:
+    """Learn from a run that is over."""
+    strides, submitter = worker.strides, record.needs.submitter
+    if not (record.label and submitter):
+        return
+    stride = strides.pop(record.label, Stride())
+    # At home a failure is the task's own. Elsewhere it may be the machine's.
+    is_sound = run.is_good or submitter.node == worker.lasting_id
+    if run.phase is Phase.ENDED and is_sound:
+        weight = max(1 / (stride.ended + 1), NEWS_WEIGHT)
+        change_s = weight * (run.detail.get("took", 0.0) - stride.mean_s)
+        strides[record.label] = Stride(stride.ended + 1, stride.mean_s + change_s)
+    elif run.phase is Phase.ENDED and stride.ended > 1:
+        strides[record.label] = stride._replace(ended=stride.ended // 2)
+    if len(strides) > JOBS_MAX:
+        del strides[next(iter(strides))]
+
+
+def length_for(pairing: Pairing) -> int:
+    """Return how many tasks a range may have that begins with this one."""
+    board, worker, record = pairing.board, pairing.worker, pairing.record
+    stride = worker.strides.get(record.label)
+    if stride is None or worker.lease or not may_join(record):
+        return 1
+    task_s = max(stride.mean_s, 0.0) + BETWEEN_S
+    most = min(int(RANGE_S / task_s), GROWTH * stride.ended, LENGTH_MAX)
+    if most <= 1:
+        return 1
+
+    def rate_of(each: Worker) -> float:
+        return 1 / board.speeds.pace(each.name, pairing.now, board.speeds.own(record))
+
+    total = sum([w.cores * rate_of(w) for w in board.workers.values() if w.is_open])
+    share = board.lines.waiting(record) * record.needs.cores * rate_of(worker) / total
+    wanted = max(ceil(share / 2), int(SMALL_S / task_s))
+    return max(min(wanted, int(share), most), 1)
+
+
+def followers(head: Pairing, candidates: Iterable[Record], count: int) -> list[Record]:
+    """Return up to `count` of some tasks of a line, to run behind one of that line."""
+    board, worker, first = head.board, head.worker, head.record
+    found: list[Record] = []
+    disk = worker.free().disk - first.needs.disk
+    for record in candidates:
+        if record is first or record.label != first.label:
+            continue
+        disk -= record.needs.disk
+        if len(found) == count or disk < 0 or not may_join(record):
+            break
+        if not Pairing(board, worker, record, head.now).passes(_FOR_A_FOLLOWER):
+            break
+        found.append(record)
+    return found
+
+
+# The other rules are the same for a whole line, and the first task has passed them.
+_FOR_A_FOLLOWER = [rule for rule in (*FIT, *HISTORY) if not rule.is_for_whole_line]

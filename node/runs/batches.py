@@ -1,0 +1,88 @@
+"""The state of this node's runs, from their grants to their ends.
+
+A *range* is the runs that were granted together and take turns on the same cores; see
+cluster/scheduling/ranges.py. Most ranges have one run. A *batch* is as many runs of a
+range as their way can prepare at once. A slot starts them one after the other, without
+asking the node. Only the last of them is watched, paused or stopped: whatever concerns
+one that is in progress first makes it the last (node/running/parent.py).
+"""
+
+from __future__ import annotations
+
+from typing import Mapping, Sequence
+
+from node.futures import Activity, Event
+from node.loop import Loop, clock
+from node.running.execution import Execution
+from node.running.interfaces import Granted, Workspaces
+from node.running.output_capture import OutputCapture
+from node.running.slots import QuickEnd
+from node.software.sentry import Watch
+from records.ended import Ended
+from records.record import Record
+
+VOID_GRACE_S = 0.2  # for a trap to clean up; a stub waits meanwhile
+
+
+class LocalRun:
+    """One run."""
+
+    def __init__(self, key: str, record: Record, capture: OutputCapture) -> None:
+        self.key, self.record, self.capture = key, record, capture
+        self.attempt = 1
+        self.units: Mapping[str, Sequence[int]] = {}  # its counted resources
+        self.stop: tuple[str, float] | None = None  # why, and the grace, if it is to
+
+
+class LocalRange:
+    """Runs that take turns. Once it is closed, no further one starts."""
+
+    def __init__(self, key: str, is_open: bool) -> None:
+        self.key, self.is_open = key, is_open
+        self.waiting: list[LocalRun] = []  # neither the batch's current run, nor over
+        self.held: list[tuple[Ended, dict[str, bytes]]] = []  # with small contents
+        self.batch: Batch | None = None
+        self.activity: Activity | None = None
+
+
+class Batch:
+    """The first of a range's waiting runs, and those that can follow it."""
+
+    def __init__(self, of: LocalRange, workspaces: Workspaces, loop: Loop) -> None:
+        self.range = of
+        self.changed = Event(loop.timers)  # it has printed, or is gone, or was closed
+        self.watch = Watch(self._on_lack)
+        self.way = workspaces.open(
+            [Granted(r.key, r.record) for r in of.waiting], self.watch
+        )
+        self.run = of.waiting.pop(0)  # the first; later, the last
+        self.followers: list[LocalRun] = []  # launched, until the last run is known
+        self.quick: list[tuple[LocalRun, QuickEnd]] = []  # yet to be collected
+        self.execution: Execution | None = None  # once it has been launched
+        self._began_at = clock()
+
+    @property
+    def age_s(self) -> float:
+        """The time since its preparation began."""
+        return clock() - self._began_at
+
+    def _on_lack(self) -> None:
+        execution, void = self.execution, self.watch.void
+        if execution is not None and void is not None and not execution.is_gone:
+            execution.stop("it lacks " + void.what, VOID_GRACE_S)
+
+    def refuse(self, why: str) -> None:
+        """Interrupt its preparation, unless it has been launched."""
+        if self.execution is None and self.range.activity is not None:
+            self.range.activity.cancel(ValueError(why))
+
+    def take_last(self, execution: Execution) -> None:
+        """Learn which run is the last. Those after it wait again."""
+        runs, count = [self.run, *self.followers], len(execution.quick_ends)
+        self.quick, self.run = list(zip(runs, execution.quick_ends)), runs[count]
+        self.range.waiting[:0], self.followers = runs[count + 1 :], []
+        for run, end in self.quick:
+            run.capture.out.write(end.out)
+            run.capture.errors.write(end.err)
+        if execution.pipes is not None:
+            self.run.capture.adopt(execution.pipes)

@@ -1,0 +1,172 @@
+"""Inputs as lower layers of a view, so that a task costs nothing for those it leaves.
+
+One layer has what all tasks of a job share, and is built once for each slot. Another
+has the few files that the tasks of one batch are sent besides.
+
+An overlay cannot rename a directory of a lower layer, and a program may ignore that
+failure. In the workspace itself, a directory that was sent whole can be renamed. So
+such a directory becomes a lower layer only for a line of well-known tools, of which
+`mv` then copies. The inputs stay in the workspace too if they need lasting inode
+numbers, or if the job writes into several files, which upper_layers.py could not tell
+apart.
+
+Everything here may block, so it runs in a thread.
+"""
+
+from __future__ import annotations
+
+from collections import ChainMap
+from typing import Mapping, Sequence
+
+from node.contents.manifest import Entry, Kind, Manifest
+from node.contents.repositories import is_store
+from node.view import lending
+from node.view.known_jobs import KnownJob
+from node.view.upper_layers import complete_folders, seal_complete
+from node.workspace.layout import NO_MANIFEST, Layout
+from node.workspace.run_directory import RunDirectory
+from node.workspace.snapshot import layers_of
+from node.workspace.turns import MANY_PATHS
+from node.workspace.workspace import WorkspaceDirectory
+from node.workspace.workspace_slots import LowerLayer
+from records.needs import Layer
+from records.record import Record
+from records.submitter import DIRECTORY_NAME
+from records.ways import Way
+
+SHARED, OWN = "shared", "own"  # their folders, in the slot's
+
+
+def _split(record: Record) -> tuple[str, Sequence[Layer]]:
+    """Return the manifest that a task takes whole, if any, and its other layers."""
+    layers = layers_of(record.needs)
+    if layers and not layers[0].only:
+        return layers[0].manifest, layers[1:]
+    return "", layers
+
+
+def may_follow(first: Record, other: Record) -> bool:
+    """Return whether a task can run in the view of another, and start like it."""
+    ours, theirs = first.needs, other.needs
+    given, also = ours.workspace, theirs.workspace
+    if given is None or also is None or given.stdin or also.stdin:
+        return False
+    shared, own = _split(other)
+    return (
+        ours.submitter == theirs.submitter
+        and ours.file(DIRECTORY_NAME) == theirs.file(DIRECTORY_NAME)
+        and (given.env, given.umask) == (also.env, also.umask)
+        and ours.conditions == theirs.conditions
+        and ours.merges_output == theirs.merges_output
+        and shared == _split(first)[0]
+        and all(layer.only for layer in own)
+    )
+
+
+class InputLayers:
+    """The inputs of some `tasks`. The other attributes are set by `build`."""
+
+    def __init__(
+        self, directory: RunDirectory, job: KnownJob, tasks: Sequence[Record]
+    ) -> None:
+        self.tasks = tasks
+        self.paths: list[str] = []  # of the layers, the highest first
+        self.entries: Mapping[str, Entry] = {}
+        self.lent: dict[str, Entry] = {}
+        self.originals: list[Entry] = []  # see LowerLayer
+        self._directory, self._job = directory, job
+        self._digest = _split(tasks[0])[0]
+        self._own = Layout()
+
+    @classmethod
+    def if_suitable(
+        cls, directory: RunDirectory, job: KnownJob, way: Way, tasks: Sequence[Record]
+    ) -> InputLayers | None:
+        """Return layers for the first of some tasks, and those that can share them."""
+        submitter = tasks[0].needs.submitter
+        if submitter is None or submitter.is_pool or not tasks[0].label:
+            return None
+        # Its own programs would have to be examined; see sentry.py.
+        if submitter.runs_files and not way.has_callers_programs:
+            return None
+        if job.rewrites_files or job.written:
+            return None
+        layers = cls(directory, job, tasks)
+        if len(tasks) == 1 and len(layers._shared().entries) < MANY_PATHS:
+            return None
+        layers._choose_tasks(may_be_whole=submitter.is_tools_only)
+        return layers if layers.tasks else None
+
+    def _shared(self) -> Manifest:
+        slots = self._directory.slots
+        return slots.read_manifest(self._digest) if self._digest else NO_MANIFEST
+
+    def _choose_tasks(self, may_be_whole: bool) -> None:
+        """Keep the first tasks whose inputs suit layers, and lay out their own."""
+        known, shared = self._job.suits_layers, self._shared().entries
+        if self._digest not in known:
+            known[self._digest] = self._suits(shared, {}, may_be_whole)
+        candidates, self.tasks = self.tasks if known[self._digest] else (), []
+        read = self._directory.slots.read_manifest
+        for record in candidates:
+            inputs = [(read(each.manifest), each.only) for each in _split(record)[1]]
+            alone = Layout()
+            for manifest, only in inputs:
+                alone.add_inputs(manifest, only)
+            entries = {path: item.entry for path, item in alone.items.items()}
+            if not self._suits(entries, shared, may_be_whole):
+                break
+            self._own.items.update(alone.items)
+            self.tasks.append(record)
+
+    def _suits(
+        self,
+        entries: Mapping[str, Entry],
+        more: Mapping[str, Entry],
+        may_be_whole: bool,
+    ) -> bool:
+        folders = [e.path for e in entries.values() if e.kind is Kind.DIRECTORY]
+        if any(map(is_store, folders)) or any(e.stands_in for e in entries.values()):
+            return False
+        if may_be_whole or not folders:
+            return True
+        return not complete_folders(entries, self._job.index, more)
+
+    def build(self) -> None:
+        """Make the layers. Raises OSError or ValueError."""
+        shared, own = self._layer(SHARED), self._layer(OWN)
+        if shared.source != (self._job.key, self._digest):
+            shared.source, layout = None, Layout()
+            shared.directory.remove()  # Its seals may no longer hold.
+            layout.add_inputs(self._shared())
+            self._fill(shared, layout)
+            # The server is then never asked about those directories.
+            seal_complete(
+                shared.directory.path, shared.directory.placed, self._job.index
+            )
+            shared.source = self._job.key, self._digest
+        self._fill(own, self._own)
+        for layer in (own, shared):
+            self.paths += [layer.directory.path] * bool(layer.directory.placed)
+            self.lent.update(layer.directory.lent if layer.entries else {})
+            self.originals += layer.originals
+        self.entries = ChainMap(own.entries, shared.entries)
+
+    def _layer(self, name: str) -> LowerLayer:
+        slot, contents = self._directory.slot, self._directory.files.contents
+        if name not in slot.lowers:
+            directory = WorkspaceDirectory(f"{slot.folder}/{name}", contents)
+            slot.lowers[name] = LowerLayer(directory)
+        return slot.lowers[name]
+
+    def _fill(self, layer: LowerLayer, layout: Layout) -> None:
+        directory, submitter = self._directory, self.tasks[0].needs.submitter
+        for path, _ in submitter.links if submitter else ():
+            layout.drop(path)  # The environment itself is there.
+        if not (layout.items or layer.entries):
+            return
+        layer.entries = {path: item.entry for path, item in layout.items.items()}
+        layer.originals = [each for each in layer.entries.values() if each.audience]
+        lending.lend(layout, self._job.index, directory.files.contents, ())
+        layer.directory.build(layout, directory.is_cancelled)
+        layer.directory.release()

@@ -1,0 +1,235 @@
+"""The last steps of runs: collecting what they have left, and making their ends.
+
+This gathers the evidence. cluster/scheduling/verdicts.py decides what it means.
+"""
+
+from __future__ import annotations
+
+import errno
+import time
+from typing import Sequence
+
+from node.loop import Loop
+from node.running.disks import FRESH_S, NO_SPACE, DiskWatch, describe
+from node.running.execution import Execution
+from node.running.interfaces import UNMOUNTED, Collected, Finished
+from node.running.slots import QuickEnd
+from node.runs.batches import Batch, LocalRun
+from node.software.sentry import Sentry
+from records.compat import NamedTuple
+from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, was_returned
+from records.record import NO_CONTENT, Content, Record
+from records.units import format_size
+
+# `wait` knows only bash's own children. Descriptor 9 reaches all that they start too.
+LEFT_RUNNING = (
+    "background processes were stopped, so their results may be incomplete. "
+    "To wait for them, write: set -o pipefail; ( COMMAND ) 9>&1 | cat"
+)
+PARENT_LOST = "the parent process of its range has ended"
+
+
+class Case(NamedTuple):
+    """A run, with its end as far as that is known before its files are."""
+
+    run: LocalRun
+    ended: Ended
+    files: Finished
+
+
+class Judge:
+    """Makes the ends of one node's runs.
+
+    `killed` has the runs that are requeued instead of failing, and why.
+    """
+
+    def __init__(
+        self, loop: Loop, killed: dict[str, str], sentry: Sentry, disks: DiskWatch
+    ) -> None:
+        self._killed, self._sentry, self._disks = killed, sentry, disks
+        self._keeper = loop.thread()
+        # A thread starts at its first use. Later, tasks may use up all processes.
+        self._keeper.do(bool)
+
+    async def conclude(self, batch: Batch, last: Execution | None) -> None:
+        """Give a range the ends of a batch's quick runs, and perhaps of its last."""
+        quick, batch.quick = batch.quick, []
+        cases = [self._quick_case(*each) for each in quick]
+        if last is not None:
+            cases.append(await self._last_case(batch, last))
+        if not cases:
+            return
+        for case in [case for case in cases if _has_run_out_of_space(case)]:
+            if await self._was_crowded_out(case.run.record):
+                self._killed.setdefault(case.run.key, CROWDED)
+        ends = []
+        for case, collected in zip(cases, await self._collect(batch, cases)):
+            small: dict[str, bytes] = {}
+            ended = _with_evidence(
+                case.ended, collected, batch.watch.setting.other_build
+            )
+            ends.append(
+                (await self._with_outputs(case.run, ended, collected, small), small)
+            )
+        await self._check_disks([ended for ended, _ in ends])
+        batch.range.held += ends
+
+    # --- before the files are collected -----------------------------------------------
+
+    def _quick_case(self, run: LocalRun, end: QuickEnd) -> Case:
+        cause = run.capture.errors.last_line() if end.exit else ""
+        times = end.at, end.at + end.took_s, end.took_s
+        ended = Ended(
+            run.key, end.exit, cause, *times, cpu=end.cpu_s, peak=end.peak_bytes
+        )
+        files = self._finished(run, ended)._replace(is_last=False, folder=end.folder)
+        return Case(run, ended, files)
+
+    async def _last_case(self, batch: Batch, execution: Execution) -> Case:
+        run, watch, capture = batch.run, batch.watch, batch.run.capture
+        code, cause = execution.exit or 0, execution.cause
+        if capture.error is not None:
+            code, cause = code or 1, lost_output(capture.error)
+        elif code and not cause:
+            cause = capture.errors.last_line()
+        took_s = round(execution.running_s, 4)
+        ended = Ended(run.key, code, cause, execution.at, time.time(), took_s)
+        if execution.peak_bytes:  # Otherwise it killed the parent that measures it.
+            cpu_s = round(execution.cpu_s, 3)
+            ended = ended._replace(cpu=cpu_s, peak=execution.peak_bytes)
+        if execution.mount_error:
+            batch.way.drain()
+            watch.note(f"{UNMOUNTED}: {execution.mount_error}", Lack.NO_VIEW)
+        if watch.setting.catalog:
+            batch.way.drain()
+            difference = await self._sentry.read_errors(watch, capture.errors.excerpt())
+            ended = ended._replace(difference=difference)
+        ended, notes = ended._replace(void=watch.void), []
+        if _has_cut_work(execution, run.record, code):
+            notes.append(LEFT_RUNNING)
+            if not run.record.needs.results:  # No delivery will report it.
+                await capture.add_error(f"leoronic: {LEFT_RUNNING}\n")
+        return Case(run, ended, self._finished(run, ended)._replace(notes=notes))
+
+    def _finished(self, run: LocalRun, ended: Ended) -> Finished:
+        is_requeued = self._killed.get(run.key, DELETED) != DELETED
+        # The executor accepts a success that was quicker than the order to stop.
+        is_wanted = ended.void is None and not (is_requeued and ended.exit)
+        errors = run.capture.errors.excerpt()
+        return Finished(
+            run.key, run.record, not ended.exit, errors, ended.at, ended.took, is_wanted
+        )
+
+    async def _was_crowded_out(self, record: Record) -> bool:
+        """Return whether a task deserves one more run because the store took its room.
+
+        Only a run in a workspace can be repeated without a trace.
+        """
+        runs = record.runs.values()
+        is_repeated = any(was_returned(run, CauseKind.CROWDED) for run in runs)
+        if is_repeated or not record.needs.has_workspace:
+            return False
+        return await self._disks.yield_room(sum(f.size for f in record.needs.files))
+
+    # --- with the files ---------------------------------------------------------------
+
+    async def _collect(
+        self, batch: Batch, cases: Sequence[Case]
+    ) -> Sequence[Collected]:
+        try:
+            return await batch.way.collect([self._current(case) for case in cases])
+        except Exception as error:  # Whatever it is, the runs must end.
+            return [
+                Collected(failure=self._not_kept(each.run, error)) for each in cases
+            ]
+
+    def _current(self, case: Case) -> Finished:
+        """A run that was crowded out has been requeued since its case was made."""
+        is_crowded = self._killed.get(case.run.key) == CROWDED
+        return case.files._replace(is_wanted=False) if is_crowded else case.files
+
+    def _not_kept(self, run: LocalRun, error: Exception) -> str:
+        why = "its results could not be kept: " + describe(error)
+        self._killed.setdefault(run.key, why)  # Another node tries it.
+        return why
+
+    async def _with_outputs(
+        self, run: LocalRun, ended: Ended, collected: Collected, small: dict[str, bytes]
+    ) -> Ended:
+        """Add a run's outputs and results to its end, and its small ones to `small`."""
+        try:
+            if run.capture.is_on_disk:
+                out, err = await self._keeper.submit(run.capture.keep, small)
+            else:
+                out, err = run.capture.keep(small)
+        except Exception as error:  # Whatever it is, the run must end.
+            why = self._not_kept(run, error)
+            return ended._replace(exit=ended.exit or 1, cause=ended.cause or why)
+        small.update(collected.small)
+        failure = collected.failure or _cut_output(run, ended)
+        if failure:
+            ended = ended._replace(exit=ended.exit or 1, cause=failure)
+        if ended.void is not None and ended.void.kind is Lack.FILE:
+            out = NO_CONTENT  # It may have printed a placeholder's zeros.
+        return ended._replace(
+            out=Content(*out),
+            err=Content(*err),
+            left=None if collected.left is None else Content(*collected.left),
+            large=list(collected.large) or None,
+        )
+
+    async def _check_disks(self, ends: Sequence[Ended]) -> None:
+        disks, failed = self._disks, [each.run for each in ends if each.exit]
+        disks.on_printed(sum([each.out.size + each.err.size for each in ends]))
+        if failed or ends[-1].took > FRESH_S:
+            disks.expire()  # What they used is free again.
+        if failed:
+            await disks.refresh()
+            # A task that fills a disk would fill the next node's too, so it fails.
+            for run_key in failed if disks.is_broken else ():
+                self._killed.setdefault(run_key, disks.trouble)
+
+
+def _with_evidence(ended: Ended, collected: Collected, other_build: str) -> Ended:
+    """Add what a run lacked, or how this machine differs. A lack is a failure."""
+    void = ended.void or collected.void
+    if void is not None:
+        return ended._replace(exit=1, void=void, difference="")
+    return ended._replace(
+        difference=collected.difference or ended.difference,
+        waited=round(min(max(collected.waited_s, 0.0), ended.took), 2) or None,
+        untraced=collected.is_untraced or None,
+        covered=collected.is_covered or None,
+        build=other_build or None,
+    )
+
+
+def _has_run_out_of_space(case: Case) -> bool:
+    """Return whether a run failed on a full disk, by our error or by its command's."""
+    error, ended = case.run.capture.error, case.ended
+    if error is not None:
+        return error.errno == errno.ENOSPC
+    return ended.exit != 0 and NO_SPACE in ended.cause
+
+
+def _has_cut_work(execution: Execution, record: Record, code: int) -> bool:
+    """Return whether the user must hear that processes were stopped after bash."""
+    if not execution.was_interrupted:
+        return False
+    return execution.has_cut_consumers or (record.needs.has_workspace and not code)
+
+
+def _cut_output(run: LocalRun, ended: Ended) -> str:
+    """Return why a run that succeeded fails nevertheless, if its stdout has a gap.
+
+    In a workspace, stdout is a result. For a seven-field task it may be a mere log.
+    """
+    dropped = run.capture.out.dropped
+    if not dropped or ended.exit or ended.cause or not run.record.needs.has_workspace:
+        return ""
+    return f"its output filled the node's disk, so {format_size(dropped)} were dropped"
+
+
+def lost_output(error: OSError) -> str:
+    """Return the cause for a run whose output could not be written."""
+    return "its output could not be kept: " + describe(error)

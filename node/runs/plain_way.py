@@ -1,0 +1,51 @@
+"""A run in a workspace that has what was sent, and nothing else.
+
+It cannot tell whether it lacks a file. Tasks with --no-send run like this, and so do
+those that format 2 has stored.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Sequence
+
+from leoronic.inputs.tree import as_task_sees
+from node.running.interfaces import Collected, Finished, Granted, Prepared
+from node.workspace.run_directory import RunDirectory
+from node.workspace.snapshot import layers_of
+from node.workspace.workspace_slots import WorkspaceSlots
+from records.ways import Way
+
+
+class PlainWay:
+    """The files of one run."""
+
+    def __init__(self, slots: WorkspaceSlots, run: Granted) -> None:
+        self._directory, self._record = RunDirectory(slots, run, Way.PLAIN), run.record
+        self.discard = self._directory.discard
+
+    async def prepare(self) -> Prepared:
+        """Build the workspace from the inputs and the results of earlier tasks."""
+        directory, needs = self._directory, self._record.needs
+        received = await directory.take(as_task_sees(self._record.home.directory))
+        has_inputs = layers_of(needs) or (needs.submitter and needs.submitter.links)
+        if received is not None or has_inputs or not directory.slot.workspace.is_empty:
+            lay_out = partial(directory.lay_out, received)
+            await directory.fill(lay_out, directory.build, received)
+        return directory.prepared()
+
+    def fetching_s(self) -> float:
+        """Return 0, since it fetches nothing while it runs."""
+        return 0.0
+
+    def drain(self) -> None:
+        """Do nothing."""
+
+    async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
+        """Capture the result if it is wanted, then clear or remove the workspace."""
+        return [await self._directory.finish(partial(self._capture, *runs))]
+
+    def _capture(self, run: Finished) -> Collected:
+        directory, workspace = self._directory, self._directory.slot.workspace
+        changes = directory.changes(run, workspace)
+        return directory.store(run, changes, directory.capture_at(workspace.path))
