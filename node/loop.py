@@ -147,9 +147,9 @@ class Loop:
                 continue  # An earlier handler has unwatched it.
             on_read, on_write = self._watched[key.fd]
             if events & selectors.EVENT_READ:
-                has_news |= self._call(on_read) is not NO_NEWS
+                has_news |= self.call(on_read) is not NO_NEWS
             if events & selectors.EVENT_WRITE and on_write is not None:
-                has_news |= self._call(on_write) is not NO_NEWS
+                has_news |= self.call(on_write) is not NO_NEWS
         return has_news or not ready
 
     def _call_timers(self) -> None:
@@ -158,9 +158,9 @@ class Loop:
         for function in due:
             if self.timers.get(function, NEVER) <= now:  # An earlier one may move it.
                 del self.timers[function]
-                self._call(function)
+                self.call(function)
 
-    def _call(self, function: OnReady) -> object:
+    def call(self, function: OnReady) -> object:
         """Call a function. If it fails, close the connection that it belongs to."""
         try:
             return function()
@@ -235,4 +235,4 @@ class Loop:
     def _call_pending(self) -> None:
         self._wake_in.recv(4096)
         for _ in range(self._soon.qsize()):
-            self._call(self._soon.get())
+            self.call(self._soon.get())

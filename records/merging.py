@@ -15,10 +15,16 @@ higher incarnation wins, and then the later phase (GRANTED < STARTED < LOST).
 
 from __future__ import annotations
 
+from operator import attrgetter
+
 from records.encoding import RUNS_MAX
 from records.keys import run_order
 from records.needs import encode_needs
 from records.record import FINAL, Record, Run
+
+_fixed = attrgetter(  # the fields that `birth` reads
+    *"order adder added name label origin home command needs value account".split()
+)
 
 
 def birth(record: Record) -> tuple[object, ...]:
@@ -30,7 +36,8 @@ def birth(record: Record) -> tuple[object, ...]:
 
 def absorb(one: Record, other: Record) -> Record:
     """Join two copies of a record into the older one, and return that one."""
-    older, newer = (other, one) if birth(other) < birth(one) else (one, other)
+    is_other_older = _fixed(one) != _fixed(other) and birth(other) < birth(one)
+    older, newer = (other, one) if is_other_older else (one, other)
     older.deleted = older.deleted or newer.deleted
     older.given_up = max(older.given_up, newer.given_up)
     older.upheld = older.upheld or newer.upheld
@@ -41,13 +48,20 @@ def absorb(one: Record, other: Record) -> Record:
     older.winner = max(older.winner, newer.winner)
     runs = dict(older.runs)
     for key, run in newer.runs.items():
-        runs[key] = max(runs[key], run, key=run_rank) if key in runs else run
+        if key not in runs or outranks(run, runs[key]):
+            runs[key] = run
     older.runs = {key: runs[key] for key in sorted(runs, key=run_order)[:RUNS_MAX]}
     return older
 
 
-def run_rank(run: Run) -> tuple[object, ...]:
-    """Return what orders the copies of one run; the greater one wins."""
-    final_phase = run.phase if run.phase >= FINAL else 0
-    # The worker and the details break a tie only if a peer misbehaves.
-    return (final_phase, run.inc, run.phase, run.worker, sorted(run.detail.items()))
+def outranks(one: Run, other: Run) -> bool:
+    """Return whether one copy of a run wins over another."""
+    ours, theirs = _rank(one), _rank(other)
+    if ours != theirs or one.detail == other.detail:
+        return ours > theirs
+    return sorted(one.detail.items()) > sorted(other.detail.items())
+
+
+def _rank(run: Run) -> tuple[int, int, int, str]:
+    """The worker, and then the details, break a tie only if a peer misbehaves."""
+    return run.phase if run.phase >= FINAL else 0, run.inc, run.phase, run.worker

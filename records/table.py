@@ -20,11 +20,12 @@ _WINDOW, _MODEL_BYTES = -12, 3800
 MODELS_MAX = 256  # They are never freed, and their number must fit a byte.
 # A packed record above POOR_BYTES is unlike its model, probably that of another job.
 POOR_BYTES, WASTE_BYTES_MAX = 150, 1 << 20
-RECENT_MAX = 32  # stay unpacked too: the disk, the peers and deliveries ask for them
+# The latest stay unpacked too: the disk, the peers and deliveries ask for them.
+RECENT_MAX, BUSY_FACTOR = 32, 16  # Ranges end at once, so a busy node keeps more.
 
 
 class Records(Mapping[str, Record]):
-    """The records by key. Each look-up of a packed one returns a new object."""
+    """The records by key. A look-up of a packed one may return a new object."""
 
     def __init__(self, names: Mapping[str, list[str]]) -> None:
         self.names = names  # a user's own id -> keys
@@ -32,13 +33,15 @@ class Records(Mapping[str, Record]):
         self.packed: dict[str, bytes] = {}  # the others, in the order they finished
         self._models: list[bytes] = []  # zlib dictionaries; new records use the last
         self._waste = WASTE_BYTES_MAX  # bytes of poorly packed records since that one
-        self._recent: dict[bytes, tuple[Record, str]] = {}  # by their packed form
+        self._recent: dict[str, tuple[Record, str]] = {}  # by key, with their texts
+        self._away: set[str] = set()  # those of them that have yet to be delivered
 
     def __getitem__(self, key: str) -> Record:
         record = self.live.get(key)
         if record is None:
-            recent = self._recent.get(self.packed[key])
-            record = recent[0].copy() if recent else decode(self.text(key))
+            if key in self._recent:
+                return self._recent[key][0]
+            record = decode(self.text(key))
             record.state, record.same = derive(record), self.names.get(record.name, ())
         return record
 
@@ -65,8 +68,8 @@ class Records(Mapping[str, Record]):
         """Return a record as its JSON text."""
         if key in self.live:
             return self.live[key].text or text_of(self.live[key])
-        if self.packed[key] in self._recent:
-            return self._recent[self.packed[key]][1]
+        if key in self._recent:
+            return self._recent[key][1]
         _, _, model = _HEAD.unpack_from(self.packed[key])
         unpacker = zlib.decompressobj(_WINDOW, self._models[model])
         return unpacker.decompress(self.packed[key][_HEAD.size :]).decode("ascii")
@@ -84,9 +87,21 @@ class Records(Mapping[str, Record]):
         self.packed[key] = head + packer.compress(data) + packer.flush()
         if len(self.packed[key]) > POOR_BYTES:
             self._waste += len(self.packed[key])
-        self._recent[self.packed[key]] = record, text
-        if len(self._recent) > RECENT_MAX:
-            del self._recent[next(iter(self._recent))]
+        self._recent[key] = record, text
+        if record.is_away:
+            self._away.add(key)
+        most = RECENT_MAX * (BUSY_FACTOR if self.live or self._away else 1)
+        while len(self._recent) > most:
+            self._drop_recent(next(iter(self._recent)))
+
+    def unpack(self, key: str) -> None:
+        """Forget the packed form of a record that has changed, or is gone."""
+        if self.packed.pop(key, None) is not None:
+            self._drop_recent(key)
+
+    def _drop_recent(self, key: str) -> None:
+        self._recent.pop(key, None)
+        self._away.discard(key)
 
     def head(self, key: str) -> tuple[int, str, State]:
         """Return a record's order, key and state, without unpacking it."""

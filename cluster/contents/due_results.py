@@ -19,10 +19,11 @@ from cluster.contents.inheritance import Chains, Parents, parents_of
 from cluster.effects import Bring
 from cluster.owner import Owner
 from records.encoding import WORDS_CHARS
-from records.record import HOME, UNFINISHED, Home, Phase, Record, State
+from records.record import HOME, SMALL_BYTES, UNFINISHED, Home, Phase, Record, State
 from taskqueue import Queue
 
 AT_ONCE = 8  # deliveries to one directory
+SMALL_WEIGHT = 1 / 16  # of one that has no content to fetch; many share their syncs
 AGAIN_S = 5.0  # until a ghost that was not reached is tried again
 
 
@@ -61,7 +62,7 @@ class DueResults:
         self.away: dict[str, Home] = {}  # all such tasks, even if delivery has failed
         self._due: dict[Home, dict[str, Parents]] = {}  # those still to be delivered
         self._held: dict[Hold, dict[str, Parents]] = {}  # those that must wait
-        self._under_way: dict[str, Home] = {}
+        self._under_way: dict[str, tuple[Home, float]] = {}  # with their weights
         self._retry_at: dict[Home, float] = {}
         self._changed: dict[Home, None] = {}  # homes for the next `flush`
         self._won: list[str] = []  # tasks with --race that may have a new winner
@@ -151,7 +152,7 @@ class DueResults:
 
     def _bring(self, home: Home, node: str) -> None:
         due = self._due[home]
-        room = AT_ONCE - list(self._under_way.values()).count(home)
+        room = AT_ONCE - sum([w for to, w in self._under_way.values() if to == home])
         must_wait: dict[Parents, bool] = {(): False}
         for key, parents in due.items():
             if room <= 0:
@@ -163,9 +164,12 @@ class DueResults:
                 continue
             record = self._queue.records[key]
             if not (parents and self._has_overtaken(record)):
-                self._under_way[key] = home
-                self._owner.emit(Bring(record, record.telling_run() or "", node))
-                room -= 1
+                run_key = record.telling_run() or ""
+                sizes = [content.size for content in record.runs[run_key].results]
+                weight = SMALL_WEIGHT if sum(sizes) <= SMALL_BYTES else 1.0
+                self._under_way[key] = home, weight
+                self._owner.emit(Bring(record, run_key, node))
+                room -= weight
 
     def _has_overtaken(self, record: Record) -> bool:
         """Return whether the end of a task before this one has yet to arrive."""
@@ -178,8 +182,8 @@ class DueResults:
     def on_outcome(self, key: str, run_key: str, outcome: Delivery, text: str) -> None:
         """Record the outcome of a delivery, with a remark or a reason for the user."""
         self._owner.turn_by(self._owner.now)
-        home = self._under_way.pop(key, None)
-        if home is not None:
+        if key in self._under_way:
+            home, _ = self._under_way.pop(key)
             self._changed[home] = None
             if outcome is Delivery.UNREACHABLE:
                 self._retry_at[home] = self._owner.now + AGAIN_S

@@ -48,6 +48,7 @@ FRESH_S_MAX = 6 * 3600.0  # ... nor one that began this long ago
 UNSERVED_S = 3600.0  # how long a ghost does not evict results that no node has fetched
 
 DIGEST = re.compile("[0-9a-f]{64}")
+QUOTED_DIGEST = re.compile('"([0-9a-f]{64})')  # is found several times as fast
 OUTPUT = re.compile(r'"(?:out|err)":\[[0-9]+,"([0-9a-f]{64})')  # in a record's text
 RUNS = '"runs":'  # in a record's text, digests after this are what its runs produced
 
@@ -346,7 +347,7 @@ class ContentStore:
         if not self.held:
             return
         needs, has_runs, runs = text.partition(RUNS)
-        named = DIGEST.findall(runs if has_runs else needs)
+        named = QUOTED_DIGEST.findall(runs if has_runs else needs)
         introduced = {digest for digest in named if digest in self.held}
         now = clock()
         for digest in introduced:

@@ -8,9 +8,11 @@ single result waits for no other, and a slow disk makes the batches larger.
 from __future__ import annotations
 
 from collections import deque
+from functools import partial
 from typing import Callable, Collection, Generator, Generic, Sequence, TypeVar
 
 from node.delivery.syncing import sync_all
+from node.futures import LoopFuture
 from node.loop import Loop
 
 LINGER_S = 1.0  # an idle directory keeps its thread this long
@@ -64,30 +66,40 @@ class DirectoryThread(Generic[T]):
     def __init__(self, loop: Loop, on_end: Callable[[], object]) -> None:
         self._loop, self._on_end = loop, on_end
         self._thread = loop.thread()
-        self._waiting: deque[Batched[T]] = deque()
-        self._pending = 0
+        self._waiting: deque[tuple[Batched[T], LoopFuture[None]]] = deque()
+        self._is_busy = False
 
     async def run(self, name: str, steps: Steps[T]) -> T:
         """Run a delivery. Raises RuntimeError if no thread can be started."""
         self._loop.timers.pop(self._end, None)
-        self._pending += 1
-        delivery = Batched(name, steps)
-        self._waiting.append(delivery)
-        try:
-            return await self._thread.submit(self._finish, delivery)
-        finally:
-            self._pending -= 1
-            if not self._pending:
-                self._loop.timers[self._end] = self._loop.clock() + LINGER_S
-
-    def _finish(self, delivery: Batched[T]) -> T:
-        if not delivery.is_finished:
-            batch: dict[str, Batched[T]] = {}
-            while self._waiting and self._waiting[0].name not in batch:
-                each = self._waiting.popleft()
-                batch[each.name] = each
-            run_batch(list(batch.values()))
+        delivery, done = Batched(name, steps), LoopFuture[None]()
+        self._waiting.append((delivery, done))
+        if not self._is_busy:  # Those of the same turn of the loop join it.
+            self._loop.timers[self._start] = 0.0
+        await done
         return delivery.outcome()
+
+    def _start(self) -> None:
+        batch: dict[str, tuple[Batched[T], LoopFuture[None]]] = {}
+        while self._waiting and self._waiting[0][0].name not in batch:
+            delivery, done = self._waiting.popleft()
+            batch[delivery.name] = delivery, done
+
+        def on_done(*outcome: object) -> None:
+            self._is_busy = False
+            if self._waiting:
+                self._loop.timers[self._start] = 0.0
+            else:
+                self._loop.timers[self._end] = self._loop.clock() + LINGER_S
+            for _, done in batch.values():
+                self._loop.call(done.settle)
+
+        deliveries, self._is_busy = [each for each, _ in batch.values()], True
+        try:
+            self._thread.do(partial(run_batch, deliveries), on_done)
+        except RuntimeError:  # They have not finished, which `outcome` reports.
+            self._thread = self._loop.thread()
+            on_done()
 
     def _end(self) -> None:
         self._on_end()

@@ -334,7 +334,8 @@ class ResultPlacement:
         if not arrival.may_touch(full):
             return Choice(Action.CONFINE, status)
         database = sqlite_files.database_of(full)
-        if sqlite_files.is_database(database) and not arrival.placed.find(database):
+        is_companion = database and sqlite_files.is_database(database)
+        if is_companion and not arrival.placed.find(database):
             # Another database's log would damage it.
             return Choice(Action.YIELD, status)
         if arrival.is_outside and self._stray_logs(staged):

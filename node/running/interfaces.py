@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import Mapping, Sequence
+from typing import Container, Mapping, Sequence
 
 from records.compat import NamedTuple, Protocol
 from records.ended import Lack, Void
@@ -64,6 +64,7 @@ class Prepared(NamedTuple):
     view: ViewEntry | None = None
     workspace: str = ""  # in a view: where the node sees the files of `directory`
     followers: Sequence[str] = ()  # the commands of the next runs, to start likewise
+    tools: Container[str] = ()  # programs that those may start without a bash
 
 
 class Finished(NamedTuple):

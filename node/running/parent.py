@@ -72,7 +72,8 @@ if TYPE_CHECKING:
 
     Environ = dict[bytes, bytes]  # novm
     View = tuple[str, int, str, list[list[str]]]  # novm
-    Tasks = list[tuple[bytes, Environ]]  # novm
+    Task = tuple[bytes, Environ, bool]  # novm; and whether it is plain words
+    Tasks = list[Task]  # novm
 
 
 LENGTH = struct.Struct("I")
@@ -201,6 +202,17 @@ def _arguments(command: bytes) -> list[bytes]:
     return [b"bash", b"-c", b'eval "set --; %s"' % joined, b"bash", *parts]
 
 
+def _find(name: bytes, path: bytes) -> str:
+    """Return a program on a PATH, as bash would; '' if that is not certain."""
+    for folder in path.split(b":"):
+        full = os.fsdecode(folder + b"/" + name)
+        if not folder.startswith(b"/"):
+            break
+        if os.path.isfile(full) and os.access(full, os.X_OK):
+            return full
+    return ""
+
+
 def _bytes_in(pipe: int) -> int:
     return int.from_bytes(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)), sys.byteorder)
 
@@ -231,6 +243,7 @@ class Parent:
         self._guest: ViewGuest | None = None  # from its first task in a view on
         self._make_cleaner: Callable[..., ViewCleaner] | None = None
         self._status: int | None = None  # of the bash, until that is reported
+        self._programs: dict[bytes, str] = {}  # where they are, in the batch's view
         self._noted: list[int] = []  # signals, likewise
         self._cpu_s, self._peak_bytes = 0.0, 0
 
@@ -295,18 +308,29 @@ class Parent:
                 os.close(fd)
         return self._shell != 0 or self._status is not None
 
-    def _spawn(
-        self, task: tuple[bytes, Environ], environ: Environ, fds: list[int]
-    ) -> None:
+    def _spawn(self, task: Task, environ: Environ, fds: list[int]) -> None:
         self._cpu_s, self._peak_bytes, self._status = 0.0, 0, None
-        argv = _arguments(task[0])
-        environ.update(task[1])
+        command, variables, is_plain = task
+        environ.update(variables)
+        if is_plain and self._spawn_plain(command.split(), environ, fds):
+            return
+        argv = _arguments(command)
         try:
             self._shell = spawn(self._bash, argv, environ, fds)
         except (FileNotFoundError, NotADirectoryError):
             if self._guest is None:
                 raise
             self._shell = spawn("/bin/bash", argv, environ, fds)  # on the caller's
+
+    def _spawn_plain(self, argv: list[bytes], environ: Environ, fds: list[int]) -> bool:
+        """Start a program without bash. If that fails, bash will say why."""
+        if argv[0] not in self._programs:
+            self._programs[argv[0]] = _find(argv[0], environ.get(b"PATH", b""))
+        try:
+            self._shell = spawn(self._programs[argv[0]], argv, environ, fds)
+        except OSError:
+            return False
+        return True
 
     def _start_in_view(
         self,
@@ -369,6 +393,7 @@ class Parent:
         Unless `is_apart`, stderr goes into stdout.
         """
         view.begin()
+        self._programs = {}
         (stdin, leash, _), printed = fds, 0
         for number, task in enumerate(tasks):
             pipes = [*os.pipe(), *os.pipe()]

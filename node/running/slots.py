@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import marshal
 import os
+import re
 import socket
 import struct
 import sys
 from contextlib import suppress
-from typing import Callable, Mapping, Sequence
+from typing import Callable, Container, Mapping, Sequence
 
 from node.futures import LoopFuture
 from node.loop import NO_NEWS, Loop
@@ -19,6 +20,7 @@ from records.compat import NamedTuple
 LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
 MARSHAL_VERSION = 4  # every Python since 3.4 reads it
 READ_BYTES = 1 << 16
+PLAIN_WORDS = re.compile(r"[-+,./0-9:=@A-Z_a-z ]+")  # Bash gives these no meaning.
 CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()  # as in fsencode
 
 # The source arrives over the socket, so that a running node does not depend on its
@@ -98,8 +100,11 @@ class Slot:
 
         `own` has further variables: for the task, and for each of its followers.
         """
-        commands = map(os.fsencode, (task.command, *task.followers))
-        tasks = list(zip(commands, map(_encoded, own)))
+        commands, tools = (task.command, *task.followers), task.tools if own[1:] else ()
+        tasks = [
+            (os.fsencode(command), _encoded(variables), _is_plain(command, tools))
+            for command, variables in zip(commands, own)
+        ]
         fields = tasks, task.directory, task.stdin, _encoded(task.variables), task.umask
         view = batch = None
         if task.view is not None:
@@ -202,6 +207,16 @@ def _encoded(variables: Mapping[str, str | None]) -> dict[bytes, bytes | None]:
         name.encode(*CODEC): None if text is None else text.encode(*CODEC)
         for name, text in variables.items()
     }
+
+
+def _is_plain(command: str, tools: Container[str]) -> bool:
+    """Return whether bash would do nothing but execute a well-known tool.
+
+    Starting that directly, as make does, saves a third of a short task's time. None of
+    those tools reads the variables that bash would add.
+    """
+    is_tool = command.partition(" ")[0] in tools
+    return is_tool and PLAIN_WORDS.fullmatch(command) is not None
 
 
 def _quick_end(line: str) -> QuickEnd:

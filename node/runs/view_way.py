@@ -186,6 +186,7 @@ class ViewWay:
         variables = {**task.variables, "LEORONIC_WORKSPACE": shown, "PWD": shown}
         if is_callers:  # The directory is a mount, at which git would stop looking.
             variables.setdefault("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1")
+        submitter = self._record.needs.submitter
         # A change to what stays on this node could not be traced to one task.
         followers = self._layers.tasks[1:] if self._layers and not self._staying else ()
         return task._replace(
@@ -196,6 +197,9 @@ class ViewWay:
             view=view,
             workspace=task.directory,
             followers=list(map(_as_typed, followers)),
+            tools=dict(submitter.builds)
+            if submitter and submitter.is_tools_only
+            else (),
         )
 
     # --- during and after the runs ----------------------------------------------------

@@ -13,6 +13,7 @@ import threading
 from collections import deque
 from contextlib import suppress
 from functools import lru_cache
+from itertools import islice
 from typing import Collection, Container, Iterable, Iterator, Mapping
 
 from leoronic.inputs.credentials import has_known_name
@@ -93,11 +94,14 @@ def describe(path: str, status: os.stat_result) -> FileRow | None:
     if not is_mine and mode >> 3 & ~mode & 0o7:  # Its group may do more than others.
         is_mine = status.st_gid in (os.getegid(), *os.getgroups())
     times = status.st_mtime_ns, status.st_ctime_ns
-    modified_ns, changed_ns = (max(min(t, SIGNED_MAX), -SIGNED_MAX) for t in times)
+    if not 0 <= times[0] | times[1] <= SIGNED_MAX:
+        times = _clamped(times[0]), _clamped(times[1])
     size, inode = status.st_size, status.st_ino
-    return FileRow(
-        mode, size, modified_ns, changed_ns, inode, is_mine, target, status.st_dev
-    )
+    return FileRow(mode, size, *times, inode, is_mine, target, status.st_dev)
+
+
+def _clamped(time_ns: int) -> int:
+    return max(min(time_ns, SIGNED_MAX), -SIGNED_MAX)
 
 
 def row_at(path: str) -> FileRow | None:
@@ -120,12 +124,13 @@ def list_folder(
     is_small = len(folder) <= most
     has_news = 0 < since_ns < os.stat(path).st_ctime_ns
     names = [n for n, r in folder.items() if is_small or has_news or r is SOME_LINK]
+    prefix = path.rstrip("/") + "/"
     for name in names:
         is_needed = is_small or (
             folder[name] is SOME_LINK and has_known_name(f"{path}/{name}")
         )
         if (is_needed or has_news) and folder[name] is not SOME_MOUNT:
-            row = row_at(places.child_of(path, name))
+            row = row_at(prefix + name)
             if row is None:
                 del folder[name]
             elif is_needed or row.changed_ns > since_ns:
@@ -136,7 +141,7 @@ def list_folder(
 def has_more(path: str, most: int) -> bool:
     """Return whether a directory has more than so many names. Raises OSError."""
     with os.scandir(path) as names:
-        return any(count >= most for count, _ in enumerate(names))
+        return next(islice(names, max(most, 0), None), None) is not None
 
 
 def _outline(path: str, mounts: Container[str]) -> Folder:
@@ -300,8 +305,11 @@ class _Walk:
             self.folders[path], room = folder, room - len(folder)
             if only_top:
                 return False
-            rows = (each for each in folder.items() if each[1] is not SOME_MOUNT)
-            pending += (join(path, name) for name, row in rows if row.is_directory)
+            pending += [
+                join(path, name)
+                for name, row in folder.items()
+                if stat.S_ISDIR(row.mode) and row is not SOME_MOUNT
+            ]
         return self._is_whole
 
     def withheld(self) -> Iterator[tuple[str, FileRow]]:
@@ -328,8 +336,14 @@ class _Walk:
         is_named = places.is_within_any(directory, self._claims.unignored)
         is_named = is_named or "." in self._claims.unignored
         real = self._tree.real_directory(directory)
+        prefix = directory and directory + "/"
+        has_exceptions = bool(self._rules or self._claims.unlisted)
         for name, row in list_folder(real, self._tree.remote.points).items():
-            path = join(directory, name)
+            if not (has_exceptions or row.target or row is SOME_MOUNT):
+                if not name.endswith(sqlite_files.COMPANIONS):  # This is the usual.
+                    yield name, row
+                    continue
+            path = prefix + name
             is_ignored = not is_named and self._rules.matches(path, row.is_directory)
             is_ignored |= path == self._claims.unlisted
             is_ignored &= path not in self._claims.withheld

@@ -146,6 +146,7 @@ class ViewKeeper:
             parts.loop, parts.site, self._find_index, parts.config.view, parts.outlook
         )
         self._jobs: dict[tuple[str, str, int, int], KnownJob] = {}
+        self._latest_index: tuple[str, DirectoryIndex | None] = "", None  # by digest
         self._views: dict[object, CallersView] = {}  # by caller and ids
         self._view_of: dict[Tenant, CallersView] = {}
 
@@ -168,8 +169,11 @@ class ViewKeeper:
         since_ns = 0 if needs.queue_conditions else submitter.listed_us * 1000
         key = file.digest, record.label, submitter.listed_us, since_ns
         if key not in self._jobs:
-            path = parts.site.contents.path(file.digest)
-            index = await self._loop.in_thread(read_index, path)
+            digest, index = self._latest_index
+            if index is None or digest != file.digest:
+                path = parts.site.contents.path(file.digest)
+                index = await self._loop.in_thread(read_index, path)
+                self._latest_index = file.digest, index
             claim = JobClaim(file, record.label, since_ns)
             job = self._jobs.setdefault(key, self._new_job(record, index, claim))
             job.is_local = submitter.site == abilities.site()
@@ -208,6 +212,7 @@ class ViewKeeper:
 
     def _forget_jobs(self) -> None:
         self._jobs.clear()
+        self._latest_index = "", None
 
     async def attach(self, run: Tenant, job: KnownJob, way: Way) -> ViewProcess:
         """Return the server for a job, and pass its denials on. Raises OSError."""

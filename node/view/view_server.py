@@ -30,7 +30,7 @@ import signal
 import socket
 import sys
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from itertools import count
 from typing import Callable, Mapping
 
@@ -56,6 +56,8 @@ LOOK_S = 0.02
 RECEIVE_BYTES = 1 << 18
 IDLE_JOBS_MAX = 4  # whose mirrors are kept
 CHECKED_MAX = 5000  # paths; a new mirror is quicker than a check of more
+
+_index_at = lru_cache(maxsize=1)(read_index)  # The calls of a loop have the same one.
 
 
 class MachineTree(NamedTuple):
@@ -305,7 +307,7 @@ class ViewServer:
     def _new_job(self, key: str, head: Head) -> ViewJob:
         changes = mapping(head["changes"]).items()
         index = (
-            read_index(string(head["index"]))
+            _index_at(string(head["index"]))
             .as_mounted()
             .amended(
                 {path: entries.parse_row(row) if row else None for path, row in changes}
