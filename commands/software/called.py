@@ -51,7 +51,7 @@ class Called:
             if name not in assigned
         }
         self._functions = {name for line in lines for name in line.functions}
-        self._is_redefined = "BASH_ENV" in variables
+        self._is_redefined, self._has_trap = "BASH_ENV" in variables, False
         for line in lines:
             self._read(line, line is lines[0] and line.is_complete)
         is_understood = (
@@ -59,7 +59,9 @@ class Called:
         )
         # Whether it runs no code: every program is one whose behaviour is known.
         self.is_tools_only = is_understood and not (
-            self.may_run_files or self.names.keys() - known_programs.PLAIN_TOOLS
+            self.may_run_files
+            or self._has_trap
+            or self.names.keys() - known_programs.PLAIN_TOOLS
         )
 
     def _read(self, line: syntax.Line, is_outermost: bool) -> None:
@@ -76,7 +78,8 @@ class Called:
             is_reached &= is_piped or command.words[0] in _HARMLESS
 
     def _add(self, word: str, is_certain: bool) -> None:
-        name = self._text_of(word)
+        name = word if word == "[" else self._text_of(word)  # Alone, it is no pattern.
+        self._has_trap |= name == "trap"
         if name in BUILTINS or name in self._functions or name in _REDEFINING:
             return
         self.may_run_files |= not name or "/" in name

@@ -384,7 +384,8 @@ class Judge:
         record = process.node.queue.records[key]
         siblings = (x for x in self.lives.values() if x.process is process and x.label)
         submitter = record.needs.submitter
-        is_routine = submitter and submitter.may_repeat and len(record.runs) == 1
+        tried = [each for each in record.runs.values() if not each.is_unstarted]
+        is_routine = submitter and submitter.may_repeat and len(tried) == 1
         is_routine = is_routine and any(
             life.label == record.label and life.fate == "0" for life in siblings
         )

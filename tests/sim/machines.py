@@ -24,6 +24,7 @@ from records.needs import File
 from records.submitter import PROGRAM, requirement
 from records.ways import Way, way_of
 from tests.sim.contents import RATE, Store
+from tests.sim.turns import Turns
 from tests.sim.views import NEW, NO_VIEWS, NOTHING, OLD, Views
 
 TICK_S = 0.002  # events within this interval happen together
@@ -307,6 +308,7 @@ class Worker(Process, Store, Views):
         self.meta = {"writers": " ".join([*self.former, self.writer])}
         self.meta["place"] = host.name
         self.runs = {}  # run key -> the time by which its start is reported
+        self.ranges = {}  # the key of a range -> its Turns
         self.waiting = []  # batches, for the disk
         self.is_to_pause = False  # in the middle of its next turn that sends records
         self.is_ticking, self.wake_at = False, 0.0
@@ -421,6 +423,15 @@ class Worker(Process, Store, Views):
         self.world.after(0.005, self.tell, self.node.lookups.on_looked_up, answers)
 
     def do_start(self, effect):
+        key = effect.record.range_of(effect.run)
+        if effect.record.runs[effect.run].is_in_range:
+            if key not in self.ranges:
+                self.ranges[key] = Turns(self, key)
+            self.ranges[key].add(effect)
+        else:
+            self.begin_run(effect)
+
+    def begin_run(self, effect, turns=None):
         """Start a run of `SECONDS EXIT [MACHINE..] [+PROGRAM..] [new] [=BYTES PATH]`.
 
         It fails on those machines, calls those programs, fails on an old system if it
@@ -428,14 +439,18 @@ class Worker(Process, Store, Views):
         """
         world, host, executor = self.world, self.host, self.node.executor
         if world.rng.random() < host.refusal:
-            world.after(0.01, self.tell, executor.on_refused, effect.run, "no room")
+            report = executor.on_refused, effect.run, "no room"
+            if turns is None:
+                world.after(0.01, self.tell, *report)
+            else:
+                turns.on_end(report, False)
             return
         seconds, code, *bad = effect.record.command.split()
         world.judge.on_start(self, effect.run, effect.record)
         world.on_start(self, effect)
-        delay = world.rng.uniform(0.005, 0.03)
+        delay = 0.001 if turns else world.rng.uniform(0.005, 0.03)
         self.runs[effect.run] = world.t + delay
-        if float(seconds):  # Only the end of an instant run is reported.
+        if float(seconds) and not turns:  # Only the end of an instant run is reported.
             world.after(delay, self.tell, executor.on_started, effect.run, host.wall())
         grant = effect.record.runs[effect.run].detail
         is_old = host.system == OLD and not way_of(grant).has_callers_programs
@@ -444,12 +459,15 @@ class Worker(Process, Store, Views):
         took = float(seconds) * (1 if "sleeps" in bad else host.pace)
         took += world.waits.get(effect.run, 0.0)
         end = effect.run, code, "", took, effect.record
-        world.after(0.03 + took, self._end_unless_frozen, self._frozen_for(), end)
+        took += 0.001 if turns else 0.03
+        world.after(took, self._end_unless_frozen, self._frozen_for(), end)
 
     def _freeze(self, is_frozen):
         """Freeze or thaw the tasks, as roles/machine_sharing.py does."""
         if is_frozen and self.frozen_at is None:
             self.frozen_at = self.world.t
+            for turns in self.ranges.values():
+                turns.close()
         elif not is_frozen and self.frozen_at is not None:
             self.thawed_at = self.world.t
             self.frozen_at, self.frozen_s = None, self._frozen_for()
@@ -468,6 +486,8 @@ class Worker(Process, Store, Views):
             self.world.after(delay, self._end_unless_frozen, frozen, end)
 
     def do_kill(self, effect):
+        for turns in [each for each in self.ranges.values() if each.has(effect.run)]:
+            turns.close()
         if effect.run in self.runs:
             self.world.judge.on_kill(self, effect)
             delay = self.world.rng.uniform(0.01, min(effect.grace_s, 1.0))
@@ -494,14 +514,19 @@ class Worker(Process, Store, Views):
             times = self.host.wall(), self.host.wall(), took
             outputs = self.output_of(run), [0, ""], *self.results_of(run, words)
             ended = Ended(run, code, cause, *times, *outputs)
-            ended = ended._replace(void=Void(kind, lack))
+            ended = ended._replace(void=Void(kind, lack) if lack else None)
             ended = ended._replace(waited=self.world.waits.get(run), peak=peak)
             ended = ended._replace(cpu=0.0 if "sleeps" in words else None)
             if "rare" in words and way_of(grant) in (Way.FULL, Way.DIRECTORY):
                 ended = ended._replace(untraced=True)
             elif words and "trace" in grant and not (traced or lack):
                 ended = ended._replace(covered=True)
-            self.tell(self.node.executor.on_ended, ended)
+            report = self.node.executor.on_ended, ended
+            turns = next((t for t in self.ranges.values() if t.current == run), None)
+            if turns is None:
+                self.tell(*report)
+            else:
+                turns.on_end(report, not (lack or cause))
             if traced:
                 self.tell(self.announce_trace, run, record, grant, traced)
 

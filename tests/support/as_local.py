@@ -52,6 +52,21 @@ repository() {
 }
 """
 REMOTE = "shopt -s expand_aliases; alias R=leoronic_run M=leoronic_map\n"
+# R's line is one of many short tasks, unless a map would read or replace a part of it.
+AMONG_MANY = r"""
+R() {
+	local options=() line
+	case $1 in --mirror) options=("$1") ;; --env) options=("${@:1:2}") ;; esac
+	shift ${#options[@]}
+	if (($# == 1)); then line=$1; else printf -v line '%q ' "$@"; fi
+	if [[ $line =~ \{[0-9./#]*\} || -p /dev/stdin || -f /dev/stdin ]]; then
+		leoronic_run "${options[@]}" "$@"
+	else
+		leoronic_map "${options[@]}" "if [ {} = 24 ]; then $line"$'\nfi' -- {1..60}
+	fi
+}
+shopt -s expand_aliases; alias M=leoronic_map
+"""
 LOCAL = r"""
 R() {
 	case $1 in --mirror) shift ;; --env) shift 2 ;; esac
@@ -145,7 +160,7 @@ def is_typed_at_a_ghost(line):
     return ALL_LINES.index(line) % GHOST_EVERY == 0
 
 
-def check_line(line, machine, folder, env=None, owner=None):
+def check_line(line, machine, folder, env=None, owner=None, remote=REMOTE):
     """Run a line locally and through Leoronic, on `machine` and below `folder`."""
     require_programs(line)
     top = Path(tempfile.mkdtemp(prefix="line ", dir=str(folder)))
@@ -164,7 +179,9 @@ def check_line(line, machine, folder, env=None, owner=None):
     assert "not found" not in local_err, "the line needs a missing program"
     if line in OWN_FILES:
         assert (local_code, local_err) == (0, ""), "the line fails locally"
-    code, out, err, remote_tree = outcome(REMOTE)
+    code, out, err, remote_tree = outcome(remote)
+    if remote is AMONG_MANY:  # A map does not pass on a task's exit code.
+        code, local_code = bool(code), bool(local_code)
     assert (code, out) == (local_code, local_out), err
     assert remote_tree == local_tree, err
 
@@ -175,10 +192,10 @@ def check_distant_line(line, cluster):
     check_line(line, cluster.home, cluster.top, env)
 
 
-def check_callers_line(line, caller):
+def check_callers_line(line, caller, remote=REMOTE):
     """Check a line with a caller of every_way.py."""
     env = caller.at_ghost if is_typed_at_a_ghost(line) else None
-    check_line(line, caller.node, caller.top, env, caller.uid)
+    check_line(line, caller.node, caller.top, env, caller.uid, remote)
 
 
 def can_run(way, line):

@@ -32,6 +32,7 @@ from tests.support.helpers import until
 from tests.support.user_cluster import give_to, user_cluster
 
 VIEWS = Way.FULL, Way.DIRECTORY, Way.LOCAL
+EXAMINED_MAX = 50  # of a test's tasks; of more, a sample shows the way
 
 
 class Caller:
@@ -92,6 +93,7 @@ class Caller:
     def ways_used(self):
         """Return the ways of the runs that count, for this test's tasks."""
         rows = [row for row in self.node.rows() if row["id"] not in self._earlier]
+        rows = rows[:: len(rows) // EXAMINED_MAX + 1]
         script = "".join(f"leoronic_why {row['id']}; printf '\\0'\n" for row in rows)
         texts = self.node.sh(script)[1].decode(errors="replace").split("\0")
         return {self._way_in(*pair) for pair in zip(rows, texts)} - {None}

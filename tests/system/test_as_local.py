@@ -30,6 +30,14 @@ CASES = [
     for line in as_local.ALL_LINES
     if as_local.can_run(way, line)
 ]
+AMONG_MANY = [
+    pytest.param(
+        *case.values,
+        id=case.id,
+        marks=pytest.mark.extra if n % 41 else pytest.mark.slow,
+    )
+    for n, case in enumerate(CASES)
+]
 # Root mounts views without a user namespace.
 AS_ROOT = [
     extra(line) if number % 20 else slow(line)
@@ -51,6 +59,11 @@ def test_there_are_enough_cases():
 @pytest.mark.parametrize("way, line", CASES)
 def test_a_line_has_the_same_result_as_in_a_local_bash(caller, line):
     as_local.check_callers_line(line, caller)
+
+
+@pytest.mark.parametrize("way, line", AMONG_MANY)
+def test_a_line_has_that_result_among_many_short_tasks(caller, line):
+    as_local.check_callers_line(line, caller, as_local.AMONG_MANY)
 
 
 @pytest.mark.parametrize("line", AS_ROOT)

@@ -22,13 +22,15 @@ from leoronic.pool.task_folder import Errand, write_description
 from node.contents.content_store import ContentStore
 from node.futures import spawn
 from node.loop import Loop
-from node.runs.placeholder_way import KnownJob, PlaceholderRun
+from node.running.interfaces import Granted
+from node.runs.placeholder_way import PlaceholderWay
 from node.view import entries, file_service, indexing
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import Outer, parse_index, read_index
 from node.view.file_service import HOME
 from node.view.file_source import FileSource, SourceSite
 from node.view.kept_versions import FetchNotes, KeptVersions
+from node.view.known_jobs import KnownJob
 from node.view.mirror import Mirror, Supply
 from node.view.upper_layers import complete_folders
 from node.view.view_frames import split_message
@@ -36,7 +38,7 @@ from node.workspace.run_files import RunFiles
 from node.workspace.workspace_slots import WorkspaceSlots
 from records.ended import Lack
 from records.needs import Needs, Workspace
-from records.record import NO_HOME
+from records.record import NO_HOME, Phase, Run
 from records.submitter import DIRECTORY_NAME
 
 PRIVATE = "work/.env work/sub/diary tool/settings data/diary".split()
@@ -161,9 +163,9 @@ class Job:
         async def find(file, node):
             return True
 
-        runs = {path: SimpleNamespace(detail={"missed": path}) for path in missed}
+        runs = {path: Run("me", 0, Phase.RETURNED, {"missed": path}) for path in missed}
         key = os.urandom(8).hex()
-        runs[key] = SimpleNamespace(detail={"caller": "me"})
+        runs[key] = Run("me", 0, Phase.GRANTED, {"caller": "me"})
         record = SimpleNamespace(
             needs=self.needs,
             runs=runs,
@@ -172,19 +174,20 @@ class Job:
             adder="me",
             home=NO_HOME,
         )
-        witness = SimpleNamespace(lack="", note=lambda *lack: lacks.append(lack))
+        witness = SimpleNamespace(void=None, note=lambda *lack: lacks.append(lack))
         host = SimpleNamespace(job_of=job_of, find=find)
-        run = PlaceholderRun(WorkspaceSlots(files, None), host, key, record, witness)
+        run = PlaceholderWay(
+            WorkspaceSlots(files, None), host, Granted(key, record), witness
+        )
 
         async def perform():
             task = await run.prepare()
             printed.append(
                 subprocess.check_output(line, shell=True, cwd=task.directory)
             )
-            await run.settle(True, "")
-            self.changes = [
-                entry.path for entry in run._slot.workspace.changes().entries
-            ]
+            workspace = run._directory.slot.workspace
+            run._on_used(workspace.placeholders.used())
+            self.changes = [entry.path for entry in workspace.changes().entries]
 
         try:
             activity = spawn(perform())

@@ -77,7 +77,9 @@ def test_an_untouched_input_costs_a_further_task_one_look(machine, monkeypatch):
     assert workspace.tidy(workspace.changes())
     monkeypatch.setattr(os, "lstat", lambda path: looks.append(path) or lstat(path))
     workspace.build(layout, bool)
-    layer = DirectoryLayer(workspace.path, str(machine.directory), workspace.placed, {})
+    layer = DirectoryLayer(
+        workspace.path, [str(machine.directory)], workspace.placed, {}
+    )
     assert not layer.beneath
     changes = run(workspace, "cat d/* >all")
     assert workspace.tidy(changes) and sorted(changes.present) == ["all", "d"]
