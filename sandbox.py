@@ -42,11 +42,11 @@ from node.runs.judging import PARENT_LOST, Judge, lost_output
 from node.software.sentry import Sentry
 from records.compat import Protocol
 from records.ended import Ended
-from records.record import RANGE_S, Record
+from records.keys import run_order
+from records.record import Record
 
 CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
-LATE_S = 2 * RANGE_S  # then a range reports what is done, and returns the rest
 PAGE_BYTES = 4096
 TRIM_RUNS, TRIM_S = 1000, 3.0  # after so many runs and such a pause, memory is returned
 
@@ -276,10 +276,12 @@ class Sandbox:
 
     async def _take_turns(self, runs: LocalRange) -> None:
         """Carry out the runs of a range, batch by batch."""
-        runs.waiting.sort(key=lambda run: run.record.order)
+        runs.waiting.sort(key=lambda run: run_order(run.key))  # as they were granted
         on_late = partial(self._close, runs)
-        if runs.is_open:
-            self._loop.timers[on_late] = clock() + LATE_S
+        if runs.is_open:  # When it is late, it reports its ends and returns the rest.
+            first = runs.waiting[0]
+            late_s = first.record.runs[first.key].late_s
+            self._loop.timers[on_late] = clock() + late_s
         try:
             while runs.waiting:
                 batch = runs.batch = Batch(runs, self._workspaces, self._loop)

@@ -103,7 +103,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "why": _message,
     "original": _run_key,
     "inherits": NUMBER,
-    "leads": flag,
+    "leads": real,
     "behind": shared(_run_key),
     "exit": number_to(255),
     "cause": _message,

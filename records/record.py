@@ -11,7 +11,8 @@ from records.needs import NO_NEEDS, File, Needs
 from records.submitter import Submitter
 
 SHOWN_CHARS = 16  # the longest generated id
-RANGE_S = 0.25  # the work in a range of tasks; see cluster/scheduling/ranges.py
+# The work in a range of tasks, and when it is late; see cluster/scheduling/ranges.py.
+RANGE_S, LATE = 0.25, 2
 LOSSES_ALONE = 2  # after this many lost attempts a task gets a node to itself
 SMALL_BYTES = 65536  # a content up to this size is copied to every comrade at once
 
@@ -102,7 +103,7 @@ class Detail(TypedDict, total=False):
     why: str  # why it was handed back
     original: str  # from the grant of a second copy (--race): the key of the first run
     inherits: int  # from the grant: how many results of earlier tasks it receives
-    leads: bool  # from the grant: it is the first run of a range
+    leads: float  # from the grant of a range's first run: the seconds of work in it
     behind: str  # from the grant of a range's other runs: the key of the first
     exit: int
     cause: str  # why it failed
@@ -200,6 +201,11 @@ class Run(NamedTuple):
         """Whether it was granted in a range, and its start has not been announced."""
         detail = self.detail
         return ("behind" in detail or "leads" in detail) and "at" not in detail
+
+    @property
+    def late_s(self) -> float:
+        """How long a range may take that begins with this run."""
+        return LATE * self.detail.get("leads", RANGE_S)
 
     @property
     def is_queued(self) -> bool:

@@ -38,7 +38,7 @@ from records.record import Record
 from taskqueue import Queue
 
 WINDOW = 8  # unanswered frames to one peer
-SOON_S, LATER_S = 0.05, 0.5  # changes that a peer does not wait for collect this long
+SOON_S, LATER_S = 0.05, 1.0  # changes that a peer does not wait for collect this long
 FRAME_RECORDS = 200  # in one frame, but no more than about ...
 FRAME_BYTES = 32768  # ... this many bytes: 5 ms of a 64 Mbit/s link
 FRAME_INTERVALS = 200  # in one PURGED frame, though a writer's are never split

@@ -10,6 +10,10 @@ run in progress, which is an ordinary one from then on, and returns the unstarte
 The loss of a run that was never announced is nobody's fault: it uses up no attempt, but
 its task stays out of ranges, so that a task which crashes its node is still found.
 
+A range has RANGE_S of work, and is late after twice as long. On a machine that is
+several times slower than the caller's, both times are stretched: it would otherwise get
+single tasks, each of which costs the caller nearly as much as running it.
+
 A worker gets one task of a job at first, then up to GROWTH times as many as it has
 finished. Towards the end the ranges shrink, so that all workers finish together (D22):
 this is guided self-scheduling (Polychronopoulos and Kuck, 1987).
@@ -23,7 +27,7 @@ from typing import Iterable
 from cluster.scheduling.capacity import Stride, Worker
 from cluster.scheduling.eligibility import FIT, HISTORY
 from cluster.scheduling.pairing import Pairing
-from records.record import RANGE_S, Phase, Record, Run
+from records.record import LATE, RANGE_S, Phase, Record, Run
 
 LENGTH_MAX, GROWTH = 200, 8
 SMALL_S = 0.05  # Halving a range of less work costs more than it evens out.
@@ -31,7 +35,7 @@ BETWEEN_S = 0.001  # from the end of a task to the start of the next
 NEWS_WEIGHT = 0.1  # of the latest run, in the mean
 RETURNS_MAX = 3  # Each adds a run to the task's record.
 JOBS_MAX = 8  # whose strides are remembered, for each worker
-TIMEOUT_MIN_S = 4 * RANGE_S  # Only an announced run is timed.
+STRETCH_MIN, STRETCH_MAX = 2.0, 4.0
 
 
 def may_join(record: Record) -> bool:
@@ -40,7 +44,7 @@ def may_join(record: Record) -> bool:
     if not (record.label and submitter and submitter.may_repeat):
         return False
     is_special = needs.race or needs.resources or needs.at_most or submitter.is_pool
-    if is_special or not needs.has_workspace or 0 < needs.timeout < TIMEOUT_MIN_S:
+    if is_special or not needs.has_workspace:
         return False
     is_untried = len(record.runs) < RETURNS_MAX and all(
         run.is_unstarted for run in record.runs.values()
@@ -66,14 +70,25 @@ def note_end(worker: Worker, record: Record, run: Run) -> None:
         del strides[next(iter(strides))]
 
 
+def work_s(pairing: Pairing) -> float:
+    """Return how long a worker's ranges of a task's job should take."""
+    caller, pace = pairing.board.caller_of(pairing.record), pairing.board.speeds.pace
+    if caller is None or caller is pairing.worker:
+        return RANGE_S
+    ratio = pace(pairing.worker.name, pairing.now) / pace(caller.name, pairing.now)
+    return RANGE_S * (min(int(ratio), STRETCH_MAX) if ratio >= STRETCH_MIN else 1)
+
+
 def length_for(pairing: Pairing) -> int:
     """Return how many tasks a range may have that begins with this one."""
     board, worker, record = pairing.board, pairing.worker, pairing.record
     stride = worker.strides.get(record.label)
     if stride is None or worker.lease or not may_join(record):
         return 1
-    task_s = max(stride.mean_s, 0.0) + BETWEEN_S
-    most = min(int(RANGE_S / task_s), GROWTH * stride.ended, LENGTH_MAX)
+    range_s, task_s = work_s(pairing), max(stride.mean_s, 0.0) + BETWEEN_S
+    if 0 < record.needs.timeout < 2 * LATE * range_s:  # Only an announced run is timed.
+        return 1
+    most = min(int(range_s / task_s), GROWTH * stride.ended, LENGTH_MAX)
     if most <= 1:
         return 1
 

@@ -482,9 +482,9 @@ class Scheduler(Backlog):
     ) -> None:
         """Add a run of a task, or a range. A second copy names its `original`."""
         terms = self._terms(worker, tasks[0], now)
-        place: dict[str, object] = {"leads": True} if tasks[1:] else {}
-        if original:
-            place["original"] = original
+        place: dict[str, object] = {"original": original} if original else {}
+        if tasks[1:]:
+            place["leads"] = ranges.work_s(Pairing(self, worker, tasks[0], now))
         first = self._add_run(tasks[0], worker, ballot, {**terms, **place})
         for record in tasks[1:]:
             self._add_run(record, worker, ballot, {**terms, "behind": first})

@@ -33,7 +33,7 @@ OUTPUTS_BYTES = 8 << 20  # of the newest small outputs; output_store.py takes ol
 OUTPUTS_BYTES_MAX = 64 << 20  # beyond this they go even if it cannot take them
 MOVED_BYTES = 2 << 20  # of outputs at once, so that changes need not wait long
 UNSAVED_BYTES_MAX = 8 << 20  # of small outputs in memory, while the disk fails
-RECENT_OUTPUTS, RECENT_BYTES_MAX = 64, 2048  # stay in memory, to be printed at once
+RECENT_OUTPUTS, RECENT_BYTES_MAX = 256, 512  # stay in memory, to be printed at once
 ROWS_MAX = 333  # in one statement: older versions of SQLite take 999 values
 RETRY_S = 1.0
 

@@ -426,7 +426,9 @@ class Worker(Process, Store, Views):
         key = effect.record.range_of(effect.run)
         if effect.record.runs[effect.run].is_in_range:
             if key not in self.ranges:
-                self.ranges[key] = Turns(self, key)
+                self.ranges[key] = Turns(
+                    self, key, effect.record.runs[effect.run].late_s
+                )
             self.ranges[key].add(effect)
         else:
             self.begin_run(effect)

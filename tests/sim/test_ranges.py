@@ -109,14 +109,12 @@ def test_a_deleted_task_of_a_range_does_not_start():
 def test_a_machine_on_which_tasks_fail_gets_no_range():
     world = Home(programs=0, b=1)
     world.map(100, "0.01 0")
-    submit(world, world.tasks(300, "0.01 1", name="failing"))
+    submit(world, world.tasks(300, "0.1 1", name="failing"))
     finish(world)
     writer = world.hosts["b"].process.writer
     runs = [r for t in tasks_of(world)[100:] for r in t.runs.values()]
     assert sum(run.is_good for run in runs) == 0
-    assert (
-        sum("behind" in run.detail for run in runs) > 200
-    )  # At home it is the task's.
+    assert sum("behind" in run.detail for run in runs) > 50  # At home it is the task's.
     runs = [run for run in runs if run.worker == writer]
     assert runs and not any(run.detail.keys() & {"leads", "behind"} for run in runs)
 

@@ -1,17 +1,15 @@
 """The runs of a range take turns on a simulated machine, as sandbox.py has them do."""
 
-from sandbox import LATE_S
-
 
 class Turns:
     """One range on one process."""
 
-    def __init__(self, process, key):
+    def __init__(self, process, key, late_s):
         self.process, self.key, self.executor = process, key, process.node.executor
         self.waiting, self.held = [], []  # Start effects, and ends
         self.current, self.is_open, self.is_announced = None, True, False
         process.world.after(0, self._next)
-        process.world.after(LATE_S, self.close)
+        process.world.after(late_s, self.close)
 
     def add(self, effect):
         if self.is_open:

@@ -67,6 +67,7 @@ R() {
 }
 shopt -s expand_aliases; alias M=leoronic_map
 """
+REDIRECTS_INPUT = re.compile(r"(?<!done )<[^' ]+$|<<<")  # Only an alias passes that on.
 LOCAL = r"""
 R() {
 	case $1 in --mirror) shift ;; --env) shift 2 ;; esac
@@ -179,6 +180,7 @@ def check_line(line, machine, folder, env=None, owner=None, remote=REMOTE):
     assert "not found" not in local_err, "the line needs a missing program"
     if line in OWN_FILES:
         assert (local_code, local_err) == (0, ""), "the line fails locally"
+    remote = REMOTE if REDIRECTS_INPUT.search(line) else remote
     code, out, err, remote_tree = outcome(remote)
     if remote is AMONG_MANY:  # A map does not pass on a task's exit code.
         code, local_code = bool(code), bool(local_code)
