@@ -1,6 +1,6 @@
 """Inputs as lower layers of a view, so that a task costs nothing for those it leaves.
 
-One layer has what all tasks of a job share, and is built once for each slot. Another
+One layer has what all tasks of a job share, and is built once on each node. Another
 has the few files that the tasks of one batch are sent besides.
 
 An overlay cannot rename a directory of a lower layer, and a program may ignore that
@@ -24,17 +24,14 @@ from node.view import lending
 from node.view.known_jobs import KnownJob
 from node.view.upper_layers import complete_folders, seal_complete
 from node.workspace.layout import NO_MANIFEST, Layout
+from node.workspace.lower_layers import LowerLayer, SharedLayer
 from node.workspace.run_directory import RunDirectory
 from node.workspace.snapshot import layers_of
 from node.workspace.turns import MANY_PATHS
-from node.workspace.workspace import WorkspaceDirectory
-from node.workspace.workspace_slots import LowerLayer
 from records.needs import Layer
 from records.record import Record
 from records.submitter import DIRECTORY_NAME
 from records.ways import Way
-
-SHARED, OWN = "shared", "own"  # their folders, in the slot's
 
 
 def _split(record: Record) -> tuple[str, Sequence[Layer]]:
@@ -134,30 +131,27 @@ class InputLayers:
 
     def build(self) -> None:
         """Make the layers. Raises OSError or ValueError."""
-        shared, own = self._layer(SHARED), self._layer(OWN)
-        if shared.source != (self._job.key, self._digest):
-            shared.source, layout = None, Layout()
-            shared.directory.remove()  # Its seals may no longer hold.
-            layout.add_inputs(self._shared())
-            self._fill(shared, layout)
-            # The server is then never asked about those directories.
-            seal_complete(
-                shared.directory.path, shared.directory.placed, self._job.index
-            )
-            shared.source = self._job.key, self._digest
-        self._fill(own, self._own)
-        for layer in (own, shared):
-            self.paths += [layer.directory.path] * bool(layer.directory.placed)
-            self.lent.update(layer.directory.lent if layer.entries else {})
+        slot = self._directory.slot
+        shared = slot.shared((self._job.key, self._digest))
+        with shared.building:
+            if self._digest and not shared.is_built:
+                self._build_shared(shared)
+        self._fill(slot.own, self._own)
+        for layer in [each for each in (slot.own, shared) if each.entries]:
+            self.paths.append(layer.directory.path)
+            self.lent.update(layer.directory.lent)
             self.originals += layer.originals
-        self.entries = ChainMap(own.entries, shared.entries)
+        self.entries = ChainMap(slot.own.entries, shared.entries)
 
-    def _layer(self, name: str) -> LowerLayer:
-        slot, contents = self._directory.slot, self._directory.files.contents
-        if name not in slot.lowers:
-            directory = WorkspaceDirectory(f"{slot.folder}/{name}", contents)
-            slot.lowers[name] = LowerLayer(directory)
-        return slot.lowers[name]
+    def _build_shared(self, layer: SharedLayer) -> None:
+        layout, directory = Layout(), layer.directory
+        self._directory.files.copies.note(layer.name, directory.path)
+        directory.remove()  # Another run may have been stopped halfway.
+        layout.add_inputs(self._shared())
+        self._fill(layer, layout)
+        # The server is then never asked about the directories that are whole.
+        seal_complete(directory.path, directory.placed, self._job.index)
+        layer.is_built = True
 
     def _fill(self, layer: LowerLayer, layout: Layout) -> None:
         directory, submitter = self._directory, self.tasks[0].needs.submitter

@@ -185,7 +185,7 @@ class RunDirectory:
             workspace.release()
             # A large one is removed by `retire`, so that the task's end need not wait.
             if not is_reusable and not self.slot.is_slow_to_remove:
-                self.files.copies.remove(self.slot.name)
+                self.slot.remove()
         return result, is_reusable
 
     def changes(self, run: Finished, workspace: WorkspaceDirectory) -> Changes | None:

@@ -9,29 +9,20 @@ from __future__ import annotations
 
 import os
 import threading
-from functools import lru_cache, partial
-from typing import Sequence
+from functools import lru_cache
+from typing import Hashable, Sequence
 
-from node.contents.manifest import Entry, Manifest
+from node.contents.manifest import Manifest
 from node.legacy.format2 import load_manifest
 from node.workspace.earlier_results import EarlierResults
 from node.workspace.layout import Layout
+from node.workspace.lower_layers import LowerLayer, SharedLayer, SharedLayers
 from node.workspace.run_files import LINGER_LARGE_S, RunFiles
 from node.workspace.workspace import WorkspaceDirectory
 
 LINGER_S = 0.3  # a small idle workspace waits this long for the next task
 MANIFESTS_MAX = 256  # of inputs, kept parsed; neighbours in a job share theirs
 MANIFESTS_S = 5.0  # after the last workspace has gone, parsed manifests go too
-
-
-class LowerLayer:
-    """A folder of inputs beneath a workspace; see node/runs/input_layers.py."""
-
-    def __init__(self, directory: WorkspaceDirectory) -> None:
-        self.directory = directory
-        self.source: object = None  # what it was built from
-        self.entries: dict[str, Entry] = {}  # by path, including those that are lent
-        self.originals: list[Entry] = []  # those whose copies must keep an audience
 
 
 class WorkspaceSlot:
@@ -48,31 +39,48 @@ class WorkspaceSlot:
         self.thread = files.loop.thread()
         self.layout: Layout | None = None  # of the latest run
         self.is_noted = False  # so that it is removed after a crash
-        self.lowers: dict[str, LowerLayer] = {}  # in a view; by their folders' names
+        # In a view, the layers beneath the workspace.
+        self.own = LowerLayer(WorkspaceDirectory(self.folder + "/own", files.contents))
+        self._shared: SharedLayer | None = None
         self._slots = slots
 
     @property
     def is_slow_to_build(self) -> bool:
         """Whether it has many files, or a large one."""
-        return any(each.is_slow_to_build for each in self._directories())
+        return self.workspace.is_slow_to_build or self._has_slow_layer()
 
     @property
     def is_slow_to_remove(self) -> bool:
         """Whether its removal would be a noticeable part of a task's time."""
-        has_lowers = any(
-            each.directory.is_slow_to_build for each in self.lowers.values()
-        )
-        return has_lowers or self.workspace.is_slow_to_remove
+        return self.workspace.is_slow_to_remove or self._has_slow_layer()
 
-    def _directories(self) -> list[WorkspaceDirectory]:
-        return [self.workspace, *(each.directory for each in self.lowers.values())]
+    def _has_slow_layer(self) -> bool:
+        layers = filter(None, (self.own, self._shared))
+        return any(layer.directory.is_slow_to_build for layer in layers)
+
+    def shared(self, source: Hashable) -> SharedLayer:
+        """In the thread: return the layer for a source, and let go of any other."""
+        if self._shared is None or self._shared.source != source:
+            self._release_shared()
+            self._shared = self._slots.shared_layers.take(source, self.name)
+        return self._shared
+
+    def _release_shared(self) -> None:
+        layer, self._shared = self._shared, None
+        if layer is not None:
+            self._slots.shared_layers.release(layer)
+
+    def remove(self) -> None:
+        """In the thread: remove its folder."""
+        self._slots.files.copies.remove(self.name)
+        self._release_shared()
 
     def retire(self) -> None:
         """Remove it, once its thread has finished what it is doing."""
         self._slots.forget(self)
         self.thread.do(self.workspace.release)
         self.thread.do(self.workspace.placeholders.close)
-        self.thread.do(partial(self._slots.files.copies.remove, self.name))
+        self.thread.do(self.remove)
         self.thread.close(0)
 
 
@@ -81,6 +89,7 @@ class WorkspaceSlots:
 
     def __init__(self, files: RunFiles, chains: EarlierResults) -> None:
         self.files, self.chains, self._loop = files, chains, files.loop
+        self.shared_layers = SharedLayers(files)
         self._idle: list[WorkspaceSlot] = []
         self._load_manifest = lru_cache(MANIFESTS_MAX)(load_manifest)
         self._loading = threading.Lock()  # A job's first runs all want the same one.
