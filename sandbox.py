@@ -37,7 +37,7 @@ from node.running.output_capture import PIPE_BYTES, OutputCapture, OutputStore
 from node.running.resources import read_kernel_file
 from node.running.slots import Inherited, Slot
 from node.running.supervisor import Supervisor
-from node.runs.batches import Batch, LocalRange, LocalRun
+from node.runs.local_runs import RunBatch, LocalRange, LocalRun
 from node.runs.judging import PARENT_LOST, Judge, lost_output
 from node.software.sentry import Sentry
 from records.compat import Protocol
@@ -102,7 +102,7 @@ class Sandbox:
         self._store, self._workspaces, self._owner = store, workspaces, owner
         self.has_file, self.may_place = workspaces.has_file, workspaces.may_place
         self._folder = os.path.join(config.home, "runs")
-        self.runs: dict[str, Batch] = {}  # by the key of each one's current run
+        self.runs: dict[str, RunBatch] = {}  # by the key of each one's current run
         self._ranges: dict[str, LocalRange] = {}
         self._pause_reason = ""
         self._untrimmed_runs = 0
@@ -284,7 +284,7 @@ class Sandbox:
             self._loop.timers[on_late] = clock() + late_s
         try:
             while runs.waiting:
-                batch = runs.batch = Batch(runs, self._workspaces, self._loop)
+                batch = runs.batch = RunBatch(runs, self._workspaces, self._loop)
                 await self._carry_out(batch)
                 if batch.watch.void is not None or not runs.is_open:
                     break
@@ -317,7 +317,7 @@ class Sandbox:
 
     # --- the life of a run ------------------------------------------------------------
 
-    async def _carry_out(self, batch: Batch) -> None:
+    async def _carry_out(self, batch: RunBatch) -> None:
         """Lead a batch from its inputs to its ends."""
         slots: list[Slot] = []
         self.runs[batch.run.key] = batch
@@ -341,7 +341,7 @@ class Sandbox:
             batch.range.is_open = False
             self._executor.on_refused(batch.run.key, describe(refusal))
 
-    async def _prepare(self, batch: Batch, slots: list[Slot]) -> Prepared:
+    async def _prepare(self, batch: RunBatch, slots: list[Slot]) -> Prepared:
         """Put the inputs in place, and a slot that suits them into `slots`."""
         record = batch.run.record
         await self._check_conditions(record)
@@ -379,7 +379,7 @@ class Sandbox:
         if self._config.memory is None and latest.free_memory < record.needs.memory:
             raise ValueError("not enough free memory")
 
-    def _start(self, batch: Batch, task: Prepared, slot: Slot) -> Execution:
+    def _start(self, batch: RunBatch, task: Prepared, slot: Slot) -> Execution:
         run, needs, waiting = batch.run, batch.run.record.needs, batch.range.waiting
         variables = {
             "OMP_NUM_THREADS": str(needs.cores),
@@ -410,7 +410,7 @@ class Sandbox:
             batch.execution.linger_s = LINGER_S
         return batch.execution
 
-    async def _watch(self, batch: Batch, execution: Execution) -> None:
+    async def _watch(self, batch: RunBatch, execution: Execution) -> None:
         """Report the last run's start, and capture its output until all is gone."""
         if batch.followers:
             await self._await_last(batch, execution)
@@ -433,7 +433,7 @@ class Sandbox:
                 await self._wait_for_output(batch, execution, received)
         await run.capture.read()
 
-    async def _await_last(self, batch: Batch, execution: Execution) -> None:
+    async def _await_last(self, batch: RunBatch, execution: Execution) -> None:
         while execution.pipes is None and not execution.is_gone:
             await batch.changed.wait()
         del self.runs[batch.run.key]
@@ -447,7 +447,7 @@ class Sandbox:
         _obey(batch)
 
     async def _wait_for_output(
-        self, batch: Batch, execution: Execution, received: int
+        self, batch: RunBatch, execution: Execution, received: int
     ) -> None:
         if execution.is_gone:
             return
@@ -463,7 +463,7 @@ class Sandbox:
             self._loop.unwatch(fd)
 
 
-def _obey(batch: Batch) -> None:
+def _obey(batch: RunBatch) -> None:
     """Stop a batch's current run, if there is an order to."""
     if batch.run.stop is None:
         return

@@ -323,6 +323,13 @@ class Record:
     def __lt__(self, other: Record) -> bool:
         return (self.order, self.key) < (other.order, other.key)
 
+    def copy(self) -> Record:
+        """Return an equal record. They share `runs`, which is only ever replaced."""
+        twin = Record.__new__(Record)
+        for name in self.__slots__:
+            setattr(twin, name, getattr(self, name))
+        return twin
+
     @property
     def root(self) -> str:
         """The key of the first try."""

@@ -25,7 +25,7 @@ RECENT_MAX, BUSY_FACTOR = 32, 16  # Ranges end at once, so a busy node keeps mor
 
 
 class Records(Mapping[str, Record]):
-    """The records by key. A look-up of a packed one may return a new object."""
+    """The records by key. Each look-up of a packed one returns a new object."""
 
     def __init__(self, names: Mapping[str, list[str]]) -> None:
         self.names = names  # a user's own id -> keys
@@ -39,9 +39,8 @@ class Records(Mapping[str, Record]):
     def __getitem__(self, key: str) -> Record:
         record = self.live.get(key)
         if record is None:
-            if key in self._recent:
-                return self._recent[key][0]
-            record = decode(self.text(key))
+            recent = self._recent.get(key)
+            record = recent[0].copy() if recent else decode(self.text(key))
             record.state, record.same = derive(record), self.names.get(record.name, ())
         return record
 

@@ -12,7 +12,7 @@ from cluster.frames import Processor
 from node.links.streams import Streams
 from node.loop import Loop, clock
 from node.running import resources
-from node.runs.batches import Batch
+from node.runs.local_runs import RunBatch
 from sandbox import Sandbox
 
 SORTED, TRIALS = 5000, 8  # the fixed work: sorting numbers, alike in every Python
@@ -97,7 +97,7 @@ class Gauges:
             pause_s = max(LOOK_SHARE * (clock() - self._active_at), LOOK_S)
             self._loop.timers[self._look] = clock() + min(pause_s, LOOK_MOST_S)
 
-    def _is_resting(self, batch: Batch) -> bool:
+    def _is_resting(self, batch: RunBatch) -> bool:
         execution, submitter = batch.execution, batch.run.record.needs.submitter
         if not (
             execution and submitter and submitter.node == self._offer["lasting_id"]

@@ -16,21 +16,24 @@ class Runs(Dict[str, Record]):
     def __init__(self) -> None:
         super().__init__()
         self._ranges: dict[str, dict[str, Record]] = {}  # all runs, by their range
+        self._range_of: dict[str, str] = {}
 
     def add(self, run_key: str, record: Record) -> bool:
         """Add or renew a run; return whether it takes further room."""
-        members = self._ranges.setdefault(record.range_of(run_key), {})
+        first = self._range_of.setdefault(run_key, record.range_of(run_key))
+        members = self._ranges.setdefault(first, {})
         is_new, members[run_key] = not members, record
         if is_new or run_key in self:
             self[run_key] = record
         return is_new
 
-    def remove(self, run_key: str, record: Record) -> bool:
+    def remove(self, run_key: str) -> bool:
         """Remove a run; return whether it was here."""
-        first = record.range_of(run_key)
-        members = self._ranges.get(first, {})
-        if members.pop(run_key, None) is None:
+        if run_key not in self._range_of:
             return False
+        first = self._range_of.pop(run_key)
+        members = self._ranges[first]
+        del members[run_key]
         if self.pop(run_key, None) is not None and members:
             self.update([next(iter(members.items()))])
         if not members:
@@ -39,7 +42,7 @@ class Runs(Dict[str, Record]):
 
     def length_at(self, run_key: str) -> int:
         """Return how many runs one stands for."""
-        return len(self._ranges.get(self[run_key].range_of(run_key), ()))
+        return len(self._ranges[self._range_of[run_key]])
 
     def each(self) -> list[tuple[str, Record]]:
         """Return all runs, including those that another stands for."""

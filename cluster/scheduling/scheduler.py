@@ -100,7 +100,7 @@ class Scheduler(Backlog):
             if run.phase in LIVING and new is not None:
                 if runs.add(run_key, record) and worker is not None:
                     worker.fresh.add(run_key)
-            elif runs.remove(run_key, record) and worker is not None:
+            elif runs.remove(run_key) and worker is not None:
                 worker.fresh.discard(run_key)
                 self._on_run_over(worker, record, run, now)
         self.follow(record, old, new)

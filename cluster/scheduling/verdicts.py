@@ -72,7 +72,7 @@ def views_on(machine: str) -> str:
     return "a view on " + machine
 
 
-class Verdict(NamedTuple):
+class Ruling(NamedTuple):
     """What becomes of a run that has ended here."""
 
     evidence: Evidence = NO_EVIDENCE
@@ -83,22 +83,22 @@ class Verdict(NamedTuple):
 
 def verdict_on(
     end: Ended, submitter: Submitter | None, offer: Offer, grant: Detail
-) -> Verdict:
+) -> Ruling:
     """Return the verdict on a run."""
     if submitter is None or not (end.exit or end.void):
-        return Verdict()
+        return Ruling()
     machine, way = offer["lasting_id"], way_of(grant)
     if end.void:
         return _verdict_on_void(end.void, submitter, machine, grant)
     if submitter.is_pool:  # A warm worker cannot be run again as a check.
         if end.exit != ILLEGAL_INSTRUCTION or way is not Way.FULL:
-            return Verdict()
+            return Ruling()
         why = "the script's packages need a newer processor"
-        return Verdict(Evidence(void=why, blame=full_view_on(machine)), True)
+        return Ruling(Evidence(void=why, blame=full_view_on(machine)), True)
     is_exempt = submitter.is_for_one_machine or machine == submitter.node
     if is_exempt or not submitter.may_repeat or way is Way.LOCAL:
-        return Verdict()
-    return Verdict(_suspicion(end, submitter, offer, way))
+        return Ruling()
+    return Ruling(_suspicion(end, submitter, offer, way))
 
 
 def _suspicion(end: Ended, submitter: Submitter, offer: Offer, way: Way) -> Evidence:
@@ -117,13 +117,13 @@ def _suspicion(end: Ended, submitter: Submitter, offer: Offer, way: Way) -> Evid
 
 def _verdict_on_void(
     void: Void, submitter: Submitter, machine: str, grant: Detail
-) -> Verdict:
+) -> Ruling:
     kind, what = void
     if kind in (Lack.PROGRAM, Lack.PATH):
         evidence = Evidence(lack=what, blame=machine)
         if submitter.may_repeat or kind is Lack.PATH:
-            return Verdict(evidence, True)
-        return Verdict(evidence, False, f"the machine lacks {what}", NOT_FOUND)
+            return Ruling(evidence, True)
+        return Ruling(evidence, False, f"the machine lacks {what}", NOT_FOUND)
     evidence = Evidence(void=what)
     if kind is Lack.FILE:
         evidence = Evidence(void=f"it needs {what}, which was not sent", missed=what)
@@ -136,8 +136,8 @@ def _verdict_on_void(
     elif kind in (Lack.HOME, Lack.NO_VIEW):
         evidence = Evidence(void=what, blame=ANY_VIEW)
     if kind is Lack.VERSION or not submitter.may_repeat:
-        return Verdict(Evidence(void=evidence.void), False, evidence.void)
-    return Verdict(evidence, True)
+        return Ruling(Evidence(void=evidence.void), False, evidence.void)
+    return Ruling(evidence, True)
 
 
 def _evidence_of_absence(void: Void, grant: Detail) -> Evidence:

@@ -13,5 +13,5 @@ A way is a part that is passed in (`RunWay` in node/running/interfaces.py):
     placeholder_way   the same, with placeholders for the rest of the directory
     view_way          a view
 
-batches.py has the state of runs, and judging.py the last two steps.
+local_runs.py has the state of runs, and judging.py the last two steps.
 """

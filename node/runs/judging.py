@@ -14,7 +14,7 @@ from node.running.disks import FRESH_S, NO_SPACE, DiskWatch, describe
 from node.running.execution import Execution
 from node.running.interfaces import UNMOUNTED, Collected, Finished
 from node.running.slots import QuickEnd
-from node.runs.batches import Batch, LocalRun
+from node.runs.local_runs import RunBatch, LocalRun
 from node.software.sentry import Sentry
 from records.compat import NamedTuple
 from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, was_returned
@@ -51,7 +51,7 @@ class Judge:
         # A thread starts at its first use. Later, tasks may use up all processes.
         self._keeper.do(bool)
 
-    async def conclude(self, batch: Batch, last: Execution | None) -> None:
+    async def conclude(self, batch: RunBatch, last: Execution | None) -> None:
         """Give a range the ends of a batch's quick runs, and perhaps of its last."""
         quick, batch.quick = batch.quick, []
         cases = [self._quick_case(*each) for each in quick]
@@ -85,7 +85,7 @@ class Judge:
         files = self._finished(run, ended)._replace(is_last=False, folder=end.folder)
         return Case(run, ended, files)
 
-    async def _last_case(self, batch: Batch, execution: Execution) -> Case:
+    async def _last_case(self, batch: RunBatch, execution: Execution) -> Case:
         run, watch, capture = batch.run, batch.watch, batch.run.capture
         code, cause = execution.exit or 0, execution.cause
         if capture.error is not None:
@@ -134,7 +134,7 @@ class Judge:
     # --- with the files ---------------------------------------------------------------
 
     async def _collect(
-        self, batch: Batch, cases: Sequence[Case]
+        self, batch: RunBatch, cases: Sequence[Case]
     ) -> Sequence[Collected]:
         try:
             return await batch.way.collect([self._current(case) for case in cases])

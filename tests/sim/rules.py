@@ -420,7 +420,7 @@ rule(
 
 rule(
     "a void run is no attempt",
-    (worker, "verdict_on", always(verdicts.Verdict())),
+    (worker, "verdict_on", always(verdicts.Ruling())),
     random_seeds,
     2,
 )

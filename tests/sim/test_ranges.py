@@ -106,17 +106,15 @@ def test_a_deleted_task_of_a_range_does_not_start():
     assert not begun(world, key) and len(begun(world)) == 99
 
 
-def test_a_machine_on_which_tasks_fail_gets_no_range():
+@pytest.mark.parametrize("drained, has_ranges", [("a", False), ("b", True)])
+def test_failures_lead_to_ranges_only_on_the_callers_machine(drained, has_ranges):
     world = Home(programs=0, b=1)
-    world.map(100, "0.01 0")
-    submit(world, world.tasks(300, "0.1 1", name="failing"))
-    finish(world)
-    writer = world.hosts["b"].process.writer
-    runs = [r for t in tasks_of(world)[100:] for r in t.runs.values()]
-    assert sum(run.is_good for run in runs) == 0
-    assert sum("behind" in run.detail for run in runs) > 50  # At home it is the task's.
-    runs = [run for run in runs if run.worker == writer]
-    assert runs and not any(run.detail.keys() & {"leads", "behind"} for run in runs)
+    world.offer(drained, draining=True)
+    world.run(1)
+    submit(world, world.tasks(40, "0.01 1"))
+    assert world.until(lambda: len(begun(world)) >= 4, 5)
+    world.run(2)
+    assert (max(lengths(world)) > 1) == has_ranges
 
 
 @pytest.mark.parametrize("seed", range(6))

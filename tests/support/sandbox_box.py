@@ -5,6 +5,7 @@ import hashlib
 import os
 import signal
 import time
+import zlib
 from types import SimpleNamespace
 
 import pytest
@@ -90,7 +91,7 @@ class Box(Told):
         record = Record("1-00000000000000aa")
         needs["conditions"] = tuple(map(Condition, needs.get("conditions", ())))
         record.command, record.needs = command, Needs(**needs)
-        run = "1.1.%s.%d" % (self.base.name, self.count)
+        run = "1.1.%016x.%d" % (zlib.crc32(bytes(self.base)), self.count)
         record.runs = {run: Run("me", 0, Phase.GRANTED, {})}
         self.sandbox.start(run, record, 1)
         return run

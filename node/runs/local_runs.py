@@ -41,11 +41,11 @@ class LocalRange:
         self.key, self.is_open = key, is_open
         self.waiting: list[LocalRun] = []  # neither the batch's current run, nor over
         self.held: list[tuple[Ended, dict[str, bytes]]] = []  # with small contents
-        self.batch: Batch | None = None
+        self.batch: RunBatch | None = None
         self.activity: Activity | None = None
 
 
-class Batch:
+class RunBatch:
     """The first of a range's waiting runs, and those that can follow it."""
 
     def __init__(self, of: LocalRange, workspaces: Workspaces, loop: Loop) -> None:
