@@ -27,7 +27,7 @@ from node.contents.content_store import (
 )
 from node.contents.delivery_notes import join_notes, make_report
 from node.contents.filesystem import make_directories, missing_directories
-from node.contents.manifest import BadManifest, Manifest, Source
+from node.contents.manifest import BadManifest, Manifest, Source, load_manifest
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
 from node.delivery.directory_thread import DirectoryThread, Steps
@@ -38,7 +38,6 @@ from node.delivery.syncing import sync_all
 from node.disk import free_bytes
 from node.errors import words
 from node.futures import NEVER
-from node.legacy.format2 import load_manifest
 from node.legacy.format4 import result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams

@@ -25,9 +25,7 @@ from node.contents.manifest import (
     Source,
     check_path,
     index_by_path,
-    is_manifest,
     open_source,
-    read_manifest,
     stat_version,
 )
 from node.errors import MALFORMED
@@ -36,12 +34,8 @@ if TYPE_CHECKING:
     from tarfile import TarInfo
 
 
-def load_manifest(source: Source) -> Manifest:
-    """Read stored inputs or results of any format. Raises BadManifest or OSError."""
-    return read_manifest(source) if is_manifest(source) else _read_archive(source)
-
-
-def _read_archive(source: Source) -> Manifest:
+def read_archive(source: Source) -> Manifest:
+    """Read such inputs or results. Raises BadManifest or OSError."""
     import tarfile  # 1 MiB that most nodes never need
 
     archive = Manifest(source, {})

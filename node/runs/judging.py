@@ -14,7 +14,7 @@ from node.running.disks import FRESH_S, NO_SPACE, DiskWatch, describe
 from node.running.execution import Execution
 from node.running.interfaces import UNMOUNTED, Collected, Finished
 from node.running.slots import QuickEnd
-from node.runs.local_runs import RunBatch, LocalRun
+from node.runs.local_runs import LocalRun, RunBatch
 from node.software.sentry import Sentry
 from records.compat import NamedTuple
 from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, was_returned

@@ -15,8 +15,7 @@ from typing import Callable, Sequence
 
 from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES
-from node.contents.manifest import NUMBER_MAX, Manifest, Source
-from node.legacy.format2 import load_manifest
+from node.contents.manifest import NUMBER_MAX, Manifest, Source, load_manifest
 from node.legacy.format4 import result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams

@@ -9,13 +9,12 @@ Only `tripped` may be used in the event loop.
 
 from __future__ import annotations
 
-import errno
 import os
-import struct
 import threading
 from contextlib import suppress
 from typing import Mapping
 
+from node import inotify
 from node.contents.filesystem import (
     Signature,
     has_signature,
@@ -27,11 +26,8 @@ from node.contents.filesystem import (
 from node.contents.manifest import Entry
 from node.workspace.turns import in_turn
 
-# MODIFY, ATTRIB, OPEN, MOVED_FROM, MOVED_TO and DELETE
-EVENTS = 0x2 | 0x4 | 0x20 | 0x40 | 0x80 | 0x200
-OVERFLOW = 0x4000
-EVENT = struct.Struct("iIII")  # the watch, the mask, a cookie, and the name's length
-READ_BYTES = 1 << 16
+EVENTS = inotify.MODIFY | inotify.ATTRIB | inotify.OPEN | inotify.DELETE
+EVENTS |= inotify.MOVED_FROM | inotify.MOVED_TO
 EVERYTHING = "."  # what a run has missed if that is not known
 
 
@@ -39,13 +35,17 @@ class PlaceholderFiles:
     """Those of the workspace at `top`."""
 
     def __init__(self, top: str) -> None:
-        self.fd = -1
         self.signatures: dict[str, Signature] = {}  # by path
         self._top = top
         self._entries: Mapping[str, Entry] = {}
-        self._watched: dict[int, str] = {}  # a watch -> its directory, with a slash
+        self._watcher: inotify.Watcher | None = None
         self._tripped = ""
         self._lock = threading.Lock()
+
+    @property
+    def fd(self) -> int:
+        """The descriptor of their events, or -1."""
+        return -1 if self._watcher is None else self._watcher.fd
 
     def remove_others(self, wanted: Mapping[str, Entry]) -> None:
         """Remove those that the next run is not to find."""
@@ -72,41 +72,26 @@ class PlaceholderFiles:
         if self.signatures:
             try:
                 self._add_watches()
-            except (AttributeError, ImportError, OSError):  # no ctypes, or a limit
+            except OSError:  # no ctypes, or a limit
                 self._tripped = EVERYTHING
                 return
         self.tripped()  # These events are our own.
         self._tripped = ""
 
     def _add_watches(self) -> None:
-        import ctypes  # An idle node does without it.
-
-        libc = ctypes.CDLL(None)
-        if self.fd < 0:
-            self.fd = libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        watcher = self._watcher = self._watcher or inotify.Watcher()
         for prefix in {path[: path.rfind("/") + 1] for path in self.signatures}:
-            folder = os.fsencode(f"{self._top}/{prefix}")
-            watch = libc.inotify_add_watch(self.fd, folder, EVENTS)
-            if watch < 0:
-                raise OSError(errno.ENOSPC, "no further directory can be watched")
-            self._watched[watch] = prefix
+            watcher.add(f"{self._top}/{prefix}", EVENTS, prefix)
 
     def tripped(self) -> str:
         """Return the first one that has been used, EVERYTHING, or ''."""
-        with self._lock, suppress(BlockingIOError):
-            while self.fd >= 0:
-                self._take(os.read(self.fd, READ_BYTES))
+        with self._lock:
+            for mask, path in self._watcher.events() if self._watcher else ():
+                if mask & inotify.OVERFLOW:
+                    self._tripped = self._tripped or EVERYTHING
+                elif path in self.signatures:
+                    self._tripped = self._tripped or path
         return self._tripped
-
-    def _take(self, events: bytes) -> None:
-        offset = 0
-        while offset < len(events) and not self._tripped:
-            watch, mask, _, length = EVENT.unpack_from(events, offset)
-            offset += EVENT.size + length
-            name = os.fsdecode(events[offset - length : offset].rstrip(b"\0"))
-            path = self._watched.get(watch, "") + name
-            if mask & OVERFLOW or path in self.signatures:
-                self._tripped = EVERYTHING if mask & OVERFLOW else path
 
     def used(self) -> str:
         """Like `tripped`, and also by their status. The task must be gone."""
@@ -130,6 +115,6 @@ class PlaceholderFiles:
     def close(self) -> None:
         """Stop watching, and forget them."""
         with self._lock:
-            if self.fd >= 0:
-                os.close(self.fd)
-            self.fd, self.signatures, self._watched = -1, {}, {}
+            if self._watcher is not None:
+                self._watcher.close()
+            self._watcher, self.signatures = None, {}

@@ -12,8 +12,7 @@ import threading
 from functools import lru_cache
 from typing import Hashable, Sequence
 
-from node.contents.manifest import Manifest
-from node.legacy.format2 import load_manifest
+from node.contents.manifest import Manifest, load_manifest
 from node.workspace.earlier_results import EarlierResults
 from node.workspace.layout import Layout
 from node.workspace.lower_layers import LowerLayer, SharedLayer, SharedLayers

@@ -14,9 +14,8 @@ from hashlib import sha256
 import pytest
 
 from node.contents.filesystem import remove_tree
-from node.contents.manifest import MAGIC, TRAILER_BYTES, BadManifest
+from node.contents.manifest import MAGIC, TRAILER_BYTES, BadManifest, load_manifest
 from node.delivery.staging import ContentUnavailable
-from node.legacy.format2 import load_manifest
 from node.workspace.layout import Layout
 from tests.fuzz.inputs import INPUTS, NUMBERS
 from tests.fuzz.mutations import changed, mangled

@@ -34,7 +34,7 @@ LAYERS = {
         departure job_ends""",
     "node": """advice
         __init__ disk errors futures log loop patterns program terminal text tls
-        packed_json version wire
+        inotify packed_json version wire
         config kept_sources
         links
         contents
@@ -205,6 +205,7 @@ def test_imports_follow_the_order_of_the_parts():
     pairs = [(a, b) for a in SOURCES for b in imported(a) & set(SOURCES)]
     # It is also the script that starts every process, and prepares trial nodes.
     pairs.remove(("node.__init__", "node.update.candidate"))
+    pairs.remove(("node.contents.manifest", "node.legacy.format2"))  # at first need
     pairs.remove(("roles.pilot", "ghost"))  # A pilot is a kind of ghost.
     assert not [pair for pair in pairs if points_upwards(*pair)]
 

@@ -14,14 +14,13 @@ from commands.inputs.selection import Selector
 from leoronic.inputs.file_choice import FileChoice
 from leoronic.inputs.tree import Tree
 from node.contents.content_store import ContentStore, pieces_of
-from node.contents.manifest import Manifest
+from node.contents.manifest import Manifest, load_manifest
 from node.contents.protected import Protected
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
 from node.delivery.journal import Journal
 from node.delivery.placing import ResultPlacement
 from node.delivery.staging import Staging
-from node.legacy.format2 import load_manifest
 from node.workspace.layout import Layout
 from node.workspace.result_capture import ResultCapture
 from node.workspace.result_index import EarlierResult, ResultIndex

@@ -12,9 +12,9 @@ from node.contents.manifest import (
     Entry,
     Kind,
     ManifestWriter,
+    load_manifest,
     read_manifest,
 )
-from node.legacy.format2 import load_manifest
 from node.workspace.layout import Layout
 from tests.support.releases import checkout
 from tests.support.round_trips import Ended, RoundTrips, tree, write
