@@ -37,8 +37,8 @@ from node.running.output_capture import PIPE_BYTES, OutputCapture, OutputStore
 from node.running.resources import read_kernel_file
 from node.running.slots import Inherited, Slot
 from node.running.supervisor import Supervisor
-from node.runs.local_runs import RunBatch, LocalRange, LocalRun
 from node.runs.judging import PARENT_LOST, Judge, lost_output
+from node.runs.local_runs import LocalRange, LocalRun, RunBatch
 from node.software.sentry import Sentry
 from records.compat import Protocol
 from records.ended import Ended
