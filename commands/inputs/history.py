@@ -6,7 +6,8 @@ from typing import Iterable, Mapping
 
 from commands.inputs.choosing import ChosenInputs
 from commands.port.call import Call
-from node.contents.manifest import BadManifest, Kind, load_manifest
+from node.contents.manifest import BadManifest, Kind
+from node.workspace.loading import load_manifest
 from node.workspace.snapshot import layers_of
 from records.needs import Layer
 from records.record import Record

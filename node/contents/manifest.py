@@ -282,15 +282,6 @@ def _portable(name: str) -> str:
 # --- reading --------------------------------------------------------------------------
 
 
-def load_manifest(source: Source) -> Manifest:
-    """Read stored inputs or results of any format. Raises BadManifest or OSError."""
-    if is_manifest(source):
-        return read_manifest(source)
-    from node.legacy.format2 import read_archive
-
-    return read_archive(source)
-
-
 def is_manifest(source: Source) -> bool:
     """Return whether a content begins like a manifest."""
     with open_source(source) as file:

@@ -27,7 +27,7 @@ from node.contents.content_store import (
 )
 from node.contents.delivery_notes import join_notes, make_report
 from node.contents.filesystem import make_directories, missing_directories
-from node.contents.manifest import BadManifest, Manifest, Source, load_manifest
+from node.contents.manifest import BadManifest, Manifest, Source
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
 from node.delivery.directory_thread import DirectoryThread, Steps
@@ -45,6 +45,7 @@ from node.loop import Loop
 from node.transfer.fetching import STALL_S, Transfers
 from node.view.directory_index import parse_index
 from node.view.outside_writes import OutsideWrites
+from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
 from records.ended import HOME_IS_GONE
 

@@ -146,7 +146,7 @@ class ViewKeeper:
             parts.loop, parts.site, self._find_index, parts.config.view, parts.outlook
         )
         self._jobs: dict[tuple[str, str, int, int], KnownJob] = {}
-        self._latest_index: tuple[str, DirectoryIndex | None] = "", None  # by digest
+        self._latest_index: tuple[str, DirectoryIndex | None] = ("", None)
         self._views: dict[object, CallersView] = {}  # by caller and ids
         self._view_of: dict[Tenant, CallersView] = {}
 

@@ -15,12 +15,13 @@ from typing import Callable, Sequence
 
 from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES
-from node.contents.manifest import NUMBER_MAX, Manifest, Source, load_manifest
+from node.contents.manifest import NUMBER_MAX, Manifest, Source
 from node.legacy.format4 import result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Thread, clock
 from node.transfer.fetching import Transfers
+from node.workspace.loading import load_manifest
 from node.workspace.result_index import EarlierResult, ResultIndex
 from records.compat import NamedTuple
 from records.record import Record

@@ -35,11 +35,11 @@ from node.contents.manifest import (
     Reach,
     check_path,
     choose_large,
-    load_manifest,
     parents,
 )
 from node.contents.permissions import with_audience
 from node.errors import InputError
+from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
 from records.needs import File, Layer, Needs
 

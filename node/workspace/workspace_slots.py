@@ -12,9 +12,10 @@ import threading
 from functools import lru_cache
 from typing import Hashable, Sequence
 
-from node.contents.manifest import Manifest, load_manifest
+from node.contents.manifest import Manifest
 from node.workspace.earlier_results import EarlierResults
 from node.workspace.layout import Layout
+from node.workspace.loading import load_manifest
 from node.workspace.lower_layers import LowerLayer, SharedLayer, SharedLayers
 from node.workspace.run_files import LINGER_LARGE_S, RunFiles
 from node.workspace.workspace import WorkspaceDirectory

@@ -205,7 +205,6 @@ def test_imports_follow_the_order_of_the_parts():
     pairs = [(a, b) for a in SOURCES for b in imported(a) & set(SOURCES)]
     # It is also the script that starts every process, and prepares trial nodes.
     pairs.remove(("node.__init__", "node.update.candidate"))
-    pairs.remove(("node.contents.manifest", "node.legacy.format2"))  # at first need
     pairs.remove(("roles.pilot", "ghost"))  # A pilot is a kind of ghost.
     assert not [pair for pair in pairs if points_upwards(*pair)]
 

@@ -14,7 +14,7 @@ from commands.inputs.selection import Selector
 from leoronic.inputs.file_choice import FileChoice
 from leoronic.inputs.tree import Tree
 from node.contents.content_store import ContentStore, pieces_of
-from node.contents.manifest import Manifest, load_manifest
+from node.contents.manifest import Manifest
 from node.contents.protected import Protected
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
@@ -22,6 +22,7 @@ from node.delivery.journal import Journal
 from node.delivery.placing import ResultPlacement
 from node.delivery.staging import Staging
 from node.workspace.layout import Layout
+from node.workspace.loading import load_manifest
 from node.workspace.result_capture import ResultCapture
 from node.workspace.result_index import EarlierResult, ResultIndex
 from node.workspace.snapshot import Snapshot

@@ -12,10 +12,10 @@ from node.contents.manifest import (
     Entry,
     Kind,
     ManifestWriter,
-    load_manifest,
     read_manifest,
 )
 from node.workspace.layout import Layout
+from node.workspace.loading import load_manifest
 from tests.support.releases import checkout
 from tests.support.round_trips import Ended, RoundTrips, tree, write
 

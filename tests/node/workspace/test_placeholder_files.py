@@ -7,8 +7,8 @@ from contextlib import closing
 
 import pytest
 
+from node import inotify
 from node.contents.manifest import Entry, Kind
-from node.workspace import placeholder_files
 from node.workspace.placeholder_files import EVERYTHING, PlaceholderFiles
 
 SIZE, TIME_NS = 1 << 20, 1_500_000_000 * 10**9
@@ -119,7 +119,7 @@ def test_a_file_of_the_same_name_in_another_directory_is_free_to_use(top, unwatc
 def test_the_first_use_is_reported_even_behind_many_other_events(
     top, placeholders, monkeypatch
 ):
-    monkeypatch.setattr(placeholder_files, "READ_BYTES", 512)
+    monkeypatch.setattr(inotify, "READ_BYTES", 512)
     for number in range(100):
         (top / f"result{number}").touch()
     for path in ("sub/data", "data"):
