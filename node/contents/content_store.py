@@ -75,7 +75,8 @@ def pieces_of(content: bytes | str) -> Iterator[bytes]:
         yield content
     else:
         with open(content, "rb", 0) as file:
-            yield from iter(partial(file.read, PIECE_BYTES), b"")
+            size = min(os.fstat(file.fileno()).st_size or PIECE_BYTES, PIECE_BYTES)
+            yield from iter(partial(file.read, size), b"")
 
 
 class PartialContent:

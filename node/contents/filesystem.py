@@ -78,8 +78,9 @@ def unchanging_pieces(path: str) -> Generator[bytes, None, None]:
             raise OSError(errno.EISDIR, os.strerror(errno.EISDIR))
         if not stat.S_ISREG(before.st_mode):
             raise OSError(errno.EINVAL, "it is not a regular file")
-        total = 0
-        for piece in iter(lambda: os.read(fd, PIECE_BYTES), b""):
+        # Setting up a buffer of the usual size takes longer than reading a small file.
+        total, size = 0, min(before.st_size or PIECE_BYTES, PIECE_BYTES)
+        for piece in iter(lambda: os.read(fd, size), b""):
             total += len(piece)
             if before.st_size and total > before.st_size:  # files of /proc claim 0
                 raise OSError(errno.EAGAIN, CHANGED)

@@ -115,6 +115,7 @@ DIRECTORY_VERSION = "directory"
 # A row of the index has this many fields, then an object with any others that are set.
 FIXED_FIELDS = 10
 OPTIONAL = Entry._fields[FIXED_FIELDS:]
+USUAL = tuple(Entry._field_defaults[name] for name in OPTIONAL)
 
 
 def link_version(target: str) -> str:
@@ -269,13 +270,17 @@ def _row(entry: Entry) -> list[object]:
     numbers = [entry.mode, entry.time_ns, entry.size, entry.offset]
     kind = entry.kind.value
     row = [path, kind, *numbers, entry.digest, target, entry.base, entry.is_fresh]
+    if entry[FIXED_FIELDS:] == USUAL:
+        return row
     values = ((name, getattr(entry, name)) for name in OPTIONAL)
     given = {name: it for name, it in values if it != Entry._field_defaults[name]}
-    return [*row, given] if given else row
+    return [*row, given]
 
 
 def _portable(name: str) -> str:
     """Spell a file name so that it means the same bytes under every locale."""
+    if name.isascii():
+        return name
     return os.fsencode(name).decode("utf-8", "surrogateescape")
 
 
@@ -348,7 +353,8 @@ def check_path(path: str) -> str:
 
 
 def _entry(row: object, inline_end: int) -> Entry:
-    fixed, optional = _list(row)[:FIXED_FIELDS], _list(row)[FIXED_FIELDS:]
+    fields = _list(row)
+    fixed, optional = fields[:FIXED_FIELDS], fields[FIXED_FIELDS:]
     path, kind, mode, time_ns, size, offset, digest, target, base, fresh = fixed
     entry = Entry(
         path=check_path(_name(path)),
@@ -412,10 +418,11 @@ def _text(value: object) -> str:
 
 def _name(value: object) -> str:
     """Undo `_portable`. Two spellings of the same bytes give the same name."""
-    name = _text(value).encode("utf-8", "surrogateescape")
+    text = _text(value)
+    name = text.encode("utf-8", "surrogateescape")
     if b"\0" in name or len(name) > PATH_BYTES_MAX:
         raise ValueError("a name has a NUL or is too long")
-    return os.fsdecode(name)
+    return text if text.isascii() else os.fsdecode(name)
 
 
 def _number(value: object, least: int, most: int) -> int:

@@ -50,7 +50,7 @@ def has_log(path: str) -> bool:
 
 def logs_beside(path: str) -> list[str]:
     """Return the files that SQLite would take for the logs of a database at a path."""
-    logs = (path + ending for ending in LOGS)
+    logs = [path + ending for ending in LOGS if os.access(path + ending, os.F_OK)]
     return [log for log in logs if os.path.isfile(log) and not os.path.islink(log)]
 
 
