@@ -13,6 +13,7 @@ from functools import partial
 from itertools import islice, takewhile
 from typing import Iterable, Mapping, Sequence
 
+from node import program
 from node.contents.delivery_notes import listed
 from node.contents.filesystem import remove_tree, status_of
 from node.contents.manifest import Entry, InodeFate, Item, Kind
@@ -56,12 +57,14 @@ BATCH_GROWTH = 8
 TICK_S = 0.01  # The times of files may lag behind the clock by this much.
 
 
-def _source_of(name: str) -> str:
-    with open(os.path.join(os.path.dirname(lending.__file__), name)) as file:
+def _source_of(path: str) -> str:
+    """Take a full path, by which update/sources.py knows that the file is needed."""
+    with open(os.path.join(program.FOLDER, path)) as file:
         return file.read()
 
 
-ENTERING, UNDOING = _source_of("entering.py"), _source_of("undoing.py")
+ENTERING = _source_of("node/view/entering.py")
+UNDOING = _source_of("node/view/undoing.py")
 
 
 class ViewWay:
