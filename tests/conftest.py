@@ -13,7 +13,7 @@ import pytest
 
 pytest.register_assert_rewrite("tests.support.as_local", "tests.support.every_way")
 
-from tests.support.every_way import Caller, caller, clusters, way  # noqa: E402, F401
+from tests.support.every_way import Caller, caller, clusters, program_of_users, way  # noqa: E402, F401
 
 # What tests/run tells the tests; everything else is the user's own.
 TOLD = "PYTHON SIM_SEEDS SIM_FIRST SEED LAB_ROUNDS FUZZ_INPUTS".split()

@@ -95,9 +95,9 @@ class Shared(Faulty):
             scheduler = self.node(name).scheduler
             grant = scheduler.grant
 
-            def checked_grant(record, worker, *args, **more):
-                self.on_grant(scheduler, record, worker)
-                grant(record, worker, *args, **more)
+            def checked_grant(tasks, worker, *args, **more):
+                self.on_grant(scheduler, tasks[0], worker)
+                grant(tasks, worker, *args, **more)
 
             scheduler.grant = checked_grant
 

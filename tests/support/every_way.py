@@ -28,7 +28,7 @@ import pytest
 from records.ways import Way
 from tests.support.distant_worker import distant_cluster
 from tests.support.exfat import exfat_disk
-from tests.support.helpers import until
+from tests.support.helpers import CHECKOUT, until
 from tests.support.user_cluster import give_to, user_cluster
 
 VIEWS = Way.FULL, Way.DIRECTORY, Way.LOCAL
@@ -141,7 +141,13 @@ def way(request):
 
 
 @pytest.fixture(scope="module")
-def clusters(tmp_path_factory):
+def program_of_users():
+    """The version that the users' machines get. A file of tests may override it."""
+    return CHECKOUT
+
+
+@pytest.fixture(scope="module")
+def clusters(tmp_path_factory, program_of_users):
     """A function that returns the cluster for a way, and starts it on first use."""
     with ExitStack() as stack:
 
@@ -149,7 +155,7 @@ def clusters(tmp_path_factory):
         def cluster_for(way):
             if way is Way.PLAIN and os.geteuid() != 0:
                 return stack.enter_context(distant_cluster(tmp_path_factory, 101))
-            return stack.enter_context(user_cluster(way))
+            return stack.enter_context(user_cluster(way, program_of_users))
 
         yield cluster_for
 

@@ -65,7 +65,7 @@ class Loop(loop.Loop):
         super().__init__(lambda: None, print)
         self.now, self.clock = 1000.0, clock or (lambda: self.now)
 
-    def _call(self, function):
+    def call(self, function):
         self.is_busy = True
         function()
 

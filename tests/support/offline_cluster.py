@@ -54,6 +54,7 @@ class OfflineCluster(OfflineComrade):
         ((run, record),) = self.worker(name).runs.items()
         if phase is Phase.ENDED:
             detail = {"exit": 0, "took": 10.0, "end": time.time(), **detail}
-        self.core.executor.mine.pop(run, None)
+        if run in self.core.executor.mine:
+            self.core.executor._let_go(run)
         self.core.queue.advance(record.key, run, phase, **detail)
         self.settle()

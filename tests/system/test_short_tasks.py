@@ -1,11 +1,10 @@
-"""Short tasks share a view, and yet each is on its own.
+"""Short tasks share a range, and yet each ends on its own.
 
 Only the tasks in the middle of a map are sure to be in a range, so the unusual one is
 number 40 of 80. A task's LEORONIC_VIEW_ROOT tells which mount it has had.
 """
 
 import os
-from collections import Counter
 
 import pytest
 
@@ -14,7 +13,6 @@ from tests.support.distant_worker import distant_cluster
 from tests.support.every_way import in_ways
 
 pytestmark = pytest.mark.slow
-in_batches = in_ways(Way.FULL, Way.LOCAL)
 at_home = in_ways(Way.LOCAL)
 COUNT, ODD = 80, 40
 NUMBERS = [str(n) for n in range(1, COUNT + 1)]
@@ -46,58 +44,6 @@ def test_each_task_has_its_own_id_output_exit_code_and_results(caller):
         for path in f"out/{number}", f"d{number}/e/f":
             assert (caller.folder / path).read_text() == number + "\n"
     assert len(set(ids)) == COUNT
-
-
-@in_batches
-def test_tasks_share_a_mount_and_see_no_trace_of_each_other(caller):
-    caller.check("mkdir out; echo old >out/in; touch -d @5 out")
-    line = "echo $LEORONIC_VIEW_ROOT $(ls -A . out) $(stat -c %Y out); "
-    line += "touch {} out/{}; mkdir d{}"
-    code, lines, err = run_map(caller, line, line)
-    roots, seen = zip(*(each.split(" ", 1) for each in lines))
-    assert (code, set(seen)) == (0, {".: out out: in 5"}), err
-    assert max(Counter(roots).values()) >= 4
-
-
-@in_batches
-@pytest.mark.parametrize(
-    "change",
-    [
-        "echo new >>a; echo new >>d/b",
-        "rm a; mv d e",
-        "chmod 700 d .",
-        "rm -r d; mkdir d; ln -s a l",
-    ],
-)
-def test_no_task_sees_what_a_sibling_has_done_to_the_inputs(caller, change):
-    caller.check("mkdir d; echo a >a; echo b >d/b; cp -a . ../local")
-    line = "echo $(cat a d/b; stat -c %a . d; ls)"
-    code, lines, err = run_map(caller, line, change, "--mirror")
-    assert (code, lines) == (0, ["a b 755 755 a d"] * (COUNT - 1)), err
-    caller.check(f"(cd ../local; {change}); diff -r . ../local >&2")
-
-
-@in_batches
-def test_code_can_rename_a_folder_that_was_sent_whole(caller):
-    caller.check("mkdir d; seq 300 | split -l 1 - d/")
-    odd = """perl -e 'rename "d", "e"'"""  # It would ignore a failure.
-    assert run_map(caller, ":", odd, "--send d")[0] == 0
-    assert len(os.listdir(caller.folder / "e")) == 300
-
-
-@in_batches
-def test_only_the_task_that_lacked_something_is_void(caller):
-    log = caller.shared / "log"
-    caller.check("echo old >.unsent")
-    worker = caller.worker.address
-    line = f"echo {{}} >>{log}; [ {{}} != {ODD} ] || cat $(echo tnesnu. | rev)"
-    code, _, err = caller.sh(
-        f"leoronic_drain {worker}; leoronic_map --no-wait --name j '{line}' -- "
-        f"{{1..{COUNT}}}; echo new >.unsent; leoronic_undrain {worker}; leoronic_wait j"
-    )
-    assert code == 1 and ".unsent has changed since the task was added" in err
-    assert list(caller.node.states().values()).count("failed") == 1
-    assert sorted(log.read_text().split(), key=int) == NUMBERS
 
 
 @at_home

@@ -2,11 +2,11 @@
 
 import pytest
 
-from cluster.contents.due_results import AT_ONCE, Delivery
+from cluster.contents.due_results import AT_ONCE, SMALL_WEIGHT, Delivery
 from cluster.effects import Bring
 from records import table
 from records.needs import File, Needs, Workspace
-from records.record import NewTask, Phase, State
+from records.record import SMALL_BYTES, NewTask, Phase, State
 from roles.result_locations import ResultLocator
 from tests.support.core_network import Lan
 from tests.support.helpers import calls_of
@@ -30,10 +30,12 @@ class DrainedComrade:
         self.core.queue.join(self.core.queue.new(key, task, "me", 0.0))
         return key
 
-    def end(self, key, code=0, **terms):
+    def end(self, key, code=0, size=9, **terms):
         run = f"1.1.{process(A)}.{key.partition('-')[0]}"
         self.core.queue.grant(key, run, V, **terms)
-        self.core.queue.advance(key, run, Phase.ENDED, exit=code, left=[9, result(key)])
+        self.core.queue.advance(
+            key, run, Phase.ENDED, exit=code, left=[size, result(key)]
+        )
         return run
 
     def handed_on(self, key):
@@ -109,13 +111,16 @@ def test_a_lost_result_requeues_its_task_and_blocks_the_tasks_after_its_job():
     assert not comrade.core.scheduler.is_unblocked(later)
 
 
-def test_a_chain_is_delivered_in_order_and_one_home_holds_up_no_other():
+@pytest.mark.parametrize(
+    "size, at_once", [(SMALL_BYTES + 1, AT_ONCE), (9, int(AT_ONCE / SMALL_WEIGHT))]
+)
+def test_a_chain_is_delivered_in_order_and_one_home_holds_up_no_other(size, at_once):
     comrade = DrainedComrade()
-    hanging = [comrade.add(home=A + ":/nfs") for _ in range(AT_ONCE + 1)]
+    hanging = [comrade.add(home=A + ":/nfs") for _ in range(at_once + 1)]
     first = comrade.add()
     second = comrade.add(first)
-    runs = {key: comrade.end(key) for key in [*hanging, second, first]}
-    assert comrade.brought() == [*hanging[:AT_ONCE], first]
+    runs = {key: comrade.end(key, size=size) for key in [*hanging, second, first]}
+    assert comrade.brought() == [*hanging[:at_once], first]
     comrade.core.on_delivery(first, runs[first], Delivery.DELIVERED)
     assert comrade.brought() == [second]
 
