@@ -161,6 +161,8 @@ class Needs(NamedTuple):
     @property
     def disk(self) -> int:
         """The bytes that must be free where the task runs: STORAGE and its files."""
+        if not self.files:
+            return self.storage
         sizes = [file.size for file in self.files if file.name not in PROFILE_NAMES]
         return self.storage + sum(sizes)
 

@@ -281,6 +281,7 @@ class Shape(NamedTuple):
     standing: Standing
 
 
+_TOLD_BY_A_RUN = State.DONE, State.RUNNING
 NO_RUNS: dict[str, Run] = {}  # shared by all tasks that never ran; never modified
 
 
@@ -351,6 +352,8 @@ class Record:
 
     def living(self) -> list[str]:
         """Return the keys of the runs that are GRANTED or STARTED, smallest first."""
+        if not self.runs:
+            return []
         keys = [key for key, run in self.runs.items() if run.phase in LIVING]
         return sorted(keys, key=run_order) if len(keys) > 1 else keys
 
@@ -408,6 +411,9 @@ class Record:
         Both runs of a race count only if the original was lost and has come back. Then
         the one that the task's home has taken stays, and otherwise the copy.
         """
+        if len(self.runs) == 1 and self.state in _TOLD_BY_A_RUN:
+            (only,) = self.runs
+            return only
         runs = self.runs.items()
         if self.winner in self.runs and self.counts(self.runs[self.winner]):
             return self.winner
@@ -449,7 +455,7 @@ class Record:
 
     def has_run_out_of_memory(self) -> bool:
         """Return whether it has been handed back for that reason."""
-        return any("oom" in run.detail for run in self.runs.values())
+        return bool(self.runs) and any(["oom" in r.detail for r in self.runs.values()])
 
     def is_alone(self) -> bool:
         """Return whether it gets a node to itself: on request, or after trouble."""
