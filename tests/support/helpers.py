@@ -63,10 +63,13 @@ def free_port(addresses=("127.0.0.1",)):
     """Return a port that is free, for TCP and UDP, at all of these addresses.
 
     It is below the range that the kernel uses for outgoing connections, one of which
-    could take it, or the web page's port after it, while a node restarts.
+    could take it, or the web page's port after it, while a node restarts. Another test
+    could do the same, so each of the processes that run tests has ports of its own.
     """
+    number = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:])
+    count = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
     for _ in range(100):
-        port = random.SystemRandom().randrange(10000, 32000, 3)
+        port = random.SystemRandom().randrange(10000 + 3 * number, 32000, 3 * count)
         if all(is_free(address, port) for address in addresses):
             return port
     raise AssertionError("no port is free at all of %s" % (addresses,))
