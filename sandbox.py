@@ -39,15 +39,18 @@ from node.running.slots import Inherited, Slot
 from node.running.supervisor import Supervisor
 from node.runs.judging import PARENT_LOST, Judge, lost_output
 from node.runs.local_runs import LocalRange, LocalRun, RunBatch
+from node.software import system
 from node.software.sentry import Sentry
 from records.compat import Protocol
 from records.ended import Ended
+from records.features import level_of
 from records.keys import run_order
 from records.record import Record
 
 CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
 PAGE_BYTES = 4096
+LARGE_SHARE = 0.25  # of the memory; a smaller task is not what has used it up
 TRIM_RUNS, TRIM_S = 1000, 3.0  # after so many runs and such a pause, memory is returned
 
 
@@ -351,12 +354,17 @@ class Sandbox:
             await self.disks.make_room(record.needs.disk)
         task = await batch.way.prepare()
         server = task.view.server if task.view else 0
-        if not slots[0].suits(server):
-            slots.append(self.supervisor.reserve(server))
+        is_watched = await self.sentry.needs_lookout(batch.watch, record.needs, task)
+        if not slots[0].suits(server, is_watched):
+            slots.append(self.supervisor.reserve(server, is_watched))
             self.supervisor.release(slots.pop(0))
         batch.watch.parent_pid = slots[0].pid
         task = await self.sentry.equip(batch.watch, record.needs, task)
         await slots[0].ready
+        if is_watched:
+            level = level_of(system.processor_features())
+            if not await self.supervisor.watch(slots[0], level, batch.watch):
+                await self.sentry.do_without_lookout(batch.watch, task)
         await self._check_room(record)
         return task
 
@@ -405,10 +413,19 @@ class Sandbox:
         else:
             run.capture.connect(partial(slot.launch, task, own))
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
-        batch.execution.oom_kills = self.disks.latest.oom_kills
+        self._set_memory_rules(batch.execution, run.record)
         if needs.has_workspace:  # Its files are collected as soon as it is gone.
             batch.execution.linger_s = LINGER_S
         return batch.execution
+
+    def _set_memory_rules(self, execution: Execution, record: Record) -> None:
+        """Another machine's task is repeated if it runs out of memory here."""
+        submitter, latest = record.needs.submitter, self.disks.latest
+        execution.oom_kills = latest.oom_kills
+        if submitter and submitter.node != self._executor.offer["lasting_id"]:
+            execution.large_bytes = LARGE_SHARE * latest.memory
+            may_move = record.may_move_for_memory() and not submitter.is_for_one_machine
+            execution.may_swap = not may_move
 
     async def _watch(self, batch: RunBatch, execution: Execution) -> None:
         """Report the last run's start, and capture its output until all is gone."""

@@ -30,6 +30,7 @@ from records.checks import (
 from records.compat import NamedTuple, TypedDict
 from records.ended import MadeTrace
 from records.estimates import BASES_MAX, Estimate, Estimates
+from records.features import parse_features
 from records.needs import RESOURCES_MAX, parse_resource
 from records.record import Content
 
@@ -125,11 +126,13 @@ class Processor(NamedTuple):
     model: str = ""
     pace: float = 1.0  # the time for some fixed work; about 1 on a recent one
     share: float = 1.0  # of a core for each task, if a quota allows less than a whole
+    features: str = ""  # see records/features.py
 
 
 def _processor(value: object) -> Processor:
-    model, pace, share = sequence(value)
-    return Processor(_word(model), _measure(pace), _measure(share))
+    model, pace, share, features = sequence(value)
+    figures = _measure(pace), _measure(share)
+    return Processor(_word(model), *figures, parse_features(features))
 
 
 def _measure(value: object) -> float:

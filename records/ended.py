@@ -17,6 +17,7 @@ LEASE_ENDED = "the allocation ended"  # the cause when a borrowed node must leav
 CROWDED = "stored files had taken the disk space that it needed"  # why it is requeued
 TAKEN_BACK = "it was waiting for files, and an idle machine is sooner"
 OUT_OF_MEMORY = "out of memory"
+TOO_OLD = "its processor is too old for "  # is followed by a program
 TIMED_OUT = "time-out"  # is followed by the limit
 NO_MACHINE = "no machine can run it; "  # begins the cause of a task that is given up
 HOME_IS_GONE = "the directory has been moved or removed"  # ends a delivery's error
@@ -30,6 +31,7 @@ class CauseKind(Enum):
     CROWDED = auto()
     TAKEN_BACK = auto()
     OUT_OF_MEMORY = auto()
+    TOO_OLD = auto()
     TIMED_OUT = auto()
     NO_MACHINE = auto()
     HOME_IS_GONE = auto()
@@ -42,6 +44,7 @@ _BEGINNINGS = {
     CROWDED: CauseKind.CROWDED,
     TAKEN_BACK: CauseKind.TAKEN_BACK,
     OUT_OF_MEMORY: CauseKind.OUT_OF_MEMORY,
+    TOO_OLD: CauseKind.TOO_OLD,
     TIMED_OUT: CauseKind.TIMED_OUT,
     NO_MACHINE: CauseKind.NO_MACHINE,
 }
@@ -69,6 +72,7 @@ class Lack(Enum):
     """What a run has lacked that a local bash would have had."""
 
     PROGRAM = auto()
+    PROCESSOR = auto()  # one that is new enough for a program
     FILE = auto()  # one that was not sent, such as a placeholder
     PATH = auto()  # one outside that it spells out; this is known before it starts
     CALLER = auto()  # an answer from the caller's machine

@@ -29,6 +29,7 @@ from records.checks import (
     text_to,
 )
 from records.compat import NamedTuple
+from records.features import parse_features
 from records.keys import LABEL, split_key
 from records.submitter import (
     CATALOG_NAME,
@@ -367,4 +368,6 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "mount": flag,
     "usage": text_to(64),
     "tools": flag,
+    "sudo": flag,
+    "cpu": parse_features,
 }

@@ -453,6 +453,16 @@ class Record:
         """Why its results could not be delivered; '' if they were, or may still be."""
         return self.undelivered if self.undelivered and self.is_away else ""
 
+    def may_move_for_memory(self) -> bool:
+        """Return whether a run that runs out of memory is repeated, alone.
+
+        A pool judges its own failures.
+        """
+        submitter = self.needs.submitter
+        if submitter is None or submitter.is_pool or not submitter.may_repeat:
+            return False
+        return not self.has_run_out_of_memory()
+
     def has_run_out_of_memory(self) -> bool:
         """Return whether it has been handed back for that reason."""
         return bool(self.runs) and any(["oom" in r.detail for r in self.runs.values()])

@@ -67,6 +67,8 @@ class Submitter(NamedTuple):
     needs_view: bool = False  # For `above` or that, even on the submitter's machine.
     usage: str = ""  # equal for jobs that probably load the same programs and modules
     is_tools_only: bool = False  # It calls only well-known tools, and runs no code.
+    calls_set_id: bool = False  # such as sudo
+    features: str = ""  # of its processor; see features.py
 
     @property
     def requirements(self) -> tuple[str, ...]:
@@ -102,6 +104,8 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         paths=(),
         usage="",
         is_tools_only=False,
+        calls_set_id=False,
+        features="",
     )
 
 

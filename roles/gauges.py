@@ -13,6 +13,7 @@ from node.links.streams import Streams
 from node.loop import Loop, clock
 from node.running import resources
 from node.runs.local_runs import RunBatch
+from node.software import system
 from sandbox import Sandbox
 
 SORTED, TRIALS = 5000, 8  # the fixed work: sorting numbers, alike in every Python
@@ -35,7 +36,8 @@ def measure_processor(cores: int) -> Processor:
     about = resources.read_kernel_file("/proc/cpuinfo").decode("ascii", "replace")
     model = "".join(re.findall(r"(?m)^model name\s*: (.{0,100})", about)[:1])
     pace = round(min(times_s) / USUAL_SORT_S, 2) or 1.0  # The clock may be too coarse.
-    return Processor(model, pace, min(resources.quota_cores() / cores, 1.0))
+    share = min(resources.quota_cores() / cores, 1.0)
+    return Processor(model, pace, share, system.processor_features())
 
 
 class Gauges:

@@ -31,7 +31,7 @@ from cluster.scheduling.fallbacks import other_programs, unseen_files
 from cluster.scheduling.pairing import Pairing, Rule
 from cluster.scheduling.verdicts import ELSEWHERE, full_view_on
 from cluster.scheduling.way_choice import NO_VIEWS
-from records.ended import CauseKind, was_returned
+from records.ended import CauseKind, classify, was_returned
 from records.needs import File, Needs
 from records.record import Checking, Record
 from records.submitter import MINE, shown_requirement
@@ -131,6 +131,8 @@ def _finding(pairing: Pairing) -> str:
     finding = findings.avoided[_blamed(pairing, pairing.standing.avoided)]
     if finding.lack:
         return f"it lacks {finding.lack}"
+    if classify(finding.void) is CauseKind.TOO_OLD:
+        return finding.void
     if finding.void:
         return f"{finding.void}, so only {pairing.record.adder} can run it"
     return f"the job fails with {finding.sign}, but not on {pairing.record.adder}"

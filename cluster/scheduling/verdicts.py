@@ -4,6 +4,7 @@ A run is *void* if it lacked something that a local bash would have had. It is h
 back, and runs again in a way that cannot fail for the same reason:
 
     a program, or a path  the job avoids that machine's programs
+    a newer processor     the job avoids the programs that it used there
     a file                the task gets it, from the caller's machine
     the caller's machine  the task waits for it, unless it can do without a view
     a withheld file, or a change outside the directory    the job runs only there
@@ -32,7 +33,8 @@ from typing import Callable, Hashable, Iterator
 
 from cluster.frames import Offer
 from records.compat import NamedTuple
-from records.ended import Ended, Lack, Void
+from records.ended import TOO_OLD, CauseKind, Ended, Lack, Void, classify
+from records.features import is_older
 from records.record import (
     FILES,
     NO_EVIDENCE,
@@ -88,13 +90,16 @@ def verdict_on(
     if submitter is None or not (end.exit or end.void):
         return Ruling()
     machine, way = offer["lasting_id"], way_of(grant)
+    if end.void and end.void.kind is Lack.PROCESSOR:
+        return _verdict_on_processor(end.void.what, submitter, machine, way)
     if end.void:
         return _verdict_on_void(end.void, submitter, machine, grant)
     if submitter.is_pool:  # A warm worker cannot be run again as a check.
-        if end.exit != ILLEGAL_INSTRUCTION or way is not Way.FULL:
+        is_foreign = way is Way.FULL or _is_older(offer, submitter)
+        if end.exit != ILLEGAL_INSTRUCTION or not is_foreign:
             return Ruling()
-        why = "the script's packages need a newer processor"
-        return Ruling(Evidence(void=why, blame=full_view_on(machine)), True)
+        why = TOO_OLD + "the script's packages"
+        return Ruling(Evidence(void=why, blame=_programs_in(way, machine)), True)
     is_exempt = submitter.is_for_one_machine or machine == submitter.node
     if is_exempt or not submitter.may_repeat or way is Way.LOCAL:
         return Ruling()
@@ -103,16 +108,36 @@ def verdict_on(
 
 def _suspicion(end: Ended, submitter: Submitter, offer: Offer, way: Way) -> Evidence:
     machine = offer["lasting_id"]
+    processor = Evidence(sign="an older processor", blame=_programs_in(way, machine))
+    is_quick = end.took <= QUICK_S and way is not Way.FULL
     if end.exit == ILLEGAL_INSTRUCTION:
-        blame = full_view_on(machine) if way is Way.FULL else machine
-        return Evidence(sign="an older processor", blame=blame)
-    if way is Way.FULL:
-        return Evidence(sign=end.difference, blame=end.difference and ELSEWHERE)
-    if end.took <= QUICK_S and offer["system"] != submitter.system:
+        return processor
+    if way is Way.FULL and end.difference:
+        return Evidence(sign=end.difference, blame=ELSEWHERE)
+    if is_quick and offer["system"] != submitter.system:
         return Evidence(sign=offer["system"], blame=offer["system"])
-    if end.took <= QUICK_S and end.difference:
+    if is_quick and end.difference:
         return Evidence(sign=end.difference, blame=machine)
-    return NO_EVIDENCE
+    is_stopped = classify(end.cause) in (CauseKind.OUT_OF_MEMORY, CauseKind.TIMED_OUT)
+    return processor if _is_older(offer, submitter) and not is_stopped else NO_EVIDENCE
+
+
+def _is_older(offer: Offer, submitter: Submitter) -> bool:
+    return is_older(offer["processor"].features, submitter.features)
+
+
+def _programs_in(way: Way, machine: str) -> str:
+    """Return the blame for the programs that a run has had on a machine."""
+    return full_view_on(machine) if way is Way.FULL else machine
+
+
+def _verdict_on_processor(
+    program: str, submitter: Submitter, machine: str, way: Way
+) -> Ruling:
+    why = TOO_OLD + program
+    if submitter.is_for_one_machine or not submitter.may_repeat:
+        return Ruling(Evidence(void=why), False, why, ILLEGAL_INSTRUCTION)
+    return Ruling(Evidence(void=why, blame=_programs_in(way, machine)), True)
 
 
 def _verdict_on_void(

@@ -444,11 +444,7 @@ def unwanted(record: Record, run_key: str) -> str:
 
 
 def _deserves_more_memory(record: Record, end: Ended) -> bool:
-    """Return whether a run is to be repeated alone. A pool judges its own failures."""
-    submitter = record.needs.submitter
-    if submitter is None or submitter.is_pool or not submitter.may_repeat:
-        return False
-    return end.cause == OUT_OF_MEMORY and not record.has_run_out_of_memory()
+    return end.cause == OUT_OF_MEMORY and record.may_move_for_memory()
 
 
 def _defers(record: Record, run_key: str) -> bool:

@@ -13,7 +13,7 @@ from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.wording import counted, lacking, listed
 from records.ended import CauseKind, classify
-from records.record import Record, State, evidence_in
+from records.record import Evidence, Record, State, evidence_in
 from records.submitter import Submitter
 from records.ways import way_of
 
@@ -111,12 +111,9 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
     detail, submitter = reasons.detail(record), record.needs.submitter
     if record.state is not State.FAILED or submitter is None:
         return ""
-    if evidence_in(detail).lack:
-        return (
-            "Install it there, or drop --retries 0 so that another machine takes over"
-        )
-    if evidence_in(detail).void and not submitter.may_repeat:
-        return "Drop --retries 0, so that it can run again with what it lacked"
+    advice = _advice_for_void(evidence_in(detail), submitter)
+    if advice:
+        return advice
     findings = core.scheduler.verdicts.findings(record)
     if _has_no_machine(record):
         if findings is not None and ELSEWHERE in findings.avoided:
@@ -138,6 +135,18 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
     return ""
 
 
+def _advice_for_void(evidence: Evidence, submitter: Submitter) -> str:
+    if evidence.lack:
+        return (
+            "Install it there, or drop --retries 0 so that another machine takes over"
+        )
+    if classify(evidence.void) is CauseKind.TOO_OLD:
+        return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
+    if evidence.void and not submitter.may_repeat:
+        return "Drop --retries 0, so that it can run again with what it lacked"
+    return ""
+
+
 def _advice_without_view(submitter: Submitter) -> str:
     remedy = "Send the whole directory with --send ."
     if submitter.above:
@@ -152,6 +161,9 @@ def _has_no_machine(record: Record) -> bool:
 def _moved(blame: str, finding: Finding, home: str) -> str:
     if blame == ANY_VIEW:
         return f"the job ran in plain workspaces: {finding.void}"
+    if classify(finding.void) is CauseKind.TOO_OLD:
+        what = f"a task was moved from {finding.node}: {finding.void}"
+        return f"{what}. To use that machine, {reasons.FOR_OLD_PROCESSORS}"
     if blame != ELSEWHERE:
         return f"the job cannot use views on {finding.node}: {finding.void}"
     remedy, withheld = "add: --programs node", _WITHHELD.fullmatch(finding.void)

@@ -58,6 +58,9 @@ if TYPE_CHECKING:
 
 
 UNSUCCESSFUL = (State.FAILED, State.DELETED)
+FOR_OLD_PROCESSORS = (
+    "get a build for older processors, such as one without -march=native"
+)
 PRECISE_S = 10.0  # a shorter time is shown with its fraction
 PROBLEMS_SHOWN = 3  # then the rest are only counted
 DEPENDENCIES_MAX = 1000  # tasks examined to find out whether one can ever start
@@ -167,6 +170,8 @@ def _repeats(record: Record) -> Iterator[str]:
             yield f"a run on {node} was void: that machine lacks {run.evidence.lack}"
         elif run.phase is Phase.RETURNED and run.evidence.void:
             yield f"a run on {node} was void: {run.evidence.void}"
+            if classify(run.evidence.void) is CauseKind.TOO_OLD:
+                yield f"to use {node}, {FOR_OLD_PROCESSORS}"
         elif run.is_suspect:
             outcome = "does not count" if record.is_excused(run) else "counts"
             if record.is_excused(run) and record.state in UNFINISHED:

@@ -11,7 +11,7 @@ MARK='# leoronic --install'
 UNIT=leoronic.service
 CRON_BYTES_MAX=990 # cron cuts a command off at about 1000
 # The LEORONIC_* names that Leoronic itself sets, as in node/config/setting_slips.py.
-NOT_SETTINGS=' ID TASK_ID RUN ATTEMPT NODE STORAGE WORKSPACE BORROWED POOL_CALL POOL_ENVIRONMENT JOB DONE FAILED VIEW_ROOT POOL_WAY GPU '
+NOT_SETTINGS=' ID TASK_ID RUN ATTEMPT NODE STORAGE WORKSPACE BORROWED POOL_CALL POOL_ENVIRONMENT JOB DONE FAILED VIEW_ROOT POOL_WAY GPU OLDER_PROCESSOR '
 
 UNITS=''       # the directory of the user's units
 ASSIGNMENTS=() # NAME=VALUE for the node's environment

@@ -22,6 +22,7 @@ from leoronic.inputs.tree import Outside, Tree
 from node.contents.content_store import ContentStore, digest_of
 from node.software import likeness, probing, profile
 from node.software.job_setting import OF_ONE_MACHINE
+from node.software.system import processor_features
 from records.checks import canonical
 from records.compat import NamedTuple
 from records.needs import File
@@ -153,6 +154,8 @@ class Surveyor:
             serves_views=not self._calls_set_id,
             usage=self._usage(commands[0], code) if commands else "",
             is_tools_only=is_all_read and self._is_tools_only and not loads_packages,
+            calls_set_id=self._calls_set_id,
+            features=processor_features(),
         )
         data, too_large = self._variables_data(referred)
         contents = {CATALOG_NAME: self._listed.data, VARIABLES_NAME: data}

@@ -38,6 +38,7 @@ class Inspection(NamedTuple):
     free_disk: int = 0  # including what the store could evict
     reclaimable: int = 0
     oom_kills: int = 0
+    memory: int = 0
 
 
 class Evictor(Protocol):
@@ -181,10 +182,11 @@ class DiskWatch:
         with open(f"{self._state}/probe-{os.getpid()}", "wb", 0) as probe:
             probe.write(bytes(PROBE_BYTES))  # Only this shows that outputs can be kept.
         os.unlink(probe.name)
-        free_memory = resources.measure().free_memory
+        _, memory, free_memory = resources.measure()
         reclaimable = self.latest.reclaimable
         if clock() >= self._counted_at + AGAIN_S:  # Counting scans the whole queue.
             reclaimable = self._store.reclaimable_bytes(self._work)
             self._counted_at = clock()
         free_disk = free_bytes(".") + reclaimable
-        return Inspection(free_memory, free_disk, reclaimable, resources.oom_kills())
+        oom_kills = resources.oom_kills()
+        return Inspection(free_memory, free_disk, reclaimable, oom_kills, memory)

@@ -16,6 +16,7 @@ import signal
 import time
 from typing import Callable, Sequence
 
+from node.futures import NEVER
 from node.loop import clock
 from node.running import resources
 from node.running.consumers import Consumers
@@ -48,6 +49,9 @@ class Execution:
         self.at = time.time()  # its start
         self.pipes: list[int] | None = None  # of its output, if a batch has made them
         self.oom_kills = 0  # the kernel's count before this run
+        self.may_swap = True  # False if it had better move than use swap space
+        # From this peak on, it is taken for the victim if the kernel has killed any.
+        self.large_bytes = NEVER
         self.refusal = ""  # why bash could not be started
         self.mount_error = ""  # why its view could not be entered
         self.exit: int | None = None  # set when bash has ended
@@ -136,8 +140,8 @@ class Execution:
             code = SIGNALLED + self._parent_signal
         elif self.cause:
             code = code or SIGNALLED + signal.SIGTERM
-        elif self._is_oom(code - SIGNALLED):
-            self.cause = OUT_OF_MEMORY
+        elif self._is_oom(code - SIGNALLED) or self._has_lost_a_process():
+            code, self.cause = code or SIGNALLED + signal.SIGKILL, OUT_OF_MEMORY
         elif number:
             self.cause = "signal " + signal_name(number)
         self._ended_at = self.paused_at or clock()
@@ -152,6 +156,10 @@ class Execution:
 
     def _is_oom(self, number: int) -> bool:
         return number == signal.SIGKILL and resources.oom_kills() > self.oom_kills
+
+    def _has_lost_a_process(self) -> bool:
+        """A pipeline or a script may hide that the kernel has killed a part of it."""
+        return self.peak_bytes >= self.large_bytes and self._is_oom(signal.SIGKILL)
 
     def _finish(self) -> None:
         self.is_gone = True
@@ -186,6 +194,12 @@ class Execution:
         seconds, self.timeout_s = self.timeout_s, 0.0
         limit = "%gs" % seconds if seconds % 60 else "%dm" % (seconds / 60)
         self.stop(f"{TIMED_OUT} after {limit}", GRACE_S)
+
+    def run_out_of_memory(self, processes: Sequence[Process]) -> None:
+        """Kill it at once, as the kernel would."""
+        self.peak_bytes = max(self.peak_bytes, *(p.resident_bytes for p in processes))
+        self.stop(OUT_OF_MEMORY, 0.0)
+        self.press(processes)
 
     def press(self, processes: Sequence[Process]) -> None:
         """Signal the processes that are left, and notice when none is."""
@@ -237,7 +251,11 @@ class Execution:
         """
         self.slot.cut()
         self.paused_at = self.paused_at or clock()
-        running = [process.pid for process in processes if not process.is_stopped]
+        running = [
+            p.pid
+            for p in processes
+            if not p.is_stopped or (p.is_held and p.pid not in self._frozen)
+        ]
         stopped = [pid for pid in running if send_signal(pid, signal.SIGSTOP)]
         self._frozen += [pid for pid in stopped if pid not in self._frozen]
         return bool(stopped) or not processes  # Its bash may be yet to start.

@@ -80,7 +80,7 @@ LENGTH = struct.Struct("I")
 DESCRIPTORS = struct.Struct("2i")  # stdout and stderr
 
 ARGUMENT_BYTES_MAX = (128 << 10) - 1  # Linux's limit for one argument
-PR_SET_CHILD_SUBREAPER = 36
+PR_SET_CHILD_SUBREAPER, PR_SET_PTRACER = 36, 0x59616D61
 RLIMIT_LOCKS = 10  # carries the mark; see processes.py
 UNMOUNTED_STATUS = 126 << 8  # as if bash had found a command that it cannot execute
 FAILED_STATUS_MAX = 127 << 8  # A shell reports a signal by a higher exit code.
@@ -100,13 +100,13 @@ UNCATCHABLE = {signal.SIGKILL, signal.SIGSTOP}
 SIGNALS = [*range(1, 32), *range(signal.SIGRTMIN, signal.SIGRTMAX + 1)]
 
 
-def become_reaper() -> bool:
-    """Adopt orphaned descendants from now on; return False if that is impossible."""
+def prctl(option: int, value: int) -> bool:
+    """Set a property of this process; return False if that is impossible."""
     try:
         import ctypes
 
-        arguments = map(ctypes.c_ulong, (1, 0, 0, 0))
-        return bool(ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *arguments) == 0)
+        arguments = map(ctypes.c_ulong, (value, 0, 0, 0))
+        return bool(ctypes.CDLL(None).prctl(option, *arguments) == 0)
     except (AttributeError, ImportError, OSError):  # a Python built without ctypes
         return False
 
@@ -237,7 +237,8 @@ class Parent:
         self._bash, self._mark, self._umask = bash, mark, umask
         self._node = socket.socket(fileno=0)
         self._environ = original_environ()
-        self._is_reaper = become_reaper()
+        self._is_reaper = prctl(PR_SET_CHILD_SUBREAPER, 1)
+        prctl(PR_SET_PTRACER, os.getppid())  # Ubuntu would refuse the node's lookout.
         self._signals = catch_signals()
         self._shell = 0  # the pid of the task's bash, until that has ended
         self._guest: ViewGuest | None = None  # from its first task in a view on

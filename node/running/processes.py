@@ -126,6 +126,7 @@ class Process(NamedTuple):
     cpu_s: float  # including the children that it has reaped
     resident_bytes: int
     mark: int  # 0: none, or not read
+    is_held: bool = False  # It is stopped for its tracer, perhaps only for a moment.
 
 
 def read_process(pid: int, with_mark: bool = False) -> Process | None:
@@ -145,6 +146,7 @@ def read_process(pid: int, with_mark: bool = False) -> Process | None:
         cpu_s=sum(map(int, fields[11:15])) / TICKS_PER_S,
         resident_bytes=int(fields[21]) * PAGE_BYTES,
         mark=int(mark.group(1)) if mark else 0,
+        is_held=fields[0] == b"t",
     )
 
 

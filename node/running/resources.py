@@ -43,6 +43,14 @@ def oom_kills() -> int:
     return sum(read_numbers(VMSTAT, "oom_kill"))
 
 
+def spare_memory() -> tuple[int, int]:
+    """Return the bytes that programs can still get, of memory and of swap space."""
+    *memory_kib, swap_kib = read_numbers(
+        "/proc/meminfo", "MemTotal|MemAvailable|SwapFree"
+    )
+    return min(memory_kib) << 10, swap_kib << 10  # Old kernels have only the total.
+
+
 def quota_cores() -> float:
     """Return how many cores the quotas of this process's cgroups are worth."""
     cores = float("inf")

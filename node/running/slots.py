@@ -15,6 +15,7 @@ from node.futures import LoopFuture
 from node.loop import NO_NEWS, Loop
 from node.running import processes
 from node.running.interfaces import Prepared
+from node.running.lookout import Lookout
 from records.compat import NamedTuple
 
 LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
@@ -62,6 +63,7 @@ class Slot:
         self.ready: LoopFuture[None] = LoopFuture()
         self.is_reaper = False  # it reports when a task's last process is gone
         self.server = 0  # the pid of the view's server that it is bound to, if any
+        self.lookout: Lookout | None = None  # It stays for the life of the process.
         self.is_open = True
         self.is_killed = False  # It may die at any moment, so it gets no more tasks.
         self.on_reply: Callable[[str, str], None] | None = None
@@ -85,9 +87,9 @@ class Slot:
         self._socket.setblocking(False)
         loop.watch(self._socket.fileno(), self.receive)
 
-    def suits(self, server: int) -> bool:
+    def suits(self, server: int, is_watched: bool) -> bool:
         """Return whether it can start a task in this server's view; 0: in none."""
-        return self.server in (0, server)
+        return self.server in (0, server) and (is_watched or self.lookout is None)
 
     def launch(
         self,

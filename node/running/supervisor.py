@@ -18,6 +18,9 @@ from node.futures import spawn
 from node.loop import Loop, clock
 from node.running import processes
 from node.running.execution import Execution
+from node.running.interfaces import Witness
+from node.running.lookout import Lookout
+from node.running.memory_guard import MemoryGuard
 from node.running.processes import Process, ProcessTable
 from node.running.slots import Inherited, Slot
 
@@ -44,6 +47,8 @@ class Supervisor:
         self._idle: dict[Slot, float] = {}  # since when; the most recent one last
         self._executions: dict[Slot, Execution] = {}
         self._helpers: set[int] = set()  # other children that are yet to be reaped
+        self._lookouts: set[int] = set()  # likewise; these end with their slots
+        self._memory_guard = MemoryGuard(loop, self._living)
         self._freeze_rounds = 0
         self._meter = loop.thread()  # A process's memory map can be locked for long.
         self._is_sampling = False
@@ -78,21 +83,22 @@ class Supervisor:
         for slot in self._slots.values():
             processes.send_signal(slot.pid, signal.SIGCONT)
             slot.close()
-        for pid in (self.watcher, *self._slots):
+        for pid in (self.watcher, *self._slots, *self._lookouts):
             while not os.waitpid(pid, os.WNOHANG)[0] and clock() < until:
                 time.sleep(PRESS_S / 4)
         self._slots.clear()
+        self._lookouts.clear()
 
     # --- slots ------------------------------------------------------------------------
 
-    def reserve(self, server: int | None = None) -> Slot:
+    def reserve(self, server: int | None = None, is_watched: bool = False) -> Slot:
         """Return an unused slot, which may not be ready yet. May raise OSError.
 
         If `server` is given, the slot `suits` it.
         """
         for slot in reversed(list(self._idle)):
             if slot.is_open and not slot.is_killed:
-                if server is None or slot.suits(server):
+                if server is None or slot.suits(server, is_watched):
                     del self._idle[slot]
                     return slot
         taken = {slot.mark for slot in (*self._slots.values(), *self._executions)}
@@ -101,14 +107,26 @@ class Supervisor:
         self._slots[slot.pid] = slot
         return slot
 
+    async def watch(self, slot: Slot, level: int, witness: Witness) -> bool:
+        """Have a slot's illegal instructions reported; return if that is possible."""
+        if slot.lookout is None:
+            slot.lookout = Lookout(self._loop, slot.pid, level)
+            self._lookouts.add(slot.lookout.pid)
+        slot.lookout.witness = witness
+        return await slot.lookout.is_watching
+
     def execute(self, slot: Slot, on_news: Callable[[], None]) -> Execution:
         """Follow the task that has just been launched in a slot."""
         execution = self._executions[slot] = Execution(slot, on_news, self._press_soon)
+        self._memory_guard.watch()
         return execution
 
     def release(self, slot: Slot) -> None:
         """Take a slot back once its task is gone, or was never launched."""
         slot.cut()
+        if slot.lookout is not None:
+            slot.lookout.drain()
+            slot.lookout.witness = None
         execution = self._executions.pop(slot, None)
         if execution is not None and not execution.is_gone:  # only after an error
             slot.close()
@@ -134,7 +152,8 @@ class Supervisor:
                 self._loop.timers[partial(self._on_stopped, slot)] = clock() + STOPPED_S
             elif pid:
                 self._on_ended(slot, status)
-        self._helpers = {p for p in self._helpers if not os.waitpid(p, os.WNOHANG)[0]}
+        for pids in self._helpers, self._lookouts:
+            pids -= {pid for pid in pids if os.waitpid(pid, os.WNOHANG)[0]}
         if os.waitpid(self.watcher, os.WNOHANG)[0]:  # A task may have killed it.
             os.close(self._lifeline)
             self._start_watcher()

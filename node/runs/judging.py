@@ -15,9 +15,10 @@ from node.running.execution import Execution
 from node.running.interfaces import UNMOUNTED, Collected, Finished
 from node.running.slots import QuickEnd
 from node.runs.local_runs import LocalRun, RunBatch
+from node.software.old_processor import refusal_in
 from node.software.sentry import Sentry
 from records.compat import NamedTuple
-from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, was_returned
+from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, Void, was_returned
 from records.record import NO_CONTENT, Content, Record
 from records.units import format_size
 
@@ -54,7 +55,7 @@ class Judge:
     async def conclude(self, batch: RunBatch, last: Execution | None) -> None:
         """Give a range the ends of a batch's quick runs, and perhaps of its last."""
         quick, batch.quick = batch.quick, []
-        cases = [self._quick_case(*each) for each in quick]
+        cases = [self._quick_case(batch, *each) for each in quick]
         if last is not None:
             cases.append(await self._last_case(batch, last))
         if not cases:
@@ -76,12 +77,13 @@ class Judge:
 
     # --- before the files are collected -----------------------------------------------
 
-    def _quick_case(self, run: LocalRun, end: QuickEnd) -> Case:
+    def _quick_case(self, batch: RunBatch, run: LocalRun, end: QuickEnd) -> Case:
         cause = run.capture.errors.last_line() if end.exit else ""
         times = end.at, end.at + end.took_s, end.took_s
         ended = Ended(
             run.key, end.exit, cause, *times, cpu=end.cpu_s, peak=end.peak_bytes
         )
+        ended = ended._replace(void=_refusal_of_processor(batch, run))
         files = self._finished(run, ended)._replace(is_last=False, folder=end.folder)
         return Case(run, ended, files)
 
@@ -104,7 +106,8 @@ class Judge:
             batch.way.drain()
             difference = await self._sentry.read_errors(watch, capture.errors.excerpt())
             ended = ended._replace(difference=difference)
-        ended, notes = ended._replace(void=watch.void), []
+        void = watch.void or _refusal_of_processor(batch, run)
+        ended, notes = ended._replace(void=void), []
         if _has_cut_work(execution, run.record, code):
             notes.append(LEFT_RUNNING)
             if not run.record.needs.results:  # No delivery will report it.
@@ -188,6 +191,10 @@ class Judge:
             # A task that fills a disk would fill the next node's too, so it fails.
             for run_key in failed if disks.is_broken else ():
                 self._killed.setdefault(run_key, disks.trouble)
+
+
+def _refusal_of_processor(batch: RunBatch, run: LocalRun) -> Void | None:
+    return refusal_in(run.capture.errors.excerpt()) if batch.watch.is_on_older else None
 
 
 def _with_evidence(ended: Ended, collected: Collected, other_build: str) -> Ended:

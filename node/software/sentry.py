@@ -6,6 +6,8 @@ A missing program is noticed in one of three ways:
 2. The run opens a file of its workspace that cannot be executed here.
 3. The run bypasses the stubs, and its stderr says that the program was not found.
 
+old_processor.py has the ways in which a program is too new for this machine.
+
 Here a lack is only noticed. verdicts.py decides what becomes of the run.
 """
 
@@ -20,7 +22,7 @@ from node.futures import Event
 from node.loop import Loop, clock
 from node.running.environment import not_found_in
 from node.running.interfaces import Prepared
-from node.software import probing, profile
+from node.software import old_processor, probing, profile, system
 from node.software.job_setting import (
     JobSetting,
     setting_at_home,
@@ -30,6 +32,7 @@ from node.software.job_setting import (
 from node.software.stubs import Stubs
 from node.software.tripwire import Tripwire
 from records.ended import Lack, Void
+from records.features import is_older
 from records.needs import Needs
 from records.submitter import (
     CATALOG_NAME,
@@ -65,6 +68,7 @@ class Watch:
         self.setting = JobSetting({})
         self.environ: Mapping[str, str] = {}  # for lookups: the run's, without stubs
         self.tripwire: Tripwire | None = None
+        self.is_on_older = False  # This processor lacks features of its submitter's.
         self._on_lack = on_lack
 
     def note(self, what: str, kind: Lack = Lack.PROGRAM) -> None:
@@ -121,6 +125,21 @@ class Sentry:
 
     # --- before a run -----------------------------------------------------------------
 
+    async def needs_lookout(self, watch: Watch, needs: Needs, task: Prepared) -> bool:
+        """Compare the processors; return whether a run's processes must be traced."""
+        submitter, own = needs.submitter, system.processor_features()
+        watch.is_on_older = bool(submitter and is_older(own, submitter.features))
+        if submitter is None or submitter.is_pool or not watch.is_on_older:
+            return False
+        if old_processor.may_use_privileges(submitter, task):
+            return await self._ask(old_processor.brings_binaries, task)
+        return True
+
+    async def do_without_lookout(self, watch: Watch, task: Prepared) -> None:
+        """Where tracing is forbidden, a run may use only this machine's programs."""
+        if await self._ask(old_processor.brings_binaries, task):
+            watch.note(old_processor.UNWATCHED, Lack.PROCESSOR)
+
     async def equip(self, watch: Watch, needs: Needs, task: Prepared) -> Prepared:
         """Add variables and stubs to a task, and begin to watch it; then `release`.
 
@@ -142,6 +161,8 @@ class Sentry:
         for name, value in setting.redirected.items():
             variables[name] = value.replace(profile.WORKSPACE_MARK, task.directory)
         variables.update(task.variables)
+        if submitter.is_pool and watch.is_on_older:
+            variables[old_processor.POOL_VARIABLE] = "1"
         if setting.catalog:
             path = variables.get("PATH") or self._environ["PATH"]
             watch.environ = {**self._environ, "PATH": path}

@@ -8,7 +8,9 @@ import re
 import sys
 from functools import lru_cache
 
+from node.running.resources import read_kernel_file
 from node.software.elf import ARCHITECTURES, read_binary
+from records import features
 
 OS_RELEASES = ("/etc/os-release", "/usr/lib/os-release")
 NAME_CHARS_MAX = 100
@@ -51,6 +53,14 @@ def system_name() -> str:
     release = fields.get("VERSION_ID") or fields.get("VERSION_CODENAME", "")
     name = f"{fields.get('ID', 'linux').capitalize()} {release}".strip()
     return f"{name[:NAME_CHARS_MAX]} on {architecture()}"
+
+
+@lru_cache(maxsize=None)
+def processor_features() -> str:
+    """Return the instruction sets of this machine, as records/features.py has them."""
+    about = read_kernel_file("/proc/cpuinfo").decode("ascii", "replace")
+    first = re.findall(r"(?m)^(?:flags|Features)\s*:(.*)", about)[:1]
+    return features.text_of("".join(first).split())
 
 
 def user_name() -> str:

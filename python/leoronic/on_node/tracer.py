@@ -101,7 +101,7 @@ def _become_tracer(
             StoppedThread(traced)  # Some kernels lack its files.
             if not _libc.ptrace(SEIZE, traced, 0, OPTIONS):
                 os.write(answers, b".")
-                Tracer(listener).run()
+                Tracer(listener, traced).run()
     finally:
         os._exit(0)
 
@@ -138,8 +138,11 @@ class StoppedThread:
 class Tracer:
     """The loop of the tracer's process."""
 
-    def __init__(self, listener: Listener) -> None:
+    def __init__(self, listener: Listener, worker: int) -> None:
         self._listener = listener
+        # On an older processor, it shares the SIGILL of any process, so that the
+        # node learns of it. See node/software/old_processor.py.
+        self._worker = worker if "LEORONIC_OLDER_PROCESSOR" in os.environ else 0
         self._latest: StoppedThread | None = None  # Opening its files takes time.
         self._row = ctypes.c_ulong()
 
@@ -153,12 +156,16 @@ class Tracer:
                     self._on_system_call(thread)
                 else:  # It may have ended, or have a new program.
                     self._latest = None
-                if event == EVENT_STOP and number != signal.SIGTRAP:
-                    _libc.ptrace(
-                        LISTEN, thread, 0, 0
-                    )  # It stays stopped until SIGCONT.
+                is_illegal = os.WIFSTOPPED(status) and number == signal.SIGILL
+                if is_illegal and self._worker and not self._is_workers(thread):
+                    os.kill(self._worker, signal.SIGILL)  # The other stays stopped.
+                elif event == EVENT_STOP and number != signal.SIGTRAP:
+                    _libc.ptrace(LISTEN, thread, 0, 0)  # It waits for SIGCONT.
                 elif os.WIFSTOPPED(status):
                     _libc.ptrace(CONTINUE, thread, 0, 0 if event else number)
+
+    def _is_workers(self, thread: int) -> bool:
+        return os.path.exists(f"/proc/{self._worker}/task/{thread}")
 
     def _on_system_call(self, thread: int) -> None:
         try:

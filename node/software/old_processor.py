@@ -1,0 +1,51 @@
+"""What a run needs on a processor that lacks some features of its submitter's (D20).
+
+A program that is too new for it ends in one of two ways, and either makes the run void:
+
+1. It gets SIGILL, or its loader refuses it. A lookout sees that (node/running/).
+2. It checks the processor itself, and says so on stderr.
+
+A traced program gains no privileges. So a run without a view has no lookout if it names
+a set-id program or asks for the machine's own programs, unless it brings machine code.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+
+from node.running.interfaces import Prepared
+from node.software.elf import read_binary
+from records.ended import Lack, Void
+from records.submitter import NODE, Submitter
+
+# A pool's worker has a tracer of its own. This variable makes that one the lookout.
+POOL_VARIABLE = "LEORONIC_OLDER_PROCESSOR"
+UNWATCHED = "programs that it cannot watch, since ptrace is not allowed there"
+# How glibc, Go and NumPy refuse a processor. The first group is the program, if known.
+REFUSAL = re.compile(
+    r"([^\s/]+): CPU ISA level is lower than required"
+    r"|Fatal glibc error: CPU does not support"
+    r"|can only be run on AMD64 processors with"
+    r"|(NumPy) was built with baseline optimizations"
+)
+
+
+def refusal_in(errors: str) -> Void | None:
+    """Return the lack that a run's stderr shows, if any."""
+    found = REFUSAL.search(errors)
+    return found and Void(Lack.PROCESSOR, found[1] or found[2] or "a program")
+
+
+def brings_binaries(task: Prepared) -> bool:
+    """In a thread: return whether a run has machine code of its submitter's."""
+    if task.view is not None and task.view.way.has_callers_programs:
+        return True
+    top = task.workspace or task.directory
+    return any(read_binary(os.path.join(top, path)) for path in task.executables)
+
+
+def may_use_privileges(submitter: Submitter, task: Prepared) -> bool:
+    """Return whether a run is to have this machine as it is, sudo included."""
+    is_asked = submitter.is_for_one_machine or submitter.programs == NODE
+    return task.view is None and (is_asked or submitter.calls_set_id)
