@@ -215,7 +215,7 @@ class Lan:
         Lan.made += 1
         self.prefix = "%s-%d-%d" % (PREFIX, os.getpid(), Lan.made)
         self.switch = self.prefix + "-switch"
-        self.spaces, self.all = [], []
+        self.spaces, self.all, self._taps = [], [], set()
         remove_orphans()
         try:
             self._space(self.switch)
@@ -253,10 +253,16 @@ class Lan:
         """Plug in a ghost's machine without starting it. `words` are its arguments."""
         return self.machine(*words, kind=Ghost)
 
+    def add_tap(self, name):
+        """Add a port for a virtual machine that runs in the switch's namespace."""
+        self._taps.add(name)
+        self._switch("tuntap", "add", name, "mode", "tap")
+        self._switch("link", "set", name, "master", "br0", "up")
+
     def prove_closed(self):
         """Fail unless the machines can reach only each other."""
         host = os.stat("/proc/self/ns/net")
-        ports = {machine.port_name for machine in self.all}
+        ports = {machine.port_name for machine in self.all} | self._taps
         ports |= {port + part for port in ports for part in DELAY_PARTS}
         for space in self.spaces:
             made = os.stat("/run/netns/" + space)

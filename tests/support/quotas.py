@@ -21,14 +21,17 @@ class Quota:
     def __init__(self, name, share):
         self._path = TOP / name if IS_UNIFIED else TOP / "cpu" / name
         self._path.mkdir()
+        self.set(share)
+        enter = 'echo $$ >"$0/cgroup.procs" && exec "$@"'
+        self.prefix = ["sh", "-c", enter, str(self._path)]
+
+    def set(self, share):
         quota_us = round(share * PERIOD_US)
         if IS_UNIFIED:
             (self._path / "cpu.max").write_text(f"{quota_us} {PERIOD_US}")
         else:
             (self._path / "cpu.cfs_period_us").write_text(str(PERIOD_US))
             (self._path / "cpu.cfs_quota_us").write_text(str(quota_us))
-        enter = 'echo $$ >"$0/cgroup.procs" && exec "$@"'
-        self.prefix = ["sh", "-c", enter, str(self._path)]
 
     def remove(self):
         self._path.rmdir()
