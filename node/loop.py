@@ -72,6 +72,11 @@ class Thread:
         self.do(partial(work, *args), future.settle)
         return future
 
+    def cpu_s(self) -> float:
+        """Return its processor time, which stands still while a disk holds it up."""
+        ident = self._thread and self._thread.ident
+        return time.clock_gettime(time.pthread_getcpuclockid(ident)) if ident else 0.0
+
     def close(self, wait_s: float) -> None:
         """End the thread after the queued work, waiting for at most `wait_s`."""
         if self._thread is not None:

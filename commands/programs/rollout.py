@@ -12,7 +12,7 @@ from typing import Iterator, Mapping
 from commands.port.errors import CommandError
 from commands.programs import client
 from node.errors import words
-from node.update import UpdateError
+from node.update import UpdateError, pulse
 from records.compat import NamedTuple
 
 POLL_S = 0.5
@@ -28,7 +28,12 @@ class NodeOutcome(NamedTuple):
 
 
 def roll_out(archive: bytes, return_s: float) -> Iterator[NodeOutcome]:
-    """Yield each node's outcome as it arrives. UpdateError: nothing was sent."""
+    """Yield each node's outcome as it arrives. UpdateError: nothing was sent.
+
+    A node gets `return_s` from the last sign that it is trying the version.
+    """
+    config = {row["name"]: row["value"] for row in client.ask_rows("config", "--json")}
+    addresses = {row["name"]: row["address"] for row in client.present_nodes()}
     with tempfile.TemporaryDirectory(prefix="leoronic-update-") as temporary:
         try:
             with open(f"{temporary}/archive", "wb") as file:
@@ -46,6 +51,10 @@ def roll_out(archive: bytes, return_s: float) -> Iterator[NodeOutcome]:
         for row in _statuses():
             if row["ticket"] in restarting:
                 yield NodeOutcome(restarting.pop(row["ticket"]), row["problem"])
+        for ticket, name in restarting.items():
+            address, port = addresses.get(name), int(config["LEORONIC_PORT"])
+            if address and pulse.is_echoing(address, port, ticket):
+                deadline = time.monotonic() + return_s
     for name in restarting.values():
         yield NodeOutcome(name, "", is_back=False)
 

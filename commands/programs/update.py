@@ -19,7 +19,7 @@ from node import program
 from node.terminal import say, show
 from node.update import UpdateError, last_line, trial
 
-RETURN_S = 120.0  # for all nodes to be back; each tries the version first
+RETURN_S = 120.0  # for a node to be back, once it has tried the version
 # Only a version itself knows which files it has.
 ARCHIVE = (
     "import sys; sys.path.append(sys.argv[1]); from node import program; "

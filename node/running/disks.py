@@ -19,7 +19,7 @@ from node.running import resources
 from node.running.output_capture import FETCHED_S
 from records.compat import NamedTuple, Protocol
 
-ANSWER_S = 3.0  # a disk that takes longer is hanging
+ANSWER_S = 3.0  # an inspection that stands still for half of this is hanging
 FRESH_S = 1.0  # an inspection is trusted this long
 AGAIN_S = 5.0  # between two inspections of a disk that fails, or is being printed to
 PROBE_BYTES = 4096
@@ -79,7 +79,8 @@ class DiskWatch:
         self._thread = loop.thread()
         self._inspected = Event(loop.timers)
         self._inspected_at = self._counted_at = -NEVER
-        self._is_inspecting = False
+        self._is_inspecting = self._has_returned = False
+        self._cpu_s = -1.0  # of the thread, at the last look
         self._was_read_only: dict[str, bool] = {}  # by directory, the first time
 
     @property
@@ -144,9 +145,11 @@ class DiskWatch:
             spawn(self._inspect_in_thread())
 
     async def _inspect_in_thread(self) -> None:
-        inspection = self._thread.submit(self._inspect)
+        self._has_returned = False
+        inspection = self._thread.submit(self._inspect_and_note)
         self._is_inspecting, self._printed_bytes = True, 0
-        self._loop.timers[self._on_hang] = clock() + ANSWER_S
+        self._cpu_s = -1.0
+        self._loop.timers[self._on_hang] = clock() + ANSWER_S / 2
         try:
             self.latest, trouble = await inspection, ""
         except Exception as error:
@@ -156,7 +159,18 @@ class DiskWatch:
         self._conclude(trouble)
 
     def _on_hang(self) -> None:
-        self._conclude(HANGS)
+        """On a slow or busy processor, an inspection is late but keeps moving."""
+        before, self._cpu_s = self._cpu_s, self._thread.cpu_s()
+        if before == self._cpu_s and not self._has_returned:
+            self._conclude(HANGS)
+        else:
+            self._loop.timers[self._on_hang] = clock() + ANSWER_S / 2
+
+    def _inspect_and_note(self) -> Inspection:
+        try:
+            return self._inspect()
+        finally:
+            self._has_returned = True  # The loop may be slow to hear of it.
 
     def _conclude(self, trouble: str) -> None:
         if trouble:  # It may recover.

@@ -32,6 +32,7 @@ from node.update import (
     STAGED,
     TRIAL_STATE,
     UpdateError,
+    pulse,
     trial,
 )
 from node.update.replacing import replace
@@ -76,6 +77,7 @@ def _update(home: str, ticket: str, role: list[str]) -> None:
     names = f"{ticket}-{ARCHIVE}", STAGED, TRIAL_STATE, PREVIOUS
     archive, staged, copy, previous = (f"{home}/{FOLDER}/{name}" for name in names)
     settings = read_settings(os.environ, program.FOLDER, role[0])
+    pulse.start_echoing(settings.address, settings.port, ticket)
     places = cookie_places(settings)
     cookie = next(filter(os.path.exists, places), places[0])
     in_foreground = [word for word in role if word != "--background"]

@@ -37,7 +37,7 @@ class ViewProcess:
         self._loop, self._on_message = loop, on_message
         self._received, self._unsent = bytearray(), bytearray()
         self._answers: dict[object, LoopFuture[Head]] = {}
-        self._ids, self._missed = count(), 0
+        self._ids, self._missed, self._cpu_s = count(), 0, 0.0
         self._socket, theirs = socket.socketpair()
         self._errors, errors = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         argv = [*node.command("node.view.view_server"), VERSION, *arguments]
@@ -107,6 +107,9 @@ class ViewProcess:
     def _ping(self) -> None:
         """A task that waits for a frozen server could not even be killed."""
         self._missed += 1
+        process = None if self.ready.is_done else processes.read_process(self.pid)
+        if process is not None and process.cpu_s > self._cpu_s:  # It is still starting.
+            self._missed, self._cpu_s = 0, process.cpu_s
         if self._missed > PINGS_MISSED_MAX:
             processes.send_signal(self.pid, signal.SIGKILL)
             self.close()
