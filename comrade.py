@@ -29,6 +29,7 @@ if __name__ == "__main__":
 
 import errno
 import json
+import socket
 import time
 from typing import Callable, Sequence, cast
 
@@ -41,7 +42,7 @@ from commands.port import usage
 from commands.port.wording import counted
 from commands.tasks import doctor
 from node.config import node_settings, setting_slips
-from node.config.cookie import COOKIE_NAME, find_cookie, make_cookie
+from node.config.cookie import COOKIE_NAME, cookie_places, find_cookie, make_cookie
 from node.config.homes import is_same_place, place_of
 from node.contents.content_store import DIGEST
 from node.errors import Misuse, Quit
@@ -53,6 +54,7 @@ from node.loop import clock
 from node.patterns import Searcher
 from node.relay import Relay
 from node.running import resources
+from node.software import system
 from node.state.state_directory import mark_used
 from node.terminal import SPELLING, say, show
 from node.transfer.cleaning import Sweeper
@@ -70,7 +72,7 @@ USAGE = """usage: bash leoronic [OPTION | VERB ...]
 Starts a comrade in this folder, which becomes its working directory.
   --background   detach; print the pid and the log's path once it is ready
   --ghost [X]    start a ghost instead, as python3 ghost.py [X] does
-  --install [--yes] [--ghost [X]]
+  --install [--yes] [--cron] [--ghost [X]]
                  start at boot, from this folder and with these settings
   --uninstall    undo --install
   --demo         run a small cluster on this machine for a few seconds
@@ -104,6 +106,7 @@ class Comrade(Machine[Core]):
         self.streams.handlers[Service.CALL] = self.control.serve
         self.streams.handlers[Service.NODES] = self._on_nodes
         self.streams.handlers[Service.HAND_OVER] = self._on_hand_over
+        self.streams.handlers[Service.FORGET] = self._on_forget
         self._queue_version = self._members_version = -1  # at the last turn
         # The other nodes by id, as the user was last told; None until this is ready.
         self._announced: dict[str, str] | None = None
@@ -122,12 +125,7 @@ class Comrade(Machine[Core]):
         networks = config.discovery and beacons.networks()
         found = beacons.find_cluster(config.port) if networks else ()
         if found:
-            where = os.path.join(config.program, COOKIE_NAME)
-            raise Misuse(
-                f"there is a cluster already, at {', '.join(found)}. If it is not "
-                "yours, start once with LEORONIC_DISCOVERY=off. To join it, copy its "
-                f"cookie here, then start again: scp {found[0]}:{where} {where}"
-            )
+            raise Misuse(_how_to_join(config, list(found)))
         cookie = make_cookie(config, self.tell)
         if config.discovery and not networks:
             self.tell(
@@ -155,6 +153,8 @@ class Comrade(Machine[Core]):
         self._addresses = self._stored_addresses = json.loads(
             facts.get("members", "{}")
         )
+        # LEORONIC_PEERS may still name these, so they are dialled, but not missed.
+        self._forgotten = set(facts.get("forgotten", "").split())
         core.begin(former, self._addresses, clock(), time.time())
         store.remember(
             node_id=me.node_id,
@@ -237,12 +237,15 @@ class Comrade(Machine[Core]):
         known = {
             node_id: str(facts["address"])
             for node_id, facts in members.members.items()
-            if not members.is_ghost(node_id)
+            if not (members.is_ghost(node_id) or facts["writer"] in members.forgotten)
         }
         if known and known != self._addresses:
             self._addresses = known
             self.links.know({**self._stored_addresses, **known})
             self.store.remember(members=json.dumps(known, sort_keys=True))
+        linked = {members.facts_of(i)["address"] for i in members.present.values()}
+        if self._forgotten & linked:
+            self._note_forgotten(self._forgotten - linked)
         former = self._announced
         if former is None:
             return
@@ -322,7 +325,31 @@ class Comrade(Machine[Core]):
             *self._start.problems(),
             *cast("list[object]", own["problems"]),
         ]
-        return {**own, **more, **self.links.health()}
+        links = self.links.health()
+        links["failing"] = [x for x in links["failing"] if x[0] not in self._forgotten]
+        return {**own, **more, **links}
+
+    async def _on_forget(
+        self, stream: Stream, nodes: list[str], addresses: list[str]
+    ) -> net.Fields:
+        members = self.core.members
+        members.forget(nodes)
+        self._addresses, self._stored_addresses = (
+            {
+                i: a
+                for i, a in known.items()
+                if i in members.component or a not in addresses
+            }
+            for known in (self._addresses, self._stored_addresses)
+        )
+        self.links.know({**self._stored_addresses, **self._addresses})
+        self.store.remember(members=json.dumps(self._addresses, sort_keys=True))
+        self._note_forgotten(self._forgotten.union(addresses))
+        return {"ok": True}
+
+    def _note_forgotten(self, addresses: set[str]) -> None:
+        self._forgotten = addresses
+        self.store.remember(forgotten=" ".join(sorted(addresses)))
 
     async def _on_hand_over(
         self, stream: Stream, contents: list[tuple[int, str]]
@@ -342,6 +369,20 @@ class Comrade(Machine[Core]):
 
 
 # --- the program ----------------------------------------------------------------------
+
+
+def _how_to_join(config: node_settings.Settings, found: Sequence[str]) -> str:
+    """Who runs that cluster, and from which folder, is not known here."""
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        probe.connect((found[0], config.port))  # This sends nothing.
+        own = f"{system.user_name()}@{probe.getsockname()[0]}"
+    return (
+        f"there is a cluster already, at {', '.join(found)}. To join it, do one of "
+        f"these:\n  - have its owner type this there: leoronic join {own}\n"
+        f"  - copy the owner's file {COOKIE_NAME} to {cookie_places(config)[0]},\n"
+        "    and start again\n"
+        "  For a cluster of your own, start once with LEORONIC_DISCOVERY=off."
+    )
 
 
 def detach(config: node_settings.Settings) -> int:

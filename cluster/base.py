@@ -31,6 +31,7 @@ from taskqueue import Queue
 PAUSE_S = 2.5  # a gap this long between turns means that the process was suspended
 BYE_WAIT_S = 0.5  # a stopping node waits this long for a slow peer
 IDLE_S = 3600.0  # the longest time between turns
+STALLED = "this node was suspended or overloaded for %.0f s; it is reconnecting"
 HANGS = "its disk does not answer"
 
 
@@ -102,7 +103,7 @@ class Node:
         """
         gap, self.now = now - self.now, now
         if gap > PAUSE_S and self.replicas.comrades:
-            self.emit(Log("this process was suspended; it is reconnecting"))
+            self.emit(Log(STALLED % gap))
             self.executor.hindrance = SUSPENDED
             for box in self.replicas.comrades:
                 self.close(box.peer, "closing")
@@ -171,6 +172,15 @@ class Node:
         self.turn_by(self.now)
 
     # --- stopping ---------------------------------------------------------------------
+
+    def retire(self) -> bool:
+        """Drain, and hand back what runs here; return whether nothing is only here."""
+        self.executor.hand_back()
+        is_ghost = self.me.node_id == self.me.writer  # It has no queue to compare.
+        return not self.executor.mine and any(
+            self.replicas.is_sent(box.peer) and (box.was_equal or is_ghost)
+            for box in self.replicas.comrades
+        )
 
     def stop(self) -> None:
         """Hand back what runs here; Stopped follows."""

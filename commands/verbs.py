@@ -163,6 +163,9 @@ _ENTRIES = (
     VerbEntry("get_tags", "commands.machines.tags", MACHINES, local=_always),
     VerbEntry("stop", "commands.machines.stop", MACHINES, local=_without_argument),
     VerbEntry("join", "commands.programs.join", MACHINES, is_program=True),
+    VerbEntry(
+        "leave", "commands.programs.leave", MACHINES, is_program=True, synonyms="remove"
+    ),
     VerbEntry("update", "commands.programs.update", MACHINES, is_program=True),
     VerbEntry("borrow", "commands.borrow.borrow", MACHINES, is_program=True),
     VerbEntry("new_cookie", "commands.machines.new_cookie", MACHINES, is_late=True),
@@ -177,6 +180,10 @@ _ENTRIES = (
     VerbEntry("update_start", "commands.machines.update_start"),
     VerbEntry("update_status", "commands.machines.update_start"),
     VerbEntry("update_attach", "commands.attaching", is_late=True),
+    # For join and leave.
+    VerbEntry("identity", "commands.machines.identity", local=_always, is_late=True),
+    VerbEntry("take_over", "commands.machines.leaving", is_late=True),
+    VerbEntry("forget", "commands.machines.leaving", is_late=True),
     # For the Python pool.
     VerbEntry("submit", "commands.pool.pool_add", is_late=True),
     VerbEntry("pool_add", "commands.pool.pool_add", is_late=True),

@@ -21,7 +21,7 @@ from cluster.base import Node
 from cluster.working.worker import Identity
 from commands.control import Control
 from commands.web.web import resume_metrics
-from node import wire
+from node import program, wire
 from node.compiler import Compiler
 from node.config import node_settings
 from node.futures import spawn
@@ -288,6 +288,8 @@ class Machine(Generic[CoreT]):
             + self.keyring.problems()
             + self.sharing.problems(),
             "may_sleep": self.sharing.may_sleep(),
+            "system": self.core.me.system,
+            "launcher": os.path.join(program.FOLDER, program.LAUNCHER),
         }
 
     # --- stopping ---------------------------------------------------------------------

@@ -70,9 +70,9 @@ class Sharing:
         if self._inhibitor is not None:
             self._inhibitor.want(stays_awake)
 
-    def may_sleep(self) -> bool:
-        """Return whether systemd has refused to keep this machine awake."""
-        return self._inhibitor is not None and self._inhibitor.is_refused
+    def may_sleep(self) -> str:
+        """Return polkit's folder for rules, if the lock on sleep was refused."""
+        return self._inhibitor.refusing_polkit() if self._inhibitor else ""
 
     def close(self) -> None:
         """Let the machine sleep again."""

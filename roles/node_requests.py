@@ -36,6 +36,7 @@ class Requests:
             Service.LOOK_UP: self._look_up,
             Service.MEMORY: self._memory,
             Service.RELEASE_CALLS: self._updating.on_release_calls,
+            Service.RETIRE: self._retire,
             Service.STOP: self._stop,
             Service.TRANSFERS: self._transfers,
             Service.UPDATE: self._updating.on_update,
@@ -48,6 +49,9 @@ class Requests:
     async def _drain(self, stream: Stream, is_on: bool) -> Fields:
         self._owner.core.executor.offer["draining"] = bool(is_on)
         return {"ok": True}
+
+    async def _retire(self, stream: Stream) -> Fields:
+        return {"is_settled": self._owner.core.retire()}
 
     async def _stop(self, stream: Stream) -> Fields:
         self._owner.loop.call_soon(self._owner.stop)  # The answer leaves first.

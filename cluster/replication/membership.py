@@ -68,6 +68,7 @@ class Membership:
         self.present = {self.writer: self.node_id}  # writer -> id, including ghosts
         self.missed: dict[str, float] = {}  # writer -> since when it is not present
         self.dead: dict[str, float] = {}  # writer -> when its runs count as lost
+        self.forgotten: set[str] = set()  # writers that are not listed as lost
         self.term = 0  # the highest known
         self.version = 0  # grows with every change
         self.has_gap = False  # links have changed, so a peer may have missed something
@@ -120,6 +121,12 @@ class Membership:
 
     def _tell_dead(self) -> None:
         self.tell(dead=sorted(list(self.dead)[-DEAD_TOLD:]))
+
+    def forget(self, node_ids: Iterable[str]) -> None:
+        """Stop listing lost nodes. Their facts stay, or gossip would renew them."""
+        known = filter(None, map(self.members.get, node_ids))
+        self.forgotten.update(facts["writer"] for facts in known)
+        self.version += 1
 
     def is_held_off(self, peer: str) -> bool:
         """Return whether a peer that misbehaved must still wait for a new link."""
@@ -250,6 +257,7 @@ class Membership:
         comrades = {writer: facts["id"] for writer, facts in self.comrades().items()}
         ghosts = {i: i for i, facts in known.items() if facts["at"] in comrades}
         self.present = {**comrades, **ghosts}
+        self.forgotten -= self.present.keys()
         writers = [*former, *(facts["writer"] for facts in known.values())]
         missed = {**dict.fromkeys(writers, now), **self.missed}
         missed = {w: at for w, at in missed.items() if w not in self.present}
@@ -393,6 +401,7 @@ class Membership:
         nodes = {i: self.facts_of(i) for i in sorted(self.present.values())}
         places = {(facts["name"], facts["address"]) for facts in nodes.values()}
         lost = [f for f in self.members.values() if f["writer"] in self.missed]
+        lost = [f for f in lost if f["writer"] not in self.forgotten]
         # A borrowed node is expected to leave.
         lost = [f for f in lost if not (f["lease"] and f["writer"] in self.dead)]
         for facts in sorted(lost, key=lambda f: -self.missed[f["writer"]]):

@@ -58,7 +58,7 @@ CLAIRVOYANT = "clairvoyant"  # the tag of a comrade that has ghosts
 DUPLICATE = "a duplicate: the same task started earlier on another node"
 SUPERFLUOUS = "the task has already finished"
 OUTRUN = "a second copy has finished first"
-SUSPENDED = "this process was suspended for a while"
+SUSPENDED = "its node was suspended or overloaded for a while"
 STALE = "granted by a leader of an older term"
 ELSEWHERE = "granted by a leader that did not know of another run"
 NO_ROOM = "granted by a leader that did not know what runs there"
@@ -300,8 +300,12 @@ class RunKeeper:
 
     def stop(self) -> None:
         """Hand back all runs, and take no more."""
-        self.is_stopping = self.offer["draining"] = True
-        self.hindrance = HANDED_BACK
+        self.is_stopping, self.hindrance = True, HANDED_BACK
+        self.hand_back()
+
+    def hand_back(self) -> None:
+        """Drain, and requeue the tasks that run here."""
+        self.offer["draining"] = True
         for run_key in list(self.mine):
             self.kill(run_key, HANDED_BACK, STOP_GRACE_S)
 

@@ -110,7 +110,7 @@ def explanation(core: Core, record: Record, is_grouped: bool = False) -> Iterato
     losses = len(record.attempts(Phase.LOST))
     if losses:
         yield "lost its node " + counted(losses, "time")
-    yield from _repeats(record)
+    yield from dict.fromkeys(_repeats(record))
     yield from _races(record)
     yield from _way(core, record)
     retry = lookup.retry_of(core, record)
@@ -170,8 +170,6 @@ def _repeats(record: Record) -> Iterator[str]:
             yield f"a run on {node} was void: that machine lacks {run.evidence.lack}"
         elif run.phase is Phase.RETURNED and run.evidence.void:
             yield f"a run on {node} was void: {run.evidence.void}"
-            if classify(run.evidence.void) is CauseKind.TOO_OLD:
-                yield f"to use {node}, {FOR_OLD_PROCESSORS}"
         elif run.is_suspect:
             outcome = "does not count" if record.is_excused(run) else "counts"
             if record.is_excused(run) and record.state in UNFINISHED:
@@ -180,6 +178,9 @@ def _repeats(record: Record) -> Iterator[str]:
                 outcome = f"was checked on {record.adder}, where it failed too"
             what = run.detail.get("cause") or f"exit {run.detail.get('exit')}"
             yield f"a failure on {node} ({run.detail['sign']}) {outcome}: {what}"
+    voids = (run.evidence.void for run in record.runs.values())
+    if CauseKind.TOO_OLD in map(classify, voids):
+        yield "to use that machine, " + FOR_OLD_PROCESSORS
 
 
 def _races(record: Record) -> Iterator[str]:

@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2154 # the launcher sets leoronic__spelling
 # Part of the script `leoronic`: --install and --uninstall, which make a node start with the machine.
 #
-# If systemd runs a manager for this user, --install writes a user unit; otherwise it adds an @reboot line to the user's
-# crontab. Either records the current directory, PATH and LEORONIC_* settings.
+# If systemd runs a manager for this user, --install writes a user unit; otherwise, or with --cron, it adds an @reboot line
+# to the user's crontab. Either records the current directory, PATH and LEORONIC_* settings, and replaces the other.
 #
 # Nothing is written without --yes, and installing twice is the same as installing once. Units and crontab lines that
 # lack our MARK belong to someone else and are never changed.
@@ -18,43 +18,44 @@ ASSIGNMENTS=() # NAME=VALUE for the node's environment
 LAUNCHER=()    # the words that run `leoronic`
 ROLE=()        # the options that start a ghost; empty for a comrade
 
-autostart() { # --install [--yes] [--ghost [X]] | --uninstall
-	local action=$1 is_confirmed='' word=''
+autostart() { # --install [--yes] [--cron] [--ghost [X]] | --uninstall
+	local action=$1 is_confirmed='' uses_cron='' word=''
 	for word in "${@:2}"; do
 		case ${#ROLE[@]}:$word in
 		?:--yes) is_confirmed=yes ;;
+		?:--cron) uses_cron=yes ;;
 		0:--ghost | 1:[0-9]*) ROLE+=("$word") ;;
-		*) die 100 "unknown argument: $word"$'\n'"usage: ${leoronic__spelling%?} --install [--yes] [--ghost [X]]" ;;
+		*) die 100 "unknown argument: $word"$'\n'"usage: ${leoronic__spelling%?} --install [--yes] [--cron] [--ghost [X]]" ;;
 		esac
 	done
 	[[ -n ${HOME-} ]] || die 100 'HOME is not set; it is needed to find your units and crontab'
 	UNITS=${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user
 	if [[ $action == --install ]]; then
-		install_autostart "$is_confirmed"
+		install_autostart "$is_confirmed" "$uses_cron"
 	else
 		uninstall_autostart
 	fi
 }
 
-install_autostart() { # IS_CONFIRMED
+install_autostart() { # IS_CONFIRMED USES_CRON
 	local text=''
 	collect_environment
 	choose_launcher
 	check_settings
-	if systemctl --user show-environment &>/dev/null; then
+	if [[ -z $2 ]] && systemctl --user show-environment &>/dev/null; then
 		text=$(unit_text)
 		check_utf8 "$text"
-		[[ -z $1 ]] || { install_unit "$text" && return; }
+		[[ -z $1 ]] || { install_unit "$text" && { uninstall_cron || :; } && return; }
 		printf '%s:\n\n%s\n\n' "$UNITS/$UNIT" "$text"
 		explain_linger
 	elif type -P crontab >/dev/null; then
 		text=$(cron_line) || exit
-		[[ -z $1 ]] || { install_cron "$text" && return; }
-		printf 'A line for your crontab (systemd runs no manager for you):\n\n%s\n\n' "$text"
+		[[ -z $1 ]] || { install_cron "$text" && { uninstall_unit || :; } && return; }
+		printf 'A line for your crontab:\n\n%s\n\n' "$text"
 	else
 		die 111 'found neither a systemd user manager nor crontab; install cron, or use your own init system'
 	fi
-	echo "Nothing was written. To install this: ${leoronic__spelling%?} --install --yes${ROLE[0]+ ${ROLE[*]}}"
+	echo "Nothing was written. To install this: ${leoronic__spelling%?} --install --yes${2:+ --cron}${ROLE[0]+ ${ROLE[*]}}"
 }
 
 uninstall_autostart() {
@@ -156,7 +157,9 @@ install_unit() { # TEXT
 }
 
 explain_linger() {
-	echo 'It runs only while you are logged in. To run it from boot: loginctl enable-linger'
+	# shellcheck disable=SC2016 # the user's shell expands it
+	echo 'It runs only while you are logged in. To run it from boot: sudo loginctl enable-linger $USER'
+	echo 'Without sudo, add --cron instead.'
 }
 
 uninstall_unit() {

@@ -7,23 +7,30 @@ import os
 import signal
 import subprocess
 import sys
-from typing import Callable, Mapping, Sequence, cast
+from typing import TYPE_CHECKING, Callable, Mapping, Sequence, cast
 
 from commands.port import usage
 from commands.port.errors import CommandError, Refused, Unreachable
 from node import advice, program
 from node.terminal import SPELLING, say, show
 
+if TYPE_CHECKING:
+    from commands.machines.identity import NodeIdentity
+
 # The functions are read anew for each call, so they match the node after an update.
 ASK = 'source "$0" && leoronic__ask "$@"'
 BASH = ("bash", "--norc", "-pc")  # What ~/.bashrc or BASH_ENV prints is not an answer.
 
 
-def ask(*words: str, folder: str = program.FOLDER) -> str:
-    """Call a verb and return its output. Raise its message as a CommandError."""
+def ask(*words: str, folder: str = program.FOLDER, home: str = "") -> str:
+    """Call a verb and return its output. Raise its message as a CommandError.
+
+    `home` is the state directory of the node to ask, if this machine has several.
+    """
     utilities = os.path.join(folder, "leoronic_utilities")
     command = [*BASH, ASK, utilities, *words]
     environ = {**os.environ, advice.VARIABLE: SPELLING}
+    environ.update({"LEORONIC_HOME": home} if home else {})
     done = subprocess.run(command, input=b"", capture_output=True, env=environ)
     if done.returncode == 0:
         return os.fsdecode(done.stdout)
@@ -36,10 +43,17 @@ def ask_rows(*words: str, folder: str = program.FOLDER) -> list[Mapping[str, str
     return cast("list[Mapping[str, str]]", json.loads(ask(*words, folder=folder)))
 
 
-def present_nodes(folder: str = program.FOLDER) -> list[Mapping[str, str]]:
+def present_nodes(
+    folder: str = program.FOLDER, home: str = ""
+) -> list[Mapping[str, str]]:
     """Return the rows of `leoronic nodes` for the nodes that are connected."""
-    rows = ask_rows("nodes", "--json", folder=folder)
-    return [row for row in rows if row["state"] in ("ready", "draining")]
+    rows = json.loads(ask("nodes", "--json", folder=folder, home=home))
+    return [row for row in rows if row["state"] not in ("suspect", "lost")]
+
+
+def identity(home: str = "") -> NodeIdentity:
+    """Ask this machine's node who it is."""
+    return cast("NodeIdentity", json.loads(ask("identity", home=home)))
 
 
 def run(command: Callable[[Sequence[str]], int], arguments: Sequence[str]) -> int:

@@ -1,34 +1,27 @@
-"""`leoronic join`: add machines to the cluster over ssh.
+"""`leoronic join`: add machines to the cluster over ssh, and say what each can do.
 
-Each machine costs one ssh connection, so a password is asked for only once. It carries
-the program, the cookie and a plan; join_remote.py then does the rest.
+join_remote.py does the work on each machine, and join_fix.py what needs root.
 """
 
 from __future__ import annotations
 
-import getopt
 import json
-import shlex
-import shutil
 import time
 from typing import Mapping, Sequence
 
+from commands.machines import fixes
 from commands.port.errors import Refused, UsageError
-from commands.programs import client, join_settings, ssh
-from commands.programs.join_remote import JOINED, PLAN_NAME, JoinPlan, JoinReport
-from node import program
+from commands.port.wording import counted
+from commands.programs import client, join_fix, join_settings, visits
+from commands.programs.join_remote import JOINED, JoinPlan, JoinReport
 from node.config import setting_slips
 from node.config.cookie import COOKIE_NAME
 from node.terminal import say, show
+from node.view import abilities
 
 USAGE = "leoronic_join [OPTION...] [USER@]HOST... [-- SSH_OPTION...]"
-CONNECT_S = 15
 VISIBLE_S = 20.0  # until this node lists one that has joined another
-JOINING_S = 900.0  # to copy the program to a slow machine and start it
 POLL_S = 0.2
-REMOTE_SCRIPT = """unset -f mktemp tar bash rm; folder=$(mktemp -d) || exit
-trap 'rm -rf -- "$folder"' EXIT
-tar -xzmf - -C "$folder" && bash "$folder/leoronic" --join-here"""
 
 
 def join(arguments: Sequence[str]) -> int:
@@ -36,42 +29,22 @@ def join(arguments: Sequence[str]) -> int:
     over ssh.
 
     Copies the program and the cookie to ~/leoronic on each machine, starts a
-    node there that works in ~/leoronic-work, and waits until it has joined. The
+    node there that works in ~/leoronic-work, and says what it can do. The
     machine needs bash, tar and Python. Words after -- go to ssh: -- -p 2222
 
     --ghost            start a ghost instead of a comrade
     --install          also start it whenever that machine boots
+    --fix              also let it use your programs, if that needs sudo there.
+                       This shows the commands and asks first; it never reboots
     --set NAME=VALUE   a setting that the machine keeps, such as CORES=2;
                        may be repeated, and NAME= removes one
     """
-    options, hosts, ssh_options = _parse(arguments)
-    settings = join_settings.parse([text for name, text in options if name == "--set"])
-    if settings.get(join_settings.ADDRESS) and len(hosts) > 1:
-        raise UsageError("an ADDRESS belongs to one machine; join them one at a time")
-    for notice in setting_slips.notices(settings, ""):
-        say(notice)
-    if not shutil.which("ssh"):
-        raise Refused("ssh is not installed. On Debian: apt install openssh-client")
-    config = {row["name"]: row["value"] for row in client.ask_rows("config", "--json")}
-    nodes = client.present_nodes()
-    plan = JoinPlan(
-        is_ghost="--ghost" in dict(options),
-        starts_at_boot="--install" in dict(options),
-        port=config["LEORONIC_PORT"],
-        discovery=config["LEORONIC_DISCOVERY"],
-        peers=[row["address"] for row in nodes if row["role"] == "comrade"],
-        mark=ssh.MARK,
-        settings=settings,
-    )
-    extra = {
-        COOKIE_NAME: program.read(config["LEORONIC_COOKIE_FILE"]),
-        PLAN_NAME: json.dumps(plan._asdict()).encode(),
-    }
-    archive, code = program.archive(extra=extra), 0
-    reports = {}
-    for host in hosts:
+    request = visits.parse(arguments, ["ghost", "install", "fix", "set="], USAGE)
+    plan = _plan_for(request)
+    joiner, code, reports = Joiner(request), 0, {}
+    for host in request.hosts:
         try:
-            report = _add_machine(host, ssh_options, archive)
+            report = joiner.add(host, plan)
         except Refused as error:
             say(f"{host} has not joined: {error}")
             code = error.code
@@ -82,84 +55,138 @@ def join(arguments: Sequence[str]) -> int:
         else:
             show(f"{host}: {report.outcome}\n")
             reports[host] = report
-    _explain_reboot(reports, ssh_options)
+    advised = dict(reports)
+    if request.has("--fix"):
+        for host, report in reports.items():
+            reports[host], is_fixed = joiner.fix(host, plan, report)
+            code = code if is_fixed else Refused.code
+        advised = {}
+    _explain_reboot(reports, request)
+    _describe(reports, advised, request)
     return code
 
 
-def _explain_reboot(reports: Mapping[str, JoinReport], ssh_options: list[str]) -> None:
+def _plan_for(request: visits.Request) -> JoinPlan:
+    for host in request.hosts:
+        if "=" in host.rpartition("@")[2]:
+            raise UsageError(
+                f"{host} is not a machine. Give each setting its own --set, and quote "
+                "a value with blanks: --set RESOURCES='gpu=2 scanner=1'"
+            )
+    settings = join_settings.parse(
+        [t for name, t in request.options if name == "--set"]
+    )
+    if settings.get(join_settings.ADDRESS) and len(request.hosts) > 1:
+        raise UsageError("an ADDRESS belongs to one machine; join them one at a time")
+    for notice in setting_slips.notices(settings, ""):
+        say(notice)
+    wishes = request.has("--ghost"), request.has("--install")
+    return JoinPlan(*wishes, settings, may_be_fixed=request.has("--fix"))
+
+
+class Joiner:
+    """Visits the machines of one command."""
+
+    def __init__(self, request: visits.Request) -> None:
+        self._request = request
+        self._invitation, self._cookie = visits.invite()
+        self._archives: dict[str, bytes] = {}  # by plan
+
+    def add(self, host: str, plan: JoinPlan) -> JoinReport:
+        """Return a machine's report once its node is visible, or raise Refused."""
+        if repr(plan) not in self._archives:
+            files = {COOKIE_NAME: self._cookie}
+            archive = visits.pack(self._invitation, plan._asdict(), files)
+            self._archives[repr(plan)] = archive
+        archive = self._archives[repr(plan)]
+        with visits.visiting(self._request, host, "--join-here", archive) as visit:
+            report = JoinReport(*json.loads(visit.answer(JOINED)))
+        deadline = time.monotonic() + VISIBLE_S
+        while time.monotonic() < deadline:
+            if set(report.addresses) <= {n["address"] for n in client.present_nodes()}:
+                return report
+            time.sleep(POLL_S)
+        raise Refused(
+            "its node runs, but this one does not see it. See: leoronic_doctor"
+        )
+
+    def fix(
+        self, host: str, plan: JoinPlan, report: JoinReport
+    ) -> tuple[JoinReport, bool]:
+        """Fix a machine; return its new report, and whether that has worked."""
+        for_views, for_boot = join_fix.needed(report)
+        restarts = bool(for_views.commands) and not for_views.needs_reboot
+        try:
+            join_fix.apply(self._request, host, report, restarts)
+            if restarts or for_boot.commands:
+                again = plan._replace(
+                    is_ghost=report.node["is_ghost"],
+                    starts_at_boot=bool(for_boot.commands),
+                    restarts=restarts,
+                )
+                report = self.add(host, again)
+        except Refused as error:
+            say(f"{host} was not fixed: {error}")
+            return report, False
+        if for_views.needs_reboot:
+            say(f"reboot {host} when it suits you; it can then use your programs")
+        elif for_boot.commands:
+            say(f"{host} starts its node at boot, through systemd")
+        is_able = report.node["no_view"] in ("", abilities.IS_OFF)
+        return report, is_able or for_views.needs_reboot
+
+
+def _explain_reboot(reports: Mapping[str, JoinReport], request: visits.Request) -> None:
     """Say once how the machines that do not start a node at boot can return."""
     commands = []
     for role in ([], ["--ghost"]):
         hosts = [
             host
             for host, report in reports.items()
-            if not report.starts_at_boot and report.is_ghost == bool(role)
+            if not report.starts_at_boot and report.node["is_ghost"] == bool(role)
         ]
         if hosts:
-            words = ["leoronic_join", "--install", *role, *hosts]
-            words += ["--", *ssh_options] if ssh_options else []
-            commands.append(" ".join(map(shlex.quote, words)))
+            commands.append(request.advice("leoronic_join", "--install", *role, *hosts))
     if commands:
         advice = "after a machine reboots, join it again. To have it return by itself"
         say(f"{advice}: {'; '.join(commands)}")
 
 
-def _parse(
-    arguments: Sequence[str],
-) -> tuple[list[tuple[str, str]], list[str], list[str]]:
-    """Return our options, the hosts, and the options for ssh."""
-    words = [*arguments, "--"]
-    end = words.index("--")
-    try:
-        options, hosts = getopt.gnu_getopt(
-            words[:end], "", ["ghost", "install", "set="]
-        )
-    except getopt.GetoptError as error:
-        raise UsageError(f"{error}. Usage: {USAGE}") from None
-    if not hosts or not all(hosts):
-        raise UsageError(f"name at least one machine. Usage: {USAGE}")
-    for host in hosts:
-        if "=" in host.rpartition("@")[2]:
-            raise UsageError(
-                f"{host} is not a machine. Give each setting its own --set, and quote "
-                "a value with blanks: --set RESOURCES='gpu=2 scanner=1'"
-            )
-    return options, hosts, words[end + 1 : -1]
+def _describe(
+    reports: Mapping[str, JoinReport],
+    advised: Mapping[str, JoinReport],
+    request: visits.Request,
+) -> None:
+    """Say in one line what each machine can do; for the `advised`, also the fix."""
+    if not reports:
+        return
+    own, rows = client.identity(), client.present_nodes()
+    for host, report in reports.items():
+        node = report.node
+        why = node["no_view"]
+        if node["system"].rpartition(" ")[2] != own["system"].rpartition(" ")[2]:
+            why = "it has another architecture; install the programs there"
+        elif own["no_view"] == abilities.IS_OFF:
+            why = "LEORONIC_VIEW is off on this machine"
+        lines = [f"{node['name']}: {_power(report, rows)}; can use your programs"]
+        if why:
+            lines = [lines[0].replace("; can ", "; cannot "), "  because " + why]
+        if why == node["no_view"] and host in advised:
+            fix = join_fix.needed(report)[0]
+            command = request.advice("leoronic_join", "--fix", host)
+            lines += fixes.explain(fix, command)
+        say("\n".join(lines))
 
 
-def _add_machine(host: str, ssh_options: list[str], archive: bytes) -> JoinReport:
-    """Return the machine's report once its node is visible, or raise Refused."""
-    report = JoinReport(*json.loads(_run_there(host, ssh_options, archive)))
-    deadline = time.monotonic() + VISIBLE_S
-    while time.monotonic() < deadline:
-        if set(report.addresses) <= {row["address"] for row in client.present_nodes()}:
-            return report
-        time.sleep(POLL_S)
-    raise Refused("its node runs, but this one does not see it. See: leoronic_doctor")
-
-
-def _run_there(host: str, ssh_options: list[str], archive: bytes) -> str:
-    """Run join_remote.py on a machine, and return its answer."""
-    options = [*ssh_options, *ssh.overrides(host, ssh_options)]
-    command = ["ssh", *options, "-T", "-o", f"ConnectTimeout={CONNECT_S}", "--", host]
-    session = ssh.SshSession(command, REMOTE_SCRIPT)
-    try:
-        first = session.begin(archive)
-        session.send(b"")
-        answer = session.receive(JOINING_S)
-        last = session.receive()
-    except TimeoutError:
-        raise Refused("it does not answer") from None
-    finally:
-        code = session.close()
-    if answer.kind == JOINED:
-        return answer.text
-    if last.text:
-        raise Refused("see the message above")
-    if code == ssh.SSH_FAILED or first.kind == ssh.BEGIN:
-        check = " ".join(map(shlex.quote, ["ssh", *ssh_options, host]))
-        raise Refused(f"ssh failed. Check that this works: {check}")
-    raise Refused(ssh.not_run(first.said))
+def _power(report: JoinReport, rows: Sequence[Mapping[str, str]]) -> str:
+    wanted = report.node["address"], "ghost" if report.node["is_ghost"] else "comrade"
+    for row in rows:
+        if (row["address"], row["role"]) == wanted and row["speed"]:
+            percent = 100 * float(row["speed"])
+            speed = f"{percent:.0f}" if percent >= 1 else f"{percent:.1g}"
+            cores = counted(int(row["cores"]), "core")
+            return f"{cores} at {speed}% of this machine's speed"
+    return "not connected now"
 
 
 def main(arguments: Sequence[str]) -> int:

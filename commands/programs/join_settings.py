@@ -70,7 +70,7 @@ def are_in_force(
 
 def load(folder: str) -> dict[str, str]:
     """Return the settings that were kept for this machine."""
-    path = _path(folder)
+    path = path_in(folder)
     try:
         kept = json.loads(program.read(path))
         return parse([f"{name}={value}" for name, value in kept.items()])
@@ -85,11 +85,11 @@ def load(folder: str) -> dict[str, str]:
 def save(folder: str, settings: Mapping[str, str]) -> None:
     """Keep settings for the next time that this machine is joined."""
     try:
-        write_atomically(_path(folder), json.dumps(settings).encode())
+        write_atomically(path_in(folder), json.dumps(settings).encode())
     except OSError as error:
-        raise Refused(f"cannot write {_path(folder)}: {words(error)}") from None
+        raise Refused(f"cannot write {path_in(folder)}: {words(error)}") from None
 
 
-def _path(folder: str) -> str:
+def path_in(folder: str) -> str:
     """Return this machine's own file; several may share a home directory."""
     return os.path.join(folder, f".leoronic_settings.{homes.machine_id()}.json")

@@ -7,7 +7,6 @@ versions. To add a check, put what it needs into a node's `health()` and into
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
 import time
@@ -29,9 +28,6 @@ if TYPE_CHECKING:
 
 CLOCK_TOLERANCE_S = 2.0
 TASKS_EXAMINED = 200  # of the waiting ones, and of those whose results are not home
-POLKIT_FILE = "/etc/polkit-1/rules.d/50-leoronic.rules"
-# Older versions of systemd check a combined request against the action for the lid.
-POLKIT_ACTIONS = "/login1.inhibit-(block-sleep|block-idle|handle-lid-switch)$/"
 
 
 class NodeReport(KnownNode, total=False):
@@ -43,7 +39,9 @@ class NodeReport(KnownNode, total=False):
     stuck: str  # why it takes no tasks
     problems: list[tuple[str, str]]  # of its state directory, each with its remedy
     refused: str  # why it has last set aside a record from another node
-    may_sleep: bool  # systemd has refused to keep its machine awake
+    may_sleep: str  # polkit's folder, if that has refused to keep its machine awake
+    system: str
+    launcher: str  # its path
 
     port: int
     hears: list[str]  # the ids of the comrades that it has links to
@@ -104,6 +102,9 @@ async def doctor(call: Call) -> int:
         for line in chain(_note_on_views(report), _note_on_sleep(report)):
             call.line(line)
     verdict = counted(count, "problem") if count else "all is well"
+    viewless = sum(map(_lacks_views, reports))
+    if viewless and not count:
+        verdict = f"no problems, but {viewless} cannot use other machines' programs"
     call.line(f"{counted(len(reports), 'node')}, {verdict}")
     if len(reports) == 1 and "port" in reports[0]:
         port = reports[0]["port"]
@@ -113,29 +114,37 @@ async def doctor(call: Call) -> int:
     return 1 if count else 0
 
 
-def _note_on_views(node: NodeReport) -> Iterator[str]:
+def _lacks_views(node: NodeReport) -> bool:
     why = node.get("no_view")
-    if why and why != abilities.IS_OFF and not is_borrowed(node["tags"]):
+    return bool(why and why != abilities.IS_OFF and not is_borrowed(node["tags"]))
+
+
+def _note_on_views(node: NodeReport) -> Iterator[str]:
+    from commands.machines import fixes  # An idle node does without it.
+
+    if _lacks_views(node):
+        why = node["no_view"] or ""
         yield f"{node['name']} has no views: {why}"
-        yield "    It uses only its own programs."
-        if why in abilities.REMEDIES:
-            yield "    To change that, do this there, and restart the node:"
-            yield from ("        " + line for line in abilities.REMEDIES[why])
+        yield "  It cannot use the programs of other machines."
+        about = node.get("system", ""), node.get("user", ""), node.get("launcher", "")
+        fix = fixes.for_views(why, fixes.Account(*about))
+        yield from fixes.explain(fix, f"leoronic_join --fix {_login(node)}")
 
 
 def _note_on_sleep(node: NodeReport) -> Iterator[str]:
+    from commands.machines import fixes
+
     if node.get("may_sleep"):
-        rule = (
-            "polkit.addRule(function (action, subject) {\n"
-            f"  if (subject.user == {json.dumps(node['user'])} && action.id.match(\n"
-            f"      {POLKIT_ACTIONS}))\n"
-            "    return polkit.Result.YES;\n"
-            "});"
-        )
-        command = f"echo {shlex.quote(rule)} | sudo tee -a {POLKIT_FILE}"
         yield f"{node['name']} may sleep during tasks: systemd refused to keep it awake"
-        yield "    If it is set to suspend when idle, do this there:"
-        yield from ("        " + line for line in command.splitlines())
+        yield "  If it is set to suspend when idle, do this there:"
+        fix = fixes.for_sleep(node["may_sleep"], node["user"])
+        for command in fixes.with_sudo(fix.commands):
+            yield from ("      " + line for line in command.splitlines())
+
+
+def _login(node: NodeReport) -> str:
+    user = node.get("user")
+    return shlex.quote(f"{user}@{node['address']}" if user else node["address"])
 
 
 async def _ask_for_report(call: Call, node: KnownNode) -> NodeReport:
@@ -162,8 +171,7 @@ def findings(node: NodeReport, nodes: list[NodeReport]) -> list[Problem]:
 
 def _unreachable(address: str, outcome: str, node: NodeReport | None = None) -> Problem:
     """Advise commands to type here: that machine may have no leoronic on its PATH."""
-    user = node.get("user") if node else None
-    host = shlex.quote(f"{user}@{address}" if user else address)
+    host = _login(node) if node else shlex.quote(address)
     if outcome == "wrong_cookie":
         copy = f"scp .leoronic_cookie {host}:leoronic/"
         return Problem("it has a different cookie", copy)
@@ -172,9 +180,10 @@ def _unreachable(address: str, outcome: str, node: NodeReport | None = None) -> 
         return Problem("it does not answer", ping)
     role = "--ghost " if node and node.get("role") == "ghost" else ""
     join = f"leoronic_join {role}{host}  # with --install, it also starts at boot"
+    forget = f"if it is gone for good: leoronic_leave --forget {shlex.quote(address)}"
     if outcome == "refused":
-        return Problem("Leoronic is not running there", join)
-    return Problem("it does not answer", f"{ping}\nif it is: {join}")
+        return Problem("Leoronic is not running there", f"{join}\n{forget}")
+    return Problem("it does not answer", f"{ping}\nif it is: {join}\n{forget}")
 
 
 def _check_links(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]:

@@ -123,6 +123,10 @@ class Service(str, Enum):
     PAUSE = "pause", PilotAccess.SERVES
     # Stop the node.
     STOP = "stop", PilotAccess.SERVES
+    # Drain the node, requeue its runs, and say whether it has passed everything on.
+    RETIRE = "retire"
+    # On a comrade: stop listing and dialling some nodes that are gone for good.
+    FORGET = "forget"
     # Carry out one step of `leoronic update`.
     UPDATE = "update"
 

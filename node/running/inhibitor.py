@@ -20,6 +20,7 @@ NO_PASSWORD = "--no-ask-password"  # Versions that reject this option never ask.
 HELD = "the lock is held"
 COMMAND = ("sh", "-c", f"echo {HELD}; read -r line")
 REFUSAL = "Failed to inhibit: (Access denied|Permission denied|Interactive auth)"
+POLKIT_FOLDERS = "/etc/polkit-1/rules.d", "/etc/polkit-1/localauthority"  # new, 0.105
 RETRY_S = 60.0  # after a failure, so that it does not cost a process for each task
 POLL_S = 0.005  # between two checks that the process has ended
 OUTPUT_BYTES = 4096  # enough for any error message
@@ -45,6 +46,14 @@ class Inhibitor:
             self._release()
         elif self._request not in self._loop.timers:
             self._request()
+
+    def refusing_polkit(self) -> str:
+        """After a refusal, return the folder in which a rule would allow the lock.
+
+        Without polkit only root gets one, but then no desktop suspends the machine.
+        """
+        folders = POLKIT_FOLDERS if self.is_refused else ()
+        return next(filter(os.path.isdir, folders), "")
 
     def close(self) -> None:
         """Release the lock and wait briefly, so that an update inherits no zombie."""

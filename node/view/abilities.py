@@ -20,21 +20,6 @@ NO_NAMESPACES = "it may not create user namespaces"
 APPARMOR = "AppArmor restricts user namespaces"
 NO_OVERLAY = "its working directory cannot hold an overlay"
 NO_CTYPES = "its Python lacks ctypes"
-REMEDIES = {  # as lines that can be pasted or read in 80 columns
-    OLD_KERNEL: ["install Debian 12, or a kernel from the backports"],
-    NO_DEVICE: [
-        "sudo modprobe fuse && sudo chmod 666 /dev/fuse",
-        "or, in Docker, start the container with --privileged",
-    ],
-    NO_NAMESPACES: [
-        "sudo sysctl user.max_user_namespaces=10000",
-        "sudo sysctl kernel.unprivileged_userns_clone=1",
-        "and start it outside any chroot",
-    ],
-    APPARMOR: ["install Leoronic's Debian package, and start it as: leoronic"],
-    NO_OVERLAY: ["start it in a directory on a local disk with ext4, XFS or Btrfs"],
-    NO_CTYPES: ["sudo apt install python3"],
-}
 
 
 def first_obstacle(is_on: bool) -> str:

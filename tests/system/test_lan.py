@@ -48,7 +48,10 @@ def test_a_start_without_a_cookie_says_where_to_copy_it_from_or_makes_one(lab):
         newcomer.launch()
         assert newcomer.process.wait(PATIENCE_S) == 100, newcomer.printed()
     place = newcomer.program / cookie.name
-    assert "scp 10.77.0.11:" in newcomer.printed() and str(place) in newcomer.printed()
+    assert (
+        "leoronic join root@10.77.0.1" in newcomer.printed()
+        and str(place) in newcomer.printed()
+    )
     assert not place.exists()
     newcomer.give_cookie(cookie.read_text())
     newcomer.start()

@@ -17,7 +17,10 @@ from tests.support.offline_comrade import OfflineComrade
 from tests.support.sample_members import B, facts, process
 
 SYSTEM = "Debian 12 on x86_64"
-OBSTACLES = sorted(abilities.REMEDIES)
+OBSTACLES = [
+    *(abilities.OLD_KERNEL, abilities.NO_DEVICE, abilities.NO_NAMESPACES),
+    *(abilities.APPARMOR, abilities.NO_OVERLAY, abilities.NO_CTYPES),
+]
 UNKNOWN = "the trial mount failed: \033[2J" + "very " * 20 + "oddly"
 
 
@@ -89,10 +92,23 @@ def test_doctor_says_how_a_node_gets_views_but_counts_no_problem(comrade, why):
     lines = shown(comrade, "doctor")
     assert (lines[0], lines[-1]) == (
         "old2 has no views: " + why,
-        "2 nodes, all is well",
+        "2 nodes, no problems, but 1 cannot use other machines' programs",
     )
-    assert [line.strip() for line in lines[3:-1]] == abilities.REMEDIES[why]
+    assert lines[2].startswith("  To change that, ")
     assert max(map(width_of, lines)) <= 80
+
+
+def test_doctor_names_the_kernel_for_debian_11(comrade):
+    link_old2(comrade, abilities.OLD_KERNEL)
+    ask = comrade.streams.ask
+
+    async def with_system(*words):
+        return {**await ask(*words), "system": "Debian 11 on x86_64", "user": "bob"}
+
+    comrade.streams.ask = with_system
+    lines = [line.strip() for line in shown(comrade, "doctor")]
+    assert "sudo apt-get install -y linux-image-6.1-amd64" in lines
+    assert lines[2].endswith("join --fix bob@127.0.0.3")
 
 
 def test_doctor_suggests_nothing_for_an_obstacle_that_it_does_not_know(comrade):

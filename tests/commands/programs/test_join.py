@@ -5,6 +5,7 @@ and systemctl, so nothing of this machine's is read or changed.
 """
 
 import json
+import re
 import shutil
 import subprocess
 
@@ -77,10 +78,12 @@ def network(lab, tmp_path, request):  # noqa: F811
         is_open = f": </dev/tcp/{machine.address}/22"
         until("sshd listens", lambda is_open=is_open: first.sh(is_open)[0] == 0)
 
-    def join(*words):
+    def join(*words, verb="join"):
         ssh_options = ["--", "-F", str(tmp_path / "client")]
-        code, out, err = first.ask("join", *words, *ssh_options, timeout=200)
-        return code, out.decode(), err.decode()
+        code, out, err = first.ask(verb, *words, *ssh_options, timeout=200)
+        lines = err.decode().splitlines(keepends=True)
+        join.abilities = [line for line in lines if "use your programs" in line]
+        return code, out.decode(), "".join(x for x in lines if x not in join.abilities)
 
     yield join, first, bare
     for machine in bare:
@@ -103,12 +106,75 @@ def test_a_comrade_and_a_ghost_join_and_run_tasks(network):
     line = (third.top / "crontab").read_text()
     assert "--ghost" in line and first.address in line
     assert not (second.top / "crontab").exists()
+    ability = r"leoronic: old3: \d+ cores? at [\d.]+% of this machine's speed; can use"
+    assert re.match(ability, *join.abilities)
 
     assert join(host)[:2] == (0, f"{host}: has joined already\n")
     first.call("leoronic_stop", second.address)
     until("it has stopped", lambda: not (second.home / "control").exists())
     until("it is lost", lambda: second.address not in first.ready())
     assert join(host)[:2] == (0, f"{host}: joined as a comrade\n")
+
+
+def test_leave_takes_over_and_removes_all_but_the_users_files(network):
+    join, first, (second, third) = network
+    assert (
+        join("--install", second.address)[0] == join("--ghost", third.address)[0] == 0
+    )
+    line = "echo mine >kept; seq 100000"
+    task = first.add(line, "worker:is " + second.address)
+    first.call("leoronic_wait", task)
+    (second.top / "leoronic/notes.txt").write_text("mine")
+
+    code, _, err = join(first.address, verb="leave")
+    assert code == 1 and "has not left" in err
+    assert first.ask("leave", "--forget", second.address)[0] == 1  # It is running.
+    there = 'HOME=$1; cd ~/leoronic-work; bash ~/leoronic/leoronic "${@:2}"'
+    at_second = [*second.prefix, "bash", "-c", there, "bash", str(second.top)]
+    later = ["add", "--name", "own", "--at", "23:59", "--if", "worker:tag no", "true"]
+    subprocess.run([*at_second, *later], check=True, env=second.env)
+    code, _, err = join(second.address, verb="leave")
+    assert code == 1 and "of its own user" in err
+    first.call("leoronic_cancel", "own")
+
+    first.call("leoronic_stop", second.address)
+    until("it is lost", lambda: second.address not in first.ready())
+    code, out, err = join(second.address, third.address, verb="leave")
+    assert (code, out.count("has left")) == (0, 2), err
+    assert f"your files stay in {second.top}/leoronic-work" in err
+    assert first.ask("get_output", task)[1].endswith(b"99999\n100000\n")
+    assert (second.top / "leoronic-work/kept").read_text() == "mine\n"
+    assert [path.name for path in (second.top / "leoronic").iterdir()] == ["notes.txt"]
+    assert not (
+        (second.top / ".leoronic").exists() or (third.top / "leoronic").exists()
+    )
+    assert (second.top / "crontab").read_text() == ""
+    assert list(first.members()) == [first.address]
+    first.stop()
+    first.start()
+    assert first.ask("doctor")[0] == 0
+
+
+def test_cron_stands_in_for_linger_until_the_user_agrees_to_the_fix(network, tmp_path):
+    join, first, (second, _) = network
+    loginctl = """case $1 in
+        enable-linger) touch ~/linger ;;
+        show-user) [ -e ~/linger ] && echo Linger=yes ;;
+        *) exit 1 ;;
+    esac"""
+    for name, text in ("systemctl", "exit 0"), ("loginctl", loginctl):
+        (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
+    code, out, err = join("--fix", "--install", second.address)
+    assert (
+        code == 1 and "loginctl enable-linger root" in err and "starts at boot" in out
+    )
+    assert not (second.top / "linger").exists()
+    assert "@reboot" in (second.top / "crontab").read_text()
+    words = f"--fix --install {second.address} -- -F '{tmp_path}/client'"
+    code, _, err = first.sh(f"echo y | leoronic_join {words}", timeout=200)
+    assert code == 0 and (second.top / "linger").exists(), err
+    assert (second.top / ".config/systemd/user/leoronic.service").exists()
+    assert (second.top / "crontab").read_text() == ""
 
 
 def settings_at(first, machine):

@@ -1,12 +1,11 @@
 """Keeping a machine awake, with a stand-in for systemd-inhibit."""
 
 import os
-import subprocess
 
 import pytest
 
 from node.loop import Loop, clock
-from node.running.inhibitor import Inhibitor
+from node.running.inhibitor import POLKIT_FOLDERS, Inhibitor
 from node.software.system import user_name
 from tests.support.helpers import is_alive, until
 from tests.support.real_ghosts import GhostCluster
@@ -90,6 +89,9 @@ def test_it_takes_the_best_lock_allowed_and_leaves_nothing_behind(
     inhibitor.close()
     assert (len(systemd.pids()), inhibitor.is_refused) == (calls, is_refused)
     assert systemd.is_reaped()
+    folder = str(systemd.program.parent)
+    monkeypatch.setattr("node.running.inhibitor.POLKIT_FOLDERS", ["/none", folder])
+    assert inhibitor.refusing_polkit() == folder * is_refused
 
 
 @pytest.mark.slow
@@ -108,13 +110,11 @@ def test_real_nodes_hold_the_lock_for_tasks_and_doctor_notes_a_refusal(systemd):
         systemd.policy.write_text(REMOTE)
         node.add("sleep 1000", "worker:tag spooky")
         until("it falls back", lambda: systemd.held() == ["idle"])
+        has_polkit = any(map(os.path.isdir, POLKIT_FOLDERS))  # or no advice would work
         for asked in (node, ghost):
             code, out, _ = node.ask("doctor", env={"LEORONIC_HOME": str(asked.home)})
-            assert code == 0 and out.count(b" may sleep ") == 1
-            assert f"{ghost.address} may sleep ".encode() in out
-        echo = out[out.index(b"echo 'polkit") :].partition(b"| sudo tee")[0]
-        rule = subprocess.check_output(echo, shell=True).decode()
-        assert f'subject.user == "{user_name()}"' in rule
+            assert code == 0 and out.count(b" may sleep ") == has_polkit
+            assert (f"{ghost.address} may sleep ".encode() in out) == has_polkit
 
         assert node.ask("pause", ghost.address)[0] == 0
         until("a pause releases it", systemd.is_reaped)

@@ -1,0 +1,143 @@
+"""The control port's half of `leoronic leave`: take over from a node, and forget it.
+
+Only commands/programs/leave.py calls these verbs.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator, Mapping, cast
+
+from commands.following.lookup import title
+from commands.machines.nodes import QUIET_S, WAIT_S, node_state, nodes_called
+from commands.port.call import Call
+from commands.port.errors import Refused
+from commands.port.wording import counted, quoted
+from node.futures import spawn
+from node.links.services import Service
+from records.record import SMALL_BYTES, UNFINISHED, Content, Record
+from records.units import format_size
+
+POLL_S = 0.25
+
+
+async def take_over(call: Call) -> None:
+    """leoronic_take_over ID...: drain nodes, and copy everything that only they have.
+
+    If that is impossible, they work on as before.
+    """
+    core, nodes = call.core, call.args
+    if call.ghost and core.me.node_id in nodes:
+        raise Refused("this machine works through it. Type this on another comrade")
+    if core.me.node_id in nodes or call.ghost in nodes:
+        raise Refused(
+            "it is this machine. To remove Leoronic here, see docs/install.md"
+        )
+    if any(core.way_to(node) is None for node in nodes):
+        raise Refused("its node runs, but this one does not see it")
+    undrained = [node for node in nodes if not core.members.facts_of(node)["draining"]]
+    try:
+        for step in _refuse_if_it_is_a_home, _settle, _copy, _refuse_if_it_is_a_home:
+            for node in nodes:
+                await step(call, node)
+        error = (await call.sync()).error or core.executor.offer["stuck"]
+        if error:
+            raise Refused(f"this machine cannot store its tasks: {error}")
+    except BaseException:  # Ctrl-C, too
+        for node in undrained:
+            spawn(_undrain(call, node))
+        raise
+
+
+async def _undrain(call: Call, node: str) -> None:
+    await call.role.streams.ask(node, Service.DRAIN, WAIT_S, is_on=False)
+
+
+async def _refuse_if_it_is_a_home(call: Call, node: str) -> None:
+    """Tasks that were added there may need its files, and their results go there."""
+    core = call.core
+    machine, records = core.members.facts_of(node)["lasting_id"], core.queue.records
+    away = filter(None, map(records.get, core.deliveries.away))
+    own = [
+        record
+        for record in (*records.live.values(), *away)
+        if record.home.node == node
+        or (record.needs.submitter and record.needs.submitter.node == machine)
+    ]
+    if own:
+        raise Refused(
+            f"{counted(len(own))} of its own user, such as {title(own[0])}, must "
+            "first finish and deliver, or be cancelled and cleaned"
+        )
+
+
+async def _settle(call: Call, node: str) -> None:
+    """Wait until it runs nothing, and has passed on all that it knows."""
+    core = call.core
+    deadline, busy_at = core.now + WAIT_S, core.now
+    while core.now < busy_at + QUIET_S:
+        if core.now > deadline:
+            raise Refused("it has not handed its tasks over. See: leoronic_doctor")
+        await call.sleep(POLL_S)
+        answer = await call.role.streams.ask(node, Service.RETIRE, WAIT_S)
+        worker = core.scheduler.workers.get(core.members.facts_of(node)["writer"])
+        if not answer.get("is_settled") or worker is None or worker.runs:
+            busy_at = core.now
+
+
+async def _copy(call: Call, node: str) -> None:
+    """Fetch the contents that matter, unless another comrade has them."""
+    core, role = call.core, call.role
+    needed = core.needed_contents()
+    wanted: dict[Content, bool] = {}  # whether it is an input
+    for key in [*core.queue.records.live, *core.queue.records.packed]:
+        record = core.queue.records.get(key)
+        wanted.update(_irreplaceable(record, needed) if record else ())
+        await call.checkpoint()
+    for (size, digest), is_input in wanted.items():
+        holders = (each for each in core.holders(digest) if each != node)
+        if digest in core.stock.files or not all(map(core.members.is_ghost, holders)):
+            continue
+        found = await role.files.find(digest, size, node, is_input)
+        if is_input:
+            role.store.contents.release([digest])
+        if found is None and (is_input or size > SMALL_BYTES):
+            place = {"digest": digest, "offset": size}
+            answer = await role.streams.ask(node, Service.PIECE, WAIT_S, **place)
+            if not answer.get("is_missing"):
+                raise Refused(
+                    f"it has the only copy of a task's file of {format_size(size)}, "
+                    "which could not be copied here. Free some space, or run: "
+                    "leoronic_clean"
+                )
+
+
+def _irreplaceable(record: Record, needed: set[str]) -> Iterator[tuple[Content, bool]]:
+    """Yield a task's outputs, and the inputs and results that are nowhere else."""
+    for file in record.needs.files:
+        if file.digest in needed:
+            yield Content(file.size, file.digest), True
+    run = record.runs.get(record.telling_run() or "")
+    if run is not None and record.state not in UNFINISHED:
+        delivered = run.results if record.brought else []
+        for content in run.outputs:
+            if content not in delivered or content.digest in needed:
+                yield content, False
+
+
+async def forget(call: Call) -> None:
+    """leoronic_forget NODE: have all comrades drop a lost node. NODE may be an id."""
+    _, (word,) = call.parse(1, 1)
+    core, members = call.core, call.core.members
+    named = [word] if word in members.members else nodes_called(core, word)
+    lost = [each for each in named if node_state(core, each) in ("lost", "suspect")]
+    if named and not lost:
+        raise Refused(f"{quoted(word)} is running. Remove it with: leoronic_leave HOST")
+    addresses = [members.facts_of(each)["address"] for each in lost]
+    dialled = cast("list[tuple[str, str]]", call.role.health()["failing"])
+    addresses += [address for address, _ in dialled if address == word]
+    if not addresses:
+        raise Refused(f"there is no lost node {quoted(word)}. See: leoronic_doctor")
+    order: Mapping[str, object] = {"nodes": lost, "addresses": addresses}
+    for comrade in sorted(members.component):
+        if not await call.role.streams.ask(comrade, Service.FORGET, WAIT_S, **order):
+            call.err(f"{members.shown_name(comrade)} does not answer")

@@ -1,0 +1,221 @@
+"""The half of `leoronic leave` that runs on the machine, from a temporary folder.
+
+A node's state may have the only copy of something, so a stopped node is started first.
+Nothing is removed until the other half says GO, and never a file of the user's (D17).
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+import shutil
+import sys
+from contextlib import suppress
+from hashlib import sha256
+from typing import Sequence
+
+from commands.machines import fixes
+from commands.machines.identity import NodeIdentity
+from commands.port.errors import CommandError, Refused
+from commands.programs import client, join_settings, remote_boot, remote_home
+from commands.programs.remote_boot import SYSTEMCTL
+from commands.programs.remote_home import FOLDER, WORK, Invitation
+from node import program
+from node.config import homes
+from node.disk import discard
+from node.errors import words
+from node.state import state_directory
+from node.update import UpdateError
+from node.update.replacing import marked_lines
+from node.update.sources import Sources
+from records.compat import NamedTuple
+
+READY, LEFT, GO = "ready", "left", "go"  # two kinds of answer, and the order between
+STATES = os.path.expanduser("~/.leoronic")
+PACKAGE_UNIT = "/usr/lib/systemd/user/leoronic.service"
+MARKED_LINES_NAME = "leoronic-marked-lines.sh"
+
+
+class LeaveReport(NamedTuple):
+    """What became of a machine."""
+
+    has_removed: bool
+    notes: list[str]  # about what stays
+
+
+def fingerprint(cookie: bytes) -> str:
+    """Return a text that tells clusters apart. The cookie itself need not travel."""
+    return sha256(b"leoronic leave " + cookie.strip()).hexdigest()
+
+
+def leave_here(arguments: Sequence[str]) -> int:
+    """Name this machine's nodes, wait for the order, and remove everything."""
+    invitation, plan = remote_home.read_plan()
+    states = _own_states()
+    if not (states and all(map(homes.is_in_use, states))):
+        _refuse_foreign(remote_home.cookie_in_place(), plan["cookie"])
+    nodes = [_running_node(invitation, state) for state in states if _is_used(state)]
+    for node in nodes:
+        _refuse_foreign(
+            next(filter(os.path.exists, node["cookies"]), ""), plan["cookie"]
+        )
+        invitation.await_cluster(node["home"])
+    invitation.answer(READY, nodes)
+    if GO + "\n" not in sys.stdin:
+        return Refused.code
+    try:
+        return invitation.answer(LEFT, _remove_all(nodes, states, plan["cookie"]))
+    except OSError as error:
+        raise Refused(f"cannot remove {error.filename}: {words(error)}") from None
+
+
+# --- before the order -----------------------------------------------------------------
+
+
+def _own_states() -> list[str]:
+    """Return this machine's state directories. Others may share the home directory."""
+    if os.environ.get("LEORONIC_HOME"):
+        return list(filter(os.path.isdir, [join_settings.checked(os.environ).home]))
+    own = re.compile(re.escape(homes.machine_id()) + r"(-ghost\d+)?")
+    return [path for path in _all_states() if own.fullmatch(os.path.basename(path))]
+
+
+def _all_states() -> list[str]:
+    return sorted(filter(os.path.isdir, glob.glob(glob.escape(STATES) + "/*")))
+
+
+def _is_used(state: str) -> bool:
+    is_unused = os.path.exists(os.path.join(state, state_directory.UNUSED))
+    return homes.is_in_use(state) or not is_unused
+
+
+def _is_ours(cookie: str, ours: object) -> bool:
+    return os.path.exists(cookie) and fingerprint(program.read(cookie)) == ours
+
+
+def _refuse_foreign(cookie: str, ours: object) -> None:
+    if cookie and not _is_ours(cookie, ours):
+        raise Refused(f"{cookie} is another cluster's cookie. Nothing was changed")
+
+
+def _running_node(invitation: Invitation, state: str) -> NodeIdentity:
+    damaged = state_directory.set_aside(state)
+    if damaged:
+        raise Refused(f"{damaged[0]} may have the only copy of tasks. Remove it first")
+    if not homes.is_in_use(state):
+        if not remote_home.cookie_in_place():
+            raise Refused(f"{state} may have tasks. Start its node, and try again")
+        settings = {**invitation.settings(), **join_settings.load(FOLDER)}
+        remote_home.copy_program()
+        os.makedirs(WORK, exist_ok=True)
+        environment = {**os.environ, **settings, "LEORONIC_HOME": state}
+        remote_home.start_node("-ghost" in os.path.basename(state), environment)
+    remote_home.await_answer(state)
+    try:
+        return client.identity(state)
+    except CommandError:
+        raise Refused("its node has another version. Stop it, and try again") from None
+
+
+# --- after it -------------------------------------------------------------------------
+
+
+def _remove_all(
+    nodes: list[NodeIdentity], states: list[str], ours: object
+) -> LeaveReport:
+    has_program = os.path.exists(f"{FOLDER}/comrade.py")
+    cookies = {*remote_home.COOKIES, *(c for node in nodes for c in node["cookies"])}
+    cookies = {path for path in cookies if _is_ours(path, ours)}
+    is_shared = _has_other_machines()
+    had_starter = not is_shared and _remove_starters()
+    for node in nodes:
+        remote_home.stop_node(node["home"])
+    for state in states:
+        _remove_tree(state)
+    discard(join_settings.path_in(FOLDER))
+    if is_shared:
+        notes = [f"other machines use {STATES}, so the program and the cookie stay"]
+    else:
+        notes = _remove_program() if has_program else []
+        for path in cookies:
+            discard(path)
+        for folder in STATES, FOLDER:
+            with suppress(OSError):
+                os.rmdir(folder)
+        notes += _what_stays(nodes)
+    return LeaveReport(bool(states or cookies or has_program or had_starter), notes)
+
+
+def _has_other_machines() -> bool:
+    """Format 1 named its directories after the host, and they may be left over."""
+    names = map(os.path.basename, set(_all_states()) - set(_own_states()))
+    return any(re.match(r"[0-9a-f]{8}\b", name) for name in names)
+
+
+def _remove_starters() -> bool:
+    was_installed = bool(remote_boot.installed())
+    launcher = os.path.join(program.FOLDER, program.LAUNCHER)
+    if remote_boot.output_of("bash", launcher, "--uninstall") is None:
+        raise Refused("its start at boot could not be removed")
+    if os.path.exists(PACKAGE_UNIT):
+        remote_boot.output_of(*SYSTEMCTL, "disable", "leoronic")
+    return was_installed
+
+
+def _remove_tree(top: str) -> None:
+    """Overlays and tasks leave directories that their owner may not enter."""
+    for parent, folders, _ in os.walk(top):
+        for path in (os.path.join(parent, name) for name in folders):
+            if not os.path.islink(path):
+                os.chmod(path, 0o700)
+    shutil.rmtree(os.path.realpath(top))
+    discard(top)  # if it was a link
+
+
+def _remove_program() -> list[str]:
+    """Remove the program's files from FOLDER, and keep what the user has added."""
+    if os.path.exists(f"{FOLDER}/.git"):
+        return [f"{FOLDER} stays, because it is a git repository"]
+    notes = _save_marked_lines()
+    for path in {*program.list_files(), *Sources(FOLDER).needed}:
+        discard(os.path.join(FOLDER, path))
+    discard(remote_home.GHOST_LOG)
+    shutil.rmtree(remote_home.BACKUP, ignore_errors=True)
+    for parent, _, _ in os.walk(FOLDER, topdown=False):
+        if os.path.basename(parent) == "__pycache__":
+            shutil.rmtree(parent)
+        elif parent != FOLDER and not os.listdir(parent):
+            os.rmdir(parent)
+    return notes
+
+
+def _save_marked_lines() -> list[str]:
+    with suppress(FileNotFoundError, UpdateError):
+        lines = marked_lines(program.read(f"{FOLDER}/{program.LAUNCHER}"))
+        if re.search(rb"(?m)^[ \t]*[^\s#:]", lines):
+            os.makedirs(WORK, exist_ok=True)
+            with open(os.path.join(WORK, MARKED_LINES_NAME), "ab") as file:
+                file.write(lines)
+            return [f"your marked lines are now in {file.name}"]
+    return []
+
+
+def _what_stays(nodes: list[NodeIdentity]) -> list[str]:
+    with suppress(OSError):
+        os.rmdir(WORK)
+    folders = {WORK, FOLDER, *(node["directory"] for node in nodes)}
+    folders = set(map(os.path.realpath, filter(os.path.isdir, folders)))
+    notes = [f"your files stay in {path}" for path in sorted(folders)]
+    programs = {os.path.dirname(node["launcher"]) for node in nodes} - folders
+    programs = set(filter(os.path.isdir, programs))
+    notes += [f"the program in {p} stays, since join did not copy it" for p in programs]
+    profiles = [fixes.profile_of(node["user"]) for node in nodes[:1]]
+    for path in filter(os.path.exists, [*profiles, fixes.SYSCTL_FILE]):
+        notes.append(f"{path} stays. To remove it, run there: sudo rm {path}")
+    return notes
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the command, and return its exit code."""
+    return client.run(leave_here, arguments)

@@ -1,0 +1,177 @@
+"""On a machine that joins or leaves: its places, and the start of its node.
+
+join_remote.py and leave_remote.py use this. They run from a temporary folder.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import time
+from contextlib import suppress
+from typing import Mapping
+
+from commands.port.errors import CommandError, Refused
+from commands.programs import client
+from node import program
+from node.config import homes
+from node.config.cookie import COOKIE_NAME
+from node.terminal import show
+from node.update.replacing import UpdateError, replace
+from records.compat import NamedTuple
+
+PLAN_NAME = "join.json"
+FOLDER = os.path.expanduser("~/leoronic")
+WORK = os.path.expanduser("~/leoronic-work")
+COOKIES = os.path.join(FOLDER, COOKIE_NAME), os.path.expanduser("~/" + COOKIE_NAME)
+BACKUP = os.path.join(FOLDER, ".leoronic_previous")
+GHOST_LOG = os.path.join(FOLDER, ".leoronic_ghost.log")
+LAUNCHER = ("bash", os.path.join(FOLDER, "leoronic"))
+JOIN_S = 30.0  # for a node that has started to meet the others
+START_S = 600.0  # for a node that is still starting, on a very slow machine
+POLL_S = 0.2
+
+
+class Invitation(NamedTuple):
+    """How a node finds the cluster, and how answers are marked (ssh.py)."""
+
+    port: str
+    discovery: str
+    peers: list[str]
+    mark: str
+
+    def answer(self, kind: str, value: object) -> int:
+        """Print an answer for the other machine."""
+        return show(f"\n{self.mark} {kind} {json.dumps(value)}\n")
+
+    def settings(self) -> dict[str, str]:
+        """Return the settings with which a node here meets the cluster."""
+        settings = {
+            "LEORONIC_PORT": self.port,
+            "LEORONIC_DISCOVERY": self.discovery,
+            "LEORONIC_PEERS": " ".join(self.peers),
+        }
+        if all(peer.startswith("127.") for peer in self.peers):
+            # Such a cluster grows only on its own machine, by another loopback address.
+            own = "".join(os.environ.get("SSH_CONNECTION", "").split()[2:3])
+            if not own.startswith("127."):
+                raise Refused(
+                    "the cluster listens on loopback only. Unset LEORONIC_ADDRESS"
+                )
+            settings["LEORONIC_ADDRESS"] = own
+        return settings
+
+    def seen_nodes(self, home: str = "") -> set[str]:
+        """Return the addresses that a node here sees, if it sees our cluster."""
+        try:
+            seen = {row["address"] for row in client.present_nodes(home=home)}
+        except CommandError:
+            return set()
+        return seen if seen & set(self.peers) else set()
+
+    def await_cluster(self, home: str = "") -> set[str]:
+        """Wait until it does, or raise Refused."""
+        deadline = time.monotonic() + JOIN_S
+        while time.monotonic() < deadline:
+            addresses = self.seen_nodes(home)
+            if addresses:
+                return addresses
+            time.sleep(POLL_S)
+        raise Refused(
+            f"its node cannot reach {' or '.join(self.peers)}; it keeps trying. "
+            f"Open port {self.port} for TCP and UDP in the firewalls of both machines"
+        )
+
+
+def read_plan() -> tuple[Invitation, Mapping[str, object]]:
+    """Return what the other machine has sent along with the program."""
+    invitation, rest = json.loads(program.read(f"{program.FOLDER}/{PLAN_NAME}"))
+    return Invitation(*invitation), rest
+
+
+def is_running(home: str = "") -> bool:
+    """Return whether this machine's node answers."""
+    try:
+        client.ask("get_tags", home=home)
+    except CommandError:
+        return False
+    return True
+
+
+def await_answer(home: str) -> bool:
+    """Wait for a node that is starting, as after a boot; return if there is one."""
+    deadline = time.monotonic() + START_S
+    while homes.is_in_use(home) and time.monotonic() < deadline:
+        if is_running(home):
+            return True
+        time.sleep(POLL_S)
+    return False
+
+
+def stop_node(home: str) -> None:
+    """Stop the node of a state directory, and wait until it has ended."""
+    with suppress(CommandError):  # It may end before it has answered.
+        client.ask("stop", home=home)
+    deadline = time.monotonic() + JOIN_S
+    while homes.is_in_use(home):
+        if time.monotonic() > deadline:
+            raise Refused("its node does not stop")
+        time.sleep(POLL_S)
+
+
+def cookie_in_place() -> str:
+    """Return the path of the cookie that a node in FOLDER would use, or ''."""
+    return next(filter(os.path.exists, COOKIES), "")
+
+
+def refuse_foreign_folder() -> None:
+    """Raise Refused if FOLDER is something else of the user's."""
+    is_ours = os.path.exists(os.path.join(FOLDER, "comrade.py"))
+    if not is_ours and os.path.isdir(FOLDER) and os.listdir(FOLDER):
+        raise Refused(f"{FOLDER} exists and is not Leoronic. Move it away first")
+
+
+def copy_program() -> None:
+    """Bring FOLDER to this version."""
+    refuse_foreign_folder()
+    try:
+        replace(program.FOLDER, FOLDER, BACKUP)
+    except UpdateError as error:
+        raise Refused(f"{FOLDER} was left as it is: {error}") from None
+
+
+def start_node(is_ghost: bool, environment: Mapping[str, str]) -> None:
+    """Start a node in WORK, and wait until it answers."""
+    if not is_ghost:
+        run([*LAUNCHER, "--background"], environment)
+        return
+    with open(GHOST_LOG, "wb") as log:
+        ghost = subprocess.Popen(
+            [*LAUNCHER, "--ghost"],
+            cwd=WORK,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        )
+    deadline = time.monotonic() + START_S
+    while not is_running(environment.get("LEORONIC_HOME", "")):
+        if ghost.poll() is not None or time.monotonic() > deadline:
+            said = _message(program.read(GHOST_LOG))
+            raise Refused("the ghost did not start: " + said)
+        time.sleep(POLL_S)
+
+
+def run(command: list[str], environment: Mapping[str, str]) -> None:
+    """Run a command in WORK, or raise Refused with its message."""
+    done = subprocess.run(
+        command, cwd=WORK, env=environment, input=b"", capture_output=True
+    )
+    if done.returncode:
+        raise Refused(_message(done.stderr))
+
+
+def _message(output: bytes) -> str:
+    return os.fsdecode(output).strip().replace("leoronic: ", "")
