@@ -24,7 +24,7 @@ PLAIN_PATH = re.compile(r"[\w /.+-]+")  # AppArmor gives other characters a mean
 AWAKE_ACTIONS = "block-sleep", "block-idle", "handle-lid-switch"
 
 
-class Account(NamedTuple):
+class NodeAccount(NamedTuple):
     """Who runs a node, and on what."""
 
     system: str
@@ -40,7 +40,7 @@ class Fix(NamedTuple):
     needs_reboot: bool = False
 
 
-def for_views(obstacle: str, account: Account) -> Fix:
+def for_views(obstacle: str, account: NodeAccount) -> Fix:
     """Return the fix for a reason why a node has no views; it is empty if none is."""
     if obstacle == abilities.OLD_KERNEL and account.system in KERNELS:
         return Fix(_install(KERNELS[account.system]), needs_reboot=True)
@@ -51,7 +51,7 @@ def for_views(obstacle: str, account: Account) -> Fix:
     return _ON_ANY_SYSTEM.get(obstacle, Fix())
 
 
-def for_boot(account: Account) -> Fix:
+def for_boot(account: NodeAccount) -> Fix:
     """Return the fix that lets systemd run a user's units while nobody is logged in."""
     return Fix([f"loginctl enable-linger {shlex.quote(account.user)}"])
 
@@ -106,7 +106,7 @@ def _write(path: str, lines: Sequence[str], option: str = "") -> str:
     return f"tee {option}{shlex.quote(path)} <<<{text}"
 
 
-def _profile_for(account: Account) -> list[str]:
+def _profile_for(account: NodeAccount) -> list[str]:
     """The profile confines nothing. It attaches when the launcher is executed."""
     path = profile_of(account.user)
     head = f'profile {path.split("/")[-1]} "{account.launcher}" flags=(unconfined) {{'

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Iterator, Mapping, cast
 
-from commands.following.lookup import title
 from commands.machines.nodes import QUIET_S, WAIT_S, node_state, nodes_called
 from commands.port.call import Call
 from commands.port.errors import Refused
@@ -65,7 +64,7 @@ async def _refuse_if_it_is_a_home(call: Call, node: str) -> None:
     ]
     if own:
         raise Refused(
-            f"{counted(len(own))} of its own user, such as {title(own[0])}, must "
+            f"{counted(len(own))} of its own user, such as {own[0].shown}, must "
             "first finish and deliver, or be cancelled and cleaned"
         )
 

@@ -66,7 +66,7 @@ def join(arguments: Sequence[str]) -> int:
     return code
 
 
-def _plan_for(request: visits.Request) -> JoinPlan:
+def _plan_for(request: visits.HostRequest) -> JoinPlan:
     for host in request.hosts:
         if "=" in host.rpartition("@")[2]:
             raise UsageError(
@@ -87,7 +87,7 @@ def _plan_for(request: visits.Request) -> JoinPlan:
 class Joiner:
     """Visits the machines of one command."""
 
-    def __init__(self, request: visits.Request) -> None:
+    def __init__(self, request: visits.HostRequest) -> None:
         self._request = request
         self._invitation, self._cookie = visits.invite()
         self._archives: dict[str, bytes] = {}  # by plan
@@ -136,7 +136,9 @@ class Joiner:
         return report, is_able or for_views.needs_reboot
 
 
-def _explain_reboot(reports: Mapping[str, JoinReport], request: visits.Request) -> None:
+def _explain_reboot(
+    reports: Mapping[str, JoinReport], request: visits.HostRequest
+) -> None:
     """Say once how the machines that do not start a node at boot can return."""
     commands = []
     for role in ([], ["--ghost"]):
@@ -155,7 +157,7 @@ def _explain_reboot(reports: Mapping[str, JoinReport], request: visits.Request) 
 def _describe(
     reports: Mapping[str, JoinReport],
     advised: Mapping[str, JoinReport],
-    request: visits.Request,
+    request: visits.HostRequest,
 ) -> None:
     """Say in one line what each machine can do; for the `advised`, also the fix."""
     if not reports:

@@ -13,11 +13,11 @@ from contextlib import suppress
 from typing import Sequence
 
 from commands.machines import fixes
-from commands.machines.fixes import Account, Fix
+from commands.machines.fixes import Fix, NodeAccount
 from commands.port.errors import Refused
 from commands.programs import ssh
 from commands.programs.join_remote import JoinReport
-from commands.programs.visits import Request
+from commands.programs.visits import HostRequest
 from node.terminal import harmless
 from node.view import abilities
 
@@ -25,12 +25,12 @@ from node.view import abilities
 def needed(report: JoinReport) -> tuple[Fix, Fix]:
     """Return a machine's fixes for views and for the start at boot."""
     node = report.node
-    account = Account(node["system"], node["user"], node["launcher"])
+    account = NodeAccount(node["system"], node["user"], node["launcher"])
     for_boot = fixes.for_boot(account) if report.lacks_linger else Fix()
     return fixes.for_views(node["no_view"], account), for_boot
 
 
-def apply(request: Request, host: str, report: JoinReport, restarts: bool) -> None:
+def apply(request: HostRequest, host: str, report: JoinReport, restarts: bool) -> None:
     """Show the commands, ask, and run them. Raises Refused."""
     for_views, for_boot = needed(report)
     why = report.node["no_view"]

@@ -54,7 +54,7 @@ def leave(arguments: Sequence[str]) -> int:
     return code
 
 
-def _remove(request: visits.Request, host: str, archive: bytes) -> None:
+def _remove(request: visits.HostRequest, host: str, archive: bytes) -> None:
     with visits.visiting(request, host, "--leave-here", archive) as visit:
         nodes = cast("list[NodeIdentity]", json.loads(visit.answer(READY)))
         client.ask("take_over", *(node["id"] for node in nodes))

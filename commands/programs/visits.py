@@ -27,7 +27,7 @@ trap 'rm -rf -- "$folder"' EXIT
 head -c {size} | tar -xzmf - -C "$folder" && bash "$folder/leoronic" {option}"""
 
 
-class Request(NamedTuple):
+class HostRequest(NamedTuple):
     """The arguments of a command."""
 
     options: list[tuple[str, str]]
@@ -49,7 +49,7 @@ class Request(NamedTuple):
         return " ".join(map(shlex.quote, [*words, *rest]))
 
 
-def parse(arguments: Sequence[str], names: list[str], usage: str) -> Request:
+def parse(arguments: Sequence[str], names: list[str], usage: str) -> HostRequest:
     """Read the long options with these names, hosts, and words for ssh after --."""
     words = [*arguments, "--"]
     end = words.index("--")
@@ -59,7 +59,7 @@ def parse(arguments: Sequence[str], names: list[str], usage: str) -> Request:
         raise UsageError(f"{error}. Usage: {usage}") from None
     if not hosts or not all(hosts):
         raise UsageError(f"name at least one machine. Usage: {usage}")
-    return Request(options, hosts, words[end + 1 : -1])
+    return HostRequest(options, hosts, words[end + 1 : -1])
 
 
 def invite() -> tuple[Invitation, bytes]:
@@ -81,11 +81,11 @@ def pack(
     return program.archive(extra={**files, **plan_file})
 
 
-class Visit:
+class SshVisit:
     """The other half of a command, while it runs on a machine."""
 
     def __init__(
-        self, request: Request, host: str, option: str, archive: bytes
+        self, request: HostRequest, host: str, option: str, archive: bytes
     ) -> None:
         script = REMOTE_SCRIPT.format(size=len(archive), option=option)
         self._check = " ".join(map(shlex.quote, ["ssh", *request.ssh_options, host]))
@@ -111,10 +111,10 @@ class Visit:
 
 @contextmanager
 def visiting(
-    request: Request, host: str, option: str, archive: bytes
-) -> Iterator[Visit]:
+    request: HostRequest, host: str, option: str, archive: bytes
+) -> Iterator[SshVisit]:
     """Run the launcher with an option on a machine, for the duration of a block."""
-    visit = Visit(request, host, option, archive)
+    visit = SshVisit(request, host, option, archive)
     try:
         yield visit
     finally:

@@ -127,7 +127,7 @@ def _note_on_views(node: NodeReport) -> Iterator[str]:
         yield f"{node['name']} has no views: {why}"
         yield "  It cannot use the programs of other machines."
         about = node.get("system", ""), node.get("user", ""), node.get("launcher", "")
-        fix = fixes.for_views(why, fixes.Account(*about))
+        fix = fixes.for_views(why, fixes.NodeAccount(*about))
         yield from fixes.explain(fix, f"leoronic_join --fix {_login(node)}")
 
 

@@ -7,8 +7,9 @@ import zipfile
 
 import pytest
 
+from node.config import homes
 from tests.support import requires
-from tests.support.helpers import CHECKOUT
+from tests.support.helpers import CHECKOUT, until
 from tests.support.manual_examples import fenced
 from tests.support.nodes import PATIENCE_S, Member
 
@@ -141,13 +142,16 @@ def test_a_nightly_job(bash, folder):
     assert bash("zcat a.log.gz") == "today\n"
 
 
-def test_a_nightly_job_from_cron(bash):
+def test_a_nightly_job_from_cron(bash, node):
     line = recipe("A nightly job", "crontab").split(None, 5)[5]
     assert "%" not in line  # cron would end the command there
     for day in ("Monday", "Tuesday"):
         bash(f"mkdir -p ~/logs; echo {day} >~/logs/a.log")
         bash('PATH=/usr/bin:/bin /bin/sh -c "$LINE"', LINE=line)
         assert bash("zcat ~/logs/*.gz*") == day + "\n"
+        bash("leoronic_stop")  # as a reboot would
+        until("it has ended", lambda: not homes.is_in_use(str(node.home)))
+    node.start()
 
 
 def test_a_notification(bash, folder):

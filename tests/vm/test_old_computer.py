@@ -97,7 +97,7 @@ def test_debian_13_loads_the_profile_for_apparmor():
 
     with old_computer("trixie") as (laptop, old2):
         user = User(laptop)
-        account = fixes.Account("", "bob", "/home/bob/leoronic/leoronic")
+        account = fixes.NodeAccount("", "bob", "/home/bob/leoronic/leoronic")
         commands = fixes.for_views(abilities.APPARMOR, account).commands
         old2.check("\n".join(fixes.with_sudo(commands)))
         assert "; can use" in user("leoronic_join bob@old2; leoronic_drain")

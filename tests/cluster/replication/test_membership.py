@@ -87,7 +87,7 @@ def test_old_promises_do_not_count_after_a_new_link():
 )
 def test_only_a_much_slower_leader_is_relieved(pace, share, cores, leader):
     view = View(c="a")
-    view.hear(C, ballot=ballot_of(9, C), processor=["", pace, share], cores=cores)
+    view.hear(C, ballot=ballot_of(9, C), processor=["", pace, share, ""], cores=cores)
     assert view.ballot == ballot_of(9 + (leader == A), leader)
     assert not view.may_grant()
 
@@ -96,7 +96,7 @@ def test_only_a_much_slower_leader_is_relieved(pace, share, cores, leader):
 def test_a_comrade_that_cannot_lead_follows_a_slow_leader(term, is_stopping):
     view = View(c="a")
     view.tell(stopping=is_stopping)
-    view.hear(C, ballot=ballot_of(term, C), processor=["", 5, 1])
+    view.hear(C, ballot=ballot_of(term, C), processor=["", 5, 1, ""])
     assert view.ballot == ballot_of(term, C)
 
 
