@@ -29,6 +29,7 @@ from node.state import state_directory
 from node.update import UpdateError
 from node.update.replacing import marked_lines
 from node.update.sources import Sources
+from node.view.places import is_within
 from records.compat import NamedTuple
 
 READY, LEFT, GO = "ready", "left", "go"  # two kinds of answer, and the order between
@@ -127,6 +128,8 @@ def _remove_all(
     has_program = os.path.exists(f"{FOLDER}/comrade.py")
     cookies = {*remote_home.COOKIES, *(c for node in nodes for c in node["cookies"])}
     cookies = {path for path in cookies if _is_ours(path, ours)}
+    # One outside the home directory may be on a server, where other machines use it.
+    outside = {path for path in cookies if not is_within(path, os.path.dirname(STATES))}
     is_shared = _has_other_machines()
     had_starter = not is_shared and _remove_starters()
     for node in nodes:
@@ -138,8 +141,9 @@ def _remove_all(
         notes = [f"other machines use {STATES}, so the program and the cookie stay"]
     else:
         notes = _remove_program() if has_program else []
-        for path in cookies:
+        for path in cookies - outside:
             discard(path)
+        notes += [f"the cookie {p} stays, since others may use it" for p in outside]
         for folder in STATES, FOLDER:
             with suppress(OSError):
                 os.rmdir(folder)

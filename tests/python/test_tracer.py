@@ -21,9 +21,9 @@ tracer.start(note, log)
 """
 
 
-def traced(folder, text):
+def traced(folder, text, **more):
     """Return the exit code, the output, and the acts in the folder."""
-    env = {"PYTHONPATH": str(CHECKOUT / "python"), "PATH": "/usr/bin:/bin"}
+    env = {"PYTHONPATH": str(CHECKOUT / "python"), "PATH": "/usr/bin:/bin", **more}
     words = [sys.executable, "-Bc", START + text]
     done = subprocess.run(
         words, cwd=folder, env=env, stdout=subprocess.PIPE, timeout=50
@@ -108,3 +108,13 @@ def test_a_sanitizer_is_noticed(tmp_path):
     build = ["cc", "-fsanitize=address", "-xc", "-"]
     subprocess.run(build, input=b"int main() {}", cwd=tmp_path, check=True)
     assert "TRACE " in traced(tmp_path, "subprocess.run('./a.out')")[2]
+
+
+def test_on_an_older_processor_a_childs_sigill_ends_the_worker(tmp_path):
+    text = """
+import resource, subprocess
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+subprocess.call("sh -c 'kill -ILL $$' | cat", shell=True)
+"""
+    assert traced(tmp_path, text)[0] == 0
+    assert traced(tmp_path, text, LEORONIC_OLDER_PROCESSOR="1")[0] == -4

@@ -1,6 +1,9 @@
 """A worker whose processor lacks some of the caller's features. vm/ has a real one."""
 
 import platform
+import shlex
+import time
+from pathlib import Path
 
 import pytest
 
@@ -61,6 +64,34 @@ def test_a_refusal_on_stderr_is_void_and_other_failures_are_suspect(caller):
     assert code == 132 and "too old for NumPy" in err, err
     code, _, err = caller.sh("leoronic_run 'exit 3'")
     assert code == 3 and "The cause may be an older processor" in err, err
+
+
+@in_ways(Way.FULL)
+def test_sigill_among_short_tasks_fails_only_its_own(caller):
+    (caller.folder / "job").write_text("[ $1 != 37 ] || kill -ILL $$; echo $1")
+    code, out, err = caller.sh("leoronic_map --retries 0 'sh job {} | cat' ::: {1..60}")
+    assert out.split() == [str(n) for n in range(1, 61) if n != 37]
+    assert code == 1 and "[37]" in err and "too old" in err, err
+
+
+@in_ways(Way.PLAIN)
+def test_a_traced_task_is_paused_and_resumed(caller):
+    beat, gate = caller.shared / "beat", caller.shared / "gate"
+    line = f"until [ -e {gate} ]; do echo $$ >>{beat}; sleep 0.02; done"
+    caller.check(f"leoronic_add --name j {shlex.quote(line)}")
+    until("it runs", lambda: beat.exists() and beat.read_text())
+    status = Path("/proc", beat.read_text().split()[0], "status")
+    assert "TracerPid:\t0\n" not in status.read_text()
+    caller.check(f"leoronic_pause {caller.worker.address}")
+
+    def stands_still():
+        before = beat.read_text()
+        time.sleep(0.5)
+        return beat.read_text() == before and "stop" in status.read_text()
+
+    until("it is frozen", stands_still)
+    gate.touch()
+    caller.check(f"leoronic_resume {caller.worker.address}; leoronic_wait j")
 
 
 def test_only_a_processor_of_the_same_family_with_fewer_features_is_older():

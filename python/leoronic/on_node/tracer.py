@@ -158,7 +158,8 @@ class Tracer:
                     self._latest = None
                 is_illegal = os.WIFSTOPPED(status) and number == signal.SIGILL
                 if is_illegal and self._worker and not self._is_workers(thread):
-                    os.kill(self._worker, signal.SIGILL)  # The other stays stopped.
+                    os.kill(self._worker, signal.SIGILL)
+                    _libc.ptrace(CONTINUE, thread, 0, signal.SIGKILL)
                 elif event == EVENT_STOP and number != signal.SIGTRAP:
                     _libc.ptrace(LISTEN, thread, 0, 0)  # It waits for SIGCONT.
                 elif os.WIFSTOPPED(status):
