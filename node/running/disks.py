@@ -20,6 +20,7 @@ from node.running.output_capture import FETCHED_S
 from records.compat import NamedTuple, Protocol
 
 ANSWER_S = 3.0  # an inspection that stands still for half of this is hanging
+MOVING_S = 10.0  # ... and so is one that moves, but takes this much longer
 FRESH_S = 1.0  # an inspection is trusted this long
 AGAIN_S = 5.0  # between two inspections of a disk that fails, or is being printed to
 PROBE_BYTES = 4096
@@ -81,6 +82,7 @@ class DiskWatch:
         self._inspected_at = self._counted_at = -NEVER
         self._is_inspecting = self._has_returned = False
         self._cpu_s = -1.0  # of the thread, at the last look
+        self._give_up_at = NEVER
         self._was_read_only: dict[str, bool] = {}  # by directory, the first time
 
     @property
@@ -148,7 +150,7 @@ class DiskWatch:
         self._has_returned = False
         inspection = self._thread.submit(self._inspect_and_note)
         self._is_inspecting, self._printed_bytes = True, 0
-        self._cpu_s = -1.0
+        self._cpu_s, self._give_up_at = -1.0, clock() + ANSWER_S + MOVING_S
         self._loop.timers[self._on_hang] = clock() + ANSWER_S / 2
         try:
             self.latest, trouble = await inspection, ""
@@ -161,7 +163,8 @@ class DiskWatch:
     def _on_hang(self) -> None:
         """On a slow or busy processor, an inspection is late but keeps moving."""
         before, self._cpu_s = self._cpu_s, self._thread.cpu_s()
-        if before == self._cpu_s and not self._has_returned:
+        is_stalled = before == self._cpu_s or clock() > self._give_up_at
+        if is_stalled and not self._has_returned:
             self._conclude(HANGS)
         else:
             self._loop.timers[self._on_hang] = clock() + ANSWER_S / 2

@@ -32,6 +32,7 @@ EXPECTED = (
     r"^\[0\]\$ |^(> )? +'convert |^ann@old[23]: joined as a comrade"
     r"|leoronic: (made the cluster's cookie|old1 is ready|pid \d+|sends IMG)"
     r"|^leoronic: after a machine reboots"
+    r"|^leoronic: old[23]: 2 cores at \d+% of .*; can use your programs$"
     r"|^leoronic: \d+ done in \w+: old\d \d+, old\d \d+, old\d \d+$"
 )
 SERVER = """

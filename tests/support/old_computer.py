@@ -122,10 +122,6 @@ class OldComputer:
         assert code == 0, f"{script}: exit {code}\n{err}"
         return out
 
-    def log(self):
-        """Return the log of its node."""
-        return self.sh("cat /home/bob/.leoronic/*/log", "root")[1]
-
 
 @contextmanager
 def old_computer(suite):

@@ -131,4 +131,3 @@ def test_a_very_slow_processor_is_updated_and_keeps_its_views():
         assert "old2: updated" in user(new + "; leoronic_update new; leoronic_drain")
         user(PHOTOS)
         assert all(row["view"] for row in json.loads(user("leoronic_nodes --json")))
-        assert "disk doesn't answer" not in old2.log()
