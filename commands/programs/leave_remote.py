@@ -129,7 +129,8 @@ def _remove_all(
     cookies = {*remote_home.COOKIES, *(c for node in nodes for c in node["cookies"])}
     cookies = {path for path in cookies if _is_ours(path, ours)}
     # One outside the home directory may be on a server, where other machines use it.
-    outside = {path for path in cookies if not is_within(path, os.path.dirname(STATES))}
+    home = os.path.realpath(os.path.dirname(STATES))
+    outside = {path for path in cookies if not is_within(os.path.realpath(path), home)}
     is_shared = _has_other_machines()
     had_starter = not is_shared and _remove_starters()
     for node in nodes:
@@ -181,6 +182,10 @@ def _remove_program() -> list[str]:
     """Remove the program's files from FOLDER, and keep what the user has added."""
     if os.path.exists(f"{FOLDER}/.git"):
         return [f"{FOLDER} stays, because it is a git repository"]
+    if any(
+        os.path.islink(f"{FOLDER}/{n}".rstrip("/")) for n in ("", *program.SUBFOLDERS)
+    ):
+        return [f"{FOLDER} stays, because it links to a folder that others may use"]
     notes = _save_marked_lines()
     for path in {*program.list_files(), *Sources(FOLDER).needed}:
         discard(os.path.join(FOLDER, path))

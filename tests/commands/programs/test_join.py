@@ -155,6 +155,19 @@ def test_leave_takes_over_and_removes_all_but_the_users_files(network):
     assert first.ask("doctor")[0] == 0
 
 
+def test_leave_removes_nothing_through_a_linked_folder(network, tmp_path):
+    join, _, (second, _) = network
+    assert join(second.address)[0] == 0
+    shared = tmp_path / "server"
+    shutil.copytree(str(second.top / "leoronic"), str(shared))
+    (second.top / "leoronic").rename(second.top / "former")
+    (second.top / "leoronic").symlink_to(shared)
+    code, _, err = join(second.address, verb="leave")
+    assert code == 0 and "links to a folder" in err, err
+    assert (shared / "comrade.py").exists() and (shared / ".leoronic_cookie").exists()
+    assert not (second.top / ".leoronic").exists()
+
+
 def test_cron_stands_in_for_linger_until_the_user_agrees_to_the_fix(network, tmp_path):
     join, first, (second, _) = network
     loginctl = """case $1 in
