@@ -35,6 +35,11 @@ from records.compat import NamedTuple
 READY, LEFT, GO = "ready", "left", "go"  # two kinds of answer, and the order between
 STATES = os.path.expanduser("~/.leoronic")
 PACKAGE_UNIT = "/usr/lib/systemd/user/leoronic.service"
+STATE_NAME = re.compile(  # as in docs/limits.md
+    r"format(-1-.*)?|lock|unused|control|restarting|update|log(\.old)?|queue|files"
+    r"|(outputs|delivered)\.db(-\w+)?|versions|views|view\.key|notify|runs|ballast"
+    r"|leoronic-stubs-.*"
+)
 MARKED_LINES_NAME = "leoronic-marked-lines.sh"
 
 
@@ -135,8 +140,7 @@ def _remove_all(
     had_starter = not is_shared and _remove_starters()
     for node in nodes:
         remote_home.stop_node(node["home"])
-    for state in states:
-        _remove_tree(state)
+    kept = [note for state in states for note in _remove_state(state)]
     discard(join_settings.path_in(FOLDER))
     if is_shared:
         notes = [f"other machines use {STATES}, so the program and the cookie stay"]
@@ -149,7 +153,9 @@ def _remove_all(
             with suppress(OSError):
                 os.rmdir(folder)
         notes += _what_stays(nodes)
-    return LeaveReport(bool(states or cookies or has_program or had_starter), notes)
+    return LeaveReport(
+        bool(states or cookies or has_program or had_starter), kept + notes
+    )
 
 
 def _has_other_machines() -> bool:
@@ -166,6 +172,16 @@ def _remove_starters() -> bool:
     if os.path.exists(PACKAGE_UNIT):
         remote_boot.output_of(*SYSTEMCTL, "disable", "leoronic")
     return was_installed
+
+
+def _remove_state(state: str) -> list[str]:
+    """A directory that the user has chosen may also have files of theirs."""
+    is_default = os.path.dirname(state) == STATES and not os.path.islink(state)
+    others = [name for name in os.listdir(state) if not STATE_NAME.fullmatch(name)]
+    if others and not is_default:
+        return [f"the state in {state} stays, because {min(others)} may be yours"]
+    _remove_tree(state)
+    return []
 
 
 def _remove_tree(top: str) -> None:

@@ -168,6 +168,18 @@ def test_leave_removes_nothing_through_a_linked_folder(network, tmp_path):
     assert not (second.top / ".leoronic").exists()
 
 
+def test_leave_keeps_a_chosen_state_directory_that_has_other_files(network):
+    join, _, (second, third) = network
+    for machine in second, third:
+        (machine.top / ".bashrc").write_text("export LEORONIC_HOME=~/data")
+    assert join(second.address, third.address)[0] == 0
+    (second.top / "data/thesis.txt").write_text("mine")
+    code, _, err = join(second.address, third.address, verb="leave")
+    assert code == 0 and "thesis.txt may be yours" in err, err
+    assert (second.top / "data/thesis.txt").read_text() == "mine"
+    assert not (third.top / "data").exists(), err
+
+
 def test_cron_stands_in_for_linger_until_the_user_agrees_to_the_fix(network, tmp_path):
     join, first, (second, _) = network
     loginctl = """case $1 in
