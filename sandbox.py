@@ -335,6 +335,9 @@ class Sandbox:
             del self.runs[batch.run.key]
             batch.run.capture.close()
             self.sentry.release(batch.watch)
+            if batch.execution is not None:
+                batch.way.drain()
+            batch.watch.parent_pid = None  # Another batch may get the slot.
             for slot in slots:
                 self.supervisor.release(slot)
         await self._judge.conclude(batch, None if refusal else execution)

@@ -46,7 +46,7 @@ class Witness(Protocol):
     """Learns what the last run of a batch has lacked, and stops it."""
 
     void: Void | None
-    parent_pid: int  # of the process that starts its bash
+    parent_pid: int | None  # of the process that starts its bash, while it has one
 
     def note(self, what: str, kind: Lack = Lack.PROGRAM) -> None:
         """Record a lack, unless there is none or this is not the first."""

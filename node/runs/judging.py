@@ -100,10 +100,8 @@ class Judge:
             cpu_s = round(execution.cpu_s, 3)
             ended = ended._replace(cpu=cpu_s, peak=execution.peak_bytes)
         if execution.mount_error:
-            batch.way.drain()
             watch.note(f"{UNMOUNTED}: {execution.mount_error}", Lack.NO_VIEW)
         if watch.setting.catalog:
-            batch.way.drain()
             difference = await self._sentry.read_errors(watch, capture.errors.excerpt())
             ended = ended._replace(difference=difference)
         void = watch.void or _refusal_of_processor(batch, run)

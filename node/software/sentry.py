@@ -64,7 +64,7 @@ class Watch:
 
     def __init__(self, on_lack: Callable[[], None]) -> None:
         self.void: Void | None = None
-        self.parent_pid = 0  # of the process that starts its bash
+        self.parent_pid: int | None = None  # see Witness
         self.setting = JobSetting({})
         self.environ: Mapping[str, str] = {}  # for lookups: the run's, without stubs
         self.tripwire: Tripwire | None = None

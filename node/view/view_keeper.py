@@ -119,14 +119,21 @@ class CallersView:
         elif head:
             self._denials += 1
             self._return_spare()
-            runs = [run for run in self.runs if run.belongs_to(head["job"])]
-            pids = sequence(head["pids"])
-            for run in [run for run in runs if run.witness.parent_pid in pids] or runs:
-                run.on_denied(string(head["denied"]), string(head["path"]))
+            self._on_denied(head)
         else:
             self._on_end()
             for run in list(self.runs):
                 run.witness.note(ENDED, Lack.SERVER)
+
+    def _on_denied(self, head: Head) -> None:
+        """If the process that asked is gone, all runs are repeated, and none fails."""
+        runs = [run for run in self.runs if run.belongs_to(head["job"])]
+        pids, path = sequence(head["pids"]), string(head["path"])
+        askers = [run for run in runs if run.witness.parent_pid in pids]
+        for run in askers:
+            run.on_denied(string(head["denied"]), path)
+        for run in () if askers else runs:
+            run.witness.note(f"it may have lacked {path}", Lack.SERVER)
 
     async def _pass_on(self, head: Head) -> None:
         job = self.jobs[string(head["job"]).partition(" ")[0]]
@@ -281,7 +288,7 @@ class ViewKeeper:
 
     async def _watch(self, run: Tenant, job: KnownJob, record: Record) -> None:
         def session() -> int:
-            return run.witness.parent_pid if run in self._view_of else 0
+            return run.witness.parent_pid or 0
 
         await self._loop.sleep(WATCH_S)
         index, usage = record.needs.file(DIRECTORY_NAME), usage_of(record)

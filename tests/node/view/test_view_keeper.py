@@ -1,11 +1,13 @@
-"""How many requests the runs of a job cost their view's server."""
+"""What the runs of a job cost their view's server, and whom its denials concern."""
 
 from types import SimpleNamespace
 
 import pytest
 
 from node.futures import LoopFuture
+from node.software.sentry import Watch
 from node.view.view_keeper import CallersView
+from records.ended import Lack
 
 
 class RecordingServer:
@@ -56,3 +58,32 @@ def test_no_admission_is_reused_after_a_denial(view):
     end(view, running)
     begin(view, "a")
     assert view.process.heard[2:] == ["leave a", "leave a", "begin a"]
+
+
+class Tenant:
+    def __init__(self, view, parent_pid=None):
+        self.witness = Watch(bool)
+        if parent_pid:
+            self.witness.parent_pid = parent_pid
+        view.runs.add(self)
+
+    def belongs_to(self, key):
+        return True
+
+    def on_denied(self, why, path):
+        self.witness.note(path, Lack.VERSION)
+
+
+def lacks_after_a_denial(view, pids):
+    runs = Tenant(view, 70), Tenant(view, 80), Tenant(view)  # The last has not begun.
+    view.process.say({"denied": "changed", "path": "/x", "job": "a", "pids": pids})
+    return [run.witness.void and run.witness.void.kind for run in runs]
+
+
+def test_a_denial_concerns_only_the_run_that_asked(view):
+    """The session of a child of init may have the number 0."""
+    assert lacks_after_a_denial(view, [70, 70, 1, 0]) == [Lack.VERSION, None, None]
+
+
+def test_no_run_fails_for_the_denial_of_an_unknown_process(view):
+    assert lacks_after_a_denial(view, []) == [Lack.SERVER] * 3
