@@ -370,4 +370,5 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "tools": flag,
     "sudo": flag,
     "cpu": parse_features,
+    "server": text_to(64),
 }

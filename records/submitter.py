@@ -34,6 +34,7 @@ MINE, NODE = "mine", "node"  # the values of --programs
 # These stand in `Needs.files` where a file's name would. No path has two slashes.
 CATALOG_NAME, VARIABLES_NAME = "//programs", "//variables"
 DIRECTORY_NAME = "//files"  # see node/view/directory_index.py
+SAME_FILE = "//"  # in `paths`: a likeness.place_of follows, so no other file will do
 
 
 class Submitter(NamedTuple):
@@ -69,6 +70,7 @@ class Submitter(NamedTuple):
     is_tools_only: bool = False  # It calls only well-known tools, and runs no code.
     calls_set_id: bool = False  # such as sudo
     features: str = ""  # of its processor; see features.py
+    server: str = ""  # one on its machine that the task uses, such as localhost:8000
 
     @property
     def requirements(self) -> tuple[str, ...]:

@@ -7,6 +7,8 @@ program, and placeholders a file that was not sent. Nothing would notice these:
 - that a file is absent from a directory which is too large for placeholders;
 - that a job has changed programs halfway, because its caller was switched off.
 
+A task that uses a server at localhost runs on no other machine in any way.
+
 The worker itself looks for the other paths that a task spells out, since each task may
 have its own (node/software/job_setting.py). Pilots are exempt, and so are the tasks of
 pools, whose tracer sees every miss.
@@ -37,7 +39,10 @@ def _submitter_at_risk(pairing: Pairing) -> Submitter | None:
 
 
 def unseen_files(pairing: Pairing) -> str:
-    """Say which files a task would miss without notice."""
+    """Say which files, or which server, a task would miss without notice."""
+    guest, worker = pairing.guest, pairing.worker
+    if guest and guest.server and not (worker.site and worker.site == guest.site):
+        return f"it uses {guest.server} of {pairing.record.adder}"
     submitter = _submitter_at_risk(pairing)
     unseen = submitter and _unseen(pairing, submitter)
     if not unseen:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from typing import TYPE_CHECKING, Iterator, Sequence
 
 from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE
@@ -12,6 +13,7 @@ from commands.following.lookup import title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.wording import counted, lacking, listed
+from leoronic.inputs.credentials import has_known_name
 from records.ended import CauseKind, classify
 from records.record import Evidence, Record, State, evidence_in
 from records.submitter import Submitter
@@ -25,7 +27,8 @@ CAUSES_SHOWN = 10  # then the rest are only counted
 MACHINES_SHOWN = 4
 _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' names
 # A record has only this text. A path in the task's directory is relative.
-_WITHHELD = re.compile(r"it reads (?P<outside>~?/)?.*, which is private", re.DOTALL)
+_WITHHELD = re.compile(r"it reads (.*), which is private", re.DOTALL)
+_CHANGED = re.compile(r"it changes (.*), which is outside the directory", re.DOTALL)
 
 
 async def report_failures(call: Call, records: TaskList) -> int:
@@ -166,14 +169,28 @@ def _moved(blame: str, finding: Finding, home: str) -> str:
         return f"{what}. To use that machine, {reasons.FOR_OLD_PROCESSORS}"
     if blame != ELSEWHERE:
         return f"the job cannot use views on {finding.node}: {finding.void}"
-    remedy, withheld = "add: --programs node", _WITHHELD.fullmatch(finding.void)
-    if withheld and withheld["outside"]:
-        remedy = f"name the file with --send, or {remedy}"
-    elif withheld:  # The directory is the caller's with the node's programs too.
-        remedy = "name the file with --send"
-    return (
-        f"the job was moved to {home}: {finding.void}. To use other machines, {remedy}"
-    )
+    remedy = _remedy_for_move(finding.void)
+    return f"the job was moved to {home}: {finding.void}" + (remedy and ". " + remedy)
+
+
+def _remedy_for_move(void: str) -> str:
+    withheld, changed = _WITHHELD.fullmatch(void), _CHANGED.fullmatch(void)
+    if withheld:
+        path, cache = withheld[1], re.match(r"~/\.cache/[^/]+", withheld[1])
+        if cache and not has_known_name(path):  # A model has many files.
+            path = cache[0]
+        return f"To let other machines read it, add: --send {_as_word(path)}"
+    if changed and not re.match(r"~/\.|/(?:usr|opt)/", changed[1]):
+        return (
+            "To use other machines, remove old results first, or start the job in a "
+            "directory that contains them"
+        )
+    return "To use other machines, add: --programs node" if "set-id" in void else ""
+
+
+def _as_word(path: str) -> str:
+    is_in_home = path.startswith("~/")
+    return "~/" + shlex.quote(path[2:]) if is_in_home else shlex.quote(path)
 
 
 class Avoidances:

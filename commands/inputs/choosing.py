@@ -21,6 +21,7 @@ from commands.bash.known_programs import looks_like_code
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
 from commands.bash.placeholders import Fields, Template
 from commands.bash.scanner import MARKER
+from commands.inputs import local_ties
 from commands.inputs.directory_listing import with_index
 from commands.inputs.outside_paths import OutsidePaths
 from commands.inputs.selection import Selector
@@ -50,6 +51,7 @@ UNLISTED = "leoronic_unlisted"  # a variable of --env, which the Snakemake plugi
 GUESSED = "leoronic_guessed"  # another: how many of the last --send are its guesses
 OF_THE_RUN = ("LEORONIC_", "PWD", "OLDPWD", "TMP")  # variables that name no input
 UNSENDABLE = [reason for reason in Reason if not reason.can_be_sent]
+ROWS_TRIED = 20  # for the addresses of servers; the others are like them
 INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row
 
 
@@ -166,7 +168,7 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         size,
         small_files,
         versions,
-        code.variables,
+        {**code.variables, **plan.read_by_others},
         chosen_at,
         plan.outside,
     )
@@ -196,9 +198,16 @@ def _survey(
     if code.is_run and request.stdin and not code.commands:  # It may be the script.
         others["-"] = request.stdin
     code = code._replace(texts={**code.texts, **others})
+    for path, text in others.items():
+        plan.read_by_others.update(
+            dict.fromkeys(code_variables.looked_up_in(text), path)
+        )
+    survey = _with_ties(survey, tree, request, code, environ)
     submitter = survey.submitter
     if UNLISTED not in given:  # Snakemake's jobs check their own paths.
-        submitter = plan.outside_paths(code, environ).applied_to(submitter)
+        outside = plan.outside_paths(code, environ)
+        submitter = outside.applied_to(submitter)
+        claims = claims._replace(spelled=outside.in_code)
     if plan.may_use_unsent(has_other_code=bool(others)):
         texts = (*request.commands, *code.texts.values(), *large)
         claims = claims._replace(
@@ -210,6 +219,26 @@ def _survey(
     return with_index(
         survey._replace(submitter=submitter), site, tree, claims, environ, stores
     )
+
+
+def _with_ties(
+    survey: Survey,
+    tree: Tree,
+    request: InputRequest,
+    code: code_variables.Code,
+    environ: Mapping[str, str],
+) -> Survey:
+    """Add the server and the locked file of this machine that the tasks refer to."""
+    command, rows = request.commands[0], request.rows[:ROWS_TRIED]
+    names = {*Shell(*request.shell or ()).referred, *code.variables, *request.variables}
+    lines = [*request.commands[:ROWS_TRIED], *(environ.get(n, "") for n in names)]
+    lines += [
+        command.replace("{}", " ".join(row)) + " " + " ".join(row) for row in rows
+    ]
+    texts = code.texts.values()
+    submitter = survey.submitter._replace(server=local_ties.server_used(lines, texts))
+    locked = local_ties.lock_held([*lines, *texts], tree.top, environ.get("HOME", ""))
+    return survey._replace(submitter=submitter, locked=locked)
 
 
 def _whole_paths(parts: Sequence[InputPart]) -> set[str]:
@@ -288,6 +317,7 @@ class _Plan:
         self._shared_wanted: list[str] | None = []
         self.parts: dict[InputPart, int] = {}
         self.indexes: list[int] = []
+        self.read_by_others: dict[str, str] = {}  # as Code.variables, for awk's scripts
         guessed = request.variables.get(GUESSED, "")
         given = len(request.sends) - (int(guessed) if guessed.isdecimal() else 0)
         for number, path in enumerate(request.sends):
@@ -335,6 +365,7 @@ class _Plan:
         """Return all that the call, its lists and its code spell out."""
         for path in self._request.sends:
             self._outside.add_mention(Mention(path))
+        self._outside.is_reading_line = False
         for mention in self._selector.listed_outside:
             self._outside.add_mention(mention)
         for path, text in code.texts.items():

@@ -20,13 +20,13 @@ from commands.software.code_variables import is_program, is_shell_code
 from leoronic.inputs.tree import Tree
 from node.software import likeness
 from node.view import places
-from records.submitter import SHARED_HOME, Submitter, requirement
+from records.submitter import SAME_FILE, SHARED_HOME, Submitter, requirement
 
 PATHS_MAX = 20  # that a worker looks for; each task's record has them
 NEIGHBOURS_MAX = 3  # of those from one folder, as the values of a map are
-PATH_CHARS_MAX = 1000
+IN_CODE_MAX, PATH_CHARS_MAX = 200, 1000
 OF_EVERY_MACHINE = ("/dev", "/proc", "/sys", "/run")
-OF_THE_USER = ("/dev/shm", "/run/media")  # within those
+OF_THE_USER = ("/dev/shm", places.REMOVABLE)  # within those
 
 _COMMENT = re.compile(r"(?m)^[ \t]*(?:#(?!include)|//).*|\s#\s[^\n\"']{0,200}$")
 _REST = r"[^\s\"'`;|&<>(),:$%{}\\]{0,200}"
@@ -58,6 +58,8 @@ class OutsidePaths:
         self._above, self._is_certain = "", False
         self._home_as = ""  # how the home directory is spelled, if it is
         self._paths: dict[str, None] = {}
+        self.in_code: dict[str, None] = {}  # absolute ones that the line does not name
+        self.is_reading_line = True
         self._examined: dict[str, set[str]] = {}  # absolute paths, by their folders
         lines = "\n".join(commands)
         self._changes_directory = bool(_CHANGES_DIRECTORY.search(lines))
@@ -130,6 +132,12 @@ class OutsidePaths:
 
     def _add_absolute(self, given: str, home_as: str) -> None:
         path = os.path.normpath(given)
+        if (
+            not self.is_reading_line
+            and len(self.in_code) < IN_CODE_MAX
+            and _is_users(path)
+        ):
+            self.in_code[path] = None
         neighbours = self._examined.setdefault(os.path.dirname(path), set())
         is_in_home = bool(self._home) and places.is_within(path, self._home)
         if home_as == "~" or is_in_home:
@@ -154,6 +162,15 @@ def _leads_up(path: str) -> bool:
     return (os.path.normpath(path) + "/").startswith("../")
 
 
+def _is_users(path: str) -> bool:
+    """Return whether a path may be data. Outside /tmp, a pattern may be slow."""
+    if places.is_within_any(path, places.SCRATCH):
+        return path not in places.SCRATCH
+    return not (
+        places.is_system(path) or places.is_nodes(path) or _WILDCARD.search(path)
+    )
+
+
 def _is_software(path: str) -> bool:
     """Programs and environments are requirements of their own; see survey.py."""
     return path.endswith("/bin/activate") or ("/bin/" in path and is_program(path))
@@ -173,6 +190,10 @@ def _to_look_for(path: str) -> str:
         return ""
     with suppress(OSError):
         if os.path.isfile(there) and os.path.getsize(there):
+            if places.is_within_any(
+                there, places.SCRATCH
+            ):  # A node's own is unrelated.
+                return there + SAME_FILE + likeness.place_of(there)
             return "" if _is_software(there) else there
         if there != path:
             return there

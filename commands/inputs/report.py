@@ -9,11 +9,17 @@ from commands.inputs.choosing import UNSENDABLE, ChosenInputs, InputPart
 from commands.port.wording import amount, counted, listed
 from leoronic.inputs.file_choice import Omission, Reason
 from node.terminal import printable
-from node.view.places import NODES_FOLDERS, is_within_any
+from node.view.places import is_nodes
 from records.ways import Way
 
 NAMES_SHOWN = 3
 _NEVER_SENT = (Reason.UNREADABLE, Reason.UNEXAMINED, Reason.SPECIAL)
+_WAYS = {
+    Way.LOCAL: "with your programs and files",
+    Way.FULL: "with your programs and files",
+    Way.DIRECTORY: "with this directory and its own programs",
+    Way.PLAIN: "with copies of files and its own programs",
+}
 
 
 def _parts(reply: ChosenInputs) -> list[InputPart]:
@@ -28,17 +34,21 @@ def omissions(reply: ChosenInputs) -> list[Omission]:
     return sorted(missing, key=lambda omission: not omission.is_named)
 
 
-def as_seen(reply: ChosenInputs, ways: Mapping[str, Way]) -> ChosenInputs:
+def as_seen(
+    reply: ChosenInputs, ways: Mapping[str, Way], keeps_withheld: bool = False
+) -> ChosenInputs:
     """Return a reply without the omissions that all machines' ways make up for."""
     if not ways or Way.PLAIN in ways.values():
         return reply
     is_whole = all(way.has_callers_programs for way in ways.values())
-    return as_in_a_view(reply) if is_whole else without_sendable(reply)
+    withheld = [each for each in Reason if each.is_withheld and keeps_withheld]
+    seen = _only(reply, [*(_NEVER_SENT if is_whole else UNSENDABLE), *withheld])
+    return seen._replace(outside=as_in_a_view(reply).outside) if is_whole else seen
 
 
 def as_in_a_view(reply: ChosenInputs) -> ChosenInputs:
     """Return a reply without the omissions that a view of the machine makes up for."""
-    outside = [path for path in reply.outside if is_within_any(path, NODES_FOLDERS)]
+    outside = [path for path in reply.outside if is_nodes(path)]
     return _only(reply, _NEVER_SENT)._replace(outside=outside)
 
 
@@ -108,18 +118,34 @@ def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
         yield f"{listed(paths, NAMES_SHOWN)} ({reason.value}{advice})"
 
 
-def dry_run(reply: ChosenInputs, commands: Iterable[tuple[int, str]]) -> Iterator[str]:
-    """Yield the commands of some rows, with their files as comments."""
-    shared = set(reply.shared.paths)
-    yield from _comments(reply.shared.paths, reply.shared.omitted)
+def ways_described(ways: Mapping[str, Way]) -> Iterator[str]:
+    """Yield a line for each way in which some machines would run the tasks."""
+    for way, text in _WAYS.items():
+        names = sorted(name for name in ways if ways[name] is way)
+        if names:
+            yield f"would run on {listed(names, NAMES_SHOWN)} in {way.shown}, {text}"
+
+
+def dry_run(
+    reply: ChosenInputs, seen: ChosenInputs, commands: Iterable[tuple[int, str]]
+) -> Iterator[str]:
+    """Yield the commands of some rows, with their files as comments.
+
+    A path outside that only `reply` omits, and not `seen`, is in the tasks' views.
+    """
+    shared, lacking = set(reply.shared.paths), set(omissions(seen))
+
+    def comments(paths: Iterable[str], left_out: Iterable[Omission]) -> Iterator[str]:
+        for path in paths:
+            yield f"# sends {printable(path)}\n"
+        for each in left_out:
+            if each in lacking or each.reason.can_be_sent:
+                yield f"# leaves out {printable(each.path)} ({each.reason.value})\n"
+            elif each.reason is not Reason.WRITTEN_OUTSIDE:
+                yield f"# fetches if used: {printable(each.path)}\n"
+
+    yield from comments(reply.shared.paths, reply.shared.omitted)
     for row, command in commands:
         yield command + "\n"
         part = reply.parts[reply.indexes[row]]
-        yield from _comments([p for p in part.paths if p not in shared], part.omitted)
-
-
-def _comments(paths: Iterable[str], left_out: Iterable[Omission]) -> Iterator[str]:
-    for path in paths:
-        yield f"# sends {printable(path)}\n"
-    for path, reason, _ in left_out:
-        yield f"# leaves out {printable(path)} ({reason.value})\n"
+        yield from comments([p for p in part.paths if p not in shared], part.omitted)

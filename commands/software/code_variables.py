@@ -25,9 +25,10 @@ MAKEFILES = ("GNUmakefile", "makefile", "Makefile")
 _OF_MAKE = "CC CXX FC CFLAGS CXXFLAGS CPPFLAGS FFLAGS LDFLAGS LDLIBS MAKEFLAGS".split()
 
 _NAME = r"([A-Za-z_][A-Za-z0-9_]{0,200})"
-# environ["X"], environ.get("X"), getenv("X"), ENV["X"], $ENV{X}, process.env.X
+# environ["X"], environ.get("X"), getenv("X"), ENV["X"], $ENV{X}, process.env.X,
+# ENVIRON["X"]
 _LOOKUP = re.compile(
-    r"(?:(?:environ|ENV|\benv)(?:\[|\.(?:get|fetch|setdefault)\()|[Gg]etenv\(|env::var\()"
+    r"(?:(?:environ|ENV(?:IRON)?|\benv)(?:\[|\.(?:get|fetch|setdefault)\()|[Gg]etenv\(|env::var\()"
     rf" ?[\"']{_NAME}|(?:\$ENV\{{[\"']?|process\.env\.){_NAME}"
 )
 _SHELL_READ = re.compile(rf"\$\{{?#?{_NAME}")

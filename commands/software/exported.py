@@ -10,13 +10,14 @@ from typing import Mapping
 
 from node.software.stubs import is_stub_folder
 
+LIMITS_AS_PRINTED = "leoronic__limits"  # by `ulimit -Ssn`; see leoronic_utilities
 # They describe a login, a terminal or one shell, or every task gets its own.
 _OF_A_LOGIN = re.compile(
     r"DISPLAY|WAYLAND_DISPLAY|XAUTHORITY|WINDOWID|SESSION_MANAGER|DESKTOP_\w+|DBUS_\w+"
     r"|XDG_(?:RUNTIME_DIR|SESSION\w*|SEAT\w*|VTNR)|SSH_\w+|GPG_\w+|SUDO_\w+|SLURM_\w+"
     r"|INVOCATION_ID|JOURNAL_STREAM|NOTIFY_SOCKET|HOST|HOSTNAME|MAIL|TMPDIR|TMP|TEMP"
     r"|TERM|COLORTERM|TERMCAP|TMUX\w*|STY|COLUMNS|LINES|PS[0-4]|PROMPT_COMMAND"
-    r"|PWD|OLDPWD|SHLVL|SHELLOPTS|BASHOPTS|OMP_NUM_THREADS|LEORONIC_\w*"
+    r"|PWD|OLDPWD|SHLVL|SHELLOPTS|BASHOPTS|LEORONIC_\w*"
     # Under `set -a`, the functions of leoronic_utilities export their own.
     r"|_(?:[a-z]\w*)?|(?:BASH_FUNC_)?leoronic_.*|BASH_FUNC_leoronic%%"
 )
@@ -69,6 +70,13 @@ def travelling(exported: Mapping[str, str]) -> dict[str, str]:
         for name, value in exported.items()
         if not (_OF_A_LOGIN.fullmatch(name) or looks_secret(name, value))
     }
+    if variables.get("OMP_NUM_THREADS") == exported.get("LEORONIC_CORES"):
+        variables.pop("OMP_NUM_THREADS", None)  # The caller is a task, and got it so.
+    limits = re.findall(
+        r"(?m)-[sn]\) +(\S{1,18})$", exported.get(LIMITS_AS_PRINTED, "")
+    )
+    if limits:  # The parent process of a task takes this out.
+        variables["LEORONIC_LIMITS"] = " ".join(limits)
     if "PATH" in variables:  # The caller may itself be a task.
         folders = variables["PATH"].split(":")
         variables["PATH"] = ":".join(f for f in folders if not is_stub_folder(f))

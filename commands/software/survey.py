@@ -80,6 +80,7 @@ class Survey(NamedTuple):
     too_large: Sequence[str]  # variables that were left out
     is_listed: bool = False  # whether the index has the whole directory
     environments: Sequence[str] = ()  # requirements: those that the line may use
+    locked: str = ""  # a file that is locked here, and that the tasks may lock too
 
 
 def parse_survey(fields: Json) -> Survey:

@@ -38,7 +38,8 @@ class Built(NamedTuple):
     """Tasks, one for each row of values, and what they are sent."""
 
     tasks: list[NewTask]
-    reply: ChosenInputs
+    chosen: ChosenInputs
+    reply: ChosenInputs  # the same without the omissions that views make up for
     summary: str  # for the user
     shell: Shell | None
     rest: Builder | None = None  # makes the remaining tasks, and must be closed
@@ -116,6 +117,11 @@ class Builder:
         self.is_listed = survey.is_listed
         submitter = await machine_check.settle(self._call, needs, wishes, survey)
         self._model = self._model._replace(needs=with_profile(needs, submitter, survey))
+        if survey.locked:
+            self._call.err(
+                f"{quoted(survey.locked)} is locked here, but a task may lock a copy, "
+                "and would then not wait. To order tasks, use --after"
+            )
         for name in survey.too_large:
             advice = f"Add: --env {name}"
             self._call.err(f"${name} is too large to be sent by itself. {advice}")
@@ -243,12 +249,13 @@ async def build(
         builder.close()
         raise
     reply = reading.reply
-    if tasks and not request.is_dry_run:  # That lists all that is not sent ahead.
-        reply = report.as_seen(reply, machine_check.ways_of(call.core, tasks[0].needs))
+    if tasks:
+        ways = machine_check.ways_of(call.core, tasks[0].needs)
+        reply = report.as_seen(reply, ways, keeps_withheld=request.is_dry_run)
     verb = "would send" if request.is_dry_run else "sends"
     summary = report.summary(reply, given.file.size if given.file else 0, verb)
     rest = builder if builder.remaining else None
-    return Built(tasks, reply, summary, shell, rest, builder.is_listed)
+    return Built(tasks, reading.reply, reply, summary, shell, rest, builder.is_listed)
 
 
 def _home_in(shell: Shell | None) -> str:

@@ -88,6 +88,17 @@ def ways_of(core: Core, needs: Needs) -> dict[str, Way]:
     return {pairing.worker.name: pairing.choice.way for pairing in ready or able}
 
 
+async def able_ways(call: Call, needs: Needs) -> dict[str, Way]:
+    """Like `ways_of`, without the machines that lack the programs for their way."""
+    ways, submitter = ways_of(call.core, needs), needs.submitter
+    wanted = list(submitter.requirements) if submitter else []
+    workers = [w for w in call.core.scheduler.workers.values() if w.name in ways]
+    asked = [w for w in workers if wanted and not ways[w.name].has_callers_programs]
+    answers = await _ask(call, asked, wanted)
+    lacking = {w.name for w in asked if False in answers.get(w.node_id, {}).values()}
+    return {name: way for name, way in ways.items() if name not in lacking}
+
+
 def _is_ruled_out(pairing: Pairing) -> bool:
     """The home directory has not been looked up yet, and is seldom shared."""
     guest, worker = pairing.guest, pairing.worker
@@ -149,7 +160,7 @@ def _with_needs_of_view(
 ) -> Submitter:
     """A plain workspace at home is a last resort only where there is no view."""
     if asks_for_nodes_programs(needs, submitter):
-        return submitter._replace(home="", paths=(), needs_view=False)
+        return submitter._replace(home="", paths=(), needs_view=False, server="")
     if submitter.above or submitter.is_unlisted:
         needs = needs._replace(submitter=submitter)
         if any(choose_way(each, needs).way.has_callers_programs for each in workers):

@@ -54,6 +54,11 @@ def announce(call: Call, built: Built) -> None:
     if submitter is None:
         return
     ways = machine_check.ways_of(call.core, needs)
+    if submitter.server and machine_check.home_unless_alone(call.core, needs):
+        call.err(
+            f"only this machine runs the job, since it uses {submitter.server}. To use "
+            "others, write this machine's address, or add: --programs node"
+        )
     plain = sorted(name for name in ways if ways[name] is Way.PLAIN)
     others = sorted(name for name in ways if not ways[name].has_callers_programs)
     if plain and submitter.is_unlisted:
@@ -77,8 +82,16 @@ def _say(call: Call, message: str) -> None:
 
 
 async def print_dry_run(call: Call, built: Built, rows: Iterable[int]) -> None:
-    commands = ((row, built.tasks[row].command) for row in rows)
-    await call.print_all(report.dry_run(built.reply, commands))
+    """Say in which ways the tasks would run, and print them as those would see them."""
+    ways = (
+        await machine_check.able_ways(call, built.tasks[0].needs) if built.tasks else {}
+    )
+    for line in report.ways_described(ways):
+        call.err(line)
+    is_typed = bool(ways) and Way.PLAIN not in ways.values()
+    tasks = ((row, built.tasks[row]) for row in rows)
+    commands = ((r, (is_typed and t.needs.typed) or t.command) for r, t in tasks)
+    await call.print_all(report.dry_run(built.chosen, built.reply, commands))
 
 
 async def give_hint(

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Container, Mapping
 
 from commands.bash import known_programs, syntax
+from commands.bash.words import literal
 from commands.port.call import Call
 from commands.port.wording import quoted
 from commands.software import code_variables, exported
@@ -58,6 +59,8 @@ class _Use:
                 code = known_programs.inline_code(words) or known_programs.input_text(
                     command
                 )
+                if known_programs.program_of(words[0]).endswith("awk"):
+                    code = " ".join(map(literal, words))
                 self.inherited += code_variables.looked_up_in(code or "")
 
 

@@ -197,11 +197,15 @@ def choose_large(sizes: dict[str, int], most: int = LARGE_FILES_MAX) -> set[str]
     return set(large[:most])
 
 
-def local_times(entries: Iterable[Entry], now_ns: Callable[[], int]) -> dict[str, int]:
+def local_times(
+    entries: Iterable[Entry], now_ns: Callable[[], int], since_ns: int = NUMBER_MAX
+) -> dict[str, int]:
     """Return the modification time that each entry gets on this machine.
 
     A freshly written file gets this machine's time, so that another machine's clock
-    cannot mislead make. Among themselves, fresh files keep their order.
+    cannot mislead make. Among themselves, fresh files keep their order. But if all were
+    written between `since_ns` and now, the clocks agree, and they keep the times that
+    programs such as ninja have noted.
     """
     times, fresh = {}, []
     for entry in entries:
@@ -212,7 +216,8 @@ def local_times(entries: Iterable[Entry], now_ns: Callable[[], int]) -> dict[str
         now = now_ns()
         in_order = sorted({entry.time_ns for entry in fresh})
         ranks = {time_ns: rank for rank, time_ns in enumerate(in_order)}
-        times.update((entry.path, now + ranks[entry.time_ns]) for entry in fresh)
+        if not since_ns <= in_order[0] <= in_order[-1] <= now:
+            times.update((entry.path, now + ranks[entry.time_ns]) for entry in fresh)
     return times
 
 

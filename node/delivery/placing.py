@@ -136,7 +136,7 @@ class ResultPlacement:
                     staged += self._stage(entry, staging)
         changes = [each for each in changes if self._stage_repository(each, staging)]
         yield staging.files()
-        self._times = local_times(manifest.entries.values(), lambda: self._now_ns)
+        self._times = self._local_times()
         # If one is withheld, the files that the task has stashed there need backups.
         for change in changes:
             entries += self._commit_repository(change, staging)
@@ -148,6 +148,13 @@ class ResultPlacement:
         self._finish(entries)
         self._note_lists(entries)
         yield arrival.changed_folders
+
+    def _local_times(self) -> dict[str, int]:
+        origin, entries = self._arrival.origin, self._arrival.manifest.entries.values()
+        # What it ran after may have got this machine's time, and must stay older.
+        if origin.after or self._skew_ns or not self._arrival.overwrite:
+            return local_times(entries, lambda: self._now_ns)
+        return local_times(entries, lambda: self._now_ns, origin.added_ns)
 
     def _note_lists(self, entries: list[Entry]) -> None:
         written = (entry.path for entry in entries if entry.kind is not Kind.REMOVED)

@@ -54,6 +54,8 @@ class Execution:
         self.large_bytes = NEVER
         self.refusal = ""  # why bash could not be started
         self.mount_error = ""  # why its view could not be entered
+        self.unrenamed = ""  # a path that its view has refused to rename
+        self.may_lack_a_rename = False  # because a signal has interrupted one
         self.exit: int | None = None  # set when bash has ended
         self.cause = ""  # why it failed, if not by its own exit code
         self.is_gone = False
@@ -101,6 +103,10 @@ class Execution:
             self._finish()
         elif kind == "unmounted":
             self.mount_error = rest
+        elif kind == "unrenamed":
+            self.unrenamed = rest
+        elif kind == "interrupted":
+            self.may_lack_a_rename = True
         elif kind == "watch":
             self.at, started_at = map(float, rest.split())
             self._started_at = min(started_at, self.paused_at or started_at)

@@ -34,10 +34,11 @@ class Undoing(NamedTuple):
 class ViewEntry(NamedTuple):
     """How a task's bash gets into its view; see node/view/entering.py."""
 
-    source: str  # of that module
+    sources: list[str]  # of that module, and of renaming.py
     server: int  # its pid
     scratch: str  # the directory in which the steps begin
     steps: list[list[str]]
+    overlays: list[str]  # where those are in the end
     way: Way
     undoing: Undoing | None = None  # if further tasks follow
 
@@ -78,6 +79,8 @@ class Finished(NamedTuple):
     took_s: float
     is_wanted: bool  # Its results count, unless it turns out to be void.
     notes: Sequence[str] = ()  # for the user, to go with its results
+    unrenamed: str = ""  # a path that its view has refused to rename
+    may_lack_a_rename: bool = False  # because a signal has interrupted one
     is_last: bool = True  # of its batch; its writes are still where it made them
     folder: str = ""  # otherwise: where they are in the scratch directory, if any
 

@@ -13,6 +13,8 @@ with the descriptors for the task's stdout and stderr. Replies are lines:
     ready IS_REAPER         once, at the start
     refused REASON          bash could not be started
     unmounted REASON        the task's view could not be entered; `exited` follows
+    unrenamed PATH          its view has refused a rename; see node/view/renaming.py
+    interrupted             a signal has ended one of its renames
     signal NUMBER           this process received a signal while the task ran
     exited STATUS CPU PEAK  bash has ended; STATUS is its wait status
     gone CPU PEAK           so has everything that it started (only from a reaper)
@@ -24,8 +26,8 @@ A *batch* is several tasks in one view, one after the other. Its request comes w
     watch AT CLOCK          this is the last task; the pipes of its output are attached
 
 After `watch`, it is reported like a single task. Anything unusual makes a task the
-last: a signal, much output, a process that it leaves, a denial by the view's server, or
-a write that cannot be undone. So only the node has rules for such cases.
+last: a signal, much output, a process that it leaves, a denial by the view's server, a
+refused rename, or a write that cannot be undone. So only the node has rules for these.
 
 A reaper (PR_SET_CHILD_SUBREAPER) adopts orphans, so everything that a task starts stays
 below this process. When the socket closes, all of that is killed.
@@ -70,8 +72,18 @@ if TYPE_CHECKING:
 
         def close(self) -> None: ...
 
+    class ViewRenamer(Protocol):
+        """The class Renamer of node/view/renaming.py."""
+
+        @property
+        def has_news(self) -> bool: ...
+
+        def begin(self, overlays: list[str]) -> None: ...
+
+        def end(self) -> list[str]: ...
+
     Environ = dict[bytes, bytes]  # novm
-    View = tuple[str, int, str, list[list[str]]]  # novm
+    View = tuple[list[str], int, str, list[list[str]], list[str]]  # novm
     Task = tuple[bytes, Environ, bool]  # novm; and whether it is plain words
     Tasks = list[Task]  # novm
 
@@ -82,6 +94,7 @@ DESCRIPTORS = struct.Struct("2i")  # stdout and stderr
 ARGUMENT_BYTES_MAX = (128 << 10) - 1  # Linux's limit for one argument
 PR_SET_CHILD_SUBREAPER, PR_SET_PTRACER = 36, 0x59616D61
 RLIMIT_LOCKS = 10  # carries the mark; see processes.py
+RAISED = {resource.RLIMIT_STACK: 1024, resource.RLIMIT_NOFILE: 1}  # with bash's units
 UNMOUNTED_STATUS = 126 << 8  # as if bash had found a command that it cannot execute
 FAILED_STATUS_MAX = 127 << 8  # A shell reports a signal by a higher exit code.
 CLOCK_BOOTTIME = 7  # as in node/loop.py
@@ -142,6 +155,17 @@ def protect_node() -> None:
     if soft > 0:
         lowered = max(soft - RESERVED_PROCESSES, soft * 3 // 4)
         resource.setrlimit(resource.RLIMIT_NPROC, (lowered, hard))
+
+
+def raise_limits(wanted: bytes) -> None:
+    """Go up to the limits that the caller's bash has printed, if that is allowed."""
+    for (kind, unit), word in zip(RAISED.items(), wanted.split()):
+        soft, hard = resource.getrlimit(kind)
+        limit = min(int(word) * unit, sys.maxsize) if word.isdigit() else hard
+        if hard != resource.RLIM_INFINITY:
+            limit = min(limit, hard)
+        if soft != resource.RLIM_INFINITY and not 0 <= limit <= soft:
+            resource.setrlimit(kind, (limit, hard))
 
 
 def catch_signals() -> int:
@@ -242,6 +266,7 @@ class Parent:
         self._signals = catch_signals()
         self._shell = 0  # the pid of the task's bash, until that has ended
         self._guest: ViewGuest | None = None  # from its first task in a view on
+        self._renamer: ViewRenamer | None = None  # likewise
         self._make_cleaner: Callable[..., ViewCleaner] | None = None
         self._status: int | None = None  # of the bash, until that is reported
         self._programs: dict[bytes, str] = {}  # where they are, in the batch's view
@@ -286,9 +311,11 @@ class Parent:
         tasks, directory, stdin, variables, umask, view, batch = marshal.loads(request)
         os.umask(self._umask if umask is None else umask)
         self._received_signals()  # Earlier ones are not this task's doing.
-        soft, hard = resource.getrlimit(RLIMIT_LOCKS)
+        hard = resource.getrlimit(RLIMIT_LOCKS)[1]
+        limits = [(kind, resource.getrlimit(kind)) for kind in (*RAISED, RLIMIT_LOCKS)]
         try:
             os.chdir(view[2] if view else directory)
+            raise_limits(variables.pop(b"LEORONIC_LIMITS", None) or b"")
             fds.insert(0, os.open(stdin, os.O_RDONLY))
             if hard == resource.RLIM_INFINITY or self._mark <= hard:
                 resource.setrlimit(RLIMIT_LOCKS, (self._mark, hard))
@@ -303,7 +330,8 @@ class Parent:
             self._abandon()
             self._reply(["refused " + " ".join(str(error).splitlines())])
         finally:
-            resource.setrlimit(RLIMIT_LOCKS, (soft, hard))
+            for kind, limit in limits:
+                resource.setrlimit(kind, limit)
             os.chdir("/")  # An idle process must not keep a disk from being unmounted.
             for fd in fds:
                 os.close(fd)
@@ -343,11 +371,13 @@ class Parent:
         batch: tuple[object, ...] | None,
     ) -> None:
         """Start bash in a view, or report that the view cannot be entered."""
-        source, server, scratch, steps = view
+        (entering, renaming), server, scratch, steps, overlays = view
         cleaner: ViewCleaner | None = None
 
         def start(root: str) -> None:
             environ[b"LEORONIC_VIEW_ROOT"] = root.encode()
+            if self._renamer is not None:
+                self._renamer.begin(overlays)
             if batch is None or cleaner is None:
                 self._spawn(tasks[0], environ, fds)
             else:
@@ -357,9 +387,13 @@ class Parent:
             if self._guest is None:
                 if sys.version_info < (3, 8):  # for `spawn`, which cannot in a view
                     import subprocess  # noqa: F401
-                entering: dict[str, Callable[[int], ViewGuest]] = {}
-                exec(source, entering)
-                self._guest = entering["Guest"](server)
+                guests: dict[str, Callable[[int], ViewGuest]] = {}
+                exec(entering, guests)
+                self._guest = guests["Guest"](server)
+            if self._renamer is None:
+                renamers: dict[str, Callable[[], ViewRenamer]] = {}
+                exec(renaming, renamers)
+                self._renamer = renamers["Renamer"]()
             cleaner = self._cleaner_for(*batch[1:]) if batch else None
             self._guest.start(scratch, steps, directory, start)
         except BlockingIOError:  # The user's processes are used up.
@@ -433,6 +467,12 @@ class Parent:
             has_children, status = self._look(), self._status
             if self._noted or (status is not None and has_children):
                 return False
+            if (
+                self._renamer is not None
+                and self._renamer.has_news
+                and status is not None
+            ):
+                return False
             if status is not None:
                 is_plain = os.WIFEXITED(status) and status <= FAILED_STATUS_MAX
                 return is_plain and not select.select([leash], [], [], 0)[0]
@@ -443,9 +483,11 @@ class Parent:
         """Report on the task until this process has no child left."""
         while True:
             has_children = self._look()
+            lines = ["signal %d" % number for number in self._noted[:1]]
+            if self._renamer is not None and not has_children:
+                lines += self._renamer.end()
             if self._guest is not None and not has_children:
                 self._guest.leave()
-            lines = ["signal %d" % number for number in self._noted[:1]]
             usage = "%.3f %d" % (self._cpu_s, self._peak_bytes)
             if self._status is not None:
                 lines.append("exited %d %s" % (self._status, usage))
@@ -492,6 +534,8 @@ class Parent:
     def _abandon(self) -> None:
         """Forget a task of a batch that cannot be reported."""
         self._kill_everything()
+        if self._renamer is not None:
+            self._renamer.end()
         self._shell, self._status, self._noted = 0, None, []
 
     def _kill_everything(self) -> None:

@@ -12,7 +12,6 @@ from records.compat import NamedTuple
 CGROUPS = "/sys/fs/cgroup"
 VMSTAT = "/proc/vmstat"
 CPU_PERIOD_US = 100000  # the kernel's default, which container runtimes keep
-KERNEL_FILE_BYTES_MAX = 16 << 10
 
 
 class Resources(NamedTuple):
@@ -23,11 +22,15 @@ class Resources(NamedTuple):
     free_memory: int
 
 
+READ_BYTES = 16 << 10
+
+
 def read_kernel_file(path: str) -> bytes:
     """Read a file in /proc or /sys; return b"" if it does not exist (any more)."""
     try:
         with open(path, "rb", 0) as file:
-            return file.read(KERNEL_FILE_BYTES_MAX)
+            # A read of a table ends after a page, however much is asked for.
+            return b"".join(iter(lambda: file.read(READ_BYTES), b""))
     except OSError:
         return b""
 

@@ -21,6 +21,7 @@ from records.compat import NamedTuple
 LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
 MARSHAL_VERSION = 4  # every Python since 3.4 reads it
 READ_BYTES = 1 << 16
+REPLIES = "refused unmounted unrenamed interrupted watch signal exited gone".split()
 PLAIN_WORDS = re.compile(r"[-+,./0-9:=@A-Z_a-z ]+")  # Bash gives these no meaning.
 CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()  # as in fsencode
 
@@ -110,7 +111,7 @@ class Slot:
         fields = tasks, task.directory, task.stdin, _encoded(task.variables), task.umask
         view = batch = None
         if task.view is not None:
-            view, self.server = task.view[:4], task.view.server
+            view, self.server = task.view[:5], task.view.server
             if task.followers:
                 batch = is_merged, *(task.view.undoing or ())
         self.quick_ends = []
@@ -188,7 +189,7 @@ class Slot:
         if kind == "ready":
             self.is_reaper = rest == "1"
             self.ready.resolve(None)
-        elif kind not in ("refused", "unmounted", "watch", "signal", "exited", "gone"):
+        elif kind not in REPLIES:
             self._loop.log("the parent process of tasks said: " + line)
         elif self.on_reply is not None:
             self.on_reply(kind, rest)

@@ -3,12 +3,8 @@
 One layer has what all tasks of a job share, and is built once on each node. Another
 has the few files that the tasks of one batch are sent besides.
 
-An overlay cannot rename a directory of a lower layer, and a program may ignore that
-failure. In the workspace itself, a directory that was sent whole can be renamed. So
-such a directory becomes a lower layer only for a line of well-known tools, of which
-`mv` then copies. The inputs stay in the workspace too if they need lasting inode
-numbers, or if the job writes into several files, which upper_layers.py could not tell
-apart.
+The inputs stay in the workspace if they need lasting inode numbers, or if the job
+writes into several files, which upper_layers.py could not tell apart.
 
 Everything here may block, so it runs in a thread.
 """
@@ -22,7 +18,7 @@ from node.contents.manifest import Entry, Kind, Manifest
 from node.contents.repositories import is_store
 from node.view import lending
 from node.view.known_jobs import KnownJob
-from node.view.upper_layers import complete_folders, seal_complete
+from node.view.upper_layers import seal_complete
 from node.workspace.layout import NO_MANIFEST, Layout
 from node.workspace.lower_layers import LowerLayer, SharedLayer
 from node.workspace.run_directory import RunDirectory
@@ -60,6 +56,13 @@ def may_follow(first: Record, other: Record) -> bool:
     )
 
 
+def _suits(entries: Mapping[str, Entry]) -> bool:
+    return not any(
+        e.stands_in or (e.kind is Kind.DIRECTORY and is_store(e.path))
+        for e in entries.values()
+    )
+
+
 class InputLayers:
     """The inputs of some `tasks`. The other attributes are set by `build`."""
 
@@ -91,18 +94,18 @@ class InputLayers:
         layers = cls(directory, job, tasks)
         if len(tasks) == 1 and len(layers._shared().entries) < MANY_PATHS:
             return None
-        layers._choose_tasks(may_be_whole=submitter.is_tools_only)
+        layers._choose_tasks()
         return layers if layers.tasks else None
 
     def _shared(self) -> Manifest:
         slots = self._directory.slots
         return slots.read_manifest(self._digest) if self._digest else NO_MANIFEST
 
-    def _choose_tasks(self, may_be_whole: bool) -> None:
+    def _choose_tasks(self) -> None:
         """Keep the first tasks whose inputs suit layers, and lay out their own."""
         known, shared = self._job.suits_layers, self._shared().entries
         if self._digest not in known:
-            known[self._digest] = self._suits(shared, {}, may_be_whole)
+            known[self._digest] = _suits(shared)
         candidates, self.tasks = self.tasks if known[self._digest] else (), []
         read = self._directory.slots.read_manifest
         for record in candidates:
@@ -111,49 +114,35 @@ class InputLayers:
             for manifest, only in inputs:
                 alone.add_inputs(manifest, only)
             entries = {path: item.entry for path, item in alone.items.items()}
-            if not self._suits(entries, shared, may_be_whole):
+            if not _suits(entries):
                 break
             self._own.items.update(alone.items)
             self.tasks.append(record)
 
-    def _suits(
-        self,
-        entries: Mapping[str, Entry],
-        more: Mapping[str, Entry],
-        may_be_whole: bool,
-    ) -> bool:
-        folders = [e.path for e in entries.values() if e.kind is Kind.DIRECTORY]
-        if any(map(is_store, folders)) or any(e.stands_in for e in entries.values()):
-            return False
-        if may_be_whole or not folders:
-            return True
-        return not complete_folders(entries, self._job.index, more)
-
-    def build(self) -> None:
+    def build(self, lends_all: bool) -> None:
         """Make the layers. Raises OSError or ValueError."""
         slot = self._directory.slot
         shared = slot.shared((self._job.key, self._digest))
         with shared.building:
             if self._digest and not shared.is_built:
-                self._build_shared(shared)
-        self._fill(slot.own, self._own)
+                self._build_shared(shared, lends_all)
+        self._fill(slot.own, self._own, lends_all)
         for layer in [each for each in (slot.own, shared) if each.entries]:
             self.paths.append(layer.directory.path)
             self.lent.update(layer.directory.lent)
             self.originals += layer.originals
         self.entries = ChainMap(slot.own.entries, shared.entries)
 
-    def _build_shared(self, layer: SharedLayer) -> None:
+    def _build_shared(self, layer: SharedLayer, lends_all: bool) -> None:
         layout, directory = Layout(), layer.directory
         self._directory.files.copies.note(layer.name, directory.path)
         directory.remove()  # Another run may have been stopped halfway.
         layout.add_inputs(self._shared())
-        self._fill(layer, layout)
-        # The server is then never asked about the directories that are whole.
+        self._fill(layer, layout, lends_all)
         seal_complete(directory.path, directory.placed, self._job.index)
         layer.is_built = True
 
-    def _fill(self, layer: LowerLayer, layout: Layout) -> None:
+    def _fill(self, layer: LowerLayer, layout: Layout, lends_all: bool) -> None:
         directory, submitter = self._directory, self.tasks[0].needs.submitter
         for path, _ in submitter.links if submitter else ():
             layout.drop(path)  # The environment itself is there.
@@ -161,6 +150,6 @@ class InputLayers:
             return
         layer.entries = {path: item.entry for path, item in layout.items.items()}
         layer.originals = [each for each in layer.entries.values() if each.audience]
-        lending.lend(layout, self._job.index, directory.files.contents, ())
+        lending.lend(layout, self._job, directory.files.contents, lends_all)
         layer.directory.build(layout, directory.is_cancelled)
         layer.directory.release()

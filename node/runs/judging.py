@@ -110,7 +110,12 @@ class Judge:
             notes.append(LEFT_RUNNING)
             if not run.record.needs.results:  # No delivery will report it.
                 await capture.add_error(f"leoronic: {LEFT_RUNNING}\n")
-        return Case(run, ended, self._finished(run, ended)._replace(notes=notes))
+        files = self._finished(run, ended)._replace(
+            notes=notes,
+            unrenamed=execution.unrenamed,
+            may_lack_a_rename=execution.may_lack_a_rename,
+        )
+        return Case(run, ended, files)
 
     def _finished(self, run: LocalRun, ended: Ended) -> Finished:
         is_requeued = self._killed.get(run.key, DELETED) != DELETED
@@ -197,7 +202,7 @@ def _refusal_of_processor(batch: RunBatch, run: LocalRun) -> Void | None:
 
 def _with_evidence(ended: Ended, collected: Collected, other_build: str) -> Ended:
     """Add what a run lacked, or how this machine differs. A lack is a failure."""
-    void = ended.void or collected.void
+    void = collected.void or ended.void
     if void is not None:
         return ended._replace(exit=1, void=void, difference="")
     return ended._replace(

@@ -12,6 +12,7 @@ from node.workspace.earlier_results import ReceivedResults
 from node.workspace.run_directory import RunDirectory
 from records.ended import Lack, Void
 from records.record import Record
+from records.ways import Way
 
 EARLIER_RESULTS = "a result of an earlier task"  # a miss that is not a path
 DELIVERY_LOOK_S = 0.1
@@ -34,6 +35,7 @@ def void_by_denial(
     record: Record,
     scope: Scope,
     is_unsent_result: Callable[[str], bool],
+    way: Way,
 ) -> Void:
     """Return what a run lacks, given the reason for which a path was denied."""
     shown = scope.shown_path(path) if path else "a file"
@@ -47,8 +49,10 @@ def void_by_denial(
         return Void(_lack_of_version(path, text, record, scope), text)
     if why == FORBIDDEN:
         return Void(Lack.VERSION, f"it opens {shown}, which cannot be read")
+    if why == SET_ID:
+        kind = Lack.HOME if way is Way.FULL else Lack.NO_VIEW
+        return Void(kind, f"it runs the set-id program {shown}")
     reasons = {
-        SET_ID: f"it runs the set-id program {shown}",
         TOO_LARGE: f"the listing for {shown} is over 64 MiB or 500,000 names",
         UNFOLLOWED: f"{shown} did not answer at the add",
     }

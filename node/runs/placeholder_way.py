@@ -11,6 +11,7 @@ from typing import Callable, Mapping, Sequence
 from node.contents.manifest import Entry, Kind
 from node.running.interfaces import Collected, Finished, Granted, Prepared, Witness
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_denial
+from node.runs.staying import Staying
 from node.view.entries import AWAY, CHANGED, WITHHELD, FileRow
 from node.view.known_jobs import KnownJob
 from node.view.places import child_of
@@ -43,6 +44,7 @@ class PlaceholderWay:
         self._directory = RunDirectory(slots, run, Way.PLAIN)
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(run.record)
         self._is_unsent_result: Callable[[str], bool] = lambda path: False
+        self._staying = Staying({})
         self._watched = -1  # the descriptor of its placeholders' events
         self._supplied: Sequence[File] = ()  # what the caller has stored in their place
         self._withheld: Mapping[str, str] = {}  # at home: where those are, by path
@@ -64,6 +66,11 @@ class PlaceholderWay:
         if self._withheld:
             for path in await directory.slot.thread.submit(self._outdated):
                 self._on_denied(CHANGED, child_of(job.index.scope.directory, path))
+        paths = [] if job.is_local else job.index.scope.scratch_in_code()
+        if paths:
+            self._staying = await directory.slot.thread.submit(
+                Staying, dict(zip(paths, paths))
+            )
         self._watched = directory.slot.workspace.placeholders.fd
         if self._watched >= 0:
             directory.files.loop.watch(self._watched, self.drain)
@@ -72,7 +79,9 @@ class PlaceholderWay:
 
     def _on_denied(self, why: str, path: str) -> None:
         scope, is_unsent = self._job.index.scope, self._is_unsent_result
-        kind, what = void_by_denial(why, path, self._record, scope, is_unsent)
+        kind, what = void_by_denial(
+            why, path, self._record, scope, is_unsent, Way.PLAIN
+        )
         self._witness.note(what, kind)
 
     async def _fetch_missed(self, job: KnownJob) -> None:
@@ -176,6 +185,9 @@ class PlaceholderWay:
         used = placeholders.used() if placeholders.signatures else ""
         capture = directory.capture_at(workspace.path)
         capture.seeks_own_path = True  # The user expects the caller's path in results.
+        directory.notes += self._staying.notes(
+            self._record.runs[self._key].detail.get("node", "")
+        )
         changes = None if used else directory.changes(run, workspace)
         return used, directory.store(run, changes, capture)
 

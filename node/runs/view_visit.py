@@ -48,6 +48,10 @@ class Visit:
         self.grant = run.record.runs[run.key].detail
         self.way, submitter = way_of(self.grant), run.record.needs.submitter
         self.caller = submitter.node if submitter else ""
+        # A pool's tracer notices set-id programs itself.
+        self._may_gain_rights = not (
+            submitter and (submitter.is_tools_only or submitter.is_pool)
+        )
         self.is_unsent_result: Callable[[str], bool] = lambda path: False
         self.admission: Admission | None = None  # while the server knows this batch
         is_served = self.way is Way.FULL and "caller" in self.grant
@@ -89,6 +93,7 @@ class Visit:
             "trace": trace_path,
             "is_full": self.way is Way.FULL,
             "is_local": job.is_local,
+            "may_gain_rights": self._may_gain_rights,
         }
         self.admission = self._views.admit(self, request)
 
@@ -106,14 +111,19 @@ class Visit:
             await self._await_packs(begun, self._priming)
         elif self.way is Way.LOCAL and self.job.caller.is_here:
             self._views.watch(self, self.job, self._record)
-        if lent:
-            files = {p: self._files.contents.path(e.digest) for p, e in lent.items()}
-            with suppress(OSError):  # The server has ended, which voids the run.
-                job = begun.request["job"]
-                await self.server.ask({"do": "lend", "job": job, "at": files})
-        self._counted_s = begun.waited_s or real(answer["waited"])
         self._shown = string(answer["directory"])
+        await self._lend(begun.request["job"], lent)
+        self._counted_s = begun.waited_s or real(answer["waited"])
         return answer
+
+    async def _lend(self, job: object, lent: Mapping[str, Entry]) -> None:
+        stored = self.job.stored
+        told = self.job.told.setdefault((self.server.pid, self._shown), {})
+        news = {p: stored[p] for p in lent if stored.get(p) != told.get(p)}
+        if news:
+            with suppress(OSError):  # The server has ended, which voids the run.
+                await self.server.ask({"do": "lend", "job": job, "at": news})
+                told.update(news)
 
     async def _await_packs(self, begun: Admission, priming: Priming) -> None:
         assert self._usage is not None
@@ -131,7 +141,7 @@ class Visit:
     def on_denied(self, why: str, path: str) -> None:
         """Void the last run, because the caller has not supplied a path."""
         scope, is_unsent = self.job.index.scope, self.is_unsent_result
-        kind, what = void_by_denial(why, path, self._record, scope, is_unsent)
+        kind, what = void_by_denial(why, path, self._record, scope, is_unsent, self.way)
         self.witness.note(what, kind)
 
     def belongs_to(self, view_key: object) -> bool:

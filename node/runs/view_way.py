@@ -8,14 +8,13 @@ runs, since the upper layer then has nothing but what one task has written.
 from __future__ import annotations
 
 import os
-import re
 from functools import partial
 from itertools import islice, takewhile
 from typing import Iterable, Mapping, Sequence
 
 from node import program
 from node.contents.delivery_notes import listed
-from node.contents.filesystem import remove_tree, status_of
+from node.contents.filesystem import remove_tree
 from node.contents.manifest import Entry, InodeFate, Item, Kind
 from node.contents.repositories import root_of
 from node.running.interfaces import (
@@ -27,13 +26,15 @@ from node.running.interfaces import (
     ViewEntry,
     Witness,
 )
+from node.runs import view_limits
 from node.runs.input_layers import InputLayers, may_follow
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of
+from node.runs.staying import Staying
 from node.runs.view_visit import Account, Visit
 from node.view import lending, upper_layers
 from node.view.directory_index import Scope
 from node.view.outside_files import OutsideFiles
-from node.view.places import NODES_FOLDERS, is_within, is_within_any
+from node.view.places import is_within
 from node.view.upper_layers import DirectoryLayer
 from node.view.view_frames import Head
 from node.view.view_keeper import ViewKeeper
@@ -49,12 +50,8 @@ from records.ways import Way
 
 DIRECTORY_SCRATCH = "directory", "work"
 ROOT_SCRATCH = "root", "root-work"
-SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
-OWNER_ERROR = re.compile(r"(?i)(?:owner|chown).*Invalid argument")  # of an unmapped id
-CROSS_DEVICE_ERROR = re.compile(r"(?i)cross-device link|EXDEV")
 
 BATCH_GROWTH = 8
-TICK_S = 0.01  # The times of files may lag behind the clock by this much.
 
 
 def _source_of(path: str) -> str:
@@ -63,7 +60,7 @@ def _source_of(path: str) -> str:
         return file.read()
 
 
-ENTERING = _source_of("node/view/entering.py")
+SOURCES = [_source_of("node/view/entering.py"), _source_of("node/view/renaming.py")]
 UNDOING = _source_of("node/view/undoing.py")
 
 
@@ -82,7 +79,7 @@ class ViewWay:
         self._earlier = NO_RESULTS.latest  # the results of earlier tasks
         self._lowers: list[str] = []  # of the directory, the highest first
         self._lower_root = ""
-        self._staying: set[tuple[str, str, int]] = set()  # from `_looks`
+        self._staying = Staying({})
         self._has_dropped = False
         self._collected = 0  # runs
         self.fetching_s = self._visit.fetching_s
@@ -105,9 +102,11 @@ class ViewWay:
         plan, task = await visit.enter(lent), directory.prepared()
         if plan is None:
             return task
-        staying = mapping(plan["staying"])
+        staying = {
+            path: string(each) for path, each in mapping(plan["staying"]).items()
+        }
         if staying:
-            self._staying = await directory.slot.thread.submit(_looks, staying.items())
+            self._staying = await directory.slot.thread.submit(Staying, staying)
         return self._in_view(task, self._entry(plan, lent))
 
     async def _receive_outside(
@@ -137,9 +136,13 @@ class ViewWay:
         for path, _ in needs.submitter.links if needs.submitter else ():
             layout.drop(path)  # The environment itself is there.
         self._visit.is_unsent_result, self._earlier = layout.is_unsent, layout.earlier
-        if any(file.size >= lending.LENT_BYTES_MIN for file in needs.files):
-            lending.lend(layout, job.index, directory.files.contents, job.written)
+        lending.lend(layout, job, directory.files.contents, self._lends_all)
         return layout
+
+    @property
+    def _lends_all(self) -> bool:
+        submitter = self._record.needs.submitter
+        return lending.needs_real_inodes(self._visit.job, self._way, submitter)
 
     def _build(self, layout: Layout) -> None:
         directory, index = self._directory, self._visit.job.index
@@ -149,7 +152,7 @@ class ViewWay:
             for name in DIRECTORY_SCRATCH + ROOT_SCRATCH * is_full:
                 os.mkdir(f"{scratch}/{name}")
         if self._layers is not None:
-            self._layers.build()
+            self._layers.build(self._lends_all)
         directory.build(layout)
         workspace.set_top_mode(index.mode | 0o700)
         if is_full:
@@ -165,7 +168,9 @@ class ViewWay:
         layers = self._layers.paths if self._layers else []
         self._lowers, self._lower_root = [*layers, through + shown], through + machine
         store, upper = self._directory.files.contents.folder, slot.workspace.path
-        steps = lending.direct_steps(lent, store, visit.job.lent)
+        steps = lending.direct_steps(
+            {} if self._lends_all else lent, store, visit.job.lent
+        )
         steps.append(["overlay", shown, upper, "work", "directory", *layers])
         if machine:
             steps.append(["overlay", machine, "outside", "root-work", "root"])
@@ -179,8 +184,9 @@ class ViewWay:
         steps += [list(map(string, sequence(each))) for each in sequence(plan["steps"])]
         outside, denials = "outside" * bool(machine), through + string(plan["denials"])
         undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
+        overlays = [".", "/"] if machine else ["."]
         return ViewEntry(
-            ENTERING, visit.server.pid, slot.folder, steps, self._way, undoing
+            SOURCES, visit.server.pid, slot.folder, steps, overlays, self._way, undoing
         )
 
     def _in_view(self, task: Prepared, view: ViewEntry) -> Prepared:
@@ -191,7 +197,8 @@ class ViewWay:
             variables.setdefault("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1")
         submitter = self._record.needs.submitter
         # A change to what stays on this node could not be traced to one task.
-        followers = self._layers.tasks[1:] if self._layers and not self._staying else ()
+        is_alone = bool(self._staying.places)
+        followers = self._layers.tasks[1:] if self._layers and not is_alone else ()
         return task._replace(
             directory=scope.directory,
             command=_as_typed(self._record),
@@ -257,18 +264,24 @@ class ViewWay:
 
     def _capture(self, run: Finished, void: Void | None) -> Collected:
         """In the thread: keep what a run has written, unless it is or becomes void."""
-        directory, sign = self._directory, _sign_in(run)
+        directory, sign = self._directory, view_limits.sign_in(run)
         workspace = directory.slot.workspace
         if not run.is_last:
             workspace = workspace.beside(f"{directory.slot.folder}/{run.folder}")
-        if sign and self._way is not Way.FULL:
-            void = void or self._void_by_sign(sign, run)
+        void, final = void or view_limits.void_by_limit(run, self._way), None
+        if void and void.kind is Lack.NO_VIEW and self._is_at_home:
+            void = view_limits.as_last_resort(void, run, self._visit.job.index.scope)
+            if void.kind is Lack.VERSION:  # It may have moved a file here from outside.
+                run, void, final = run._replace(is_wanted=True), None, void
+        if run.may_lack_a_rename:
+            run = run._replace(notes=[*run.notes, view_limits.INTERRUPTED])
         has_written = run.is_last or bool(run.folder)
         try:
             if has_written:
                 void = void or self._read_layers(run, workspace)
             if void:
                 return Collected(void=void)
+            directory.notes += self._staying.notes(self._visit.grant.get("node", ""))
             capture = directory.capture_at(workspace.path)
             capture.root = self._outside.path
             changes = self._changes(run, workspace) if has_written else _unchanged(run)
@@ -276,15 +289,12 @@ class ViewWay:
         finally:
             if run.folder:
                 remove_tree(workspace.path)
-        return collected._replace(difference=sign and f"{sign} in a view")
+        return collected._replace(void=final, difference=sign and f"{sign} in a view")
 
-    def _void_by_sign(self, sign: str, run: Finished) -> Void:
-        scope, why = self._visit.job.index.scope, f"it met {sign} in a view"
-        since_ns = int((run.at - TICK_S) * 1e9)
-        written = _written(scope, since_ns) if self._way is Way.LOCAL else ""
-        if written:  # That was real, and another run would do it again.
-            why += f", after it had written to {scope.shown_path(written)}"
-        return Void(Lack.VERSION if written else Lack.NO_VIEW, why)
+    @property
+    def _is_at_home(self) -> bool:
+        """Whether it has had a view on the caller's machine, where all else is real."""
+        return self._way is Way.LOCAL and bool(self._lowers)
 
     def _read_layers(self, run: Finished, workspace: WorkspaceDirectory) -> Void | None:
         """Complete the baseline of a workspace, and look at the writes outside."""
@@ -311,11 +321,6 @@ class ViewWay:
             paths = listed([scope.shown_path(path) for path in layer.dropped])
             notes.append(f"what it wrote to {paths} was dropped")
             self._has_dropped = True
-        now = _looks(each[:2] for each in self._staying)
-        folders = listed(sorted({folder for _, folder, _ in now - self._staying}))
-        if folders:
-            node = self._visit.grant.get("node")
-            notes.append(f"what it wrote to {folders} stays on {node}")
         if not layer.changed:
             return None
         changed = scope.shown_path(layer.changed)
@@ -356,17 +361,6 @@ def _unchanged(run: Finished) -> Changes | None:
     return Changes([], [], [], {}, [], {}) if run.is_wanted else None
 
 
-def _sign_in(run: Finished) -> str:
-    """Return the limit of a view that a run's stderr suggests, or ''."""
-    if SET_ID_ERROR.search(run.errors) and os.geteuid():
-        return "a set-id program"
-    if not run.has_succeeded and CROSS_DEVICE_ERROR.search(run.errors):
-        return "a cross-device error"
-    if not run.has_succeeded and OWNER_ERROR.search(run.errors):
-        return "a change of owner"
-    return ""
-
-
 def _direct_packages(scope: Scope) -> list[list[str]]:
     """Return the steps that let imports from a venv in the directory avoid the view."""
     top = scope.directory
@@ -382,20 +376,3 @@ def _without_mirrored(entries: list[Entry]) -> list[Entry]:
     """Leave out the removals, except those within a repository that remains."""
     gone = {"", *(entry.path for entry in entries if entry.kind is Kind.REMOVED)}
     return [e for e in entries if e.path not in gone or root_of(e.path) not in gone]
-
-
-def _looks(paths: Iterable[tuple[str, object]]) -> set[tuple[str, str, int]]:
-    """Add the time of the last change to each item of MountPlan.staying."""
-    found = ((path, string(folder), status_of(path)) for path, folder in paths)
-    return {
-        (path, folder, now.st_ctime_ns if now else 0) for path, folder, now in found
-    }
-
-
-def _written(scope: Scope, since_ns: int) -> str:
-    """Return a named path outside the directory that has changed, or ''."""
-    for path in (*scope.written, *scope.named):
-        now = None if is_within_any(path, NODES_FOLDERS) else status_of(path)
-        if now is not None and now.st_ctime_ns >= since_ns:
-            return path
-    return ""

@@ -12,17 +12,19 @@ import re
 from itertools import filterfalse
 from typing import Mapping
 
-from node.software import likeness, probing
+from node.software import drivers, likeness, probing
 from node.software.profile import Catalog, Variables
 from records.compat import NamedTuple
-from records.submitter import Submitter, shown_requirement
+from records.submitter import SAME_FILE, Submitter, shown_requirement
 
+OF_DEVICES = re.compile(r"[A-Z]+_VISIBLE_DEVICES|CUDA_DEVICE_ORDER")  # of one machine
 # These belong to the programs of one machine, or to an account on it.
 OF_ONE_MACHINE = re.compile(
-    r"PATH|HOME|USER|USERNAME|LOGNAME|SHELL|LD_\w+|PYTHONHOME|XDG_\w+"
-    r"|CUDA_VISIBLE_DEVICES"
+    r"PATH|HOME|USER|USERNAME|LOGNAME|SHELL|LD_\w+|PYTHONHOME|XDG_\w+|"
+    + OF_DEVICES.pattern
 )
 OF_LOCALE = re.compile(r"LANG|LANGUAGE|LC_\w+")
+THREADS = "OMP_NUM_THREADS"
 PLAIN_LOCALE = "C.UTF-8"  # replaces one that is not installed
 
 
@@ -66,7 +68,12 @@ def setting_with_callers_programs(
         variables.update(_over(own, caller.values))
         program = own["PATH"].rpartition(os.pathsep)[2]
         variables["PATH"] = caller.values["PATH"] + os.pathsep + program
-    return JobSetting(variables)
+    if drivers.libraries():
+        theirs = caller.values.get("LD_LIBRARY_PATH")
+        variables["LD_LIBRARY_PATH"] = ":".join(filter(None, [drivers.FOLDER, theirs]))
+    return JobSetting(
+        {n: v for n, v in variables.items() if not OF_DEVICES.fullmatch(n)}
+    )
 
 
 def setting_elsewhere(
@@ -104,7 +111,7 @@ def setting_elsewhere(
         },
         unmet=shown_requirement(next(unmet, "")),
         other_build=_other_build(submitter, environ),
-        missing_path=next(filterfalse(_has_path, submitter.paths), ""),
+        missing_path=_shown(next(filterfalse(_has_path, submitter.paths), "")),
     )
 
 
@@ -114,6 +121,8 @@ def _over(own: Mapping[str, str], values: Mapping[str, str]) -> dict[str, str | 
     if any(map(OF_LOCALE.fullmatch, values)):  # The node's LC_ALL would override LANG.
         changes = {n: None for n in filter(OF_LOCALE.fullmatch, own) if n not in values}
     changes.update(item for item in values.items() if item not in own.items())
+    if THREADS in values:  # Otherwise a task gets the number of its cores.
+        changes[THREADS] = values[THREADS]
     return changes
 
 
@@ -124,9 +133,16 @@ def _installed_locale(name: str, catalog: Catalog) -> str:
     return PLAIN_LOCALE if probing.has_locale(PLAIN_LOCALE) else "C"
 
 
+def _shown(path: str) -> str:
+    return "your " * (SAME_FILE in path) + path.partition(SAME_FILE)[0]
+
+
 def _has_path(path: str) -> bool:
     """With a slash at its end, it must not be empty, as a bare mount point is."""
+    path, _, place = path.partition(SAME_FILE)
     try:
+        if place:
+            return likeness.place_of(path) == place
         if not path.endswith("/"):
             return os.path.exists(path)
         with os.scandir(path) as names:

@@ -9,6 +9,7 @@ import os
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
+from typing import Mapping
 
 from node.software.mounts import boot_id, mount_sources
 
@@ -56,8 +57,8 @@ def packages(home: str) -> str:
     return _hash_of((sizes, place_of(f"{home}/.local/lib")))
 
 
-def place_of(path: str) -> str:
-    """Return a text for the very folder at a path, or ''.
+def place_of(path: str, sources: Mapping[str, str] | None = None) -> str:
+    """Return a text for the very file or folder at a path, or ''.
 
     A file server shows the same inode to all its clients. A cloned disk has it too, so
     the source of the mount counts as well.
@@ -66,7 +67,7 @@ def place_of(path: str) -> str:
         inode = os.stat(path).st_ino
     except OSError:
         return ""
-    sources, point = mount_sources(), os.path.realpath(path)
+    sources, point = sources or mount_sources(), os.path.realpath(path)
     while point not in sources and point != "/":
         point = os.path.dirname(point)
     return _hash_of((sources.get(point) or boot_id(), inode))

@@ -22,6 +22,7 @@ from records.needs import File
 from records.submitter import Submitter
 
 FIELDS_OF_FORMAT_4 = 11  # of a scope
+WATCHED_MAX = 20  # paths that a node looks at after each run; a sample tells the user
 
 
 class Scope(NamedTuple):
@@ -40,6 +41,11 @@ class Scope(NamedTuple):
     unignored: Sequence[str]  # named directories that were too large to be sent
     consent: Consent | None = None  # None in a scope of version 1.3
     own: Sequence[str] = ()  # the user's folders among the system's, as /opt/proj is
+    # Outside paths that its code spells out, which gives no claim, and all named files
+    # in /tmp. A file has its likeness.place_of, a folder "/", and anything else ''.
+    spelled: Mapping[str, str] = {}
+    caseless: Sequence[str] = ()  # folders on disks that ignore the case of names
+    is_in_git: bool = False  # The directory is in a working tree.
 
     def signature(self, key: bytes) -> str:
         """Return the caller's proof that it has made this scope."""
@@ -67,6 +73,11 @@ class Scope(NamedTuple):
             return True
         is_setting = places.is_hidden_in(path, self.home) or self.is_cache(path)
         return not (is_setting or self.is_program(path))
+
+    def scratch_in_code(self) -> list[str]:
+        """Return paths in /tmp that only code spells out. The add warns of others."""
+        scratch = (p for p in self.spelled if places.is_within_any(p, places.SCRATCH))
+        return sorted(set(scratch).difference(self.named, self.written))[:WATCHED_MAX]
 
     def shown_path(self, path: str) -> str:
         """Return a path as a message names it."""
@@ -196,8 +207,9 @@ def read_index(path: str) -> DirectoryIndex:
 def _scope(value: object) -> Scope:
     fields = sequence(value)
     if len(fields) == FIELDS_OF_FORMAT_4:
-        fields = [*fields, None, []]
-    directory, shown, home, uid, gid, *lists, mounts, unignored, consent, own = fields
+        fields = [*fields, None, [], {}, [], False]
+    *fields, consent, own, spelled, caseless, is_in_git = fields
+    directory, shown, home, uid, gid, *lists, mounts, unignored = fields
     named, folders, written, prefixes = (_paths(each) for each in lists)
     return Scope(
         parse_absolute(directory),
@@ -209,10 +221,13 @@ def _scope(value: object) -> Scope:
         folders,
         written,
         prefixes,
-        {parse_absolute(path): string(each) for path, each in mapping(mounts).items()},
+        _texts_by_path(mounts),
         _paths(unignored),
         None if consent is None else _consent(consent),
         _paths(own),
+        _texts_by_path(spelled),
+        _paths(caseless),
+        flag(is_in_git),
     )
 
 
@@ -226,6 +241,10 @@ def _outer(value: object) -> Outer:
     scope, signature, since_ns, directory, holder = sequence(value)
     claim = _scope(scope), string(signature), entries.whole(since_ns)
     return Outer(*claim, parse_absolute(directory), string(holder))
+
+
+def _texts_by_path(value: object) -> dict[str, str]:
+    return {parse_absolute(path): string(each) for path, each in mapping(value).items()}
 
 
 def _paths(value: object) -> list[str]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import stat
 import zlib
 from hashlib import sha256
@@ -22,7 +21,7 @@ SIGNED_MAX, UNSIGNED_MAX = 2**63 - 1, 2**64 - 1
 WITHHELD = "withheld"
 CHANGED = "changed"  # It is no longer as it was at the add.
 FORBIDDEN = "forbidden"  # The caller may not read it either.
-SET_ID = "set-id"  # The server says this: such a program cannot work in a view.
+SET_ID = "set-id"  # Such a program cannot work in a view; see privileged.py.
 TOO_LARGE = "too large"  # The server says this of a listing.
 UNFOLLOWED = "unfollowed"  # a link of the directory into a mount that hung at the add
 AWAY = "away"  # There was no answer.
@@ -175,9 +174,3 @@ def look_of(row: FileRow | None) -> object:
 def summary_of(looks: Sequence[object], names: Sequence[Sequence[str]]) -> str:
     """Return a hash of the outcomes of some lookups and listings."""
     return short_hash(ascii((looks, names)).encode())
-
-
-def is_version(status: os.stat_result, row: FileRow) -> bool:
-    """Return whether a file is still as its entry describes it."""
-    now = status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino
-    return stat.S_ISREG(status.st_mode) and now == row[1:5]

@@ -36,6 +36,7 @@ from node.view.entries import (
     FOLDER,
     FORBIDDEN,
     GONE,
+    SET_ID,
     WITHHELD,
     Denied,
     FileRow,
@@ -43,6 +44,7 @@ from node.view.entries import (
 )
 from node.view.exposure import Exposure, is_wide
 from node.view.kept_versions import FetchNotes, KeptVersions
+from node.view.privileged import has_capabilities
 from node.workspace.snapshot import Snapshot
 from records.compat import NamedTuple
 from records.needs import File
@@ -334,6 +336,7 @@ class FileSource:
         with suppress(OSError):
             status = os.lstat(path)
             is_plain = real_path(path) == path and os.access(path, os.R_OK)
+            is_plain = is_plain and not has_capabilities(path, status.st_mode)
             if is_plain and self._exposure.may_read(path, path, status):
                 return indexing.describe(path, status)
         return None
@@ -391,7 +394,7 @@ class FileSource:
             if isinstance(error, PermissionError):
                 raise Denied(FORBIDDEN, path) from None
             status = None
-        if status is not None and entries.is_version(status, row):
+        if status is not None and indexing.is_version(status, row):
             source = real
         else:
             kept = self._site.kept.versions(real)
@@ -402,6 +405,8 @@ class FileSource:
             status = os.stat_result((old.mode, old.inode, -1, *[0] * 7))
         if not os.access(source, os.R_OK):
             raise Denied(FORBIDDEN, path)
+        if not asker.is_at_home and has_capabilities(source, row.mode):
+            raise Denied(SET_ID, path)
         if not (asker.is_at_home or self._exposure.may_read(path, real, status)):
             raise Denied(WITHHELD, path)
         is_recent = 0 < asker.since_ns < row.changed_ns < time.time_ns() + FUTURE_NS

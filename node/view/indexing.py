@@ -22,7 +22,8 @@ from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, join, real_path, view_root
 from node.contents import sqlite_files
 from node.contents.filesystem import write_all
-from node.software.mounts import mount_sources
+from node.software.likeness import place_of
+from node.software.mounts import forgets_inodes, mount_sources
 from node.view import places
 from node.view.added_names import AddedNames, is_ours, read_names
 from node.view.directory_index import DirectoryIndex, Outer, Scope
@@ -44,6 +45,7 @@ VIEWLESS_ENTRIES_MAX = 20_000  # if the caller's own machine needs placeholders
 # its trace then has the rows that its tasks need while the caller is away.
 EXAMINED_MAX, EXAMINED_PER_INPUT = 20_000, 10
 NAMED_MAX = 20_000  # paths outside the directory; further ones must be public
+PROBED_MAX = 20  # folders, and names in each, that are tried in another case
 KEY_BYTES = 32
 _key_lock = threading.Lock()  # A node's first adds may come at the same time.
 MODULE_VARIABLES = (
@@ -66,6 +68,9 @@ class Claims(NamedTuple):
     words: Collection[str] | None = None
     entries_max: int = ENTRIES_MAX
     keeps_names: bool = False  # see added_names.py
+    spelled: Collection[
+        str
+    ] = ()  # absolute paths and patterns that only its code names
 
 
 @lru_cache(maxsize=1)
@@ -93,11 +98,27 @@ def describe(path: str, status: os.stat_result) -> FileRow | None:
     is_mine = os.geteuid() in (status.st_uid, 0)
     if not is_mine and mode >> 3 & ~mode & 0o7:  # Its group may do more than others.
         is_mine = status.st_gid in (os.getegid(), *os.getgroups())
+        if not (
+            is_mine or mode & stat.S_IROTH
+        ):  # With an ACL, those bits are its mask.
+            is_mine = os.access(path, os.R_OK)
     times = status.st_mtime_ns, status.st_ctime_ns
     if not 0 <= times[0] | times[1] <= SIGNED_MAX:
         times = _clamped(times[0]), _clamped(times[1])
     size, inode = status.st_size, status.st_ino
     return FileRow(mode, size, *times, inode, is_mine, target, status.st_dev)
+
+
+def is_version(status: os.stat_result, row: FileRow) -> bool:
+    """Return whether a file is still as its entry describes it."""
+    if (
+        not stat.S_ISREG(status.st_mode)
+        or (status.st_size, status.st_mtime_ns) != row[1:3]
+    ):
+        return False
+    if (status.st_ctime_ns, status.st_ino) == row[3:5]:
+        return True
+    return status.st_ctime_ns <= row.changed_ns and forgets_inodes(status.st_dev)
 
 
 def _clamped(time_ns: int) -> int:
@@ -179,7 +200,7 @@ def make_index(
         for point, source in sources.items()
         if point != "/"
         and (not places.is_system(point) or places.is_within_any(point, own))
-        if not places.is_within_any(point, places.NODES_FOLDERS)
+        if not places.is_nodes(point)
     }
     prefixes = sorted(set(_prefixes(environ, home)))
     opened = [*claims.consent.opened, *filter(_is_all_private, prefixes)]
@@ -198,6 +219,9 @@ def make_index(
         unignored=sorted(os.path.normpath(tree.full(p)) for p in claims.unignored),
         consent=claims.consent._replace(opened=opened),
         own=own,
+        spelled=_spelled(_expanded(claims.spelled, tree.top, home), present, tree.top),
+        caseless=_caseless([tree.top, *sorted(set(map(os.path.dirname, present)))]),
+        is_in_git=any(os.path.exists(f"{f}/.git") for f in places.descent(tree.top)),
     )
     names = ""
     if claims.keeps_names and not is_complete:
@@ -219,6 +243,32 @@ def make_index(
         names,
         EXAMINED_MAX + EXAMINED_PER_INPUT * len(claims.sent),
     )
+
+
+def _spelled(in_code: Iterable[str], named: Iterable[str], top: str) -> dict[str, str]:
+    """Return Scope.spelled. In /tmp, empty files and folders are each node's own."""
+    scratch = (path for path in named if places.is_within_any(path, places.SCRATCH))
+    spelled, sources = {}, mount_sources()
+    for path in (*islice(in_code, NAMED_MAX), *scratch):
+        if not places.is_within(path, top):
+            row, spelled[path] = row_at(path), ""
+            if row is not None and row.is_file and row.size:
+                spelled[path] = place_of(path, sources)
+            elif row is not None and row.is_directory and not places.is_nodes(path):
+                spelled[path] = "/"
+    return dict(sorted(spelled.items()))
+
+
+def _caseless(folders: list[str]) -> list[str]:
+    """Return those of some folders in which another spelling finds the same name."""
+    caseless = []
+    for folder in folders[:PROBED_MAX]:
+        with suppress(OSError), os.scandir(folder) as listing:
+            names = (each.name for each in islice(listing, PROBED_MAX))
+            name = next((n for n in names if n != n.swapcase()), "")
+            if name and os.path.lexists(f"{folder}/{name.swapcase()}"):
+                caseless += [folder] * (name.swapcase() not in os.listdir(folder))
+    return caseless
 
 
 def _own_folders(

@@ -45,6 +45,9 @@ class KnownJob:
         self.missed_once: set[str] = set()  # by its tasks here
         self.missed_often: set[str] = set()
         self.lent: set[str] = set()  # see lending.direct_steps
+        self.stored: dict[str, tuple[str, int]] = {}  # lent files: where, at an offset
+        # What a server has been told of those, by its pid and where it shows them.
+        self.told: dict[tuple[int, str], dict[str, tuple[str, int]]] = {}
         self.written: set[str] = set()  # lent inputs that its tasks here have touched
         self.rewrites_files = False  # Its tasks write into several existing files.
         self.suits_layers: dict[str, bool] = {}  # by manifest; see input_layers.py

@@ -16,7 +16,7 @@ from itertools import count, islice, takewhile
 from typing import Callable, Collection, Iterable, Iterator, Mapping, NoReturn, Sequence
 
 from node.packed_json import OverLimit
-from node.view import chunk_cache, entries, places, twins
+from node.view import chunk_cache, entries, indexing, places, twins
 from node.view.chunk_cache import OWN_COPY, ChunkCache
 from node.view.directory_index import Scope
 from node.view.entries import (
@@ -92,7 +92,7 @@ class Mirror:
         self.listed: dict[str, list[tuple[str, FileRow]]] = {}  # ... and listed
         self.read_files: dict[str, FileRow] = {}
         self.own_files: dict[str, bytes] = {}  # the node's, in place of the caller's
-        self.lent: dict[str, str] = {}  # where the node's store has some of the files
+        self.lent: dict[str, tuple[str, int]] = {}  # where the store has some files
         self._huge: dict[str, int] = {}  # by folder: lookups left before it is listed
         self._examining: dict[str, int] = {}  # by folder: the size of the next batch
         self._cache, self.points = cache, points
@@ -165,6 +165,10 @@ class Mirror:
                 path, request, lambda f: self.seen.update({path: f.get(name)})
             )
         folder = self._folder(parent)
+        if name not in folder and places.is_within_any(
+            parent, self.supply.scope.caseless
+        ):
+            name = next((n for n in folder if n.lower() == name.lower()), name)
         row = folder.get(name)
         if row is None or row not in entries.UNEXAMINED:
             return row
@@ -297,8 +301,9 @@ class Mirror:
             return self.own_files.get(path, b"")[offset:end]
         if path in self.lent:
             # It may have been evicted since, if this task is not one that was sent it.
-            with suppress(OSError), open(self.lent[path], "rb", 0) as file:
-                data = os.pread(file.fileno(), end - offset, offset)
+            stored, start = self.lent[path]
+            with suppress(OSError), open(stored, "rb", 0) as file:
+                data = os.pread(file.fileno(), end - offset, start + offset)
                 if len(data) == end - offset:
                     return data
         data = (
@@ -398,7 +403,7 @@ class Mirror:
                 status = os.fstat(file.fileno())
         except OSError:
             return b""
-        return data if entries.is_version(status, row) else b""
+        return data if indexing.is_version(status, row) else b""
 
     def _chunk(self, path: str, row: FileRow, number: int) -> bytes:
         name = f"{entries.version_key(path, row)}.{number}"

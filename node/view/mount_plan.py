@@ -17,21 +17,22 @@ import fcntl
 import os
 import stat
 from contextlib import suppress
-from itertools import islice
+from itertools import chain, islice
 from typing import Iterable, Iterator, List, Mapping, Sequence
 
 from leoronic.inputs.remote_mounts import RemoteMounts
+from node.software import drivers
+from node.software.likeness import place_of
 from node.software.mounts import mount_sources
 from node.view import places
-from node.view.directory_index import Scope
+from node.view.directory_index import WATCHED_MAX, Scope
 from node.view.places import child_of, descent, is_within, is_within_any
 from records.compat import NamedTuple
 
 OURS = "/.leoronic"  # in a full view; no listing shows it
 NODE, CALLER, DIRECTORY = f"{OURS}/node", f"{OURS}/caller", f"{OURS}/directory"
 POINT_MODE = 0o1755  # marks a mount point of ours, so that anyone may remove it later
-NOT_FOR_FILES = ("/dev", "/proc", "/sys", "/run")  # unless the directory is in there
-WATCHED_MAX = 20  # named paths in the node's data folders; a sample tells the user
+NAME_CACHE = "/run/nscd"
 
 Step = List[str]
 
@@ -49,7 +50,9 @@ class MountPlan(NamedTuple):
 
     steps: list[Step]
     points: frozenset[str]
-    staying: Mapping[str, str] = {}  # a named path -> the node's data folder around it
+    staying: Mapping[
+        str, str
+    ] = {}  # a path that is the node's -> how to call its place
 
 
 class MountPlanner:
@@ -60,6 +63,8 @@ class MountPlanner:
         self._locks: dict[str, int] = {}  # our mount points, held against removal
         self._links: set[str] = set()
         self._likenesses = 0
+        self._empty = f"{stage}/empty"
+        os.mkdir(self._empty)
 
     def close(self) -> None:
         """Remove the mount points, unless another view uses them."""
@@ -72,17 +77,22 @@ class MountPlanner:
                 fcntl.flock(self._locks[path], fcntl.LOCK_EX | fcntl.LOCK_NB)
                 os.rmdir(path)
 
-    def directory_view(self, scope: Scope) -> MountPlan:
+    def directory_view(self, scope: Scope, is_local: bool) -> MountPlan:
         """Return the plan for the directory alone."""
+        staying = {} if is_local else {path: path for path in scope.scratch_in_code()}
         steps, points = self._inside(scope)
         likenesses = self._make_points([scope.directory], ())
         root = likenesses.pop("/", "")
         for folder, likeness in likenesses.items():
             steps += [*_filling(folder, likeness), ["bind", likeness, folder]]
         if not root:
-            return MountPlan([*steps, ["bind", "directory", scope.directory]], points)
+            return MountPlan(
+                [*steps, ["bind", "directory", scope.directory]], points, staying
+            )
         steps += [*_filling("/", root), ["bind", "directory", root + scope.directory]]
-        return MountPlan([*steps, ["pivot", root, OURS], ["detach", OURS]], points)
+        return MountPlan(
+            [*steps, ["pivot", root, OURS], ["detach", OURS]], points, staying
+        )
 
     def full_view(self, scope: Scope) -> MountPlan:
         """Return the plan for the caller's whole machine."""
@@ -103,6 +113,9 @@ class MountPlanner:
             if not is_within(folder, top)
         ]
         grafts, links = _grafts(scope, folders, [*shared, self._own.state])
+        covers = _covers(scope, [*grafts, *links, self._own.state], sources)
+        # It would answer with this machine's users.
+        steps.append(["bind if there", self._empty, NAME_CACHE])
         likenesses = self._make_points(grafts, links)
         for folder in sorted(likenesses, reverse=True):
             likeness = likenesses[folder]
@@ -110,7 +123,7 @@ class MountPlanner:
         direct = (p for p in (*shared, self._own.state) if not is_within(p, top))
         reals = {path: _real(path, remote) for path in (*folders, *direct)}
         mounts = {path: NODE + real for path, real in reals.items() if real}
-        mounts.update({path: CALLER + path for path in grafts})
+        mounts.update({path: CALLER + path for path in (*grafts, *covers)})
         mounts[top] = DIRECTORY
         steps += [["bind", "directory", "root" + DIRECTORY], ["pivot", "root", NODE]]
         steps.append(["alias", "/", CALLER])
@@ -118,10 +131,13 @@ class MountPlanner:
             steps.append(
                 ["bind" if path == top else "bind if there", mounts[path], path]
             )
+        steps += drivers.steps(self._stage, NODE)
         steps += [["detach", NODE], ["detach", DIRECTORY]]
-        needed = (*mounts, NODE, CALLER, DIRECTORY)
-        staying = _staying(scope, data, [top, *grafts, *links, *shared])
-        return MountPlan(steps, inner.union(*map(descent, needed)), staying)
+        needed = (*mounts, NODE, CALLER, DIRECTORY, drivers.FOLDER)
+        staying = _staying(scope, data, [top, *grafts, *links, *covers, *shared])
+        return MountPlan(
+            steps, inner.union(*map(descent, needed)).difference(covers), staying
+        )
 
     def _inside(self, scope: Scope) -> tuple[list[Step], frozenset[str]]:
         """Keep the state directory visible, if the caller's would cover it."""
@@ -259,15 +275,31 @@ def _data_folders(scope: Scope, remote: RemoteMounts) -> list[str]:
 def _staying(
     scope: Scope, data: Sequence[str], callers: Sequence[str]
 ) -> dict[str, str]:
-    """Return some named paths that are the node's, each with its data folder."""
-    pairs = (
+    """Return some paths that are spelled out, and are the node's; see MountPlan."""
+    in_data = (
         (path, folder)
         for folder in data
-        if folder not in places.NODES_FOLDERS  # The add has warned of those.
-        for path in (*scope.written, *scope.named)
-        if is_within(path, folder) and not is_within_any(path, callers)
+        if folder not in places.NODES_FOLDERS
+        for path in (*scope.written, *scope.named, *scope.spelled)
+        if is_within(path, folder)
     )
+    in_scratch = ((path, path) for path in scope.scratch_in_code())
+    pairs = (p for p in chain(in_data, in_scratch) if not is_within_any(p[0], callers))
     return dict(islice(pairs, WATCHED_MAX))
+
+
+def _covers(
+    scope: Scope, others: Sequence[str], sources: Mapping[str, str]
+) -> list[str]:
+    """Return the caller's files in /tmp that hide another file of the node's."""
+    tops = set(others)
+    return [
+        path
+        for path, place in scope.spelled.items()
+        if place and is_within_any(path, places.SCRATCH)
+        if tops.isdisjoint(descent(path)) and os.path.isfile(path)
+        if place != place_of(path, sources)
+    ]
 
 
 def _grafts(
@@ -276,15 +308,19 @@ def _grafts(
     """Return the caller's directories and files that go into the node's folders."""
     found: dict[str, bool] = {}  # whether each is a directory
     programs, directories = {scope.home, *scope.prefixes}, set(scope.named_folders)
-    for path in (scope.directory, *programs, *directories, *scope.named):
+    directories.update(path for path, place in scope.spelled.items() if place == "/")
+    files = {*scope.named, *(path for path, place in scope.spelled.items() if place)}
+    for path in (scope.directory, *programs, *directories, *sorted(files)):
         above = [folder for folder in folders if is_within(path, folder)]
-        is_excluded = is_within_any(path, (*NOT_FOR_FILES, *direct, scope.directory))
+        is_excluded = is_within_any(path, (*direct, scope.directory)) or (
+            places.is_nodes(path) and not is_within_any(path, places.SCRATCH)
+        )
         if not above or (is_excluded and path != scope.directory):
             continue
         below = (each for each in descent(path) if len(each) > max(map(len, above)))
         first = next((e for e in below if e in programs or not _has(e)), "")
         if first:
-            is_file = first == path and path in scope.named and path not in directories
+            is_file = first == path and path in files and path not in directories
             found[first] = not is_file
     outer = [p for p in sorted(found) if found.keys().isdisjoint(list(descent(p))[:-1])]
     return [p for p in outer if found[p]], [p for p in outer if not found[p]]

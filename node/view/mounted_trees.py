@@ -18,12 +18,11 @@ from __future__ import annotations
 import errno
 import os
 import signal
-import stat
 from contextlib import suppress
 from time import monotonic
 from typing import Callable
 
-from node.view import entering, fuse, places
+from node.view import entering, fuse, places, privileged
 from node.view.entries import (
     CHANGED,
     FOLDER,
@@ -224,9 +223,9 @@ class MountedTrees:
             return fuse.status(row, self._owner_of(inode))
         if request.opcode == Opcode.READLINK:
             return os.fsencode(row.target)
-        is_set_id = row.mode & stat.S_ISUID or row.mode & 0o2010 == 0o2010
+        is_set_id = privileged.is_set_id(row.mode)
         if request.opcode == Opcode.OPEN:
-            return self._open(request.node, inode, bool(is_set_id))
+            return self._open(request.node, inode, is_set_id)
         if request.opcode == Opcode.READ:
             if is_set_id and tree.refuses_set_id and not row.is_mine:
                 raise Denied(SET_ID, path)

@@ -32,7 +32,7 @@ class OutsideWrites:
             if is_within(path, folder):  # A view has only what the job refers to there.
                 first = next((p for p in descent(path) if len(p) > len(folder)), path)
                 own = scope.directory, scope.home, *scope.prefixes
-                known = *own, *scope.named, *scope.written
+                known = *own, *scope.named, *scope.written, *scope.spelled
                 if not any(is_within(each, first) for each in known):
                     return False
         return not self.is_dropped(path)

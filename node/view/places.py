@@ -8,6 +8,7 @@ from typing import Iterable, Iterator
 # Always the node's, as far as it has them.
 NODES_FOLDERS = ("/dev", "/proc", "/sys", "/run", "/tmp", "/var/tmp")
 NODES_FILES = ("/etc/resolv.conf", "/etc/hosts")
+SCRATCH, REMOVABLE = ("/tmp", "/var/tmp"), "/run/media"  # within those
 HOLDERS_OF_DATA = ("/mnt", "/media", "/srv")  # each folder in these is a data folder
 HOMES = ("/home", "/root", "/Users")
 
@@ -17,6 +18,11 @@ _SYSTEM = re.compile(
 _CACHE_IN_HOME = re.compile(r"/\.(?:cache|texlive\d*)(?=/|\Z)")
 # Python's tools write these at a project's top, which may be above the directory.
 _CACHE = re.compile(r"(?:^/var/cache|/\.(?:pytest|mypy|ruff)_cache)(?=/|\Z)")
+
+_INSTALLED = re.compile(
+    r"/usr/local/|(?:/usr|/opt/[^/]+|~/\.[^/]+)"
+    r"/(?:s?bin|lib(?:64|exec)?|include|share/man)/"
+)
 
 # Programs look into these folders of ~/.cache unasked, and do without them.
 _DISPENSABLE = re.compile(
@@ -33,6 +39,11 @@ def is_within(path: str, top: str) -> bool:
 def is_within_any(path: str, tops: Iterable[str]) -> bool:
     """Return whether a path is within one of several."""
     return any(is_within(path, top) for top in tops)
+
+
+def is_nodes(path: str) -> bool:
+    """Return whether a path is in a folder of which each machine has its own."""
+    return is_within_any(path, NODES_FOLDERS) and not is_within(path, REMOVABLE)
 
 
 def child_of(directory: str, name: str) -> str:
@@ -55,6 +66,12 @@ def is_system(path: str) -> bool:
 def is_hidden_in(path: str, home: str) -> bool:
     """Return whether a path is within a hidden name directly in a home directory."""
     return path.startswith(home.rstrip("/") + "/.")
+
+
+def is_installation(path: str, home: str) -> bool:
+    """Return whether a path is where `make install` and the like put their files."""
+    rest = "~" + path[len(home.rstrip("/")) :] if is_hidden_in(path, home) else path
+    return _INSTALLED.match(rest) is not None
 
 
 def cache_around(path: str, home: str) -> str:

@@ -19,6 +19,7 @@ from node.contents.manifest import Entry, InodeFate, Kind, stat_version
 from node.contents.repositories import is_store
 from node.view.directory_index import DirectoryIndex, Scope
 from node.view.outside_writes import OutsideWrites
+from node.view.places import is_installation
 from node.workspace.changes import KINDS, Placed
 from node.workspace.turns import in_turn
 
@@ -27,35 +28,20 @@ ORIGIN = "user.overlay.origin"  # on a file that was copied from the lower layer
 NO_INODE = -1
 
 
-def complete_folders(
-    paths: Mapping[str, object], index: DirectoryIndex, more: Container[str] = ()
-) -> set[str]:
-    """Return the directories among some paths whose entries are there, or in `more`."""
-    complete: set[str] = set()
-    for path in sorted(index.folders.keys() & paths.keys(), reverse=True):
-        children = (
-            (f"{path}/{name}", row) for name, row in index.folders[path].items()
-        )
-        if all(
-            p in complete
-            if row.is_directory and p in paths
-            else p in paths or p in more
-            for p, row in children
-        ):
-            complete.add(path)
-    return complete
-
-
 def seal_complete(
     top: str, placed: Mapping[str, Placed], index: DirectoryIndex
 ) -> None:
-    """Detach the directories that are in the workspace whole from the caller's.
+    """Detach the directories that are in a layer whole from the caller's.
 
-    An overlay can rename only such directories.
+    The server is then never asked about them.
     """
-    for path in complete_folders(placed, index):
-        with suppress(OSError):  # It is read-only, or no directory.
-            os.setxattr(f"{top}/{path}", OPAQUE, b"y", follow_symlinks=False)
+    complete: set[str] = set()
+    for path in sorted(index.folders.keys() & placed.keys(), reverse=True):
+        children = ((f"{path}/{n}", row) for n, row in index.folders[path].items())
+        if all(p in (complete if row.is_directory else placed) for p, row in children):
+            complete.add(path)
+            with suppress(OSError):  # It is read-only, or no directory.
+                os.setxattr(f"{top}/{path}", OPAQUE, b"y", follow_symlinks=False)
 
 
 def _is_whiteout(status: os.stat_result) -> bool:
@@ -207,7 +193,7 @@ class OutsideLayer:
         self, upper: str, lower: str, scope: Scope, inherited: Container[str]
     ) -> None:
         self.dropped: list[str] = []  # writes that the user must hear about
-        self.changed = ""  # a path that was there, and that the run changed or removed
+        self.changed = ""  # a path that it changed, removed or installed
         self._upper, self._lower = upper, lower
         self._rules, self._inherited = OutsideWrites(scope), inherited
         self.has_new_files = self._visit("", has_lower=True)
@@ -251,7 +237,10 @@ class OutsideLayer:
         return len({digest_of_all(pieces_of(copy)) for copy in copies}) == 1
 
     def _on_change(self, path: str) -> None:
-        if not self._rules.is_dropped(path):
-            self.changed = self.changed or path
-        elif not self._rules.scope.is_cache(path):
+        scope, is_dropped = self._rules.scope, self._rules.is_dropped(path)
+        if is_dropped and scope.is_cache(path):
+            return
+        if is_dropped and not is_installation(path, scope.home):
             self.dropped.append(path)
+        else:
+            self.changed = self.changed or path

@@ -36,7 +36,7 @@ from typing import Callable, Mapping
 
 from node.contents.filesystem import remove_tree
 from node.version import VERSION
-from node.view import abilities, entering, entries, places
+from node.view import abilities, entering, entries, places, privileged
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import DirectoryIndex, Scope, read_index
 from node.view.entries import CHANGED, CHUNK_BYTES, Denied
@@ -55,6 +55,7 @@ PR_SET_PDEATHSIG = 1
 LOOK_S = 0.02
 RECEIVE_BYTES = 1 << 18
 IDLE_JOBS_MAX = 4  # whose mirrors are kept
+SYSTEM_PATH = "/usr/bin", "/usr/sbin", "/bin", "/sbin"
 CHECKED_MAX = 5000  # paths; a new mirror is quicker than a check of more
 
 _index_at = lru_cache(maxsize=1)(read_index)  # The calls of a loop have the same one.
@@ -74,6 +75,7 @@ class ViewJob:
     def __init__(self, index: DirectoryIndex, plan: MountPlan, supply: Supply) -> None:
         self.index, self.plan, self.supply = index, plan, supply
         self.mirrors: list[Mirror] = []
+        self.stand_ins: Mirror | None = None  # see privileged.py
         self.directory = ""  # where it is mounted
         self.machine: MachineTree | None = None
         self.coverage = Coverage(index.scope)
@@ -83,11 +85,17 @@ class ViewJob:
         self.is_stale = False  # A file has changed, so a next run starts anew.
         self.waiting: list[Callable[[], None]] | None = []  # None once it is ready
 
+    @property
+    def trees(self) -> list[Mirror]:
+        """All that is mounted for it."""
+        return [*self.mirrors, *filter(None, [self.stand_ins])]
+
     def lend(self, stored: Mapping[str, object]) -> None:
-        """Read some paths of the directory from these files."""
-        for path, file in stored.items():
+        """Read some paths of the directory from these files, each at an offset."""
+        for path, place in stored.items():
             full = places.child_of(self.index.scope.directory, path)
-            self.mirrors[0].lent[full] = string(file)
+            file, offset = sequence(place)
+            self.mirrors[0].lent[full] = string(file), entries.whole(offset)
 
     def expect(self, usage: str, folders: set[str]) -> None:
         """Ask for the listings that its programs will probably need."""
@@ -235,7 +243,7 @@ class ViewServer:
             return False
         self._denials.write(b".")
         for key, job in self._jobs.items():
-            if mirror in job.mirrors:
+            if mirror in job.trees:
                 job.is_stale |= denial.why == CHANGED
                 event = {"denied": denial.why, "path": denial.path, "job": key}
                 self._send({**event, "pids": _ancestry(thread)})
@@ -246,7 +254,7 @@ class ViewServer:
     def _begin(self, key: str, head: Head) -> None:
         job = self._jobs.pop(key, None)
         if job is not None and job.is_stale and not job.runs:
-            self._drop(*job.mirrors)
+            self._drop(*job.trees)
             job = None
         job = self._jobs[key] = job or self._new_job(key, head)
         job.runs += 1
@@ -259,7 +267,7 @@ class ViewServer:
             job.waiting.append(partial(self._answer_begin, job, head["id"]))
         idle = [name for name, each in self._jobs.items() if not each.runs]
         for name in idle[:-IDLE_JOBS_MAX]:
-            self._drop(*self._jobs.pop(name).mirrors)
+            self._drop(*self._jobs.pop(name).trees)
 
     def _answer_begin(self, job: ViewJob, number: object) -> None:
         machine = job.machine.path if job.machine else ""
@@ -321,7 +329,11 @@ class ViewServer:
         planner, top = self.planner, scope.directory
         if is_local and not os.path.isdir(top):  # A mount point would pass for it.
             raise OSError("the directory has been moved or removed")
-        plan = planner.full_view(scope) if is_full else planner.directory_view(scope)
+        plan = (
+            planner.full_view(scope)
+            if is_full
+            else planner.directory_view(scope, is_local)
+        )
         job = ViewJob(index, plan, Supply(partial(self._ask, key), scope, is_local))
         folders = {f"{top}/{p}".rstrip("/"): each for p, each in index.folders.items()}
         mirror = Mirror(job.supply, self._cache, plan.points, folders)
@@ -335,6 +347,8 @@ class ViewServer:
         has_programs = any(each.startswith(top + "/") for each in scope.prefixes)
         trees = self._programs if is_full and has_programs else self._data
         job.directory = trees.show(ShownTree(mirror, top, follows, False))
+        if flag(head["may_gain_rights"]) and os.geteuid() and not is_full:
+            self._add_stand_ins(job)
         earlier = self._earlier_like(job) if is_full else None
         if earlier is None or earlier.machine is None:
             self._equip(job, None, is_full)
@@ -351,6 +365,18 @@ class ViewServer:
 
         job.supply.ask(request, on_checked)
         return job
+
+    def _add_stand_ins(self, job: ViewJob) -> None:
+        """Let a directory view notice the machine's set-id programs."""
+        prefixes = job.index.scope.prefixes if job.supply.is_local else ()
+        folders = [each + end for each in prefixes for end in ("", "/bin", "/sbin")]
+        programs = privileged.programs_in([*os.get_exec_path(), *SYSTEM_PATH, *folders])
+        job.stand_ins = Mirror(
+            job.supply, self._cache, (), privileged.as_tree(programs)
+        )
+        top = self._data.show(ShownTree(job.stand_ins, "/", lambda path: False, True))
+        steps = [["bind if there", top + path, path] for path in programs]
+        job.plan = job.plan._replace(steps=[*steps, *job.plan.steps])
 
     def _earlier_like(self, job: ViewJob) -> ViewJob | None:
         for each in reversed(list(self._jobs.values())):

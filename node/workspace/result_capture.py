@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import errno
 import os
+import stat
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Iterator, Sequence
 
@@ -40,6 +42,7 @@ from records.needs import File
 
 EVERYTHING = ["*"]  # the patterns of a task that has no --results
 ENTRY_BYTES = 200  # roughly, in a manifest's index
+HOLES_BYTES_MIN = 1 << 20  # that are worth a note
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
@@ -71,7 +74,7 @@ class ResultCapture:
     ) -> CapturedResult:
         """Store the changes that match the patterns of --results."""
         entries = _chosen(changes.entries, patterns)
-        notes = [*notes, *_omissions(changes, patterns)]
+        notes = [*notes, *_omissions(changes, patterns), *self._losses(entries)]
         if not (entries or notes or changes.problems):
             return CapturedResult()
         entries += _directories_above(entries, changes)
@@ -114,6 +117,16 @@ class ResultCapture:
 
     def _full(self, path: str) -> str:
         return self.root + path if path.startswith("/") else f"{self._top}/{path}"
+
+    def _losses(self, entries: Sequence[Entry]) -> list[str]:
+        """Return notes on the properties of results that a manifest does not have."""
+        paths: dict[str, list[str]] = {}
+        for path, kind, *_ in entries:
+            if kind in (Kind.FILE, Kind.DIRECTORY) and not root_of(path):
+                with suppress(OSError):
+                    for loss in _losses_of(self._full(path)):
+                        paths.setdefault(loss, []).append(path)
+        return [loss.format(listed(each)) for loss, each in paths.items()]
 
     def _read(self, entry: Entry) -> Iterator[bytes]:
         for piece in pieces_of(self._full(entry.path)) if entry.size else ():
@@ -172,6 +185,22 @@ class ResultCapture:
             if os.path.realpath(self._contents.path(digest)) != os.path.realpath(kept):
                 discard(kept)  # The store had these bytes already, or has failed.
         return digest
+
+
+def _losses_of(path: str) -> Iterator[str]:
+    status = os.lstat(path)
+    bits = status.st_mode & 0o7000
+    if stat.S_ISDIR(status.st_mode):
+        if bits:  # At home it inherits the same.
+            bits &= ~(os.stat(os.path.dirname(path)).st_mode & stat.S_ISGID)
+    elif status.st_nlink > 1:
+        yield "{} came back as separate copies, not as hard links"
+    if bits:
+        yield "the set-id or sticky bit of {} did not come back"
+    if status.st_size - 512 * status.st_blocks >= HOLES_BYTES_MIN:
+        with open(path, "rb", 0) as file:  # A disk may also compress.
+            if os.lseek(file.fileno(), 0, os.SEEK_HOLE) < status.st_size:
+                yield "the holes of {} came back as zeros, which take space"
 
 
 def _directories_above(entries: Sequence[Entry], changes: Changes) -> list[Entry]:

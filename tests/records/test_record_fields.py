@@ -19,7 +19,8 @@ FIELDS = {
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
     "race most units start",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
-    "pool plain missed trace pkg above home paths unlisted mount usage tools sudo cpu",
+    "pool plain missed trace pkg above home paths unlisted mount usage tools sudo cpu "
+    "server",
     "Detail": "node at why original inherits leads behind exit cause end took out "
     "err left large "
     "borrowed cpu peak oom way caller trace safety traced generation waited cold "

@@ -83,6 +83,7 @@ class Setup(NamedTuple):
     has_views: bool = True
     is_caller: bool = False
     share: float = 0  # of one core. With such a quota, the machine has one slot.
+    mounts: str = ":"  # commands that root runs in each of its mount namespaces
 
 
 CALLER = Setup(HOST, is_caller=True)
@@ -124,7 +125,7 @@ class UserMachine(netlab.Machine):
         self.env["PATH"] += ":/usr/sbin:/usr/bin:/sbin:/bin"  # for the prefix only
         self.prefix += ["unshare", "--mount", "sh", "-c", ENTER, "sh"]
         self.prefix += [root, str(self.top), str(scratch / "dev")]
-        self.prefix += [quotas.MOUNT if setup.share else ":"]
+        self.prefix += [f"{quotas.MOUNT if setup.share else ':'}; {setup.mounts}"]
         if setup.share:
             self.quota = quotas.Quota(self.space, setup.share)
             self.prefix[:0], self.env["LEORONIC_CORES"] = self.quota.prefix, "1"

@@ -19,7 +19,7 @@ from typing import Callable, Iterator, Mapping, Sequence
 from node.contents.content_store import ContentStore
 from node.contents.shelf import PACK, Shelf
 from node.software import profile
-from node.view import entries, places
+from node.view import entries, indexing, places
 from node.view.directory_index import Scope
 from node.view.entries import Denied, FileRow
 from node.view.file_source import FileSource
@@ -245,7 +245,7 @@ def _parts(path: str, row: FileRow, mask: int) -> Iterator[tuple[int, int, bytes
             size = part.bit_length() * PAGE_BYTES
             yield number, part, os.pread(fd, size, number * entries.CHUNK_BYTES)
         status = os.fstat(fd)  # It must be the file that was judged, and unchanged.
-        if not entries.is_version(status, row) or status.st_dev != row.device:
+        if not indexing.is_version(status, row) or status.st_dev != row.device:
             raise Denied(entries.CHANGED, path)
     finally:
         os.close(fd)

@@ -1,0 +1,67 @@
+"""What a run has met that no view can do, and what follows from that. May block."""
+
+from __future__ import annotations
+
+import os
+import re
+
+from node.contents.filesystem import status_of
+from node.running.interfaces import Finished
+from node.view.directory_index import Scope
+from node.view.places import is_nodes
+from records.ended import Lack, Void
+from records.ways import Way
+
+SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
+# These count only after a failure.
+ERRORS = {
+    "a cross-device error": re.compile(r"(?i)cross-device link|EXDEV"),
+    "a change of owner": re.compile(r"(?i)(?:owner|chown).*Invalid argument"),
+    # An overlay gives a directory a new one when memory is short, and tar notices.
+    "a changed inode number": re.compile("Directory renamed before its status"),
+}
+INTERRUPTED = (
+    "a signal interrupted a rename. Unless the program tried again, a file has kept "
+    "its old name"
+)
+TICK_S = 0.01  # The times of files may lag behind the clock by this much.
+
+
+def sign_in(run: Finished) -> str:
+    """Return the limit of a view that a run may have met, or ''."""
+    if SET_ID_ERROR.search(run.errors) and os.geteuid():
+        return "a set-id program"
+    if run.has_succeeded:
+        return ""
+    found = (sign for sign, error in ERRORS.items() if error.search(run.errors))
+    return next(found, "an interrupted rename" if run.may_lack_a_rename else "")
+
+
+def void_by_limit(run: Finished, way: Way) -> Void | None:
+    """Return what a run has lacked by a limit. In a full view, a sign is not enough."""
+    if run.unrenamed:
+        kind = Lack.HOME if way is Way.FULL else Lack.NO_VIEW
+        return Void(kind, f"it renames {run.unrenamed}, which a view cannot do")
+    sign = "" if way is Way.FULL else sign_in(run)
+    return Void(Lack.NO_VIEW, f"it met {sign} in a view") if sign else None
+
+
+def as_last_resort(void: Void, run: Finished, scope: Scope) -> Void:
+    """Make a limit on the caller's machine final, if no plain workspace may follow."""
+    written = _written(scope, int((run.at - TICK_S) * 1e9))
+    submitter = run.record.needs.submitter
+    if written:  # That was real, and another run would do it again.
+        after = f"after it had written to {scope.shown_path(written)}"
+        return Void(Lack.VERSION, f"{void.what}, {after}")
+    if submitter is not None and submitter.needs_view:
+        return Void(Lack.VERSION, void.what)
+    return void
+
+
+def _written(scope: Scope, since_ns: int) -> str:
+    """Return a path outside that is spelled out and has changed, or ''."""
+    for path in (*scope.written, *scope.named, *scope.spelled):
+        now = None if is_nodes(path) else status_of(path)
+        if now is not None and now.st_ctime_ns >= since_ns:
+            return path
+    return next((p for p in scope.named if not (is_nodes(p) or status_of(p))), "")

@@ -1,0 +1,207 @@
+"""What a task finds besides files: rights, inodes, times, limits, servers and locks."""
+
+import os
+import shutil
+import socket
+import struct
+
+import pytest
+
+from records.ways import Way
+from tests.support import requires
+from tests.support.as_local import PREPARE
+from tests.support.every_way import in_ways
+from tests.support.netlab import run
+
+pytestmark = pytest.mark.slow
+with_callers_programs = in_ways(Way.FULL, Way.LOCAL)
+# The job leaves the worker, and only then may the caller's machine take it.
+THEN_AT_HOME = """id=$(leoronic_add {})
+until leoronic_why $id | grep -q 'was void'; do sleep 0.1; done
+leoronic_undrain >&2; leoronic_wait $id && leoronic_get_output $id
+code=$?; leoronic_drain >&2; exit $code"""
+
+
+def moved(caller, words, **more):
+    """Run a task that cannot stay on the worker."""
+    script = THEN_AT_HOME if caller.way is Way.FULL else "leoronic_run {}"
+    return caller.sh(script.format(words), **more)
+
+
+# --- rights ---------------------------------------------------------------------------
+
+
+@pytest.fixture
+def tools(caller):
+    """A folder for the PATH whose files stay root's."""
+    folder = caller.home / f"tools of {caller.top.name}"
+    folder.mkdir()
+    return folder
+
+
+@with_callers_programs
+@pytest.mark.parametrize("right", ["set-gid", "capability"])
+def test_a_script_gets_the_rights_of_a_program(caller, tools, right):
+    caller.expect_ways(Way.PLAIN)
+    program, secret = shutil.copy("/bin/cat", str(tools / "peek")), tools / "secret"
+    secret.write_text("1\n")
+    secret.chmod(0o640)
+    if right == "set-gid":
+        os.chmod(program, 0o2755)
+    else:  # to read any file
+        os.setxattr(
+            program, "security.capability", struct.pack("<5I", 0x2000001, 4, 0, 0, 0)
+        )
+    (caller.folder / "s.sh").write_text(
+        'peek "$(dirname "$(type -p peek)")/secret" | wc -l'
+    )
+    code, out, err = moved(caller, "bash s.sh", env={"PATH": f"{tools}:/usr/bin:/bin"})
+    assert (code, out) == (0, "1\n") and "the set-id program" in err, err
+
+
+@with_callers_programs
+def test_a_file_that_only_an_acl_opens_is_read(caller, tools):
+    requires.programs("setfacl")
+    (tools / "a").write_text("1\n")
+    (tools / "a").chmod(0o600)
+    run("setfacl", "-m", f"u:{caller.uid}:r", str(tools / "a"))
+    assert caller.check(f"leoronic_run cat '{tools}/a'") == "1\n"
+
+
+# --- inodes and times -----------------------------------------------------------------
+
+REPOSITORY = PREPARE + (
+    "mkdir data; seq 3 >data/a.csv; ln -s data/a.csv l; head -c 5M /dev/zero >big\n"
+    "echo 'git diff-index --name-only HEAD' >data/s.sh; chmod +x data/s.sh\n"
+    "repository; sleep 1; git status >/dev/null\n"
+)
+
+
+@with_callers_programs
+def test_git_finds_a_clean_tree_clean_and_a_changed_file_changed(caller):
+    requires.programs("git")
+    caller.check(REPOSITORY)
+    for line in "git diff-index --name-only HEAD", "data/s.sh", "git status --short":
+        assert caller.check(f"leoronic_run {line}") == ""
+    assert caller.check("cd data; leoronic_map ./s.sh -- {1..20}; ./s.sh") == ""
+    line = "echo 4 >>data/a.csv; data/s.sh"
+    assert caller.check(f"leoronic_run '{line}'; data/s.sh") == "data/a.csv\n" * 2
+
+
+def test_a_result_keeps_the_time_that_a_build_tool_has_noted(caller):
+    line = "sleep 0.1; echo >a; sleep 0.1; echo >b; stat -c %y a b"
+    assert caller.check(f"leoronic_run '{line}'") == caller.check("stat -c %y a b")
+
+
+def test_what_a_result_loses_is_reported(caller):
+    line = "mkdir d s; echo >d/a; cp -al d e; truncate -s 9M holes; chmod 2775 s"
+    code, _, err = caller.sh(f"leoronic_run '{line}'")
+    assert code == 0 and "d/a, e/a came back as separate copies" in err, err
+    assert "the holes of holes" in err and "sticky bit of s did not" in err
+    line = "mkdir s/t; echo >x; ln x y; rm x; head -c 2M /dev/zero >z"
+    assert "back" not in caller.sh(f"chmod g+s s; leoronic_run '{line}'")[2]
+
+
+@with_callers_programs
+def test_a_disk_that_ignores_case_and_forgets_inodes(caller):
+    disk = caller.exfat_folder()
+    (disk / "s.sh").write_text("cat $(echo txt.atad/bus./. | rev)")
+    (disk / ".Sub").mkdir()
+    (disk / ".Sub" / "Data.TXT").write_text("1\n")
+    worker = caller.worker.address
+    task = caller.check(
+        f"leoronic_drain {worker} >&2; leoronic_add sh s.sh", disk
+    ).strip()
+    before = (disk / ".Sub" / "Data.TXT").stat().st_ino
+    run("mount", "--internal-only", "-o", "remount", str(disk))  # This evicts them.
+    assert (disk / ".Sub" / "Data.TXT").stat().st_ino != before
+    script = f"leoronic_undrain {worker} >&2; leoronic_wait {task}"
+    assert caller.check(f"{script}; leoronic_get_output {task}", disk) == "1\n"
+
+
+# --- the shell ------------------------------------------------------------------------
+
+
+def test_a_task_has_the_callers_limits_and_number_of_threads(caller):
+    show = "leoronic_run 'echo $(ulimit -Ss; ulimit -Sn) $OMP_NUM_THREADS'"
+    usual = caller.check(show).split()
+    files = caller.check("ulimit -Hn").strip()
+    script = (
+        f"{show}; ulimit -Ss 65536 -Sn hard; {show}; export OMP_NUM_THREADS=3; {show}"
+    )
+    assert caller.check(script).splitlines()[1:] == [
+        f"65536 {files} {n}" for n in (1, 3)
+    ]
+    assert caller.check(show).split() == usual and usual[0] != "65536"
+
+
+@in_ways(Way.FULL)
+@pytest.mark.parametrize("words", ["-f s.awk", '"$(cat s.awk)"'])
+def test_a_variable_that_awk_reads_is_sent_or_named(caller, words):
+    (caller.folder / "s.awk").write_text(
+        'BEGIN { print ENVIRON["SORT_KEY"] ENVIRON["API_KEY"] }'
+    )
+    code, out, err = caller.sh(f"export SORT_KEY=2 API_KEY=3; leoronic_run awk {words}")
+    assert (code, out) == (0, "2\n") and "Add: --env API_KEY" in err, err
+
+
+@in_ways(Way.FULL, Way.PLAIN)
+def test_only_the_callers_machine_can_use_its_server(caller):
+    caller.expect_ways(caller.way, Way.LOCAL)
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        address = "localhost:%d" % server.getsockname()[1]
+        assert caller.check(f"leoronic_map echo http://{address}/{{}} -- 1")  # closed
+        server.listen()
+        _, task, err = caller.sh(f"leoronic_add echo http://{address}/a")
+    assert f"only this machine runs the job, since it uses {address}" in err
+    assert f"it uses {address} of" in caller.check(f"leoronic_why {task}")
+    caller.check(f"leoronic_undrain; leoronic_wait {task}")
+
+
+@in_ways(Way.LOCAL)
+def test_a_lock_that_the_shell_holds_is_named(caller):
+    line = "leoronic_run flock -n lock true"
+    assert "is locked here" not in caller.sh(f"touch lock; {line}")[2]
+    assert "lock is locked here" in caller.sh(f"exec 9>lock; flock 9; {line}")[2]
+
+
+# --- outside the directory ------------------------------------------------------------
+
+
+@in_ways(Way.FULL)
+def test_an_installation_is_real_and_other_hidden_writes_do_not_move_a_job(caller):
+    caller.expect_ways(Way.FULL, Way.LOCAL)
+    (caller.folder / "s.sh").write_text('install -D s.sh "$HOME/.local/$1/tool"')
+    code, _, err = caller.sh("leoronic_run sh s.sh state")
+    assert code == 0 and "was dropped" in err, err
+    code, _, err = moved(caller, "sh s.sh bin")
+    assert code == 0 and (caller.home / ".local/bin/tool").exists(), err
+
+
+@in_ways(Way.FULL)
+@pytest.mark.parametrize(
+    "prepare, word",
+    [
+        ("echo 1 >~/.npmrc", "~/.npmrc"),
+        ("mkdir -p ~/.cache/'a b'/m; echo 1 >~/.cache/'a b'/m/w", "~/.cache/'a b'/m/w"),
+    ],
+)
+def test_the_remedy_for_a_private_file_works_as_printed(caller, prepare, word):
+    caller.expect_ways(Way.FULL, Way.LOCAL)
+    (caller.folder / "s.sh").write_text("cat " + word)
+    caller.check(prepare + "; chmod -f 700 ~/.cache || :")
+    code, out, err = moved(caller, "sh s.sh")
+    assert (code, out) == (0, "1\n"), err
+    remedy = err.partition("add: ")[2].splitlines()[0]
+    assert caller.check(f"leoronic_run {remedy} sh s.sh") == "1\n"
+
+
+def test_a_dry_run_describes_the_way(caller):
+    script = "echo 1 >a; leoronic_run --dry-run cat $PWD/a; leoronic_run cat a"
+    _, out, err = caller.sh(script.replace("$PWD", '"$PWD"'))
+    assert f" in {caller.way.shown}, with" in err and err.count("would run on") == 1
+    assert (str(caller.folder) in out) == (caller.way is not Way.PLAIN)
+    if caller.way.has_callers_programs:
+        _, out, err = caller.sh("touch ../x; leoronic_run --dry-run cat ../x")
+        assert "# fetches if used: ../x" in out and "left out" not in err

@@ -1,0 +1,112 @@
+"""A rename in a view does what it does on a local disk, or the run does not count."""
+
+import pytest
+
+from records.ways import Way
+from tests.support.as_local import tree
+from tests.support.every_way import VIEWS, in_ways
+
+pytestmark = pytest.mark.slow
+with_outside_paths = in_ways(Way.FULL, Way.LOCAL)
+
+# Hidden files are not sent, so these folders are in a view's lower layer.
+FILES = "mkdir -p .d/e/ro .full/x .none ../done; echo a >.d/a; echo b >.d/e/ro/b; "
+FILES += "ln -s a .d/l; chmod 750 .d; touch -d @5 .d/a .file\n"
+PERL = """perl -e '%s'"""
+
+
+def local_and_remote(caller, line):
+    """Return stdout and the files after a line, in a bash and as a task."""
+    outcomes = []
+    for how in "bash -c", "leoronic_run --mirror":
+        caller.check("rm -rf ../done; find -mindepth 1 -delete")
+        out = caller.check(f'{FILES}{how} "$LINE"', env={"LINE": line})
+        outcomes.append((out, tree(caller.top)))
+    return outcomes
+
+
+@in_ways(*VIEWS)
+@pytest.mark.parametrize(
+    "code",
+    [
+        'rename ".d", "new"; print -M "new/a" > 9, -e ".d"',
+        'open F, ">>.d/a"; rename ".d/", ".none/"; print F "z"',
+        'print rename(".d", $_), "$!\\n" for qw(.full .file .d/e/x absent/x)',
+    ],
+)
+def test_a_folder_that_was_not_sent_is_renamed(caller, code):
+    local, remote = local_and_remote(caller, PERL % code)
+    assert remote == local
+
+
+@with_outside_paths
+@pytest.mark.parametrize(
+    "line",
+    [
+        "echo r >t; " + PERL % 'rename "t", "../done/r"',
+        "mkdir -p t/u; echo r >t/u/r; ln -s u t/l; " + PERL % 'rename "t", "../done/t"',
+        "echo r >../done/t; " + PERL % 'rename "../done/t", "r"',
+        "echo r >t; " + PERL % 'rename $_, "../done"; print "$!\\n" for qw(t no t/)',
+        "echo r >t; mv t ../done; mv -n .file ../done/t; mv .none ../done",
+        'cd .full; echo r >t; python3 -c "import os; '
+        "os.rename('t', 'r', dst_dir_fd=os.open('../../done', 0))\"",
+    ],
+)
+def test_a_name_crosses_the_border_of_the_directory(caller, line):
+    local, remote = local_and_remote(caller, line)
+    assert remote == local
+
+
+@in_ways(Way.LOCAL)
+@pytest.mark.parametrize(
+    "code, result",
+    [
+        ('open F, ">$ENV{T}"; rename $ENV{T}, "r"; print F "late"', "r"),
+        (
+            'chdir ".none"; rename "$ENV{PWD}/.none", "$ENV{PWD}/n"; `echo -n late >r`',
+            "n/r",
+        ),
+    ],
+)
+def test_a_file_in_use_is_renamed_in_a_plain_workspace(caller, code, result):
+    caller.expect_ways(Way.PLAIN)
+    (caller.folder / "s.pl").write_text(code)
+    # That is on one disk with the workspace.
+    env = {"T": f"{caller.worker.directory}/t"}
+    code, _, err = caller.sh(FILES + "leoronic_run perl s.pl", env=env)
+    assert (code, (caller.folder / result).read_text()) == (0, "late"), err
+    assert "which a view cannot do" in err
+
+
+@in_ways(Way.LOCAL)
+def test_a_program_that_makes_up_for_a_refusal_has_met_no_limit(caller):
+    line = "exec 3>t; echo r >&3; mv t ../done/r; mv ../old ."
+    caller.check(f"{FILES}echo o >../old; sleep 0.1; leoronic_run '{line}'")
+    assert caller.check("cat ../done/r old; ls ..") == "r\no\ndone\nwork\n"
+
+
+@in_ways(Way.LOCAL)
+def test_a_refusal_fails_a_task_that_needs_its_view_and_loses_no_file(caller):
+    line = "mv ../first .; " + PERL % 'rename "../second", "second"'
+    script = 'echo 1 >../first; echo 2 >../second; sleep 0.1; leoronic_run "$LINE"'
+    code, _, err = caller.sh(script, env={"LINE": line})
+    assert code == 1 and "it renames ../second, which a view cannot do" in err
+    assert caller.check("cat first ../second") == "1\n2\n"
+
+
+@in_ways(Way.LOCAL)
+def test_a_refusal_concerns_one_of_many_short_tasks(caller):
+    line = 'rename "../old", "new" if {} == 40'
+    script = f"touch ../old; sleep 0.1; leoronic_map {PERL % line} -- {{1..80}}"
+    code, _, err = caller.sh(script)
+    assert code == 1 and "1 of 80 tasks failed" in err, err
+
+
+@in_ways(Way.LOCAL)
+def test_no_rename_is_lost_to_a_signal_in_silence(caller):
+    (caller.folder / "s.pl").write_text(
+        "use Time::HiRes 'ualarm'; $SIG{ALRM} = sub {}; open F, '>0'; ualarm 50, 50;"
+        "$n += rename $n + 0, $n + 1 for 1..2000; ualarm 0; print $n"
+    )
+    code, out, err = caller.sh("leoronic_run perl s.pl")
+    assert code == 0 and (out == "2000" or "a signal interrupted a rename" in err), err
