@@ -32,7 +32,7 @@ from node.running import heap, processes
 from node.running.disks import ANSWER_S, DiskWatch, Evictor, describe
 from node.running.environment import task_environ, which
 from node.running.execution import GRACE_S, LINGER_S, Execution
-from node.running.interfaces import Prepared, Workspaces
+from node.running.interfaces import UNBOUND, Prepared, Workspaces
 from node.running.output_capture import PIPE_BYTES, OutputCapture, OutputStore
 from node.running.resources import read_kernel_file
 from node.running.slots import Inherited, Slot
@@ -356,10 +356,10 @@ class Sandbox:
             await self.disks.refresh()
             await self.disks.make_room(record.needs.disk)
         task = await batch.way.prepare()
-        server = task.view.server if task.view else 0
+        binding = task.view.binding if task.view else UNBOUND
         is_watched = await self.sentry.needs_lookout(batch.watch, record.needs, task)
-        if not slots[0].suits(server, is_watched):
-            slots.append(self.supervisor.reserve(server, is_watched))
+        if not slots[0].suits(binding, is_watched):
+            slots.append(self.supervisor.reserve(binding, is_watched))
             self.supervisor.release(slots.pop(0))
         batch.watch.parent_pid = slots[0].pid
         task = await self.sentry.equip(batch.watch, record.needs, task)

@@ -28,6 +28,7 @@ MACHINES_SHOWN = 4
 _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' names
 # A record has only this text. A path in the task's directory is relative.
 _WITHHELD = re.compile(r"it reads (.*), which is private", re.DOTALL)
+_LIMIT = re.compile(r"it runs the set-id program [^,]*|.* (?:in a view|view cannot do)")
 _CHANGED = re.compile(r"it changes (.*), which is outside the directory", re.DOTALL)
 
 
@@ -147,6 +148,8 @@ def _advice_for_void(evidence: Evidence, submitter: Submitter) -> str:
         return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
     if evidence.void and not submitter.may_repeat:
         return "Drop --retries 0, so that it can run again with what it lacked"
+    if submitter.needs_view and _LIMIT.fullmatch(evidence.void):
+        return _advice_without_view(submitter)
     return ""
 
 

@@ -150,6 +150,12 @@ async def settle(
         foreign = await _foreign(call, needs, survey.absent, sources, theirs)
         submitter = submitter._replace(foreign=foreign)
     _report(call, needs, submitter, workers, answers)
+    if (
+        submitter.server
+        and not submitter.programs
+        and asks_for_nodes_programs(needs, submitter)
+    ):
+        call.err(f"on other machines, {submitter.server} is not your server")
     if needs.start is not None:
         await _advise_on_waiting(call, submitter, workers)
     return _with_needs_of_view(needs, submitter, workers)

@@ -31,6 +31,16 @@ class Undoing(NamedTuple):
     denials: str  # a file that grows whenever the server denies something
 
 
+class Binding(NamedTuple):
+    """What a slot can never undo once it has entered a view."""
+
+    server: int = 0  # the pid of the one whose user namespace it has joined
+    filters_renames: bool = False
+
+
+UNBOUND = Binding()
+
+
 class ViewEntry(NamedTuple):
     """How a task's bash gets into its view; see node/view/entering.py."""
 
@@ -38,9 +48,14 @@ class ViewEntry(NamedTuple):
     server: int  # its pid
     scratch: str  # the directory in which the steps begin
     steps: list[list[str]]
-    overlays: list[str]  # where those are in the end
+    overlays: list[str]  # where those are in the end; none if renames are left alone
     way: Way
     undoing: Undoing | None = None  # if further tasks follow
+
+    @property
+    def binding(self) -> Binding:
+        """What a slot has become after it."""
+        return Binding(self.server, bool(self.overlays))
 
 
 class Witness(Protocol):

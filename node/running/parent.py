@@ -390,7 +390,7 @@ class Parent:
                 guests: dict[str, Callable[[int], ViewGuest]] = {}
                 exec(entering, guests)
                 self._guest = guests["Guest"](server)
-            if self._renamer is None:
+            if overlays and self._renamer is None:
                 renamers: dict[str, Callable[[], ViewRenamer]] = {}
                 exec(renaming, renamers)
                 self._renamer = renamers["Renamer"]()

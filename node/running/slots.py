@@ -14,7 +14,7 @@ from typing import Callable, Container, Mapping, Sequence
 from node.futures import LoopFuture
 from node.loop import NO_NEWS, Loop
 from node.running import processes
-from node.running.interfaces import Prepared
+from node.running.interfaces import UNBOUND, Binding, Prepared
 from node.running.lookout import Lookout
 from records.compat import NamedTuple
 
@@ -63,7 +63,7 @@ class Slot:
         self.mark = mark
         self.ready: LoopFuture[None] = LoopFuture()
         self.is_reaper = False  # it reports when a task's last process is gone
-        self.server = 0  # the pid of the view's server that it is bound to, if any
+        self.binding = UNBOUND
         self.lookout: Lookout | None = None  # It stays for the life of the process.
         self.is_open = True
         self.is_killed = False  # It may die at any moment, so it gets no more tasks.
@@ -88,9 +88,11 @@ class Slot:
         self._socket.setblocking(False)
         loop.watch(self._socket.fileno(), self.receive)
 
-    def suits(self, server: int, is_watched: bool) -> bool:
-        """Return whether it can start a task in this server's view; 0: in none."""
-        return self.server in (0, server) and (is_watched or self.lookout is None)
+    def suits(self, binding: Binding, is_watched: bool) -> bool:
+        """Return whether it can start a task in such a view, or in none."""
+        return self.binding in (UNBOUND, binding) and (
+            is_watched or self.lookout is None
+        )
 
     def launch(
         self,
@@ -111,7 +113,7 @@ class Slot:
         fields = tasks, task.directory, task.stdin, _encoded(task.variables), task.umask
         view = batch = None
         if task.view is not None:
-            view, self.server = task.view[:5], task.view.server
+            view, self.binding = task.view[:5], task.view.binding
             if task.followers:
                 batch = is_merged, *(task.view.undoing or ())
         self.quick_ends = []

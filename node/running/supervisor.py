@@ -18,7 +18,7 @@ from node.futures import spawn
 from node.loop import Loop, clock
 from node.running import processes
 from node.running.execution import Execution
-from node.running.interfaces import Witness
+from node.running.interfaces import Binding, Witness
 from node.running.lookout import Lookout
 from node.running.memory_guard import MemoryGuard
 from node.running.processes import Process, ProcessTable
@@ -91,14 +91,14 @@ class Supervisor:
 
     # --- slots ------------------------------------------------------------------------
 
-    def reserve(self, server: int | None = None, is_watched: bool = False) -> Slot:
+    def reserve(self, binding: Binding | None = None, is_watched: bool = False) -> Slot:
         """Return an unused slot, which may not be ready yet. May raise OSError.
 
-        If `server` is given, the slot `suits` it.
+        If `binding` is given, the slot `suits` it.
         """
         for slot in reversed(list(self._idle)):
             if slot.is_open and not slot.is_killed:
-                if server is None or slot.suits(server, is_watched):
+                if binding is None or slot.suits(binding, is_watched):
                     del self._idle[slot]
                     return slot
         taken = {slot.mark for slot in (*self._slots.values(), *self._executions)}

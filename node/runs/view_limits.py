@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 
+from node.contents.delivery_notes import abridged
 from node.contents.filesystem import status_of
 from node.running.interfaces import Finished
 from node.view.directory_index import Scope
@@ -41,7 +42,9 @@ def void_by_limit(run: Finished, way: Way) -> Void | None:
     """Return what a run has lacked by a limit. In a full view, a sign is not enough."""
     if run.unrenamed:
         kind = Lack.HOME if way is Way.FULL else Lack.NO_VIEW
-        return Void(kind, f"it renames {run.unrenamed}, which a view cannot do")
+        return Void(
+            kind, f"it renames {abridged(run.unrenamed)}, which a view cannot do"
+        )
     sign = "" if way is Way.FULL else sign_in(run)
     return Void(Lack.NO_VIEW, f"it met {sign} in a view") if sign else None
 

@@ -185,6 +185,8 @@ class ViewWay:
         outside, denials = "outside" * bool(machine), through + string(plan["denials"])
         undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
         overlays = [".", "/"] if machine else ["."]
+        if self._directory.is_of_pool:  # The filter would hide renames from its tracer.
+            overlays = []
         return ViewEntry(
             SOURCES, visit.server.pid, slot.folder, steps, overlays, self._way, undoing
         )

@@ -219,7 +219,9 @@ def make_index(
         unignored=sorted(os.path.normpath(tree.full(p)) for p in claims.unignored),
         consent=claims.consent._replace(opened=opened),
         own=own,
-        spelled=_spelled(_expanded(claims.spelled, tree.top, home), present, tree.top),
+        spelled=_spelled(
+            _expanded(claims.spelled, tree.top, home), present, tree.top, sources
+        ),
         caseless=_caseless([tree.top, *sorted(set(map(os.path.dirname, present)))]),
         is_in_git=any(os.path.exists(f"{f}/.git") for f in places.descent(tree.top)),
     )
@@ -245,10 +247,12 @@ def make_index(
     )
 
 
-def _spelled(in_code: Iterable[str], named: Iterable[str], top: str) -> dict[str, str]:
+def _spelled(
+    in_code: Iterable[str], named: Iterable[str], top: str, sources: Mapping[str, str]
+) -> dict[str, str]:
     """Return Scope.spelled. In /tmp, empty files and folders are each node's own."""
     scratch = (path for path in named if places.is_within_any(path, places.SCRATCH))
-    spelled, sources = {}, mount_sources()
+    spelled = {}
     for path in (*islice(in_code, NAMED_MAX), *scratch):
         if not places.is_within(path, top):
             row, spelled[path] = row_at(path), ""
@@ -344,6 +348,10 @@ class _Walk:
     def run(self, only_top: bool) -> bool:
         """Return whether all folders were listed."""
         pending, room = deque([""]), self._claims.entries_max
+        if (
+            ".git" in self._claims.sent
+        ):  # Only what is listed can be lent; see lending.py.
+            room = max(room, len(self._claims.sent) + len(self._claims.withheld))
         while pending:
             path = pending.popleft()
             try:

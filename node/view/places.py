@@ -71,7 +71,7 @@ def is_hidden_in(path: str, home: str) -> bool:
 def is_installation(path: str, home: str) -> bool:
     """Return whether a path is where `make install` and the like put their files."""
     rest = "~" + path[len(home.rstrip("/")) :] if is_hidden_in(path, home) else path
-    return _INSTALLED.match(rest) is not None
+    return _INSTALLED.match(rest) is not None and "/__pycache__/" not in rest
 
 
 def cache_around(path: str, home: str) -> str:

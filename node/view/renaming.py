@@ -53,6 +53,7 @@ BY_KERNEL = -1  # in place of an error number
 AT_FDCWD, NO_REPLACE, O_PATH, CLONE_FS = -100, 1, 0o10000000, 0x200
 CAPABILITIES_3, CHROOT_AND_PTRACE = 0x20080522, 1 << 18 | 1 << 19
 PATH_BYTES = 4096
+REFUSED_MAX = 100  # sources that are still there; each takes a descriptor
 TICK_NS = 10**7  # The times of files may lag behind the clock by this much.
 PART_PREFIX = ".leoronic_part_"  # as in node/contents/filesystem.py
 
@@ -148,6 +149,13 @@ class Name:
         self.folder = f"/proc/self/fd/{self._fd}"
         self.path, self.device = f"{self.folder}/{name}", os.fstat(self._fd).st_dev
 
+    def has(self, inode: int) -> bool:
+        """Return whether it is still the name of a file."""
+        try:
+            return os.lstat(self.path).st_ino == inode
+        except OSError:
+            return False
+
     def close(self) -> None:
         """Let go of its folder."""
         os.close(self._fd)
@@ -229,15 +237,19 @@ class Renamer:
         """After a task: return the parent's replies about it."""
         with self._busy:
             lines = ["interrupted"] * self._was_interrupted
-            for name, inode in self._refused:
-                try:
-                    if os.lstat(name.path).st_ino == inode:
-                        lines.append("unrenamed " + " ".join(name.given.split()))
-                except OSError:  # The program has moved it.
-                    pass
+            self._forget_moved()
+            for name, _ in self._refused[:1]:
+                lines.append("unrenamed " + " ".join(name.given.split()))
+            for name, _ in self._refused:
                 name.close()
             self._refused, self._was_interrupted = [], False
-        return lines[:2]
+        return lines
+
+    def _forget_moved(self) -> None:
+        for name, inode in list(self._refused):
+            if not name.has(inode):
+                self._refused.remove((name, inode))
+                name.close()
 
     # --- the thread -------------------------------------------------------------------
 
@@ -270,7 +282,7 @@ class Renamer:
             if self._has_own_root and os.stat(f"/proc/{pid}").st_uid == os.geteuid():
                 self._resolve(pid, words, names)
                 error = self._rename(pid, number, names[0], names[1], flags)
-        except (OSError, OverflowError):  # The kernel will find that error too.
+        except Exception:  # This thread must go on. The kernel finds a bad path too.
             pass
         finally:
             for name in names:
@@ -326,7 +338,8 @@ class Renamer:
                 raise Refused
             return self._move(number, old, new, is_apart)
         except (OSError, RecursionError, Refused):
-            self._refused.append((old, status.st_ino))
+            self._forget_moved()
+            self._refused += [(old, status.st_ino)] * (len(self._refused) < REFUSED_MAX)
             return errno.EXDEV
 
     def _move(self, number: int, old: Name, new: Name, is_apart: bool) -> int:

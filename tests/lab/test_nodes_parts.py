@@ -107,7 +107,8 @@ def test_the_nodes_cache_of_names_is_hidden(lan, work):
 def test_devices_and_their_driver_are_the_nodes(lan, work):
     (work / "s.py").write_text(
         "import ctypes, os\n"
-        "print(ctypes.CDLL('libcuda.so.1').cuInit(), os.environ['CUDA_VISIBLE_DEVICES'])"
+        "devices = os.environ['CUDA_VISIBLE_DEVICES']\n"
+        "print(ctypes.CDLL('libcuda.so.1').cuInit(), devices)"
     )
     script = (
         "leoronic_run python3 s.py; CUDA_VISIBLE_DEVICES=0 leoronic_run python3 s.py"

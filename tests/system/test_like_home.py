@@ -119,6 +119,15 @@ def test_a_disk_that_ignores_case_and_forgets_inodes(caller):
     assert caller.check(f"{script}; leoronic_get_output {task}", disk) == "1\n"
 
 
+@with_callers_programs
+def test_a_script_that_changes_the_case_of_a_name_loses_no_file(caller):
+    disk = caller.exfat_folder()
+    (disk / "s.pl").write_text('rename $_, lc for glob ".*G"')
+    (disk / ".a.JPG").write_text("photo")
+    caller.check("leoronic_run --mirror perl s.pl", disk)
+    assert [path.read_text() for path in disk.glob(".*")] == ["photo"]
+
+
 # --- the shell ------------------------------------------------------------------------
 
 
