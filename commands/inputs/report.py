@@ -15,8 +15,8 @@ from records.ways import Way
 NAMES_SHOWN = 3
 _NEVER_SENT = (Reason.UNREADABLE, Reason.UNEXAMINED, Reason.SPECIAL)
 _WAYS = {
-    Way.LOCAL: "with your programs and files",
-    Way.FULL: "with your programs and files",
+    Way.LOCAL: "with all your programs and files",
+    Way.FULL: "which fetches your programs and files",
     Way.DIRECTORY: "with this directory and its own programs",
     Way.PLAIN: "with copies of files and its own programs",
 }
@@ -126,26 +126,18 @@ def ways_described(ways: Mapping[str, Way]) -> Iterator[str]:
             yield f"would run on {listed(names, NAMES_SHOWN)} in {way.shown}, {text}"
 
 
-def dry_run(
-    reply: ChosenInputs, seen: ChosenInputs, commands: Iterable[tuple[int, str]]
-) -> Iterator[str]:
-    """Yield the commands of some rows, with their files as comments.
-
-    A path outside that only `reply` omits, and not `seen`, is in the tasks' views.
-    """
-    shared, lacking = set(reply.shared.paths), set(omissions(seen))
-
-    def comments(paths: Iterable[str], left_out: Iterable[Omission]) -> Iterator[str]:
-        for path in paths:
-            yield f"# sends {printable(path)}\n"
-        for each in left_out:
-            if each in lacking or each.reason.can_be_sent:
-                yield f"# leaves out {printable(each.path)} ({each.reason.value})\n"
-            elif each.reason is not Reason.WRITTEN_OUTSIDE:
-                yield f"# fetches if used: {printable(each.path)}\n"
-
-    yield from comments(reply.shared.paths, reply.shared.omitted)
+def dry_run(reply: ChosenInputs, commands: Iterable[tuple[int, str]]) -> Iterator[str]:
+    """Yield the commands of some rows, with the files that go ahead as comments."""
+    shared = set(reply.shared.paths)
+    yield from _comments(reply.shared.paths, reply.shared.omitted)
     for row, command in commands:
         yield command + "\n"
         part = reply.parts[reply.indexes[row]]
-        yield from comments([p for p in part.paths if p not in shared], part.omitted)
+        yield from _comments([p for p in part.paths if p not in shared], part.omitted)
+
+
+def _comments(paths: Iterable[str], left_out: Iterable[Omission]) -> Iterator[str]:
+    for path in paths:
+        yield f"# sends {printable(path)}\n"
+    for path, reason, _ in left_out:
+        yield f"# leaves out {printable(path)} ({reason.value})\n"

@@ -248,10 +248,8 @@ async def build(
     except BaseException:
         builder.close()
         raise
-    reply = reading.reply
-    if tasks:
-        ways = machine_check.ways_of(call.core, tasks[0].needs)
-        reply = report.as_seen(reply, ways, keeps_withheld=request.is_dry_run)
+    ways = machine_check.ways_of(call.core, tasks[0].needs) if tasks else {}
+    reply = report.as_seen(reading.reply, ways, keeps_withheld=request.is_dry_run)
     verb = "would send" if request.is_dry_run else "sends"
     summary = report.summary(reply, given.file.size if given.file else 0, verb)
     rest = builder if builder.remaining else None

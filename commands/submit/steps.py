@@ -91,7 +91,7 @@ async def print_dry_run(call: Call, built: Built, rows: Iterable[int]) -> None:
     is_typed = bool(ways) and Way.PLAIN not in ways.values()
     tasks = ((row, built.tasks[row]) for row in rows)
     commands = ((r, (is_typed and t.needs.typed) or t.command) for r, t in tasks)
-    await call.print_all(report.dry_run(built.chosen, built.reply, commands))
+    await call.print_all(report.dry_run(built.chosen, commands))
 
 
 async def give_hint(

@@ -59,7 +59,7 @@ SETTINGS = {
 # What Leoronic itself sets, in the user's shell and for the commands that it runs.
 NOT_SETTINGS = (
     *("ID", "TASK_ID", "RUN", "ATTEMPT", "NODE", "STORAGE", "WORKSPACE", "BORROWED"),
-    *("POOL_CALL", "POOL_ENVIRONMENT", "JOB", "DONE", "FAILED", "VIEW_ROOT"),
+    *("POOL_CALL", "POOL_ENVIRONMENT", "JOB", "DONE", "FAILED", "VIEW_ROOT", "LIMITS"),
     *("POOL_WAY", "GPU", "OLDER_PROCESSOR"),
 )
 

@@ -31,14 +31,14 @@ class Undoing(NamedTuple):
     denials: str  # a file that grows whenever the server denies something
 
 
-class Binding(NamedTuple):
+class SlotBinding(NamedTuple):
     """What a slot can never undo once it has entered a view."""
 
     server: int = 0  # the pid of the one whose user namespace it has joined
     filters_renames: bool = False
 
 
-UNBOUND = Binding()
+UNBOUND = SlotBinding()
 
 
 class ViewEntry(NamedTuple):
@@ -53,9 +53,9 @@ class ViewEntry(NamedTuple):
     undoing: Undoing | None = None  # if further tasks follow
 
     @property
-    def binding(self) -> Binding:
+    def binding(self) -> SlotBinding:
         """What a slot has become after it."""
-        return Binding(self.server, bool(self.overlays))
+        return SlotBinding(self.server, bool(self.overlays))
 
 
 class Witness(Protocol):

@@ -14,7 +14,7 @@ from typing import Callable, Container, Mapping, Sequence
 from node.futures import LoopFuture
 from node.loop import NO_NEWS, Loop
 from node.running import processes
-from node.running.interfaces import UNBOUND, Binding, Prepared
+from node.running.interfaces import UNBOUND, Prepared, SlotBinding
 from node.running.lookout import Lookout
 from records.compat import NamedTuple
 
@@ -88,7 +88,7 @@ class Slot:
         self._socket.setblocking(False)
         loop.watch(self._socket.fileno(), self.receive)
 
-    def suits(self, binding: Binding, is_watched: bool) -> bool:
+    def suits(self, binding: SlotBinding, is_watched: bool) -> bool:
         """Return whether it can start a task in such a view, or in none."""
         return self.binding in (UNBOUND, binding) and (
             is_watched or self.lookout is None

@@ -18,7 +18,7 @@ from node.futures import spawn
 from node.loop import Loop, clock
 from node.running import processes
 from node.running.execution import Execution
-from node.running.interfaces import Binding, Witness
+from node.running.interfaces import SlotBinding, Witness
 from node.running.lookout import Lookout
 from node.running.memory_guard import MemoryGuard
 from node.running.processes import Process, ProcessTable
@@ -91,7 +91,9 @@ class Supervisor:
 
     # --- slots ------------------------------------------------------------------------
 
-    def reserve(self, binding: Binding | None = None, is_watched: bool = False) -> Slot:
+    def reserve(
+        self, binding: SlotBinding | None = None, is_watched: bool = False
+    ) -> Slot:
         """Return an unused slot, which may not be ready yet. May raise OSError.
 
         If `binding` is given, the slot `suits` it.

@@ -195,13 +195,6 @@ def make_index(
     folders = {*present, *map(os.path.dirname, written)}
     sources = mount_sources()
     own = _own_folders(tree.top, home, named, sources)
-    mounts = {
-        point: source
-        for point, source in sources.items()
-        if point != "/"
-        and (not places.is_system(point) or places.is_within_any(point, own))
-        if not places.is_nodes(point)
-    }
     prefixes = sorted(set(_prefixes(environ, home)))
     opened = [*claims.consent.opened, *filter(_is_all_private, prefixes)]
     withheld = dict(walk.withheld())
@@ -215,7 +208,7 @@ def make_index(
         named_folders=sorted(filter(os.path.isdir, folders)),
         written=written,
         prefixes=prefixes,
-        mounts=mounts,
+        mounts=_data_mounts(sources, own),
         unignored=sorted(os.path.normpath(tree.full(p)) for p in claims.unignored),
         consent=claims.consent._replace(opened=opened),
         own=own,
@@ -245,6 +238,15 @@ def make_index(
         names,
         EXAMINED_MAX + EXAMINED_PER_INPUT * len(claims.sent),
     )
+
+
+def _data_mounts(sources: Mapping[str, str], own: list[str]) -> dict[str, str]:
+    return {
+        point: source
+        for point, source in sources.items()
+        if point != "/" and not places.is_nodes(point)
+        if not places.is_system(point) or places.is_within_any(point, own)
+    }
 
 
 def _spelled(

@@ -168,7 +168,9 @@ class Mirror:
         if name not in folder and places.is_within_any(
             parent, self.supply.scope.caseless
         ):
-            name = next((n for n in folder if n.lower() == name.lower()), name)
+            # Not for a folder: `mv Trip trip` would move it into itself.
+            files = (n for n, row in folder.items() if not row.is_directory)
+            name = next((n for n in files if n.lower() == name.lower()), name)
         row = folder.get(name)
         if row is None or row not in entries.UNEXAMINED:
             return row

@@ -60,7 +60,7 @@ PART_PREFIX = ".leoronic_part_"  # as in node/contents/filesystem.py
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-class Refused(Exception):
+class Unmovable(Exception):
     """The kernel's error is to stand."""
 
 
@@ -161,7 +161,7 @@ class Name:
         os.close(self._fd)
 
 
-class Copy:
+class TreeCopy:
     """A tree under a second name. `may_take` is asked about each entry's status."""
 
     def __init__(self, may_take: Callable[[os.stat_result], bool], links: bool) -> None:
@@ -169,16 +169,16 @@ class Copy:
         self._copies: dict[tuple[int, int], str] = {}  # of files with several names
 
     def make(self, source: str, copy: str) -> None:
-        """Raises Refused or OSError."""
+        """Raises Unmovable or OSError."""
         import shutil
 
         status = os.lstat(source)
         identity = status.st_dev, status.st_ino
         if not self._may_take(status):
-            raise Refused
+            raise Unmovable
         if stat.S_ISDIR(status.st_mode):
             if _are_apart(source, os.path.dirname(source)):  # a mount point
-                raise Refused
+                raise Unmovable
             os.mkdir(copy, 0o700)
             for name in os.listdir(source):
                 self.make(f"{source}/{name}", f"{copy}/{name}")
@@ -191,7 +191,7 @@ class Copy:
             shutil.copy2(source, copy, follow_symlinks=False)
             self._copies.update([(identity, copy)] * (status.st_nlink > 1))
         else:
-            raise Refused
+            raise Unmovable
 
 
 def _remove(path: str) -> None:
@@ -335,9 +335,9 @@ class Renamer:
             return errno.EACCES
         try:
             if flags > NO_REPLACE or (is_directory and _is_in_use(pid, old)):
-                raise Refused
+                raise Unmovable
             return self._move(number, old, new, is_apart)
-        except (OSError, RecursionError, Refused):
+        except (OSError, RecursionError, Unmovable):
             self._forget_moved()
             self._refused += [(old, status.st_ino)] * (len(self._refused) < REFUSED_MAX)
             return errno.EXDEV
@@ -349,7 +349,7 @@ class Renamer:
 
         copy = f"{new.folder}/{PART_PREFIX}{os.urandom(6).hex()}_0"
         try:
-            Copy(may_take, links=not is_apart).make(old.path, copy)
+            TreeCopy(may_take, links=not is_apart).make(old.path, copy)
             error = _error_of_rename(copy, new.path)
         finally:
             if os.path.lexists(copy):

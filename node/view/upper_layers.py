@@ -28,6 +28,16 @@ ORIGIN = "user.overlay.origin"  # on a file that was copied from the lower layer
 NO_INODE = -1
 
 
+def complete_folders(paths: Mapping[str, object], index: DirectoryIndex) -> set[str]:
+    """Return the directories among some paths whose entries are all there."""
+    complete: set[str] = set()
+    for path in sorted(index.folders.keys() & paths.keys(), reverse=True):
+        children = ((f"{path}/{n}", row) for n, row in index.folders[path].items())
+        if all(p in (complete if row.is_directory else paths) for p, row in children):
+            complete.add(path)
+    return complete
+
+
 def seal_complete(
     top: str, placed: Mapping[str, Placed], index: DirectoryIndex
 ) -> None:
@@ -35,13 +45,9 @@ def seal_complete(
 
     The server is then never asked about them.
     """
-    complete: set[str] = set()
-    for path in sorted(index.folders.keys() & placed.keys(), reverse=True):
-        children = ((f"{path}/{n}", row) for n, row in index.folders[path].items())
-        if all(p in (complete if row.is_directory else placed) for p, row in children):
-            complete.add(path)
-            with suppress(OSError):  # It is read-only, or no directory.
-                os.setxattr(f"{top}/{path}", OPAQUE, b"y", follow_symlinks=False)
+    for path in complete_folders(placed, index):
+        with suppress(OSError):  # It is read-only, or no directory.
+            os.setxattr(f"{top}/{path}", OPAQUE, b"y", follow_symlinks=False)
 
 
 def _is_whiteout(status: os.stat_result) -> bool:

@@ -43,6 +43,7 @@ from records.needs import File
 EVERYTHING = ["*"]  # the patterns of a task that has no --results
 ENTRY_BYTES = 200  # roughly, in a manifest's index
 HOLES_BYTES_MIN = 1 << 20  # that are worth a note
+SEEK_HOLE = 4  # Some builds of Python lack the name.
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
@@ -199,7 +200,7 @@ def _losses_of(path: str) -> Iterator[str]:
         yield "the set-id or sticky bit of {} did not come back"
     if status.st_size - 512 * status.st_blocks >= HOLES_BYTES_MIN:
         with open(path, "rb", 0) as file:  # A disk may also compress.
-            if os.lseek(file.fileno(), 0, os.SEEK_HOLE) < status.st_size:
+            if os.lseek(file.fileno(), 0, SEEK_HOLE) < status.st_size:
                 yield "the holes of {} came back as zeros, which take space"
 
 

@@ -62,6 +62,7 @@ def test_results_that_differ_only_in_case_are_all_kept(tmp_path):
         ("a.jpg", "--mirror mv a.jpg A.JPG", "A.JPG"),
         ("\u00c9.jpg", "--mirror mv \u00c9.jpg \u00e9.jpg", "\u00e9.jpg"),
         ("Trip/a", "--mirror 'for d in T*; do mv $d ${d,}; done'", "trip/a"),
+        ("B.JPG", "--mirror 'for f in *G; do mv $f ${f,,}; done'", "b.jpg"),
         ("A", "mv A a", "A"),
     ],
 )

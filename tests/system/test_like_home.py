@@ -11,6 +11,7 @@ from records.ways import Way
 from tests.support import requires
 from tests.support.as_local import PREPARE
 from tests.support.every_way import in_ways
+from tests.support.helpers import until
 from tests.support.netlab import run
 
 pytestmark = pytest.mark.slow
@@ -105,7 +106,7 @@ def test_what_a_result_loses_is_reported(caller):
 @with_callers_programs
 def test_a_disk_that_ignores_case_and_forgets_inodes(caller):
     disk = caller.exfat_folder()
-    (disk / "s.sh").write_text("cat $(echo txt.atad/bus./. | rev)")
+    (disk / "s.sh").write_text("cat $(echo txt.atad/buS./. | rev)")
     (disk / ".Sub").mkdir()
     (disk / ".Sub" / "Data.TXT").write_text("1\n")
     worker = caller.worker.address
@@ -113,8 +114,12 @@ def test_a_disk_that_ignores_case_and_forgets_inodes(caller):
         f"leoronic_drain {worker} >&2; leoronic_add sh s.sh", disk
     ).strip()
     before = (disk / ".Sub" / "Data.TXT").stat().st_ino
-    run("mount", "--internal-only", "-o", "remount", str(disk))  # This evicts them.
-    assert (disk / ".Sub" / "Data.TXT").stat().st_ino != before
+
+    def is_renumbered():  # The driver hears of an eviction a moment later.
+        run("mount", "--internal-only", "-o", "remount", str(disk))
+        return (disk / ".Sub" / "Data.TXT").stat().st_ino != before
+
+    until("the inode has been evicted", is_renumbered)
     script = f"leoronic_undrain {worker} >&2; leoronic_wait {task}"
     assert caller.check(f"{script}; leoronic_get_output {task}", disk) == "1\n"
 
@@ -209,8 +214,8 @@ def test_the_remedy_for_a_private_file_works_as_printed(caller, prepare, word):
 def test_a_dry_run_describes_the_way(caller):
     script = "echo 1 >a; leoronic_run --dry-run cat $PWD/a; leoronic_run cat a"
     _, out, err = caller.sh(script.replace("$PWD", '"$PWD"'))
-    assert f" in {caller.way.shown}, with" in err and err.count("would run on") == 1
+    assert f" in {caller.way.shown}, " in err and err.count("would run on") == 1
     assert (str(caller.folder) in out) == (caller.way is not Way.PLAIN)
     if caller.way.has_callers_programs:
         _, out, err = caller.sh("touch ../x; leoronic_run --dry-run cat ../x")
-        assert "# fetches if used: ../x" in out and "left out" not in err
+        assert "your programs and files" in err and "left out" not in err

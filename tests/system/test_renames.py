@@ -91,7 +91,6 @@ def test_a_refusal_fails_a_task_that_needs_its_view_and_loses_no_file(caller):
     script = 'echo 1 >../first; echo 2 >../second; sleep 0.1; leoronic_run "$LINE"'
     code, _, err = caller.sh(script, env={"LINE": line})
     assert code == 1 and "it renames ../second, which a view cannot do" in err
-    assert "Run it from a directory that contains all its files" in err
     assert caller.check("cat first ../second") == "1\n2\n"
 
 
@@ -101,6 +100,7 @@ def test_a_refusal_concerns_one_of_many_short_tasks(caller):
     script = f"touch ../old; sleep 0.1; leoronic_map {PERL % line} -- {{1..80}}"
     code, _, err = caller.sh(script)
     assert code == 1 and "1 of 80 tasks failed" in err, err
+    assert "Run it from a directory that contains all its files" in err
 
 
 @in_ways(Way.LOCAL)

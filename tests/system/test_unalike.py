@@ -389,7 +389,7 @@ def test_exported_variables_are_sent_unless_they_are_secret_or_local(cluster, no
     code, out, err = cluster.sh(EXPORTS + line)
     is_home = node == "laptop"
     home = "/home/ann" if is_home else getattr(cluster, node).top
-    assert (code, out) == (0, f'one\n "two" F|given|1|{home}||||{"x" * is_home}\n')
+    assert (code, out) == (0, f'one\n "two" F|given|9|{home}||||{"x" * is_home}\n')
     assert [m.split()[1] for m in messages(err)] == ["$MY_TOKEN", "$URL"]
 
 

@@ -32,21 +32,18 @@ def ending(state, phase, given_up="", **detail):
 @pytest.mark.parametrize(
     "void, remedy",
     [
-        (
-            "it reads ~/diary, which is private",
-            "name the file with --send, or add: --programs node",
-        ),
-        ("it reads diary, which is private", "name the file with --send"),
-        (
-            "it changes ~/private/log, which is outside the directory",
-            "add: --programs node",
-        ),
+        ("it reads ~/my diary, which is private", "add: --send ~/'my diary'"),
+        ("it reads diary, which is private", "add: --send diary"),
+        ("it reads ~/.cache/hub/m/w, which is private", "add: --send ~/.cache/hub"),
+        ("it changes ~/out/a, which is outside the directory", "that contains them"),
+        ("it changes ~/.local/bin/a, which is outside the directory", "the directory"),
     ],
 )
 def test_a_job_that_was_moved_home_is_offered_only_what_would_help(void, remedy):
     _, said = ending(State.WAITING, Phase.RETURNED, void=void, blame=ELSEWHERE)
     moved = f"the job was moved to laptop: {void}"
-    assert said == [f"{moved}. To use other machines, {remedy}"]
+    (message,) = said
+    assert message.startswith(moved) and message.endswith(remedy)
 
 
 @pytest.mark.parametrize(

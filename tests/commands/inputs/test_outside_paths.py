@@ -80,7 +80,8 @@ def test_the_home_directory_is_found(find, text, file):
     ],
 )
 def test_a_worker_is_to_look_for_an_absolute_path(find, tmp_path, text, file, path):
-    assert f"{tmp_path}/{path}" in find(text, file).paths
+    paths = [each.partition("//")[0] for each in find(text, file).paths]  # in /tmp
+    assert f"{tmp_path}/{path}" in paths
 
 
 @pytest.mark.parametrize(
