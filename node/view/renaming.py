@@ -347,6 +347,10 @@ class Renamer:
             fcntl.ioctl(self._fd, IS_VALID, struct.pack("=Q", number))  # still waiting
             return old.device in self._devices or status.st_ctime_ns >= self._since_ns
 
+        if os.path.lexists(new.path) and os.path.samestat(
+            *map(os.lstat, (old.path, new.path))
+        ):
+            return 0  # It is one file, under two mounts.
         copy = f"{new.folder}/{PART_PREFIX}{os.urandom(6).hex()}_0"
         try:
             TreeCopy(may_take, links=not is_apart).make(old.path, copy)
