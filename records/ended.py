@@ -82,6 +82,11 @@ class Lack(Enum):
     NO_VIEW = auto()  # something that cannot be done in a view
     SERVER = auto()  # the view's server, which has ended
     VERSION = auto()  # a file as it was at the add; no further run could have it
+    # Only a pool's tracer notices these.
+    SHARING = auto()  # the very file that other calls change too
+    RIGHTS = (
+        auto()
+    )  # those of a set-id program or a debugger, which a tracer takes away
 
 
 class Void(NamedTuple):

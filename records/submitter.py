@@ -55,7 +55,7 @@ class Submitter(NamedTuple):
     site: str = ""  # equal for nodes that see the same files; see Offer
     listed_us: int = 0  # when it listed its directory, by its own wall clock
     is_nested: bool = False  # The task was added in the view of one of its tasks.
-    is_pool: bool = False  # A Python pool, which judges its failures itself, added it.
+    is_pool: bool = False  # A Python pool added it.
     is_plain_at_home: bool = False  # On the submitter's machine, it uses no view.
     missed: tuple[str, ...] = ()  # by the pool's workers that this one replaces
     wants_trace: bool = True  # False if the task is of no use without the submitter
@@ -71,6 +71,11 @@ class Submitter(NamedTuple):
     calls_set_id: bool = False  # such as sudo
     features: str = ""  # of its processor; see features.py
     server: str = ""  # one on its machine that the task uses, such as localhost:8000
+
+    @property
+    def is_warm_worker(self) -> bool:
+        """Whether the task runs a pool's calls for as long as its script sends some."""
+        return self.is_pool and not self.wants_trace
 
     @property
     def requirements(self) -> tuple[str, ...]:

@@ -7,12 +7,13 @@ does.
 from __future__ import annotations
 
 import os
+from functools import partial
 from typing import TYPE_CHECKING, Callable, Sequence
 
 from cluster.contents.due_results import Delivery
 from commands.inputs.version_sweeps import VersionSweeps
 from node.config.node_settings import Settings
-from node.contents.delivery_notes import split_report
+from node.contents.delivery_notes import DELIVERED, split_report
 from node.contents.protected import Protected
 from node.delivery.conflicts import Origin
 from node.delivery.delivery import (
@@ -23,6 +24,8 @@ from node.delivery.delivery import (
 )
 from node.delivery.destination import DeliverySite
 from node.delivery.journal import Journal
+from node.futures import NEVER
+from node.links.services import Service
 from node.links.streams import Streams
 from node.loop import Loop
 from node.store import Store
@@ -30,7 +33,7 @@ from node.transfer.fetching import Transfers
 from node.view.kept_versions import KeptVersions
 from records.compat import Protocol
 from records.ended import CauseKind, classify
-from records.record import Record
+from records.record import Content, Record
 from records.submitter import DIRECTORY_NAME
 from records.ways import may_write_outside, way_of
 
@@ -99,6 +102,37 @@ class ResultDeliveries:
             self._owner.tell(f"{record.shown}: {notes}")
         self._report(record, run_key, outcome)
 
+    async def bring_interim(
+        self, record: Record, run_key: str, node: str
+    ) -> tuple[Sequence[str], str] | None:
+        """Deliver what a run has written so far; return the paths and the report.
+
+        After None, the run's last result will have these files.
+        """
+        worker = self._owner.holders(record.runs[run_key].worker)[0]
+        ask = partial(
+            self._owner.streams.ask, worker, Service.INTERIM, NEVER, run=run_key
+        )
+        captured = await ask(step="capture", words=[])
+        if not captured:
+            return None
+        results = [Content(*x) for x in (captured["manifest"], *captured["large"])]
+        outcome = DeliveryOutcome(DeliveryStatus.DELIVERED, DELIVERED)
+        if results[0].size:
+            request = self._request(
+                record, run_key, record.home.directory, True, results
+            )
+            name = f"{run_key} {os.urandom(8).hex()}"
+            origin = request.origin._replace(run=name, succeeded=True)
+            small = bytes.fromhex(captured["small"]) or None
+            request = request._replace(origin=origin)
+            outcome = await self._deliveries.attempt(node, request, small)
+            self._sweeps.on_delivery(node)
+        is_home = outcome.status is DeliveryStatus.DELIVERED
+        digests = [content.digest for content in results]
+        answer = await ask(step="accept" if is_home else "drop", words=digests)
+        return (captured["paths"], outcome.text) if answer and is_home else None
+
     async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
         """Put a task's result into a directory of a node, and overwrite nothing.
 
@@ -127,7 +161,12 @@ class ResultDeliveries:
         return is_node and os.path.normpath(record.home.directory) == directory
 
     def _request(
-        self, record: Record, run_key: str, directory: str, overwrite: bool
+        self,
+        record: Record,
+        run_key: str,
+        directory: str,
+        overwrite: bool,
+        interim: Sequence[Content] = (),
     ) -> DeliveryRequest:
         run, workspace = record.runs[run_key], record.needs.workspace
         submitter, traces = record.needs.submitter, self._core().scheduler.traces
@@ -151,7 +190,7 @@ class ResultDeliveries:
         )
         if workspace is not None and workspace.umask is not None:
             origin = origin._replace(umask=workspace.umask)
-        manifest, *large = run.results
+        manifest, *large = interim or run.results
         holders = [*self._owner.holders(run.worker), self._node_id]
         index = record.needs.file(DIRECTORY_NAME)
         contents = manifest, large, index.digest if index else ""

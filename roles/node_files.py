@@ -195,5 +195,11 @@ class TaskFiles:
         """Put a task's result into a directory of a node, and overwrite nothing."""
         return await self.deliveries().fetch(record, node, directory)
 
+    async def bring_interim(
+        self, record: Record, run_key: str, node: str
+    ) -> tuple[Sequence[str], str] | None:
+        """Deliver what a run has written so far; see ResultDeliveries."""
+        return await self.deliveries().bring_interim(record, run_key, node)
+
     async def _on_deliver(self, stream: Stream) -> None:
         await self.deliveries().serve(stream)

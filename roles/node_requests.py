@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from commands.machines.config import settings_report
 from net import Fields
+from node.futures import NEVER
 from node.links.services import Service, ServiceName
 from node.links.streams import Handler, Stream
 from node.running import load
@@ -32,6 +33,7 @@ class Requests:
             Service.CONFIG: self._config,
             Service.DRAIN: self._drain,
             Service.HEALTH: self._health,
+            Service.INTERIM: self._interim,
             Service.LIVE: self._live_output,
             Service.LOOK_UP: self._look_up,
             Service.MEMORY: self._memory,
@@ -61,6 +63,14 @@ class Requests:
         await self._owner.sandbox.disks.refresh()
         await self._owner.store.inspect()
         return {**self._owner.health(), "refused": self._owner.core.refused}
+
+    async def _interim(
+        self, stream: Stream, run: str, step: str, words: list[str]
+    ) -> Fields:
+        from roles import interims  # Only a node with warm workers needs it.
+
+        stream.patience = NEVER
+        return await interims.answer(self._owner.sandbox, run, step, words)
 
     async def _look_up(self, stream: Stream, requirements: list[str]) -> Fields:
         """Say which requirements this machine meets, for tasks that are being added."""

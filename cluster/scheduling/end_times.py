@@ -5,8 +5,11 @@ not finish all waiting tasks of that job before it had finished this one. outloo
 the estimates. The worker that would end a task first is therefore never held back.
 
 Without the caller, somebody must pay for a cold start, so only speeds are compared. The
-same goes for tasks without a workspace, for one machine, or of a pool; their speeds
-come from finished tasks alone.
+same goes for tasks without a workspace, or for one machine; their speeds come from
+finished tasks alone.
+
+A pool's warm worker has no end. It goes to the caller or the fastest machine with room,
+and its script decides which calls it gets (python/leoronic/pool/pacing.py).
 """
 
 from __future__ import annotations
@@ -43,7 +46,13 @@ def is_movable(record: Record) -> bool:
     submitter = record.needs.submitter
     if submitter is None or not record.needs.has_workspace:
         return False
-    return not (submitter.is_for_one_machine or submitter.is_pool)
+    return not (submitter.is_for_one_machine or submitter.is_warm_worker)
+
+
+def is_warm_worker(record: Record) -> bool:
+    """Return whether a task serves a pool's script."""
+    submitter = record.needs.submitter
+    return submitter is not None and submitter.is_warm_worker
 
 
 class EndTimes:
@@ -126,6 +135,8 @@ class EndTimes:
         """
         if len(self._board.workers) < 2:
             return False
+        if is_warm_worker(pairing.record):
+            return self._has_better_place(pairing)
         outlook = self._with_caller(pairing.record, pairing.now)
         if outlook is None:
             return self._is_too_slow(pairing)
@@ -135,6 +146,20 @@ class EndTimes:
         if is_held:
             self._review_soon(outlook, pairing.now)
         return is_held
+
+    def _has_better_place(self, pairing: Pairing) -> bool:
+        board, record, now = self._board, pairing.record, pairing.now
+        caller, pace = board.caller_of(record), board.speeds.pace
+        if pairing.worker is caller:
+            return False
+        most = pace(pairing.worker.name, now) / FASTER
+        better = (
+            w
+            for w in board.workers.values()
+            if w is caller or pace(w.name, now) <= most
+        )
+        rivals = (Pairing(board, worker, record, now) for worker in better)
+        return any(each.passes(FOR_A_RIVAL) and idle_slots(each) for each in rivals)
 
     def hold(self, pairing: Pairing) -> None:
         """Spare the next turns a comparison that has just kept a worker from a job."""

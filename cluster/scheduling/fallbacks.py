@@ -11,7 +11,8 @@ A task that uses a server at localhost runs on no other machine in any way.
 
 The worker itself looks for the other paths that a task spells out, since each task may
 have its own (node/software/job_setting.py). Pilots are exempt, and so are the tasks of
-pools, whose tracer sees every miss.
+pools, whose tracer sees every miss. But a warm worker is of no use without its script,
+so it waits for its view.
 
 Each function returns its objection, or ''. eligibility.py makes rules of them.
 """
@@ -70,6 +71,9 @@ def _unseen(pairing: Pairing, submitter: Submitter) -> str:
 
 def other_programs(pairing: Pairing) -> str:
     """Say that a task waits for the programs with which its job has begun."""
+    if pairing.guest and pairing.guest.is_warm_worker:
+        is_cut_off = pairing.choice is CALLER_IS_AWAY
+        return f"it works for a script on {pairing.record.adder}" if is_cut_off else ""
     submitter, record = _submitter_at_risk(pairing), pairing.record
     if submitter is None or pairing.board.caller_of(record) is not None:
         return ""

@@ -45,7 +45,7 @@ from cluster.scheduling.eligibility import (
     UNITS,
     asks_of,
 )
-from cluster.scheduling.end_times import EndTimes
+from cluster.scheduling.end_times import EndTimes, is_warm_worker
 from cluster.scheduling.lines import Party, TaskLine, job_for_turns
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.speeds import Speeds
@@ -127,7 +127,8 @@ class Scheduler(Backlog):
                 self._refuse(refuser, record.key, run.detail.get("why", ""), now)
         elif run.is_good:
             worker.failed = 0
-            self.speeds.learn(record, worker.name, run.detail, now)
+            if not is_warm_worker(record):  # Its script has decided how long it takes.
+                self.speeds.learn(record, worker.name, run.detail, now)
         elif run.phase is Phase.ENDED and record.state is not State.DELETED:
             is_own_failure = run.detail.get("exit") == record.needs.own_failure
             worker.failed = 0 if is_own_failure else worker.failed + 1

@@ -22,6 +22,9 @@ until the submitter's machine, the *last resort*, has *checked* it by running th
 A job checks one task at a time. Nothing loops: each blame removes a machine or a way
 from the job, and a void run without one counts as a refusal (scheduler.py).
 
+A Python pool repeats calls, not runs. Its script reports what its tracer has found, and
+keeps the blames of `verdict_on_call` for the function's later calls.
+
 Workers write the evidence into their runs (`verdict_on`), and only `upheld` is the
 leader's word. All else is derived from the records, so a new leader simply continues.
 """
@@ -29,7 +32,7 @@ leader's word. All else is derived from the records, so a new leader simply cont
 from __future__ import annotations
 
 from collections import Counter
-from typing import Callable, Hashable, Iterator
+from typing import Callable, Hashable, Iterator, Sequence
 
 from cluster.frames import Offer
 from records.compat import NamedTuple
@@ -62,6 +65,10 @@ DOUBTS_MAX = 3  # unchecked failures, after which a job waits before it uses the
 # Blames, besides a node's lasting id and a system.
 ELSEWHERE = "any machine but the caller's"
 ANY_VIEW = "any view"
+# Only for a pool's calls. python/leoronic/inputs/call_files.py has all five as Manner.
+COPY_AT_HOME = "a copy on the caller's machine"
+CALLERS_PROGRAMS = "the caller's programs"
+TRACER = "the tracer"
 
 
 def full_view_on(machine: str) -> str:
@@ -145,7 +152,7 @@ def _verdict_on_void(
 ) -> Ruling:
     kind, what = void
     if kind in (Lack.PROGRAM, Lack.PATH):
-        evidence = Evidence(lack=what, blame=machine)
+        evidence = Evidence(lack=what, blame=_blame_for(kind, machine))
         if submitter.may_repeat or kind is Lack.PATH:
             return Ruling(evidence, True)
         return Ruling(evidence, False, f"the machine lacks {what}", NOT_FOUND)
@@ -154,15 +161,69 @@ def _verdict_on_void(
         evidence = Evidence(void=f"it needs {what}, which was not sent", missed=what)
     elif kind in (Lack.CALLER, Lack.CALLERS_FILE, Lack.CALLERS_PROGRAM):
         evidence = _evidence_of_absence(void, grant)
-    elif kind is Lack.HOME and machine != submitter.node:
-        evidence = Evidence(void=what, blame=ELSEWHERE)
     elif kind is Lack.NO_VIEW and way_of(grant) is not Way.LOCAL:
         evidence = Evidence(void=what, blame=views_on(machine))
     elif kind in (Lack.HOME, Lack.NO_VIEW):
-        evidence = Evidence(void=what, blame=ANY_VIEW)
+        blame = _blame_for(kind, machine, is_at_home=machine == submitter.node)
+        evidence = Evidence(void=what, blame=blame)
     if kind is Lack.VERSION or not submitter.may_repeat:
         return Ruling(Evidence(void=evidence.void), False, evidence.void)
     return Ruling(evidence, True)
+
+
+def _blame_for(kind: Lack, machine: str, is_at_home: bool = False) -> str:
+    """Return what the next run must avoid, so that it cannot lack the same."""
+    if kind in (Lack.PROGRAM, Lack.PATH):
+        return machine
+    return ELSEWHERE if kind is Lack.HOME and not is_at_home else ANY_VIEW
+
+
+class CallCase(NamedTuple):
+    """A pool's call that has lacked something. Machines go by their names."""
+
+    lack: Lack
+    is_certain: bool  # Otherwise its result may be right all the same.
+    machine: str
+    is_at_home: bool  # It has run on the machine of its script.
+    machines: Sequence[str]  # that the pool may use
+    home: str  # the script's, if it is one of them
+    avoided: Sequence[str]  # the blames with which it has run
+    may_run_in_place: bool  # in the script's directory itself
+
+
+class CallRuling(NamedTuple):
+    """With `blames`, a call runs again. Otherwise it fails, or gets a warning."""
+
+    blames: Sequence[str] = ()
+    is_failure: bool = False
+
+
+def verdict_on_call(case: CallCase) -> CallRuling:
+    """Return the verdict on a call. It is repeated only with a new blame."""
+    blames = sorted(set(_blames_of(case)).difference(case.avoided))
+    avoided = {*case.avoided, *blames}
+    if ELSEWHERE in avoided and case.home:
+        has_machine = case.home not in avoided
+    else:
+        has_machine = not avoided.issuperset(case.machines)
+    if blames and has_machine:
+        return CallRuling(blames)
+    return CallRuling(is_failure=case.is_certain)
+
+
+def _blames_of(case: CallCase) -> list[str]:
+    at_home = [ELSEWHERE] if case.home else []
+    in_place = [COPY_AT_HOME] if case.may_run_in_place else []
+    if case.lack is Lack.CALLERS_PROGRAM:  # The node itself may have it.
+        return [CALLERS_PROGRAMS]
+    if case.lack is Lack.RIGHTS:
+        return [TRACER, ANY_VIEW, *in_place, *at_home]
+    if case.lack is Lack.SHARING:
+        return [ANY_VIEW, *in_place, *at_home] if at_home and in_place else []
+    if case.lack is Lack.PATH and case.is_at_home and in_place:
+        return in_place
+    blame = _blame_for(case.lack, case.machine, case.is_at_home)
+    return at_home if blame == ELSEWHERE else [blame]
 
 
 def _evidence_of_absence(void: Void, grant: Detail) -> Evidence:

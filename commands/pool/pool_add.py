@@ -13,6 +13,7 @@ from commands.adding.enqueue import add_to_queue
 from commands.following import lookup, reasons
 from commands.following.printing import STDOUT, print_so_far
 from commands.following.task_list import TaskList
+from commands.pool.pool_terms import in_pools_terms
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import IdTaken, Refused, invalid_argument, parse_seconds
 from commands.submit.steps import make_tasks
@@ -154,6 +155,7 @@ async def results(call: Call) -> None:
     """
     core, name = call.core, "".join(call.parse(0, 1)[1])
     awaited: dict[str, Record] = {}
+    call.reword = in_pools_terms
     try:
         while True:
             version = core.queue.version

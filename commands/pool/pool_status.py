@@ -13,7 +13,7 @@ from commands.machines.nodes import node_rows
 from commands.pool.pool_add import calls_of
 from commands.port.call import ANY_NUMBER, Call
 from records.compat import NamedTuple
-from records.record import LIVING, UNFINISHED, Phase, Record, State
+from records.record import LIVING, NO_EVIDENCE, UNFINISHED, Phase, Record, State
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -22,6 +22,7 @@ INTERVAL_S = 0.05  # between two looks; changes come in bursts
 LOOKS_PER_S = 20000  # at a pool's tasks; a large pool looks at them less often
 RECHECK_S = 1.0  # a waiting task's prospects can change without any event
 EXPLAINED_MAX = 20  # of the waiting tasks, how many are checked for being impossible
+LATER_FIELDS = {"voids": "void", "blames": "blame", "resting": "is_resting"}
 
 
 class TaskStatusRow(NamedTuple):
@@ -36,6 +37,8 @@ class TaskStatusRow(NamedTuple):
     must_leave: bool
     is_paused: bool
     void: tuple[str, str] | None  # why a run was, and the placeholder that it opened
+    blame: str  # of that run
+    is_resting: bool  # It runs at home, and hardly uses the processor.
 
 
 async def pool_status(call: Call) -> None:
@@ -54,9 +57,13 @@ async def pool_status(call: Call) -> None:
         home = by_id.get(call.ghost or core.me.node_id, {}).get("name", "")
         if tasks or nodes != told_nodes:
             # Earlier packages accept further keys here, but not in a node or a task.
-            voids = {str(task["id"]): task.pop("void") for task in tasks}
-            voids = {name: void for name, void in voids.items() if void}
-            news = {"nodes": nodes, "tasks": tasks, "voids": voids}
+            news: dict[str, object] = {"nodes": nodes, "tasks": tasks}
+            for key, field in LATER_FIELDS.items():
+                values = {str(task["id"]): task.pop(field) for task in tasks}
+                news[key] = {name: value for name, value in values.items() if value}
+            speeds = core.scheduler.speeds
+            names_now = (str(node["name"]) for node in nodes)
+            news["paces"] = {name: speeds.pace(name, core.now) for name in names_now}
             call.put("L", json.dumps({**news, "home": home, "ended": ended}))
         if not names:
             return
@@ -129,16 +136,15 @@ def _status(
         must_leave, is_paused = not worker.is_open, bool(worker.paused)
     obstacle = _obstacle(core, record) if explains else ""
     name, state = record.name, record.state.value
-    return TaskStatusRow(
-        name, state, "", is_lost, obstacle, rival, must_leave, is_paused, _void(record)
+    evidence = next((run.evidence for run in runs if run.evidence.reason), NO_EVIDENCE)
+    void = (evidence.reason, evidence.missed) if evidence.reason else None
+    is_resting = worker is not None and not record.runs.keys().isdisjoint(
+        worker.resting
     )
-
-
-def _void(record: Record) -> tuple[str, str] | None:
-    for run in record.runs.values():
-        if run.evidence.reason:
-            return run.evidence.reason, run.evidence.missed
-    return None
+    place = rival, must_leave, is_paused
+    return TaskStatusRow(
+        name, state, "", is_lost, obstacle, *place, void, evidence.blame, is_resting
+    )
 
 
 def _obstacle(core: Core, record: Record) -> str:

@@ -95,6 +95,7 @@ class Call:
         self.ghost = channel.ghost  # the id of the ghost that the caller is at, or ""
         self.width = self.caller.columns if self.caller.is_terminal(1) else 0
         self.bookmark = Bookmark()
+        self.reword: Callable[[str], str] = str  # for its messages; '' drops one
         self._respeller = self.caller.respeller
         self._outbox, self._detach = channel.outbox, channel.detach
         self._is_progress_shown = False
@@ -153,7 +154,8 @@ class Call:
     def err(self, text: str) -> None:
         """Print a message on stderr."""
         width = self.caller.columns if self.caller.is_terminal(2) else 0
-        for line in self._respeller.message(_message(text), width):
+        text = self.reword(text)
+        for line in self._respeller.message(_message(text), width) if text else ():
             self.put("E", line)
 
     def put(self, kind: str, text: str) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Mapping
+from typing import TYPE_CHECKING, Mapping, Sequence
 
 from records.compat import Protocol
 
@@ -29,6 +29,11 @@ class FileErrands(Protocol):
 
     async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
         """Put a task's result into a directory of a node, and overwrite nothing."""
+
+    async def bring_interim(
+        self, record: Record, run_key: str, node: str
+    ) -> tuple[Sequence[str], str] | None:
+        """Deliver what a run has written so far; see ResultDeliveries."""
 
     async def has_mounted(self) -> bool:
         """Wait for the trial mount at the node's start; return whether it worked."""

@@ -109,13 +109,18 @@ class Deliveries:
                 small = await self._transfers.find(digest, size, request.holders[0])
                 if small is None:
                     continue
-            if node == self._node:
-                outcome = await self._deliver_here(request, small)
-            else:
-                outcome = await self._ask(node, request, small)
+            outcome = await self.attempt(node, request, small)
             if outcome.status is not DeliveryStatus.LOST:
                 return outcome
         return DeliveryOutcome(DeliveryStatus.LOST)
+
+    async def attempt(
+        self, node: str, request: DeliveryRequest, small: Source | None
+    ) -> DeliveryOutcome:
+        """Try once. `small` is the manifest, if it is too small for the store."""
+        if node == self._node:
+            return await self._deliver_here(request, small)
+        return await self._ask(node, request, small)
 
     # --- through a ghost --------------------------------------------------------------
 

@@ -69,6 +69,8 @@ class Service(str, Enum):
     CHUNKS = "chunks"
     # Place a task's results in a user's directory.
     DELIVER = "deliver"
+    # Capture or accept what a pool's warm worker has written so far.
+    INTERIM = "interim"
     # Remove the replaced versions of a user's files that no task can see any more.
     KEPT = "kept"
     # Send a running task's directory as a tar stream.

@@ -10,6 +10,7 @@ from typing import Callable, Mapping, Sequence
 
 from node.contents.manifest import Entry, Kind
 from node.running.interfaces import Collected, Finished, Granted, Prepared, Witness
+from node.runs.interim import LiveFiles
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_denial
 from node.runs.staying import Staying
 from node.view.entries import AWAY, CHANGED, WITHHELD, FileRow
@@ -171,6 +172,10 @@ class PlaceholderWay:
             (job.missed_often if path in job.missed_once else job.missed_once).add(path)
             is_result = self._is_unsent_result(path)
             self._witness.note(EARLIER_RESULTS if is_result else path, Lack.FILE)
+
+    def live_files(self) -> LiveFiles:
+        """Return where the run's files are while it is in progress."""
+        return LiveFiles(self._directory)
 
     async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
         """Look at the placeholders once more, and capture the result if it counts."""

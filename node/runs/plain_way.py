@@ -11,6 +11,7 @@ from typing import Sequence
 
 from leoronic.inputs.tree import as_task_sees
 from node.running.interfaces import Collected, Finished, Granted, Prepared
+from node.runs.interim import LiveFiles
 from node.workspace.run_directory import RunDirectory
 from node.workspace.snapshot import layers_of
 from node.workspace.workspace_slots import WorkspaceSlots
@@ -40,6 +41,10 @@ class PlainWay:
 
     def drain(self) -> None:
         """Do nothing."""
+
+    def live_files(self) -> LiveFiles:
+        """Return where the run's files are while it is in progress."""
+        return LiveFiles(self._directory)
 
     async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
         """Capture the result if it is wanted, then clear or remove the workspace."""

@@ -28,6 +28,7 @@ from node.running.interfaces import (
 )
 from node.runs import view_limits
 from node.runs.input_layers import InputLayers, may_follow
+from node.runs.interim import LiveFiles, OutsidePart
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of
 from node.runs.staying import Staying
 from node.runs.view_visit import Account, Visit
@@ -219,6 +220,12 @@ class ViewWay:
     def drain(self) -> None:
         """Take note of all that the server has reported."""
         self._visit.server.receive()
+
+    def live_files(self) -> LiveFiles:
+        """Return where the run's files are while it is in progress."""
+        layer, scope = self._outside.workspace, self._visit.job.index.scope
+        outside = OutsidePart(layer, self._lower_root, scope) if layer else None
+        return LiveFiles(self._directory, self._lowers, outside)
 
     async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
         """Hear the last denials, capture the results, and perhaps start a trace."""

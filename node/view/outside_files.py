@@ -29,7 +29,7 @@ class OutsideFiles:
         self.path = ""
         self._contents = contents
         self._inherited: Layout | None = None
-        self._workspace: WorkspaceDirectory | None = None
+        self.workspace: WorkspaceDirectory | None = None
         self._may_differ = False
 
     def inherit(self, results: ResultIndex, scope: Scope) -> Layout:
@@ -55,27 +55,27 @@ class OutsideFiles:
         """Make the layer at a path, where an earlier run may have left its own."""
         with suppress(FileExistsError):
             os.mkdir(path)
-        self.path, self._workspace = path, WorkspaceDirectory(path, self._contents)
-        self._workspace.take_over(0o755)
+        self.path, self.workspace = path, WorkspaceDirectory(path, self._contents)
+        self.workspace.take_over(0o755)
         if self._inherited is not None:
-            self._workspace.build(self._inherited, is_cancelled)
-            self._workspace.release()
+            self.workspace.build(self._inherited, is_cancelled)
+            self.workspace.release()
 
     def read(self, lower: str, scope: Scope) -> OutsideLayer:
         """After the run: reduce the layer to what goes home."""
-        assert self._workspace is not None
-        inherited = {"/" + path for path in self._workspace.placed}
+        assert self.workspace is not None
+        inherited = {"/" + path for path in self.workspace.placed}
         layer = OutsideLayer(self.path, lower, scope, inherited)
         self._may_differ = layer.has_new_files or bool(inherited)
         return layer
 
     def added_to(self, changes: Changes, inside: WorkspaceDirectory) -> Changes:
         """Return the changes in the directory and, by absolute path, those here."""
-        if self._workspace is None or not self._may_differ:
+        if self.workspace is None or not self._may_differ:
             return changes
         inputs = (placed.entry for placed in inside.placed.values())
-        self._workspace.originals = [*inside.originals, *inputs]
-        own = self._workspace.changes()
+        self.workspace.originals = [*inside.originals, *inputs]
+        own = self.workspace.changes()
         entries = [entry._replace(path="/" + entry.path) for entry in own.entries]
         return changes._replace(
             entries=changes.entries + entries,

@@ -55,14 +55,14 @@ def _is_whiteout(status: os.stat_result) -> bool:
 
 
 @contextmanager
-def _opened_up(path: str) -> Iterator[bool]:
+def _opened_up(path: str, is_live: bool) -> Iterator[bool]:
     """Let us use a directory for a while; yield whether it was opaque."""
     mode = stat.S_IMODE(os.lstat(path).st_mode)
     if mode & 0o700 != 0o700:
         os.chmod(path, mode | 0o700)
     try:
         is_opaque = OPAQUE in os.listxattr(path)
-        if is_opaque:
+        if is_opaque and not is_live:
             os.removexattr(path, OPAQUE)
         yield is_opaque
     finally:
@@ -75,6 +75,7 @@ class DirectoryLayer:
 
     Afterwards the workspace is an ordinary directory, and `beneath` completes the
     baseline with which it is compared. `given` are the inputs that the `lowers` have.
+    A layer that `is_live` is still mounted, and stays as it is.
     """
 
     def __init__(
@@ -83,10 +84,11 @@ class DirectoryLayer:
         lowers: Sequence[str],
         placed: Collection[str],
         given: Mapping[str, Entry],
+        is_live: bool = False,
     ) -> None:
         self.beneath: dict[str, Placed] = {}
         self._upper, self._lowers, self._placed = upper, lowers, placed
-        self._given = given
+        self._given, self._is_live = given, is_live
         with in_turn(len(placed)):
             self._visit("", hides_lower=False, has_lower=True)
         self._trace_inodes()
@@ -125,7 +127,7 @@ class DirectoryLayer:
         return names.union(os.listdir(f"{self._lowers[-1]}/{folder}"))
 
     def _visit(self, prefix: str, hides_lower: bool, has_lower: bool) -> None:
-        with _opened_up(f"{self._upper}/{prefix}") as is_opaque:
+        with _opened_up(f"{self._upper}/{prefix}", self._is_live) as is_opaque:
             hides_lower |= is_opaque
             if hides_lower and is_store(prefix[:-1]) and prefix[:-1] in self.beneath:
                 lower = f"{self._lowers[-1]}/{prefix}"
@@ -144,7 +146,8 @@ class DirectoryLayer:
     def _examine(self, path: str, hides_lower: bool, has_lower: bool) -> None:
         now = os.lstat(f"{self._upper}/{path}")
         if _is_whiteout(now):
-            os.unlink(f"{self._upper}/{path}")
+            if not self._is_live:
+                os.unlink(f"{self._upper}/{path}")
             return self._note_gone(path)
         is_directory = stat.S_ISDIR(now.st_mode)
         if path in self._placed and not is_directory:
@@ -192,25 +195,33 @@ class DirectoryLayer:
 class OutsideLayer:
     """Reduces the upper layer of a full view's root to the new files, which go home.
 
-    `inherited` are the paths that earlier tasks have made there.
+    `inherited` are the paths that earlier tasks have made there. A layer that
+    `is_live` is still mounted, so it is only examined.
     """
 
     def __init__(
-        self, upper: str, lower: str, scope: Scope, inherited: Container[str]
+        self,
+        upper: str,
+        lower: str,
+        scope: Scope,
+        inherited: Container[str],
+        is_live: bool = False,
     ) -> None:
         self.dropped: list[str] = []  # writes that the user must hear about
         self.changed = ""  # a path that it changed, removed or installed
-        self._upper, self._lower = upper, lower
+        self.kept: set[str] = set()
+        self._upper, self._lower, self._is_live = upper, lower, is_live
         self._rules, self._inherited = OutsideWrites(scope), inherited
         self.has_new_files = self._visit("", has_lower=True)
 
     def _visit(self, path: str, has_lower: bool) -> bool:
-        with _opened_up(self._upper + path) as is_opaque:
+        with _opened_up(self._upper + path, self._is_live) as is_opaque:
             if is_opaque and has_lower and path:
                 self._on_change(path)
             names = os.listdir(self._upper + path)
             kept = [n for n in names if self._is_kept(f"{path}/{n}", has_lower)]
-            for name in set(names).difference(kept):
+            self.kept.update(f"{path}/{name}" for name in kept)
+            for name in () if self._is_live else set(names).difference(kept):
                 remove_tree(f"{self._upper}{path}/{name}")
         return bool(kept)
 

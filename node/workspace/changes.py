@@ -71,6 +71,7 @@ class Baseline(NamedTuple):
     stand_ins: StandIns
     placeholders: Container[str] = ()  # unused, or the run would be void
     lent: Iterable[Entry] = ()  # further inputs, of which results may be copies
+    is_live: bool = False  # The run goes on, so nothing in it may be changed.
 
 
 class Comparison:
@@ -81,14 +82,16 @@ class Comparison:
         self._group = -1  # of the workspace, and so of new files in it
         self._placed, self._started_ns, self._has_modes, self._stand_ins = start[:4]
         self._placeholders, self._lent = start.placeholders, start.lent
+        self._is_live = start.is_live
         self._untouched: set[str] = set()  # files whose signatures prove that
         self._below_replaced: set[str] = set()  # paths in stand-ins that are gone
 
     def changes(self) -> Changes:
-        """Return the differences. The task must be gone."""
+        """Return the differences. The task must be gone, or at rest."""
         changes = Changes([], [], [], {}, [], {})
         changes.present.update(self._scan(changes.problems))
-        self._fold_logs(changes.present)
+        if not self._is_live:
+            self._fold_logs(changes.present)
         ended_ns = 0
         inputs = (each.entry for each in self._placed.values())
         audiences = permissions.Audiences(chain(inputs, self._lent))
@@ -171,7 +174,7 @@ class Comparison:
         pending = [("", top, True)]
         while pending:
             prefix, status, is_given = pending.pop()
-            if status.st_mode & 0o700 != 0o700:
+            if status.st_mode & 0o700 != 0o700 and not self._is_live:
                 set_mode(self._full(prefix), status.st_mode & 0o777 | 0o700)
             for path, status in self._scan_directory(prefix, is_given, problems):
                 yield path, status
@@ -198,7 +201,7 @@ class Comparison:
                 placed = self._placed.get(path) if is_given else None
                 if placed is not None and self._proves_untouched(placed, status):
                     self._untouched.add(path)
-                else:
+                elif not (self._is_live and stat.S_ISCHR(status.st_mode)):  # a whiteout
                     yield check_path(path), status
             except (OSError, ValueError) as error:
                 problems.append(f"{path:.100}: {words(error)}")
@@ -229,7 +232,7 @@ class Comparison:
             entry = entry._replace(target=self._link_target(path))
         elif kind is Kind.FILE:
             entry = entry._replace(size=status.st_size)
-            if not status.st_mode & 0o400:
+            if not (status.st_mode & 0o400 or self._is_live):
                 set_mode(self._full(path), 0o600)
         if placed is not None and status.st_mode == placed.signature.mode:
             entry = entry._replace(mode=placed.entry.mode)

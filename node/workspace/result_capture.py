@@ -64,6 +64,8 @@ class ResultCapture:
         self.lasting = os.path.dirname(top)  # on the same disk, and outlives it
         self.root = ""  # where the entries with absolute paths are
         self.seeks_own_path = False  # in small results, which would be wrong at home
+        self.is_live = False  # The run goes on, and keeps its files.
+        self.is_whole = True  # The run has no other result.
         self._with_own_path: dict[str, None] = {}
 
     def store(
@@ -75,7 +77,8 @@ class ResultCapture:
     ) -> CapturedResult:
         """Store the changes that match the patterns of --results."""
         entries = _chosen(changes.entries, patterns)
-        notes = [*notes, *_omissions(changes, patterns), *self._losses(entries)]
+        omissions = _omissions(changes, patterns, self.is_whole)
+        notes = [*notes, *omissions, *self._losses(entries)]
         if not (entries or notes or changes.problems):
             return CapturedResult()
         entries += _directories_above(entries, changes)
@@ -109,7 +112,7 @@ class ResultCapture:
         try:
             digest = self._contents.keep(pieces(), inline + ENTRY_BYTES * len(entries))
         except OSError as error:
-            if error.errno not in NO_ROOM:
+            if error.errno not in NO_ROOM or self.is_live:
                 raise
             digest = self._overflow_manifest(pieces())
         return CapturedResult(
@@ -144,6 +147,8 @@ class ResultCapture:
     def _store_large(self, path: str) -> str:
         full = self._full(path)
         status = os.stat(full)
+        if self.is_live:
+            return self._contents.keep(pieces_of(full), status.st_size)
         is_same_disk = status.st_dev == os.stat(self._scratch).st_dev
         try:
             if is_same_disk and status.st_nlink == 1 and status.st_uid == os.geteuid():
@@ -234,12 +239,14 @@ def _matches(path: str, patterns: Sequence[str]) -> bool:
     )
 
 
-def _omissions(changes: Changes, patterns: Sequence[str]) -> Iterator[str]:
+def _omissions(
+    changes: Changes, patterns: Sequence[str], is_whole: bool
+) -> Iterator[str]:
     """Yield a note for everything that the user may expect and will not get."""
     special = [path for path in changes.special if _matches(path, patterns)]
     if special:
         yield f"{listed(special)} stayed behind: only files and links can come back"
-    if patterns != EVERYTHING:
+    if patterns != EVERYTHING and is_whole:
         made = [e.path for e in changes.entries if e.kind is not Kind.REMOVED]
         for pattern in patterns:
             if not any(_matches(path, [pattern]) for path in made):

@@ -38,6 +38,7 @@ class RunDirectory:
         self.notes: list[str] = []  # for the user
         self.fetched: list[str] = []  # digests; the store keeps them until released
         self.takes_all_results = False  # of earlier tasks, whatever it names
+        self.has_interims = False  # see node/runs/interim.py
         submitter = run.record.needs.submitter
         self.is_of_pool = submitter is not None and submitter.is_pool
         self._name, self._way = run_name(run.key), way
@@ -160,7 +161,9 @@ class RunDirectory:
 
     async def finish(self, collect: Callable[[], T]) -> T:
         """Call a function in the thread, then clear or remove the workspace."""
-        self._may_be_reused = self.files.expects_more(self.record)
+        self._may_be_reused = (
+            self.files.expects_more(self.record) and not self.has_interims
+        )
         if not self._may_be_reused:
             self.slots.retire_idle()
         is_reusable = False
@@ -195,7 +198,11 @@ class RunDirectory:
         changes = workspace.changes()
         if run.is_last:
             self._changes = changes
-        if not run.record.command.startswith(f"sh {POOL_PROGRAM}/start "):
+        return self.without_program(changes)
+
+    def without_program(self, changes: Changes) -> Changes:
+        """Leave out that a pool's task has removed what it was sent for itself."""
+        if not self.record.command.startswith(f"sh {POOL_PROGRAM}/start "):
             return changes
         entries = [
             entry
@@ -209,6 +216,7 @@ class RunDirectory:
         """Return what stores the results in a folder."""
         capture = ResultCapture(self.files.contents, top, self.files.notes)
         capture.lasting = self.files.directory
+        capture.is_whole = not self.has_interims
         return capture
 
     def store(

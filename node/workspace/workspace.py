@@ -18,7 +18,7 @@ from itertools import groupby
 from typing import BinaryIO, Callable, Iterable, Mapping
 
 from node.contents import git_index, permissions
-from node.contents.content_store import ContentStore
+from node.contents.content_store import ContentStore, digest_of_all, pieces_of
 from node.contents.filesystem import (
     COARSE_NS,
     COARSEST_NS,
@@ -72,6 +72,8 @@ class WorkspaceDirectory:
         self._stand_ins = StandIns(path)
         self._paths_found = 0  # after the last run
         self._compared_at = 0.0  # the end of the last comparison
+        self._proposed: tuple[int, dict[str, Placed | None]] = 0, {}  # see `propose`
+        self._accepted_as_gone: set[str] = set()
 
     @property
     def placed(self) -> Mapping[str, Placed]:
@@ -270,20 +272,56 @@ class WorkspaceDirectory:
         other._started_ns, other._has_modes = self._started_ns, self._has_modes
         return other
 
-    def changes(self) -> Changes:
-        """Compare the directory with what was built. The task must be gone."""
-        self.release()
+    def changes(self, is_live: bool = False) -> Changes:
+        """Compare the directory with what was built. The task is gone, or `is_live`."""
+        if not is_live:
+            self.release()
         placed = {**self.beneath, **self._placed} if self.beneath else self._placed
         disk = self._started_ns, self._has_modes
         others = self.placeholders.signatures, self.originals
-        start = Baseline(placed, *disk, self._stand_ins, *others)
+        start = Baseline(placed, *disk, self._stand_ins, *others, is_live)
         with in_turn(len(placed) + len(self.placeholders.signatures)):
             changes = Comparison(self.path, start, self._now_ns).changes()
         new = sum(path not in self._placed for path in changes.present)
         self._paths_found = len(self._placed) + new
         self._compared_at = time.monotonic()
         entries = filter(None, map(self._unless_refreshed, changes.entries))
-        return changes._replace(entries=list(entries))
+        gone = self._accepted_as_gone
+        news = (e for e in entries if e.kind is not Kind.REMOVED or e.path not in gone)
+        return changes._replace(entries=list(news))
+
+    def propose(self, changes: Iterable[Entry]) -> None:
+        """Note how some changes look now, so that `accept` can make them inputs."""
+        now_ns = self._now_ns()
+        self._proposed = now_ns, {each.path: self._as_input(each) for each in changes}
+
+    def _as_input(self, change: Entry) -> Placed | None:
+        if change.kind is Kind.REMOVED:
+            return None
+        full, generation = self._full(change.path), b""
+        look, old = signature(os.lstat(full)), self._placed.get(change.path)
+        entry = Entry(change.path, change.kind, change.mode, change.time_ns)
+        if old is not None and old.entry.kind is change.kind:
+            entry = entry._replace(stands_in=old.entry.stands_in, reach=old.entry.reach)
+        if change.kind is Kind.FILE:
+            digest = digest_of_all(pieces_of(full))
+            entry = entry._replace(size=change.size, digest=digest)
+            with open(full, "rb") as file:
+                generation = generation_of(file.fileno())
+        target = os.readlink(full) if change.kind is Kind.LINK else ""
+        return Placed(entry._replace(target=target), look, generation)
+
+    def accept(self) -> None:
+        """Compare later states with what has been proposed."""
+        (at_ns, proposed), self._proposed = self._proposed, (0, {})
+        self._started_ns = at_ns or self._started_ns
+        for path, placed in proposed.items():
+            if placed is None:
+                self._placed.pop(path, None)
+                self._accepted_as_gone.add(path)
+            else:
+                self._placed[path] = placed
+                self._accepted_as_gone.discard(path)
 
     def _unless_refreshed(self, entry: Entry) -> Entry | None:
         """Drop a git index that lists what it listed before; note that in any other."""

@@ -1,0 +1,43 @@
+"""The verbs with which a warm worker's files come and go while it lives."""
+
+from __future__ import annotations
+
+import json
+
+from commands.following import lookup
+from commands.pool.pool_terms import in_pools_terms
+from commands.port.call import ANY_NUMBER, Call
+from commands.port.errors import Refused
+from node.contents.delivery_notes import split_outside, split_report
+from node.futures import NEVER
+from node.links.services import Service
+
+
+async def pool_collect(call: Call) -> None:
+    """leoronic_pool_collect ID RUN: deliver what an idle warm worker has written.
+
+    Prints the paths and the notes as JSON. If this is refused, the files come home
+    when the worker ends.
+    """
+    _, (name, run_key) = call.parse(2, 2)
+    record = lookup.find_task(call.core, name)
+    node = call.ghost or call.core.me.node_id
+    found = None
+    if run_key in record.runs:
+        found = await call.role.task_files.bring_interim(record, run_key, node)
+    if found is None:
+        raise Refused(f"the files of {name} can be collected only at its end")
+    paths, report = found
+    notes, removal = split_report(report)
+    texts = filter(None, map(in_pools_terms, [split_outside(notes)[0], removal]))
+    call.put("L", json.dumps({"paths": list(paths), "notes": list(texts)}))
+
+
+async def pool_given(call: Call) -> None:
+    """leoronic_pool_given RUN ./PATH...: take these as inputs of a run on this node."""
+    _, (run_key, *paths) = call.parse(1, ANY_NUMBER)
+    step = {"run": run_key, "step": "given", "words": [path[2:] for path in paths]}
+    if not await call.role.streams.ask(
+        call.core.me.node_id, Service.INTERIM, NEVER, **step
+    ):
+        raise Refused("the files were not accepted")

@@ -1,0 +1,21 @@
+"""Lets a pool ask cluster/scheduling/verdicts.py about a call that lacked something."""
+
+from __future__ import annotations
+
+import json
+
+from cluster.scheduling.verdicts import CallCase, verdict_on_call
+from commands.port.call import Call
+from commands.port.errors import invalid_argument
+from records.ended import Lack
+
+
+async def pool_verdict(call: Call) -> None:
+    """leoronic_pool_verdict CASE: print the CallRuling on a CallCase, both as JSON."""
+    _, (text,) = call.parse(1, 1)
+    try:
+        fields = json.loads(text)
+        ruling = verdict_on_call(CallCase(**{**fields, "lack": Lack[fields["lack"]]}))
+    except (KeyError, TypeError, ValueError):
+        raise invalid_argument("CASE", text, "Update this node") from None
+    call.put("L", json.dumps(ruling._asdict()))

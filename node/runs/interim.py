@@ -1,0 +1,118 @@
+"""Interim results: what a pool's warm worker has written so far, while it lives on.
+
+The script asks between two calls (commands/pool/pool_files.py). The files are captured
+and delivered like those of a run that has ended, but nothing in the workspace is
+changed. Only after their delivery are they *accepted*, and count as inputs. So whatever
+fails here, the run's last result still has them.
+
+Everything here may block, so it runs in the thread of the run's slot.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Collection, Sequence
+
+import conditions
+from node.contents import sqlite_files
+from node.contents.manifest import Entry
+from node.contents.repositories import root_of
+from node.view.directory_index import Scope
+from node.view.upper_layers import DirectoryLayer, OutsideLayer
+from node.workspace.changes import Changes
+from node.workspace.result_capture import CapturedResult
+from node.workspace.run_directory import RunDirectory
+from node.workspace.workspace import WorkspaceDirectory
+from records.compat import NamedTuple
+
+
+class OutsidePart(NamedTuple):
+    """The upper layer of a full view's root."""
+
+    workspace: WorkspaceDirectory
+    lower: str
+    scope: Scope
+
+
+class LiveFiles(NamedTuple):
+    """The files of a run that is in progress."""
+
+    directory: RunDirectory
+    lowers: Sequence[str] = ()  # of its view of the directory
+    outside: OutsidePart | None = None
+
+
+class Interim:
+    """One look at them. Raises OSError or ValueError if only the run's end will do."""
+
+    def __init__(self, files: LiveFiles) -> None:
+        self._files, self._workspace = files, files.directory.slot.workspace
+        files.directory.has_interims = True
+
+    def capture(self) -> tuple[CapturedResult, list[str]]:
+        """Store what is new, and return it with its paths."""
+        directory, outside = self._files.directory, self._files.outside
+        changes = self._inside()
+        self._workspace.propose(changes.entries)
+        changes = directory.without_program(changes)
+        capture = directory.capture_at(self._workspace.path)
+        capture.is_live = True
+        if outside is not None:
+            capture.root = outside.workspace.path
+            changes.entries.extend(_new_outside(outside))
+        if changes.problems or any(root_of(entry.path) for entry in changes.entries):
+            raise ValueError("a repository or an unreadable file has changed")
+        patterns = conditions.split_list(directory.record.needs.results or "")
+        notes, directory.notes = directory.notes, []
+        result = (
+            capture.store(changes, patterns, notes) if patterns else CapturedResult()
+        )
+        return result, [entry.path for entry in changes.entries]
+
+    def accept(self) -> None:
+        """Learn that the latest capture has been delivered."""
+        self._workspace.accept()
+        if self._files.outside is not None:
+            self._files.outside.workspace.accept()
+
+    def accept_given(self, paths: Collection[str]) -> None:
+        """Learn that the script's own versions have been put at some paths."""
+        entries = self._inside(ignores_logs=True).entries
+        self._workspace.propose([entry for entry in entries if entry.path in paths])
+        self._workspace.accept()
+
+    def _inside(self, ignores_logs: bool = False) -> Changes:
+        workspace, lowers = self._workspace, self._files.lowers
+        if workspace.placeholders.signatures and workspace.placeholders.used():
+            raise ValueError("a placeholder has been used")
+        if lowers:
+            given = workspace.placed, workspace.lent
+            layer = DirectoryLayer(workspace.path, lowers, *given, is_live=True)
+            workspace.beneath = layer.beneath
+        changes = workspace.changes(is_live=True)
+        if not ignores_logs:
+            _refuse_open_databases(workspace, changes.entries)
+        return changes
+
+
+def _new_outside(outside: OutsidePart) -> list[Entry]:
+    workspace = outside.workspace
+    earlier = {"/" + path for path in workspace.placed}
+    layer = OutsideLayer(workspace.path, outside.lower, outside.scope, earlier, True)
+    if layer.changed:
+        raise ValueError(f"it changes {layer.changed}")
+    changes = workspace.changes(is_live=True)
+    entries = [e for e in changes.entries if "/" + e.path in layer.kept or e.base]
+    _refuse_open_databases(workspace, entries)
+    workspace.propose(entries)
+    return [entry._replace(path="/" + entry.path) for entry in entries]
+
+
+def _refuse_open_databases(
+    workspace: WorkspaceDirectory, entries: Sequence[Entry]
+) -> None:
+    """A log can be folded in only when its database has been closed."""
+    for entry in entries:
+        database = sqlite_files.database_of(entry.path) or entry.path
+        if sqlite_files.has_log(os.path.join(workspace.path, database)):
+            raise ValueError(f"{database} is open")
