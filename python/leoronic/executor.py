@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+import weakref
 from collections import deque
 from concurrent import futures
 from html import escape
@@ -88,7 +89,9 @@ class Cluster(futures.Executor):
         ).with_calls_per_process(max_tasks_per_child)
         self._initializer, self._initargs = initializer, tuple(initargs)
         self._backlog = OpenCalls(ProgressBar() if progress else None)
+        self._backlog.has_initializer = initializer is not None
         self._session = Session(self._options, self._backlog)
+        weakref.finalize(self, self._session.shut)
         sends_files = "no-send" not in self._options.given
         self._capturer = Capturer(bool(name), sends_files)
         self._setup_lock = threading.Lock()
@@ -205,6 +208,7 @@ class Cluster(futures.Executor):
             settings=plain,
             loggers=logs.loggers(),
             initializer=initializer.request if initializer else None,
+            known_variables=process_state.known_variables(),
         )
         return setup, initializer
 

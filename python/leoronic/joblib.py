@@ -27,6 +27,7 @@ from .pickling.uses import Uses
 
 Item = Tuple[Callable[..., object], Sequence[object], Mapping[str, object]]
 POOLS_MAX = 4  # that are kept; each holds its initargs
+IDLE_S = 300.0  # Then workers end, as loky's do: the user has no pool to shut down.
 
 # Pools outlive a Parallel call, so that workers stay warm. Least recently used first.
 _pools: dict[str, Cluster] = {}
@@ -46,14 +47,16 @@ def _pool_for(options: Mapping[str, object]) -> Cluster:
         process_state.warning_filters(),
         logs.loggers(),
     )
-    values = *sorted(options.items()), *library_changes.all_settings()
+    settings = (each for each in library_changes.all_settings() if not each.only_warns)
+    values = *sorted(options.items()), *settings
     key = digest_of(repr(process), *map(_fingerprint, values))
     pool = _pools.pop(key, None)
     if pool is None or pool._backlog.broken:
         pool = cast("Callable[..., Cluster]", Cluster)(**options)
+        pool._session.idle_s = IDLE_S
     _pools[key] = pool
     for old in list(_pools)[:-POOLS_MAX]:
-        _pools.pop(old, None)  # Its workers end when they are idle.
+        _pools.pop(old, None)  # Its workers end with it.
     return pool
 
 

@@ -79,6 +79,7 @@ class Definitions(NamedTuple):
 
     sources: dict[str, Source]
     packages: tuple[str, ...]  # installed packages that the node must have
+    late_imports: tuple[str, ...]  # installed modules that calls may import themselves
     python: str  # the version that the node must have, such as "3.11"; "" for any
     variables: dict[str, str]  # environment variables that the code names
     roots: tuple[Root, ...]
@@ -131,6 +132,7 @@ class Setup(NamedTuple):
     settings: list[tuple[str, bytes]]  # a package, and a pickled settings.Setting
     loggers: list[LoggerState]
     initializer: Request | None
+    known_variables: list[str]  # the names of all of the script's that could travel
 
 
 class Result(NamedTuple):
@@ -163,6 +165,11 @@ class Sight(Enum):
         return self not in (Sight.DIRECTORY, Sight.PLAIN)
 
     @property
+    def is_at_home(self) -> bool:
+        """Whether the process runs on that machine."""
+        return self.has_scripts_machine and self is not Sight.FULL
+
+    @property
     def has_real_paths(self) -> bool:
         """Whether relative paths do so too."""
         return self in (Sight.FULL, Sight.VIEW_AT_HOME, Sight.IN_PLACE)
@@ -180,6 +187,9 @@ class Use(Enum):
     HINDERED = "hindered"  # A program, named in the state, cannot run under a tracer.
     SPLIT = "split"  # Both a file and its copy were used, and one of them was changed.
     CONTEXT = "context"  # The path and the state are an item of ScriptSite.context.
+    AMEND = "amend"  # A change has built on this state, or on the file's being new.
+    AWAIT = "await"  # Calls keep looking whether it exists.
+    CONNECT = "connect"  # The state is the port, if the address is localhost.
 
 
 class Whose(Enum):
@@ -216,6 +226,7 @@ class Seen(NamedTuple):
     sight: Sight
     looks: list[Look]
     versions: dict[str, str]  # of imported packages, unless they are the script's own
+    notes: tuple[str, ...] = ()  # warnings, which the script prints once
 
 
 class Report(NamedTuple):
@@ -224,9 +235,9 @@ class Report(NamedTuple):
     results: list[Result]
     stdout: bytes
     stderr: bytes
-    files_read: dict[str, str]  # path in the workspace -> digest when it was sent
-    originals_read: dict[str, str]  # likewise, by absolute paths; only of version 1.2
-    has_written: bool  # files have changed; they go home when the task ends
+    files_read: dict[str, str]  # only of version 1.2: sent files, with their digests
+    originals_read: dict[str, str]  # likewise, by absolute paths
+    has_written: bool  # files have changed, and have yet to go home
     setup_seconds: float  # spent on starting, imports and the initializer so far
     returned: tuple[str, ...] = ()  # calls that were handed back without being started
     logged: tuple[bytes, ...] = ()  # records; see logs.py
@@ -286,11 +297,35 @@ class Hello(NamedTuple):
     node: str
 
 
+class NewFile(NamedTuple):
+    """A file or directory as the script has it now. Without a mode, it is gone."""
+
+    path: str
+    data: bytes | None
+    mode: int = 0
+    modified_ns: int = 0
+    version: str = ""
+
+
 class Batch(NamedTuple):
     """Calls for a worker, with their small blobs. An empty batch tells it to end."""
 
     requests: list[Request]
     blobs: dict[str, bytes]
+    updates: list[NewFile] | None = (
+        None  # A list also says that its own files are home.
+    )
+    is_rehearsal: bool = False  # It only does the imports, and answers Ready.
+
+
+class Ready(NamedTuple):
+    """A worker has done its rehearsal."""
+
+    setup_seconds: float
+
+
+class Outdated(NamedTuple):
+    """A worker could not put the script's files in place."""
 
 
 class WantBlob(NamedTuple):

@@ -38,6 +38,7 @@ class Context:
         self.moved: dict[str, str] = {}
         self.versions: dict[str, str] = {}  # of the bindings that have been applied
         self.values: dict[str, object] = {}  # that those bindings came with
+        self.notes: list[str] = []  # warnings that have yet to be sent to the script
         self.sentinels: dict[str, object] = {}  # by token
 
 

@@ -286,7 +286,7 @@ def repeat(
     path: Sequence[object],
     arguments: Arguments | None,
     origin: str,
-    number: int,
+    number: int | str,
 ) -> None:
     """Repeat a call that importing `origin` made; without arguments, warn of it."""
     # Even so, a plain setter is called again: an earlier one may have overridden it.
@@ -318,11 +318,8 @@ def repeat_import(module: str) -> None:
 
 
 def _warn(text: str) -> None:
-    """Write past the warning filters, which would hide this or fail a call for it."""
-    if text not in _repeated:
-        _repeated.add(text)
-        remedy = "If calls depend on it, move it to the pool's initializer"
-        print(f"leoronic: {text}. {remedy}", file=sys.stderr)
+    remedy = "If calls depend on it, move it to the pool's initializer"
+    restore.context.notes.append(f"{text}. {remedy}")
 
 
 def apply_then_call(

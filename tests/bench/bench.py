@@ -27,7 +27,7 @@ from functools import partial
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from tests.bench import growth, laptop, pools, views, work
+from tests.bench import growth, laptop, laptop_pools, pools, views, work
 from tests.support import releases
 from tests.support.helpers import CHECKOUT, cpu_of, free_port, processes_of, stat_of
 from tests.support.nodes import Member
@@ -532,7 +532,8 @@ BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    choices = [[], *BENCHES, *work.WORKS, "pools", "views", "laptop", "growth"]
+    long_ones = ["pools", "views", "laptop", "laptop_pools", "growth"]
+    choices = [[], *BENCHES, *work.WORKS, *long_ones]
     parser.add_argument("names", nargs="*", choices=choices, default=[])
     parser.add_argument("--rounds", type=int, default=options.rounds)
     parser.add_argument("--long", action="store_true")
@@ -542,11 +543,7 @@ def main():
     parser.parse_args(namespace=options)
     options.tasks *= 5 if options.long else 1
     usual = BENCHES if options.long else [bench.__name__ for bench in QUICK]
-    names = options.names or [
-        *usual,
-        *work.WORKS,
-        *["pools", "views", "laptop", "growth"] * options.long,
-    ]
+    names = options.names or [*usual, *work.WORKS, *long_ones * options.long]
     print("%d x %s, %s" % (os.cpu_count(), platform.machine(), platform.platform()))
     benches = [BENCHES[name] for name in names if name in BENCHES]
     if benches:
@@ -563,12 +560,10 @@ def main():
     if "views" in names:
         print()
         views.measure(options.rounds)
-    if "laptop" in names:
-        print()
-        laptop.measure()
-    if "growth" in names:
-        print()
-        growth.measure()
+    for module in laptop, laptop_pools, growth:
+        if module.__name__.rpartition(".")[2] in names:
+            print()
+            module.measure()
 
 
 if __name__ == "__main__":

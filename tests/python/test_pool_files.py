@@ -36,14 +36,16 @@ class Place:
         assert script.returncode == 0, err
         return out, err
 
-    def compare(self, cases, *options):
-        """Check that a pool prints what processes do, and no warning."""
+    def compare(self, cases, *options, repeated=()):
+        """Check that a pool prints what processes do, and which calls it repeats."""
         text = (CHECKOUT / "tests/support/pool_file_cases.py").read_text()
         local, found = (
             self.output(self.folder(), text, **{"sys.argv": ["", cases, *words]})
             for words in (["processes"], options)
         )
-        assert found == local
+        assert found[0] == local[0]
+        told = [line.partition(" runs again: ")[0] for line in found[1].splitlines()]
+        assert told == ["leoronic: a call of " + name for name in repeated], found[1]
 
 
 @pytest.fixture(scope="module")
@@ -84,7 +86,8 @@ def test_placeholders_give_a_call_the_whole_directory(plain, options):
 def test_the_scripts_own_machine_has_all_files(tmp_path, views):
     with Cluster(1, first=229, env={"LEORONIC_VIEW": views}) as cluster:
         Place(cluster.nodes[0], tmp_path).compare(
-            "parents,sharing,outside,renames,inside"
+            "parents,sharing,outside,renames,inside",
+            repeated=["replace_from"] * (views == "on"),  # It leaves a file in ..
         )
 
 

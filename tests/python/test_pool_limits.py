@@ -40,6 +40,7 @@ _context, _state = types.SimpleNamespace(digits=1), {}
 def get_context(): return _context
 def set_state_of(key, value): _state[key] = value
 def tune(): _state["tuned"] = True
+def tuning(): return __import__("contextlib").nullcontext(tune())
 def everything():
     tables = sorted(options.items()), sorted(_state.items())
     return tables, paths, level, patched, _context.digits
@@ -271,6 +272,26 @@ if __name__ == "__main__":
     first, second = script(WITH_LIBRARY + text % statement)[1].splitlines()
     assert first == "unaffected"
     assert "library.%s is not repeated" % name in second and "initializer" in second
+
+
+def test_a_block_or_a_call_that_cannot_be_repeated_gets_one_warning(script):
+    text = """
+import library, time
+def look(_):
+    time.sleep(0.3)
+    return os.getpid(), library.everything()
+with library.tuning():
+    pass
+with Pool(2) as pool:
+    list(pool.map(look, range(2)))
+print("unaffected", file=sys.stderr)
+library.tune()
+with library.tuning(), Pool(2) as pool:
+    list(pool.map(look, range(8)))
+"""
+    first, call, block = script(WITH_LIBRARY + text)[1].splitlines()
+    assert first == "unaffected" and "library.tune is not repeated" in call
+    assert "library.tuning is not repeated" in block and "initializer" in block
 
 
 def test_a_late_import_does_not_undo_what_the_script_has_set(compare, tmp_path):
@@ -532,6 +553,21 @@ with joblib.parallel_config(BACKEND, n_jobs=2):
     found = run(node, tmp_path, text, BACKEND="leoronic", **libraries)
     assert found == run(node, tmp_path, text, BACKEND="loky", **libraries)
     assert found.endswith("read-only\n['1']\n['2']\n")
+
+
+@pytest.mark.extra
+def test_two_additions_to_one_mapped_element_get_a_warning(script, libraries):
+    text = """
+import joblib, numpy, time, leoronic.joblib
+leoronic.joblib.register()
+def add(cells):
+    time.sleep(0.5)
+    cells[0] += 1
+cells = numpy.memmap("cells", "i4", "w+", shape=2)
+with joblib.parallel_config("leoronic", n_jobs=2):
+    joblib.Parallel()(joblib.delayed(add)(cells) for _ in range(4))
+"""
+    assert script(text, **libraries)[1].count("changed the same element") == 1
 
 
 @pytest.mark.extra

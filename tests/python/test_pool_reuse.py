@@ -171,6 +171,8 @@ VENVS = """for v in A B; do $python -m venv --without-pip ../$v
 done; python=../A/bin/python"""
 TOOLS = """for v in A B; do mkdir ../$v; echo echo $v >../$v/tool; chmod +x ../$v/*
 done; PATH=$PWD/../A:$PATH"""
+SHEBANG = """cp /bin/sh ../shell
+printf '#!%s\\necho A' "$PWD/../shell" >tool; chmod +x tool"""
 PACKAGE = "__import__('corp.m').m.v"
 # What to prepare, the call's expression, and a change that turns its A into B.
 CHANGES = {
@@ -182,6 +184,11 @@ CHANGES = {
     "project": ("echo A >../k", "open('../k').read()", "mkdir w; cd w; echo B >../k"),
     "venv": (VENVS, PACKAGE, "python=../B/bin/python"),
     "namespace": (VENVS, PACKAGE, "cp $top/m.py ${top/B/A}"),
+    "interpreter": (
+        SHEBANG,
+        "subprocess.getoutput('./tool') or 'B'",
+        "cp /bin/true ../shell",
+    ),
     "path": (TOOLS, "subprocess.getoutput('tool')", "PATH=$PWD/../B:$PATH"),
 }
 

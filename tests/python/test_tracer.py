@@ -45,7 +45,7 @@ os.rename("d/copy", "moved")
     code, _, acts = traced(tmp_path, text)
     assert code == 0 and "HIDE " not in acts
     assert acts >= {
-        *("ALTER d", "STAT " + "x/" * 1000, "ALTER d/new", "STAT \ufffd", "LIST d"),
+        *("ALTER d", "STAT " + "x/" * 1000, "CLAIM d/new", "STAT \ufffd", "LIST d"),
         *("APPEND d/list", "READ d/new", "REPLACE d/copy", "UPDATE d/copy"),
     }
 

@@ -6,8 +6,7 @@ looks as if it used files, the small files of the directory tree. Together they 
 It passes the filter of privacy.py, for which `send` counts as --send. A string in the
 code releases the private file that it names, but no credential.
 
-A running worker has the view that it was started with. `Interest.accepts` guesses
-whether that is still good enough for a later call, and pool/file_checks.py makes sure.
+A running worker is sent what a later call's view has more (pool/worker_record.py).
 """
 
 from __future__ import annotations
@@ -49,16 +48,21 @@ USES_FILES = re.compile(
 
 
 class Manner(str, Enum):
-    """A departure from the usual way of running a call; see pool/remedies.py."""
+    """A departure from the usual way of running a call, by what it avoids.
 
-    PLAIN_AT_HOME = "plain at home"  # On the script's machine, it uses no view.
-    IN_PLACE = "in place"  # Without a view there, it runs in the directory itself.
-    WITHOUT_VIEW = "without a view"
-    UNOBSERVED = "unobserved"
-    NODES_PROGRAMS = "the node's programs"
+    All values but the first are blames of the node's cluster/scheduling/verdicts.py.
+    """
+
+    PLAIN_AT_HOME = "a view on the caller's machine"
+    IN_PLACE = "a copy on the caller's machine"  # unless it has a view there
+    AT_HOME = "any machine but the caller's"
+    WITHOUT_VIEW = "any view"
+    UNOBSERVED = "the tracer"
+    NODES_PROGRAMS = "the caller's programs"
 
 
 Manners = FrozenSet[Manner]
+FOR_FILES = frozenset([Manner.PLAIN_AT_HOME, Manner.IN_PLACE])
 
 
 class FileAtSubmit(NamedTuple):
@@ -76,6 +80,12 @@ class FileAtSubmit(NamedTuple):
         """Its digest and its mode."""
         return f"{self.digest} {self.mode:o}"
 
+    @property
+    def state(self) -> str:
+        """As in states.py."""
+        size = self.signature[1] if self.signature else len(self.data or b"")
+        return f"{size} {self.modified_ns}"
+
 
 def _signature(status: os.stat_result) -> tuple[int, ...]:
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
@@ -92,22 +102,25 @@ class View:
         self.sent = sent  # the entries that the user asked for with `send`
         self.digests = dict.fromkeys(directories, "directory")
         self.digests.update((place, file.digest) for place, file in files.items())
+        self._versions = {
+            **self.digests,
+            **{p: f.version + f.state for p, f in files.items()},
+        }
         self.sent_digest = digest_of(*(p + self.digests[p] for p in sorted(sent)))
         self.unignored: list[str] = []  # the directories that calls name, and a venv
         self.withheld: list[str] = []  # These three are as in PoolHandover.
         self.sent_outside: list[str] = []
         self.ignores_modes = False
         self._rules: IgnoreRules | None = None
-        self._compared: tuple[dict[str, str], set[str]] = (self.digests, set())
+        self._compared: tuple[dict[str, str], set[str]] = (self._versions, set())
 
     def equals(self, other: View) -> bool:
         """Return whether another view would make the same workspace."""
         return self._essence() == other._essence()
 
     def _essence(self) -> object:
-        times = [(file.modified_ns, file.mode) for file in self.files.values()]
         privacy = self.withheld, self.sent_outside, self.ignores_modes
-        return self.home, self.sent, self.digests, self.unignored, times, privacy
+        return self.home, self.sent, self._versions, self.unignored, privacy
 
     def hides(self, place: str) -> bool:
         """Return whether a path of the directory is meant to be absent for calls."""
@@ -127,9 +140,9 @@ class View:
 
     def differences(self, other: View) -> set[str]:
         """Return the paths that are not the same in both views."""
-        if self._compared[0] is not other.digests:
-            changed = self.digests.items() ^ other.digests.items()
-            self._compared = other.digests, {place for place, _ in changed}
+        if self._compared[0] is not other._versions:
+            changed = self._versions.items() ^ other._versions.items()
+            self._compared = other._versions, {place for place, _ in changed}
         return self._compared[1]
 
     def write(self, folder: str) -> list[str]:
@@ -168,25 +181,12 @@ def _cover(folder: str, inside: str, linked: list[str]) -> Iterator[str]:
             yield place
 
 
-def _words(text: str) -> set[str]:
-    return set(re.findall(r"[^\W\d_]{2,}", text))
-
-
 class Interest:
     """The files that some calls were given, and which they are likely to use."""
 
-    def __init__(
-        self,
-        view: View,
-        uses_files: bool,
-        lists_files: bool,
-        strings: set[str],
-        named: dict[str, str],
-    ) -> None:
+    def __init__(self, view: View, uses_files: bool, lists_files: bool) -> None:
         self.view, self.uses_files, self.lists_files = view, uses_files, lists_files
-        self._strings = strings
-        self._named = named  # path in the workspace -> the string that names it
-        self._words: set[str] | None = None
+        self.named: list[str] = []  # the paths in the workspace that they name
         self.outside: list[str] = []  # the paths beyond the directory that they name
         self.roots: list[str] = []  # the directories of the script and its modules
         self.manners: Manners = frozenset()  # that the paths they name call for
@@ -196,34 +196,11 @@ class Interest:
         listing = sorted(self.view.digests) if self.lists_files else []
         return digest_of(self.view.sent_digest, *listing)
 
-    def accepts(self, other: View, known_inputs: set[str]) -> bool:
+    def accepts(self, other: View) -> bool:
         """Return whether these calls may run in the workspace of another view."""
-        if other is self.view:
-            return True
         if (other.home, other.sent_digest) != (self.view.home, self.view.sent_digest):
             return False
-        return not self.uses_files or not any(
-            place in known_inputs or self._may_use(place, place not in other.digests)
-            for place in self.view.differences(other)
-        )
-
-    def _may_use(self, place: str, is_missing: bool) -> bool:
-        # Absolute paths often name logs, whose growth must not restart the workers.
-        named = (p for p, text in self._named.items() if is_missing or text[:1] != "/")
-        return self.resembles(place) or is_under(place, named)
-
-    def resembles(self, place: str) -> bool:
-        """Return whether the calls' strings could make up a file's name."""
-        if self._words is None:
-            self._words = _words(" ".join(s for s in self._strings if s[:1] != "/"))
-        return self.lists_files or not self._words.isdisjoint(_words(place))
-
-    def agrees_with(self, files_read: dict[str, str]) -> bool:
-        """Return whether files that a task has read were as these calls expect them."""
-        expected = self.view.digests
-        return not self.uses_files or all(
-            expected.get(place) == digest for place, digest in files_read.items()
-        )
+        return other is self.view or not self.uses_files
 
 
 def check_sendable(path: str) -> str:
@@ -293,7 +270,8 @@ class FileReader:
                 view = latest[1]
             self._latest[uses_files] = asked, view
         lists_files = uses_files and not names.isdisjoint(LISTS_FILES)
-        interest = Interest(view, uses_files, lists_files, strings, named)
+        interest = Interest(view, uses_files, lists_files)
+        interest.named = list(named)
         interest.outside = sorted(set(outside.values()))
         interest.roots = [root.path for root in roots]
         interest.manners = _manners(names | strings, outside)

@@ -2,49 +2,49 @@
 
 from __future__ import annotations
 
-import itertools
 import os
 import pickle
+import stat
 from contextlib import suppress
-from typing import Iterator, Mapping
+from typing import Sequence
 
 from ..inputs import states
-from ..messages import LENGTH, Look, Sight, Use, Whose
+from ..messages import LENGTH, Look, NewFile, Plan, Sight, Use, Whose
 from . import own_reading
-from .look_log import LookLog, Touch, shape_of
+from .look_log import FORGET, LookLog, Touch, shape_of
 from .own_reading import unobserved
 from .surroundings import Surroundings
 
-SCANNED_MAX = 5000  # entries of a workspace; a larger one counts as written
+WATCHED_MAX = 200  # files that may still be open; then only this process's are kept
 
 
 class FileWatch:
     """Starts a tracer that writes to the file `log`.
 
-    Without a tracer, one look says that nothing is known, and writes are found by
-    scanning the workspace.
+    Without a tracer, one look says that nothing is known, and every call counts as
+    having written.
     """
 
-    def __init__(self, here: Surroundings, sent: Mapping[str, str], log: int) -> None:
+    def __init__(self, here: Surroundings, plan: Plan, log: int) -> None:
         self._here, self._log, self._offset = here, log, 0
         self._looks: list[Look] = []
         self._touched: dict[str, Touch] = {}  # since a call last returned
-        self._shapes: dict[str, tuple[int, ...]] = {}  # of what calls may have written
-        self._latest: list[Touch] = []  # those before that
-        self._has_written = False
-        obstacle = self._start_tracer(sent)
-        self._scans = bool(obstacle) and here.sight is not Sight.IN_PLACE
+        self._watched: dict[str, Touch] = {}  # earlier ones, which may still be open
+        self._written: set[str] = set()  # since the files last went home
+        self._forgiven: dict[str, tuple[int, ...]] = {}  # their shapes at home
+        self._latest: list[Touch] = []  # what has changed for the latest results
+        obstacle = self._start_tracer(plan)
+        self._is_blind = bool(obstacle) and here.sight is not Sight.IN_PLACE
         if obstacle:
             self._looks.append(Look(Use.UNKNOWN, Whose.COPY, "", obstacle))
-            self.forgive_writes()
 
-    def _start_tracer(self, sent: Mapping[str, str]) -> str:
+    def _start_tracer(self, plan: Plan) -> str:
         if not self._here.origin.is_observed:
             return "a call ran a set-id program or a debugger"
         try:
             from . import tracer
 
-            tracer.start(LookLog(self._here, sent, self._log).on_act, self._log)
+            tracer.start(LookLog(self._here, plan, self._log).on_act, self._log)
         except (AttributeError, ImportError, OSError) as problem:
             return str(problem)
         own_reading.hide(self._here.is_irrelevant)
@@ -63,45 +63,77 @@ class FileWatch:
                 self._looks.append(message)
                 continue
             first = self._touched.get(message.path, message)
-            self._touched[message.path] = message._replace(before=first.before)
-            if message.is_kept and not self._has_written:
-                self._shapes.setdefault(message.path, message.before)
+            before = self._watched.get(message.path, first).before
+            amends = first.amends or message.amends
+            self._touched[message.path] = message._replace(before=before, amends=amends)
 
     def take_looks(self, has_results: bool) -> list[Look]:
         """Return what is new. With results, that includes what calls have left."""
         self._read()
         looks, self._looks = self._looks, []
         if has_results:
-            self._latest, self._touched = list(self._touched.values()), {}
-            looks += (
-                x for touch in self._latest if touch.looks for x in _left_by(touch)
-            )
+            touches = [touch for touch in self._touched.values() if touch.looks]
+            looks += (look for touch in touches for look in _left_by(touch))
+            self._latest = self._take_changes()
+            for path, before, kept_as, amends, _ in self._latest:
+                if amends and path not in self._written:
+                    before = self._forgiven.get(path, before)
+                    state = "%d %d" % before[1:] if before[1:] else states.ABSENT
+                    looks.append(Look(Use.AMEND, Whose.COPY, kept_as, state))
+                self._written.add(path)
         return looks
+
+    def _take_changes(self) -> list[Touch]:
+        """Return the changes that are to go home, and count them as known."""
+        touches = [t for t in {**self._watched, **self._touched}.values() if t.kept_as]
+        now = [t._replace(before=shape_of(t.path), amends=True) for t in touches]
+        held = _open_files() if len(now) > WATCHED_MAX else None
+        self._watched = {
+            t.path: t for t in now if t.before[1:] and (held is None or t.path in held)
+        }
+        self._touched = {}
+        return [old for old, new in zip(touches, now) if old.before != new.before]
 
     def drop_latest_writes(self) -> None:
         """Remove the files that were written for the latest results."""
         for touch in self._latest:
             with unobserved(), suppress(OSError):
-                if touch.is_kept and shape_of(touch.path) != touch.before:
-                    os.unlink(touch.path)
+                os.unlink(touch.path)
 
     def forgive_writes(self) -> None:
         """Accept what the initializer has written, so that it delays no result."""
         self._read()
-        self._shapes = self._current_shapes()
+        self._forgiven = {touch.path: touch.before for touch in self._take_changes()}
 
     def has_written(self) -> bool:
         """Return whether anything that goes home was created, changed or removed."""
-        if not self._has_written and (self._shapes or self._scans):
-            shapes = self._current_shapes()
-            self._has_written = shapes != self._shapes or len(shapes) >= SCANNED_MAX
-            self._shapes = {path: shape for path, shape in shapes.items() if shape}
-        return self._has_written
+        return bool(self._written) or self._is_blind
 
-    def _current_shapes(self) -> dict[str, tuple[int, ...]]:
-        paths = _walk(self._here.top) if self._scans else iter(self._shapes)
-        with unobserved():
-            return {p: shape_of(p) for p in itertools.islice(paths, SCANNED_MAX)}
+    @unobserved()
+    def start_anew(self, updates: Sequence[NewFile]) -> None:
+        """Put the script's files in place. All that calls have written is home."""
+        for update in sorted(updates, key=lambda u: u.path, reverse=True):
+            path = os.path.join(self._here.top, update.path)
+            if os.path.realpath(path) != path:
+                raise OSError(f"{update.path} lies behind a link")
+            _put(path, update, is_open=path in self._watched)
+        self._read()
+        self._take_changes()
+        self._forgiven, self._written = {} if self._written else self._forgiven, set()
+        os.access(FORGET, os.F_OK)
+
+
+def _put(path: str, update: NewFile, is_open: bool) -> None:
+    if stat.S_ISDIR(update.mode):
+        os.makedirs(path, exist_ok=True)
+    elif os.path.lexists(path) and not (is_open and update.data is not None):
+        (os.rmdir if os.path.isdir(path) else os.unlink)(path)
+    if update.data is not None:
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        with open(path, "wb") as file:
+            file.write(update.data)
+        os.chmod(path, update.mode)
+        os.utime(path, ns=(update.modified_ns, update.modified_ns))
 
 
 @unobserved()
@@ -111,7 +143,11 @@ def _left_by(touch: Touch) -> list[Look]:
     return [x._replace(use=Use.LEFT, state=state, inode=inode) for x in touch.looks]
 
 
-def _walk(top: str) -> Iterator[str]:
-    for folder, directories, files in os.walk(top):
-        directories[:] = filter(states.is_listed, directories)
-        yield from (os.path.join(folder, name) for name in (*directories, *files))
+def _open_files() -> set[str]:
+    """Return the files that this process has open or mapped."""
+    with open("/proc/self/maps", errors="surrogateescape") as file:
+        paths = {line[line.find("/") : -1] for line in file}
+    for name in os.listdir("/proc/self/fd"):
+        with suppress(OSError):
+            paths.add(os.readlink("/proc/self/fd/" + name))
+    return paths

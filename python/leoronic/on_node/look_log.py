@@ -7,20 +7,25 @@ the call returns. A look has the state that the path had before any call changed
 from __future__ import annotations
 
 import os
+import re
 import stat
 import time
 from contextlib import suppress
-from typing import Mapping, NamedTuple
+from typing import NamedTuple
 
 from ..inputs import states
 from ..inputs.states import lies_in, status_at
-from ..messages import Look, Sight, Use, Whose, encode
+from ..messages import Look, Plan, Sight, Use, Whose, encode
 from .surroundings import INSTALLED_PACKAGE, Surroundings
-from .system_calls import Act
+from .system_calls import UNREPORTED, Act
 
 # A thread looks these paths up before and after what is not a call's own doing.
 PAUSE, RESUME = "/proc/leoronic/pause", "/proc/leoronic/resume"
+FORGET = "/proc/leoronic/forget"  # The files are in step with the script's again.
+POLLS, POLL_S = 3, 0.25  # so many looks at one path, over so long, are polling
+FLAG_BYTES = 64  # A larger file is not polled for its existence.
 LOOKS_MAX = 200_000
+ADDED = "a call added tasks"
 USES = {
     Act.STAT: [Use.STAT],
     Act.READ: [Use.READ],
@@ -29,6 +34,7 @@ USES = {
     Act.APPEND: [Use.CHANGE],
     Act.REPLACE: [Use.CHANGE],
     Act.ALTER: [Use.STAT, Use.CHANGE],
+    Act.CLAIM: [Use.STAT, Use.CHANGE],
     Act.UPDATE: [Use.READ, Use.CHANGE],
 }
 
@@ -38,14 +44,15 @@ class Touch(NamedTuple):
 
     path: str
     before: tuple[int, ...]  # see `shape_of`
-    is_kept: bool  # A change goes home when the task ends.
+    kept_as: str  # the script's path to which a change goes; '' if it stays here
+    amends: bool  # The change builds on the file's contents, or on its being new.
     looks: list[Look]  # to be repeated with what the call has left there
 
 
 def shape_of(path: str) -> tuple[int, ...]:
     """Return what changes when a path is written, but not when it is only opened."""
     try:
-        status = os.lstat(path)
+        status = os.lstat(path, dir_fd=UNREPORTED)
     except OSError:
         return ()
     if stat.S_ISDIR(status.st_mode):
@@ -54,11 +61,18 @@ def shape_of(path: str) -> tuple[int, ...]:
 
 
 class LookLog:
-    """`sent` has the digests of the prefetch, by their paths in the workspace."""
+    """Writes to the descriptor `file`."""
 
-    def __init__(self, here: Surroundings, sent: Mapping[str, str], file: int) -> None:
-        self._here, self._sent, self._file = here, sent, file
+    def __init__(self, here: Surroundings, plan: Plan, file: int) -> None:
+        self._here, self._sent, self._file = here, plan.files, file
+        self._is_warm = bool(
+            plan.script_node
+        )  # Only then can the script act on polling.
         self._pauses: dict[int, int] = {}  # by thread: how many are open
+        self._forget()
+
+    def _forget(self) -> None:
+        self._polls: dict[str, tuple[int, float]] = {}  # how many, and since when
         self._noted: dict[tuple[Use, str], bool] = {}  # whether the path existed
         self._settled: set[tuple[Act, str]] = set()  # as given, since the last change
         # By directory and name: the first status of each path that calls have changed.
@@ -70,13 +84,40 @@ class LookLog:
         if path == PAUSE or path == RESUME:
             step = 1 if path == PAUSE else -1
             self._pauses[thread] = self._pauses.get(thread, 0) + step
+        elif path == FORGET:
+            self._forget()
+        elif act is Act.CONNECT:
+            if not (self._pauses.get(thread) or (Use.UNKNOWN, ADDED) in self._noted):
+                self._remark(Use.CONNECT, path, Whose.NODE)
         elif act is Act.TRACE or (act is Act.RUN and _is_privileged(path)):
             self._remark(Use.HINDERED, path or "a debugger")
         elif act is Act.HIDE:
             self._remark(Use.UNKNOWN, "a program hid which files it used")
         elif not (self._here.is_irrelevant(path) or self._pauses.get(thread)):
-            if (act, path) not in self._settled:
-                self._resolve(act, path)
+            self._on_path(act, path)
+
+    def _on_path(self, act: Act, path: str) -> None:
+        if (act, path) not in self._settled:
+            self._resolve(act, path)
+            interpreter = _interpreter_of(path) if act is Act.RUN else ""
+            if interpreter:  # The kernel opens it without a system call.
+                self._resolve(Act.READ, interpreter)
+        if self._is_warm and act in (Act.STAT, Act.READ):
+            self._note_poll(path)
+
+    def _note_poll(self, given: str) -> None:
+        now = time.monotonic()
+        count, since = self._polls.get(given, (0, now))
+        self._polls[given] = count + 1, since
+        if count + 1 >= POLLS and now > since + POLL_S:
+            self._polls[given], path = (count, now), os.path.realpath(given)
+            status, (folder, name) = status_at(path), os.path.split(path)
+            is_flag = status is None or (
+                stat.S_ISREG(status.st_mode) and status.st_size < FLAG_BYTES
+            )
+            if is_flag and name not in self._before.get(folder, ()):
+                looks = self._looks(Use.AWAIT, path, status, has_climbed=False)
+                self._write(*(x for x in looks if x.whose is not Whose.SCRIPT))
 
     def _resolve(self, act: Act, given: str) -> None:
         here = self._here
@@ -92,13 +133,13 @@ class LookLog:
         has_climbed = bool(dots) and lies_in(start, here.top)
         for path in dict.fromkeys([named, os.path.realpath(given)]):
             if path == here.state + "/control":
-                self._remark(Use.UNKNOWN, "a call added tasks", Whose.SCRIPT)
+                self._remark(Use.UNKNOWN, ADDED, Whose.SCRIPT)
             is_nodes = lies_in(path, here.state) and not lies_in(here.top, here.state)
             if not (is_nodes or here.is_irrelevant(path)):
                 if act is Act.REPLACE:
                     self._replaced.add(path)
                 for use in USES[act]:
-                    self._note(use, path, has_climbed)
+                    self._note(act, use, path, has_climbed)
                 self._note_split(path)
                 self._note_context(act, path)
 
@@ -124,7 +165,7 @@ class LookLog:
                 Look(Use.CONTEXT, Whose.SCRIPT, name, self._here.origin.context[name])
             )
 
-    def _note(self, use: Use, path: str, has_climbed: bool) -> None:
+    def _note(self, act: Act, use: Use, path: str, has_climbed: bool) -> None:
         if use is not Use.LIST and self._here.is_on_the_way(path):
             return
         folder, name = os.path.split(path)
@@ -143,11 +184,18 @@ class LookLog:
             self._write(*looks)
         if use is Use.CHANGE or (use is Use.STAT and name in changed):
             self._before.setdefault(folder, {})[name] = status
-            is_kept = any(self._here.is_kept(path, look.whose) for look in looks)
+            kept_as = "".join(
+                x.path for x in looks if self._here.is_kept(path, x.whose)
+            )
+            is_added_to = (
+                act in (Act.APPEND, Act.CLAIM, Act.UPDATE)
+                and path not in self._replaced
+            )
+            amends = is_added_to or (Use.READ, path) in self._noted
             if (Use.STAT, path) not in self._noted and path not in self._replaced:
                 looks = [look for look in looks if not look.whose.is_scripts]
-            if is_kept or looks:
-                self._write(Touch(path, shape_of(path), is_kept, looks))
+            if kept_as or looks:
+                self._write(Touch(path, shape_of(path), kept_as, amends, looks))
 
     def _looks(
         self, use: Use, path: str, status: os.stat_result | None, has_climbed: bool
@@ -176,6 +224,16 @@ class LookLog:
         data = b"".join(map(encode, messages))
         while data:
             data = data[os.write(self._file, data) :]
+
+
+def _interpreter_of(program: str) -> str:
+    """Return the absolute path behind a script's #!, or ''."""
+    with suppress(OSError):
+        if os.path.isfile(program):
+            with open(program, "rb", 0) as file:
+                found = re.match(rb"#![ \t]*(/[^\s\0]+)", file.read(256))
+            return os.fsdecode(found[1]) if found else ""
+    return ""
 
 
 def _is_privileged(program: str) -> bool:

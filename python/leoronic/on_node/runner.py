@@ -10,6 +10,7 @@ import sys
 import time
 import traceback
 from collections import deque
+from contextlib import suppress
 from typing import Callable, Mapping, Sequence, Tuple, cast
 
 from .. import restore
@@ -23,18 +24,18 @@ from ..messages import (
     Result,
     Root,
     Seen,
+    Sight,
     Source,
-    Use,
     Whose,
     identity_of,
 )
 from ..pickling.process_state import Ambience, adopt_variables
 from ..source import PYTHON
+from .as_child import AsChild
 from .file_watch import FileWatch
 from .importer import Importer
 from .observers import DescriptorCapture, flush_streams, open_scratch
 from .own_reading import unobserved
-from .segments import SegmentGuard
 from .surroundings import Surroundings
 
 Call = Tuple[Callable[..., object], Sequence[object], Mapping[str, object]]
@@ -66,22 +67,19 @@ class Runner:
         self._setup, self._here, self._problem = plan.setup, here, problem
         # "" if the script's paths need no translation.
         self._workspace = "" if here.sight.has_real_paths else here.top
-        self._sent, scratch = plan.files, here.scratch
-        self.stdout, self.stderr = (
-            DescriptorCapture(1, scratch),
-            DescriptorCapture(2, scratch),
-        )
+        self.stdout = DescriptorCapture(1, here.scratch)
+        self.stderr = DescriptorCapture(2, here.scratch)
         faulthandler.enable(self.stderr.original)
         self._ambience = Ambience(plan.setup)
         here.arrange_imports(plan.setup.path)
-        self._watch = FileWatch(here, plan.files, open_scratch(scratch))
+        self.watch = FileWatch(here, plan, open_scratch(here.scratch))
         self._has_reported = False
         self._compares_packages = not (
             here.has_scripts_packages or plan.setup.requirements
         )
         self._modules = set(sys.modules)  # whose packages have been considered
         self._importer = Importer(self._workspace)
-        sys.meta_path[:0] = self._importer, SegmentGuard()
+        sys.meta_path[:0] = self._importer, AsChild()
         restore.context.read_blob = read_blob
         self._definitions: dict[str, Definitions] = {}  # without their bulky parts
         self._current = ""  # the digest of those that are in force
@@ -103,7 +101,7 @@ class Runner:
         except BaseException as problem:
             raise InitializerError(_traceback()) from problem
         self._is_initialized = True
-        self._watch.forgive_writes()
+        self.watch.forgive_writes()
         self.setup_seconds += _own_seconds() - began
 
     def _apply(self, digest: str) -> None:
@@ -178,8 +176,7 @@ class Runner:
 
     # --- the call ---------------------------------------------------------------------
 
-    def run(self, request: Request) -> Result:
-        """Run a call. Raises UnfitError or InitializerError without starting it."""
+    def _prepare(self, request: Request) -> None:
         if self._problem:
             raise UnfitError(self._problem)
         if not self._is_initialized and self._setup.initializer is not None:
@@ -189,6 +186,22 @@ class Runner:
             self._apply(request.definitions)
             applying, importing = _own_seconds() - began, self._importer.take_seconds()
             self.setup_seconds += applying if is_first else min(applying, importing)
+
+    def rehearse(self, request: Request) -> None:
+        """Do the imports that a call will need. Raises the same errors as `run`."""
+        self._prepare(request)
+        began = _own_seconds()
+        if (
+            self._here.sight is Sight.FULL
+        ):  # They may take long, and no call should wait.
+            for name in self._definitions[self._current].late_imports:
+                with suppress(Exception, SystemExit):  # The call will meet it itself.
+                    importlib.import_module(name)
+        self.setup_seconds += _own_seconds() - began
+
+    def run(self, request: Request) -> Result:
+        """Run a call. Raises UnfitError or InitializerError without starting it."""
+        self._prepare(request)
         began = time.perf_counter()
         self._importer.take_seconds()
         is_loaded = False
@@ -236,27 +249,27 @@ class Runner:
     ) -> Report:
         """Describe what is new. `is_quiet` means that no call is running."""
         flush_streams()
-        looks = self._watch.take_looks(bool(results)) if checks_files else []
+        looks = self.watch.take_looks(bool(results)) if checks_files else []
         versions = self._new_versions() if self._compares_packages and results else {}
+        if not (
+            self._has_reported
+            or self._setup.interpreter
+            or self._setup.python == PYTHON
+        ):
+            versions["Python"] = PYTHON
         node, seen = os.environ.get("LEORONIC_NODE", ""), None
-        if looks or versions or (checks_files and not self._has_reported):
-            seen, self._has_reported = (
-                Seen(node, self._here.sight, looks, versions),
-                True,
-            )
-        used = (x for x in looks if x.digest and x.use in (Use.STAT, Use.READ))
-        files_read = {
-            OUTSIDE * (x.path[0] == "/") + x.path: x.digest.split()[0] for x in used
-        }
-        if any(look.use is Use.UNKNOWN for look in looks):
-            files_read = {path: text.split()[0] for path, text in self._sent.items()}
+        notes = restore.context.notes
+        if checks_files and (looks or versions or notes or not self._has_reported):
+            told = tuple(notes.pop(0) for _ in range(len(notes)))
+            seen = Seen(node, self._here.sight, looks, versions, told)
+            self._has_reported = True
         return Report(
             results=results,
             stdout=self.stdout.take(is_quiet),
             stderr=self.stderr.take(is_quiet),
-            files_read=files_read,
+            files_read={},
             originals_read={},
-            has_written=bool(results) and self._watch.has_written(),
+            has_written=bool(results) and self.watch.has_written(),
             setup_seconds=self.setup_seconds,
             logged=tuple(self._logged.popleft() for _ in range(len(self._logged))),
             seen=seen,
@@ -274,7 +287,7 @@ class Runner:
                 and not look.state
                 and self._here.is_at_script(look.path)
             ):
-                self._watch.drop_latest_writes()
+                self.watch.drop_latest_writes()
                 raise UnfitError(f"it does not see {look.path}")
 
     def _new_versions(self) -> dict[str, str]:

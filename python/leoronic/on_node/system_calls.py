@@ -23,7 +23,9 @@ class Act(Enum):
     APPEND = auto()  # changes a file without learning anything about it
     REPLACE = auto()  # likewise, and leaves nothing of it
     ALTER = auto()  # STAT, then APPEND
+    CLAIM = auto()  # the same, but it fails if the path exists
     UPDATE = auto()  # READ, then APPEND
+    CONNECT = auto()  # The argument is an address.
     HIDE = auto()  # Files may be used without a system call from now on.
     TRACE = auto()  # fails in a process that is being traced
 
@@ -92,6 +94,7 @@ CALLS = (
     SystemCall("fchmodat", (268, 306, 333, 53), {1: Act.ALTER}),
     SystemCall("utimensat", (280, 320, 348, 88), {1: Act.ALTER}),
     SystemCall("utimensat_time64", (0, 412, 412, 0), {1: Act.ALTER}),
+    SystemCall("connect", (42, 362, 283, 203), {1: Act.CONNECT}),
     SystemCall("ptrace", (101, 26, 26, 117), {0: Act.TRACE}),
     # CLONE_UNTRACED, as in a sanitizer. The filter would fail that child's calls.
     SystemCall("clone", (56, 120, 120, 220), {0: Act.TRACE}, only_with=0x800000),
@@ -108,7 +111,7 @@ def act_of_open(flags: int) -> Act:
     if flags & (os.O_DIRECTORY | 0o10000000):  # O_PATH
         return Act.STAT
     if flags & os.O_EXCL:
-        return Act.ALTER
+        return Act.CLAIM
     if flags & os.O_TRUNC:
         return Act.REPLACE
     if flags & os.O_WRONLY:

@@ -128,6 +128,13 @@ class StoppedThread:
             data = os.pread(self._memory.fileno(), LONGEST_PATH, address)
         return os.fsdecode(data.partition(b"\0")[0])
 
+    def port(self, argument: bytes) -> str | None:
+        """Return the port of localhost, '' for another host, or None for no host."""
+        data = os.pread(self._memory.fileno(), 24, int(argument, 16))
+        host = {2: data[4:8], 10: data[8:]}.get(data[0])  # AF_INET and AF_INET6
+        is_local = host in (b"\x7f\0\0\1", bytes(15) + b"\1")
+        return str(int.from_bytes(data[2:4], "big")) * is_local if host else None
+
     def directory(self, argument: bytes | None) -> str:
         """Return the path of a descriptor; for None, the working directory."""
         descriptor = AT_FDCWD if argument is None else int(argument, 16) & 0xFFFFFFFF
@@ -188,6 +195,9 @@ class Tracer:
                 return self._listener(thread.id, act, "")
             if act is Act.LIST:
                 return self._listener(thread.id, act, thread.directory(arguments[0]))
+            if act is Act.CONNECT:
+                port = thread.port(arguments[1])
+                return None if port is None else self._listener(thread.id, act, port)
             path = thread.text(arguments[position])
             if not path:  # It means a descriptor, whose file has been opened before.
                 continue

@@ -25,9 +25,13 @@ from ..messages import (
     BlobAt,
     Broken,
     Hello,
+    NewFile,
+    Outdated,
     Plan,
+    Ready,
     Request,
     Result,
+    Sight,
     Unfit,
     WantBlob,
     digest_of,
@@ -160,6 +164,7 @@ class WarmWorker:
         problem: str = "",
     ) -> None:
         self._connection, self._plan = connection, plan
+        self._has_copies = here.sight is not Sight.IN_PLACE
         self._blobs = Blobs(connection)
         self._runner = Runner(plan, here, self._blobs.read, problem)
         self._blobs.folder = here.scratch
@@ -177,36 +182,55 @@ class WarmWorker:
             if not batch.requests:
                 return 0
             self._blobs.small = {**self._plan.blobs, **batch.blobs}
+            if batch.updates is not None and self._has_copies:
+                self._update(batch.updates)
             with self._lock:
                 self._waiting.extend(batch.requests[1:])
                 self._began = time.monotonic()
-            self._run_batch(batch.requests[0])
-
-    def _run_batch(self, request: Request) -> None:
-        failure: Unfit | Broken | None = None
-        unsent_bytes = 0
-        while True:
+            last: object = None
             try:
-                result: Result | None = self._runner.run(request)
+                last = self._run_batch(batch)
             except UnfitError as problem:
-                node = os.environ.get("LEORONIC_NODE", "")
-                result, failure = None, Unfit(request.id, node, str(problem))
+                last = Unfit("", os.environ.get("LEORONIC_NODE", ""), str(problem))
             except InitializerError as problem:
-                result, failure = None, Broken(str(problem))
+                last = Broken(str(problem))
             with self._lock:
-                if result is not None:
-                    self._results.append(result)
-                    unsent_bytes += len(result.data)
-                if failure is not None or not self._waiting:
+                self._began = None
+                self._report(hands_back=True)
+            if last is not None:
+                self._connection.send(last)
+
+    def _update(self, updates: list[NewFile]) -> None:
+        paths, run = (
+            ["./" + each.path for each in updates],
+            os.environ.get("LEORONIC_RUN", ""),
+        )
+        try:
+            self._runner.watch.start_anew(updates)
+            if updates:
+                with unobserved():
+                    control.ask("pool_given", run, *paths)
+        except (OSError, ValueError):
+            self._connection.send(Outdated())
+            self._connection.receive()  # until the script ends this process
+
+    def _run_batch(self, batch: Batch) -> Ready | None:
+        request, unsent_bytes = batch.requests[0], 0
+        if batch.is_rehearsal:
+            self._runner.rehearse(request)
+            return Ready(self._runner.setup_seconds)
+        while True:
+            result = self._runner.run(request)
+            with self._lock:
+                self._results.append(result)
+                unsent_bytes += len(result.data)
+                if not self._waiting:
                     self._began = None
-                    self._report(hands_back=True)
-                    break
+                    return None
                 if unsent_bytes > UNSENT_BYTES:
                     self._report(hands_back=False)
                     unsent_bytes = 0
                 request = self._waiting.popleft()
-        if failure is not None:
-            self._connection.send(failure)
 
     def _report(self, hands_back: bool) -> None:
         results, self._results = self._results, []

@@ -73,6 +73,7 @@ def export(snapshot: Reachable) -> dict[str, Blob]:
     definitions = Definitions(
         sources=sources,
         packages=snapshot.packages,
+        late_imports=tuple(snapshot.late_imports),
         python=snapshot.python,
         variables=variables,
         roots=snapshot.roots,

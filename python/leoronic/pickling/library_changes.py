@@ -4,11 +4,12 @@
    through a method, is sent with its current value.
 2. A call that is named like a setter, such as `plt.style.use("ggplot")`, is repeated,
    provided that a spawned process would repeat it and its arguments are still known.
-3. Any other setter gives a warning. So does any other call of an installed package,
-   without a result, that a spawned process would repeat: it may write or delete.
+3. Any other setter gives a warning. So does any other call of an installed package that
+   has no result, and a `with` block of one that the script is in.
 4. An installed module that is imported only to change another library is imported.
 
-All of this happens only in workers that import the library.
+All of this happens only in workers that import the library. Add no names below: each
+spelling that works teaches users to trust the next, and the initializer always works.
 """
 
 from __future__ import annotations
@@ -76,7 +77,8 @@ def all_settings() -> list[Setting]:
     }
     values = (_value_at(places[label]) for label in sorted(places))
     imports = [one for top in history.scopes.values() for one in _imports_of(top)]
-    return [*imports, *_calls_in(history), *settings.current(), *filter(None, values)]
+    calls = [*_calls_in(history), *_blocks_around(history)]
+    return [*imports, *calls, *settings.current(), *filter(None, values)]
 
 
 # --- places ---------------------------------------------------------------------------
@@ -247,11 +249,29 @@ def _calls_in(history: PastSteps) -> Iterator[Setting]:
         elif is_spawned and not modules.is_standard(place.module):
             arguments = None
         else:
+            yield from _warning_of(place, step)
             continue
         number += 1
         for package in _affected_by(place):
             call = *place, arguments, step.origin, number
             yield Setting(package, settings.repeat, call)
+
+
+def _blocks_around(history: PastSteps) -> Iterator[Setting]:
+    for step in filter(history.is_inside, history.steps):
+        for item in getattr(step.node, "items", ()):
+            if isinstance(item.context_expr, ast.Call) and item.optional_vars is None:
+                place = _place_of(item.context_expr.func, step.scope)
+                if place is not None and _is_repeatable(place):
+                    yield from _warning_of(place, step._replace(origin=""))
+
+
+def _warning_of(place: LibraryPath, step: Step) -> Iterator[Setting]:
+    """These take no number, since the keys of stored results rest on the numbers."""
+    package = modules.top_level(place.module)
+    if not (package in settings.LIBRARIES or modules.is_standard(package)):
+        call = *place, None, step.origin, settings.label(*place)
+        yield Setting(package, settings.repeat, call)
 
 
 def _arguments_of(step: Step) -> settings.Arguments | None:

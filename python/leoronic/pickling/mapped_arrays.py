@@ -6,12 +6,20 @@ parts of one array without sharing its file.
 
 from __future__ import annotations
 
+import warnings
 from typing import TYPE_CHECKING, Iterable, Iterator, Sequence, Tuple, cast
+
+from ..messages import digest_of
 
 if TYPE_CHECKING:
     from numpy import ndarray as Array  # type: ignore[import-not-found]
 
-Change = Tuple[bytes, bytes]  # a bit for each element, and the values of those marked
+# A bit for each element, the values of those marked, and a digest of their old ones.
+Change = Tuple[bytes, ...]
+OVERWRITTEN = (
+    "calls have changed the same element of a memory-mapped array, and only the last "
+    "change is kept. Give each call its own elements, or return the values"
+)
 ARRAY_TYPES = frozenset(["ndarray", "memmap", "recarray", "matrix"])
 
 
@@ -52,13 +60,16 @@ class MappedArrays:
 
     def apply(self, changes: list[Change]) -> None:
         """In the script: repeat the writes in the original arrays."""
-        for column, (bits, values) in zip(_columns(self._writable), changes):
+        for column, (bits, values, *old) in zip(_columns(self._writable), changes):
             if values:
                 import numpy
 
                 marks = numpy.unpackbits(numpy.frombuffer(bits, "u1"))[: column.size]
                 new = numpy.frombuffer(values, column.dtype.newbyteorder("<"))
-                column[marks.astype(bool).reshape(column.shape)] = new
+                cells = marks.astype(bool).reshape(column.shape)
+                if old and old[0] != _digest(column[cells]):
+                    warnings.warn(OVERWRITTEN, stacklevel=1)
+                column[cells] = new
 
 
 def _columns(arrays: Iterable[Array]) -> Iterator[Array]:
@@ -81,4 +92,9 @@ def _compare(column: Array, before: bytes) -> Change:
     marks = differs.reshape(column.size, -1).any(axis=1)
     values = numpy.frombuffer(after, column.dtype)[marks]
     portable = values.astype(column.dtype.newbyteorder("<"))
-    return numpy.packbits(marks).tobytes(), portable.tobytes()
+    old = _digest(numpy.frombuffer(before, column.dtype)[marks])
+    return numpy.packbits(marks).tobytes(), portable.tobytes(), old
+
+
+def _digest(values: Array) -> bytes:
+    return digest_of(values.astype(values.dtype.newbyteorder("<")).tobytes()).encode()

@@ -1,6 +1,6 @@
 """Gives a worker the state of the process that a forked child of the script would have.
 
-`describe` runs in the script, at a pool's first call, and `Ambience` on a node. The
+The first part runs in the script, at a pool's first call, and `Ambience` on a node. The
 settings of libraries are in settings.py, and logging is in logs.py.
 """
 
@@ -14,6 +14,7 @@ import time
 import types
 import warnings
 from importlib.machinery import ModuleSpec
+from traceback import walk_stack
 from typing import TYPE_CHECKING, Callable, Iterable, Mapping, cast
 
 from .. import restore
@@ -65,6 +66,13 @@ def assigned_variables() -> dict[str, str]:
     )
 
 
+def known_variables() -> list[str]:
+    """Return the names of the variables that a call may rightly expect."""
+    return list(
+        variables_in(n for n in os.environ if not INCIDENTAL_VARIABLE.fullmatch(n))
+    )
+
+
 def warning_filters() -> list[Filter]:
     """Return the filters of the warnings module."""
     return [
@@ -96,6 +104,26 @@ def adopt_variables(variables: Mapping[str, str]) -> None:
     for name, value in variables.items():
         if name != "CUDA_VISIBLE_DEVICES" or "LEORONIC_GPU" not in os.environ:
             os.environ[name] = value
+
+
+class WatchedEnviron(type(os.environ)):  # type: ignore[misc]
+    """Warns if the user's code asks for a variable that only the script has."""
+
+    unsent: set[str] = set()
+
+    def __getitem__(self, name: str) -> object:
+        if name in self.unsent and os.fsencode(name) not in os.environb:
+            from ..modules import is_own
+
+            # The frames above are those of get and getenv.
+            names = (
+                f.f_globals.get("__name__") for f, _ in walk_stack(sys._getframe(1))
+            )
+            if is_own(next(n for n in names if n not in ("os", "collections.abc"))):
+                self.unsent.remove(name)
+                text = f"warning: calls ask for the variable {name}, which was not sent"
+                restore.context.notes.append(f"{text}. Use Cluster(env=[{name!r}])")
+        return super().__getitem__(name)
 
 
 class ByName(type):
@@ -135,6 +163,8 @@ class Ambience:
         os.environ[IN_CALL] = "1"
         for name in THREAD_LIMITS:
             os.environ.setdefault(name, os.environ.get("LEORONIC_CORES", "1"))
+        WatchedEnviron.unsent = set(setup.known_variables).difference(os.environ)
+        os.environ.__class__ = WatchedEnviron
         sys.argv = setup.argv
         sys.setrecursionlimit(setup.recursion_limit)
         if setup.python == PYTHON and not setup.requirements:

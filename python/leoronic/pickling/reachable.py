@@ -96,6 +96,7 @@ class Reachable:
         self._seen: set[object] = set()
         self._watched: list[tuple[Mapping[str, object], str, object]] = []
         self._code: list[tuple[types.FunctionType, types.CodeType]] = []
+        self.late_imports: list[str] = []
         self.unloaded: dict[str, Source] = {}
         self.unsent: dict[tuple[object, str], Unsent] = {}
         self._skipped: list[tuple[object, str, object, Exception]] = []
@@ -209,6 +210,7 @@ class Reachable:
             return
         if not modules.is_own(name):
             self.uses.packages.add(modules.top_level(name))
+            self.late_imports.append(name)
         elif name in sys.modules:
             self._bind_module(name)
         else:

@@ -296,6 +296,11 @@ class PastSteps:
             if all(scope != visited for visited, _ in self._visits):
                 self._enter(scope, "", is_certain=False)
 
+    def is_inside(self, step: Step) -> bool:
+        """Return whether a statement is still running."""
+        lines = (getattr(part, "lineno", 0) for part in ast.walk(step.node))
+        return step.scope in self._lines and self._lines[step.scope] <= max(lines)
+
     def _scope_of(
         self, names: dict[str, object], code: types.CodeType
     ) -> CodeScope | None:

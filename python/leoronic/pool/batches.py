@@ -4,28 +4,16 @@ from __future__ import annotations
 
 import pickle
 import re
-from typing import Iterator, NamedTuple, Sequence
+from typing import Iterator, Sequence
 
 from ..calls import Future
-from ..messages import LARGE_BYTES, LENGTH, Report, Result, Seen, digest_of
+from ..inputs.call_files import Manners
+from ..messages import LARGE_BYTES, LENGTH, Report, digest_of
 from ..pickling.uses import Blob
-from .file_checks import Basis
 
 HINT_CHARS = 8  # of a call's id, in a task's command
 CALLS_MAX = 2000  # of one task
 STANDBY, RECEIPT = "standby", "saved"  # kinds of task; see standby.py
-
-
-class Stored(NamedTuple):
-    """A result from a task's output, with what it rests on."""
-
-    result: Result
-    stdout: bytes
-    stderr: bytes
-    files_read: dict[str, str]
-    seen: Seen | None  # without the looks; None if version 1.2 stored the result
-    basis: Basis
-    looks: int  # how many of its looks precede the result
 
 
 class BatchTask:
@@ -37,6 +25,7 @@ class BatchTask:
         self.is_fresh = is_own  # its copies of files are no older than its calls
         self.had_finished = had_finished  # when it was joined
         self.calls: dict[str, Future] = {}
+        self.manners: Manners = frozenset()  # with which this pool has added it
         self.is_dropped = False  # the pool has deleted it
         self.is_overflow = False  # it may run only on borrowed nodes
 
@@ -88,24 +77,6 @@ def read_messages(output: bytes) -> Iterator[object]:
         position = start + LENGTH.unpack_from(view, position)[0]
         if position <= len(view):
             yield pickle.loads(view[start:position])
-
-
-def stored_in(reports: Sequence[Report], files_read: dict[str, str]) -> list[Stored]:
-    """Return the results of a task, each with what was printed and used up to it."""
-    found, basis, seen = [], Basis(), None
-    versions: dict[str, str] = {}
-    stdout = stderr = b""
-    for report in reports:
-        stdout, stderr = stdout + report.stdout, stderr + report.stderr
-        if report.seen is not None:
-            basis.extend(report.seen.looks)
-            versions.update(report.seen.versions)
-            seen = report.seen._replace(looks=[], versions=versions)
-        for result in report.results:
-            count = len(basis.looks)
-            found.append(Stored(result, stdout, stderr, files_read, seen, basis, count))
-            stdout = stderr = b""
-    return found
 
 
 def last_words(reports: Sequence[Report]) -> tuple[bytes, bytes]:

@@ -12,7 +12,7 @@ import tempfile
 from typing import AsyncIterator, Callable, Coroutine, Mapping, NamedTuple, Sequence
 
 from .. import control
-from ..calls import Captured, show_notes
+from ..calls import Captured
 from ..control import Part
 from ..inputs.call_files import Manner
 from ..inputs.handover import FILES
@@ -96,8 +96,8 @@ class NodeLink:
         self._activities: set[asyncio.Future[None]] = set()
         self._endings: dict[str, asyncio.Future[Ending]] = {}
         self._adding = asyncio.Lock()  # keeps tasks in the order of their calls
+        self.amending = asyncio.Lock()  # for delivering files that calls may share
         self.deletions = 0  # in progress
-        self._has_warned = False
 
     async def open(self) -> None:
         """Connect, and wait for the first status."""
@@ -129,12 +129,6 @@ class NodeLink:
             self.error = activity.exception() if self.error is None else self.error
             activity.exception()  # or asyncio would log it
         self.changed.set()
-
-    def warn_stuck(self, obstacle: str) -> None:
-        """Tell the user, once, that calls are waiting for something that is missing."""
-        if not self._has_warned:
-            self._has_warned = True
-            show_notes([f"calls can't start as things are: {obstacle}"])
 
     # --- requests ---------------------------------------------------------------------
 
@@ -250,11 +244,8 @@ class NodeLink:
             words += ["--if", f"worker:has_command {options.interpreter or 'python3'}"]
         for node in errand.excluded:
             words += ["--if", f"worker:is_not {node}"]
-        if Manner.UNOBSERVED in errand.manners and "if" not in options.given:
-            # Anywhere else, it would not be noticed that a call lacks a file.
-            words += (
-                ["--if", f"worker:is {self.status.home}"] if self.status.home else []
-            )
+        if Manner.AT_HOME in errand.manners and self.status.home:
+            words += ["--if", f"worker:is {self.status.home}"]
         if options.asks_for_nodes_programs or Manner.NODES_PROGRAMS in errand.manners:
             if self.status.has_views and options.given.keys().isdisjoint(
                 ["programs", "no-send"]

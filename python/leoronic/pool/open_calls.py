@@ -5,16 +5,18 @@ Any thread may add or withdraw a call. Everything else belongs to the pool's thr
 
 from __future__ import annotations
 
+import errno
 import itertools
 import math
 import threading
+import time
 from collections import deque
 from typing import Callable, Iterable, Sequence
 
 from .. import restore
 from ..calls import Future, NoFitNode, TaskDied, explain, show_notes
-from ..inputs.call_files import Manner, Manners
-from ..messages import Report, Result, Unfit
+from ..inputs.call_files import FOR_FILES, Manner, Manners
+from ..messages import Result, Unfit
 from .progress_bar import ProgressBar
 from .status import PoolStatus
 
@@ -23,7 +25,6 @@ OVERHEAD_S = 20e-6  # of handling one call
 SAMPLE_CALLS = 100
 LOSSES_MAX = 5  # as for a task: the call may be what brings its nodes down
 VOIDS_MAX = 20  # Most rule a node out, but a file may keep changing.
-FOR_FILES = frozenset([Manner.PLAIN_AT_HOME, Manner.IN_PLACE])
 
 
 class OpenCalls:
@@ -37,15 +38,16 @@ class OpenCalls:
         self.on_withdrawn: Callable[[], None] = lambda: None
         self.broken = ""  # the traceback of a failed initializer
         self.setup_seconds = 0.0  # what a new process needs before its first call
-        self.known_inputs: set[str] = set()  # files that calls have read
+        self.finished_at = 0.0  # when a call last did
+        self.has_initializer = False
+        self.why_replaced = ""  # a process that had run calls
         self.unfit: dict[str, dict[str, str]] = {}  # needs -> node -> reason
         self.advice: dict[str, str] = {}  # by needs, if installing would not help
-        self.manners: dict[str, Manners] = {}  # that have worked, by function name
+        self.manners: dict[str, Manners] = {}  # by function name
         self.missed: list[str] = []  # the placeholders that workers have opened
         self.told: set[tuple[str, str]] = set()  # the subjects of messages
         self._seconds: dict[str, float] = {}  # per call, by function name
         self._progress = progress
-        self._has_told_of_recomputing = False
 
     def add(self, calls: list[Future]) -> None:
         """Take new calls. The caller holds the lock."""
@@ -93,11 +95,26 @@ class OpenCalls:
     def manners_of(self, call: Future) -> Manners:
         """Return how a new process for a call is to run. A view takes time to start."""
         needed = self._needed_by(call)
-        return needed if call.files.uses_files else needed | {Manner.PLAIN_AT_HOME}
+        # A worker that has had an initializer should also do for calls with files.
+        wants_view = call.files.uses_files or self.has_initializer
+        return needed if wants_view else needed | {Manner.PLAIN_AT_HOME}
 
-    def fits(self, call: Future, manners: Manners) -> bool:
+    def adopt(self, manners: Manners, calls: Sequence[Future]) -> None:
+        """Run calls in other manners from now on, and those of their functions too."""
+        for call in calls:
+            call.manners |= manners
+            if Manner.NODES_PROGRAMS in manners:  # Its failure may be its own.
+                call.needs += " and the node's programs"
+            else:
+                self.note_success(call)
+
+    def note_success(self, call: Future) -> None:
+        """Give a call's manners to the others of its function."""
+        self.manners[call.name] = call.manners.union(self.manners.get(call.name, ()))
+
+    def fits(self, call: Future, manners: Manners, moot: Manners = frozenset()) -> bool:
         """Return whether a call may run in a process that has these manners."""
-        needed = self._needed_by(call)
+        needed, manners = self._needed_by(call) - moot, manners - moot
         if call.files.uses_files:
             return manners == needed
         return needed <= manners <= needed | FOR_FILES
@@ -108,7 +125,7 @@ class OpenCalls:
         with self.lock:
             if self.open.pop(call.id, None) is None:
                 return False
-            call.is_open = False
+            call.is_open, self.finished_at = False, time.monotonic()
             if self._progress is not None:
                 self._progress.advance(has_failed)
         return True
@@ -144,12 +161,6 @@ class OpenCalls:
             else:
                 call.set_exception(error)
         return True
-
-    def tell_of_recomputing(self, reason: str) -> None:
-        """Say, once for the pool, that results which it has stored are of no use."""
-        if not self._has_told_of_recomputing:
-            self._has_told_of_recomputing = True
-            show_notes([f"stored results are computed again: {reason}"])
 
     def fail(self, calls: Iterable[Future], error: BaseException) -> None:
         """Give calls an error in place of a result."""
@@ -192,19 +203,61 @@ class OpenCalls:
             )
             self.fail(calls, NoFitNode(text))
 
+    # --- messages ---------------------------------------------------------------------
+
+    def tell(self, text: str, about: tuple[str, str] | None = None) -> None:
+        """Print a message, unless the pool has printed it, or one about the same."""
+        if (about or ("", text)) not in self.told:
+            self.told.add(about or ("", text))
+            show_notes([text] if text else [])
+
+    def warn_stuck(self, obstacle: str) -> None:
+        """Say that calls are waiting for something that is missing."""
+        self.tell(f"calls can't start as things are: {obstacle}", ("stuck", ""))
+
+    def tell_of_recomputing(self, reason: str) -> None:
+        """Say that results which the pool has stored are of no use."""
+        self.tell(f"stored results are computed again: {reason}", ("stored", ""))
+
+    def tell_of_repeat(
+        self, calls: Sequence[Future], why: str, where: str = ""
+    ) -> None:
+        """Say, once for each function, that calls run again."""
+        for name in dict.fromkeys(call.name for call in calls):
+            self.tell(f"a call of {name} runs again{where}: {why}", ("repeat", name))
+
+    def note_new_process(self) -> None:
+        """Warn if the initializer runs in a process that takes the place of another."""
+        if self.has_initializer and self.why_replaced:
+            text = "warning: the initializer runs again, in a new worker"
+            self.tell(f"{text}: {self.why_replaced}", ("initializer", ""))
+
+    def fail_if_update_is_lost(
+        self, calls: Sequence[Future], paths: Iterable[str]
+    ) -> bool:
+        """Fail calls if their changes to some files had to be set aside."""
+        for path in paths:
+            text = f"{path} was changed elsewhere while this call changed its copy"
+            remedy = (
+                "Let each call write its own file, or return its data to the script"
+            )
+            self.fail(calls, OSError(errno.ESTALE, f"{text}. {remedy}"))
+            return True
+        return False
+
     # --- estimates --------------------------------------------------------------------
 
-    def learn(self, name: str, results: Sequence[Result]) -> None:
-        """Note how long some calls of a function took."""
+    def learn(self, name: str, results: Sequence[Result], pace: float) -> None:
+        """Note how long some calls of a function took on a node with this pace."""
         size = sum(len(result.data) for result in results)
-        total = sum(result.seconds for result in results) + size / BYTES_PER_S
+        total = sum(result.seconds for result in results) / pace + size / BYTES_PER_S
         seconds = total / len(results) + OVERHEAD_S
         # Overrating a call costs less than underrating it.
         self._seconds[name] = max(seconds, (seconds + self._seconds.get(name, 0)) / 2)
 
-    def learn_setup(self, report: Report) -> None:
+    def learn_setup(self, seconds: float) -> None:
         """Note a process's setup time. It is too low while imports are under way."""
-        self.setup_seconds = max(self.setup_seconds, report.setup_seconds)
+        self.setup_seconds = max(self.setup_seconds, seconds)
 
     def learn_at_least(self, name: str, seconds: float) -> None:
         """Note that a call of a function has already been running for this long."""

@@ -12,14 +12,16 @@ import time
 from typing import Awaitable, Iterator, Sequence
 
 from ..calls import Future, TaskDied, show_output
-from ..messages import LARGE_BYTES, Broken, Report, Unfit, digest_of
+from ..messages import LARGE_BYTES, Broken, Look, Report, Unfit, Use, digest_of
 from ..pickling import logs
 from . import batches
-from .batches import CALLS_MAX, HINT_CHARS, BatchTask, Stored, hints_of, large_blobs
+from .batches import CALLS_MAX, HINT_CHARS, BatchTask, hints_of, large_blobs
+from .file_checks import is_effect, set_aside
 from .link import Ending, NodeLink
 from .open_calls import OpenCalls
-from .remedies import Remedies
+from .rulings import Rulings
 from .status import BORROWED, TaskStatus
+from .stored_results import Stored, stored_in
 from .task_folder import Errand, program_files
 
 TASK_S = 1.0  # short calls are put together until a task takes this long
@@ -39,7 +41,7 @@ class Queued:
     def __init__(self, link: NodeLink, backlog: OpenCalls) -> None:
         self.adding = 0  # requests in progress
         self._link, self._backlog = link, backlog
-        self._remedies = Remedies(link.options, link.status, backlog)
+        self._rulings = Rulings(link.options, link.status, backlog)
         self._is_named = bool(link.options.name)
         self._job = link.options.name or link.transient_name
         self._options_hash = digest_of(*link.options.words())[:5]
@@ -50,6 +52,7 @@ class Queued:
         self._has_outdated = False  # tasks whose results this version cannot use
         self._stored: dict[str, Stored] = {}  # for calls that may yet be submitted
         self._to_follow: list[str] = []
+        self._creators: dict[str, str] = {}  # the tasks that have made files, by path
         self._lanes: list[str] = []  # for max_workers: the latest task of each
         self._calls_max = min(CALLS_MAX, link.options.calls_per_process)  # of a task
         self._peak = 0  # the most calls pending since there were none
@@ -88,9 +91,8 @@ class Queued:
         if not self._is_named:
             return False
         stored = self._stored.pop(call.id, None)
-        if stored is not None and self._remedies.may_reuse(call, stored):
-            if self._answer(call, stored, is_stored=True):
-                return True
+        if stored is not None and self._reuse(call, stored, is_stored=True):
+            return True
         for name in reversed(self._tasks_with.get(call.id[:HINT_CHARS], ())):
             task = self._tasks.get(name) or self._join(name)
             if task is not None and not task.is_dropped:
@@ -152,7 +154,7 @@ class Queued:
         elif needs in self._backlog.unfit:
             self._backlog.give_up_on(needs)
         else:
-            self._link.warn_stuck(obstacle)
+            self._backlog.warn_stuck(obstacle)
         self._drop_if_unwanted(task)
 
     def dispatch(self, is_urgent: bool, after: Sequence[str]) -> None:
@@ -237,13 +239,8 @@ class Queued:
         return group
 
     def _goes_with(self, head: Future, call: Future) -> bool:
-        known = self._backlog.known_inputs
         fits = self._backlog.fits(call, self._backlog.manners_of(head))
-        return (
-            call.needs == head.needs
-            and fits
-            and call.files.accepts(head.files.view, known)
-        )
+        return call.needs == head.needs and fits and call.files.accepts(head.files.view)
 
     def split(self, calls: Sequence[Future]) -> list[list[Future]]:
         """Divide calls into few groups that can each be a task."""
@@ -288,7 +285,11 @@ class Queued:
             name = self.new_id(ids)
             hints = hints_of(ids) if self._is_named else ""
             task = self._track(BatchTask(name, hints, True, False))
-            task.is_overflow = is_overflow
+            task.is_overflow, task.manners = (
+                is_overflow,
+                self._backlog.manners_of(group[0]),
+            )
+            self._backlog.note_new_process()
             task.give(group)
             groups[name] = group
         limit = self._link.options.max_workers
@@ -347,16 +348,30 @@ class Queued:
         messages = list(batches.read_messages(ending.output))
         reports = [message for message in messages if isinstance(message, Report)]
         last = messages[-1] if messages else None
-        if ending.is_void or self._is_rejected(task, reports):
+        looks = [look for each in reports if each.seen for look in each.seen.looks]
+        calls, has_effects = list(task.calls.values()), any(map(is_effect, looks))
+        if not task.had_finished:
+            self._rulings.on_void(task.id, calls, not has_effects)
+        rejects, judged = (
+            self._rulings.rejects,
+            reports * (task.is_fresh and not ending.is_void),
+        )
+        why = next(filter(None, (rejects(r, calls, task.manners) for r in judged)), "")
+        if ending.is_void or why:
             if isinstance(last, Unfit) and last.successor:
                 self._abandon(last.successor)
             elif not (ending.is_void or isinstance(last, Unfit)):
-                self._remedies.tell_of_wrong_files(reports)
-            self._backlog.requeue_lost(list(task.calls.values()), ending.description)
+                if has_effects or any(report.has_written for report in reports):
+                    self._backlog.tell_of_repeat(calls, why + ", and has written files")
+            self._backlog.requeue_lost(calls, ending.description)
             return
         if not task.had_finished:
-            self._remedies.pass_on(ending.notes)
+            for note in ending.notes:
+                self._backlog.tell(note)
             logs.show(record for report in reports for record in report.logged)
+            self._check_files(task, ending, looks)
+            if self._link.options.calls_per_process > CALLS_MAX:
+                self._backlog.why_replaced = "a named pool runs calls in separate tasks"
         if ending.undelivered and not task.had_finished:
             self._backlog.fail(task.calls.values(), OSError(ending.undelivered))
         answered = set() if ending.undelivered else self._take_results(task, reports)
@@ -392,43 +407,47 @@ class Queued:
         else:
             self._link.delete(successor, forgets=True)
 
-    def _is_rejected(self, task: BatchTask, reports: list[Report]) -> bool:
-        calls, seen = list(task.calls.values()), (report.seen for report in reports)
-        return task.is_fresh and any(
-            self._remedies.rejects(s, calls) for s in seen if s
-        )
+    def _check_files(self, task: BatchTask, ending: Ending, looks: list[Look]) -> None:
+        """Look for lost updates, which the script could not prevent in a task."""
+        amended = {x.path: x.state for x in reversed(looks) if x.use is Use.AMEND}
+        calls = list(task.calls.values())
+        self._backlog.fail_if_update_is_lost(calls, set_aside(amended, ending.notes))
+        for path in (path for path, state in amended.items() if not state):
+            if self._creators.setdefault(path, task.id) != task.id:
+                text = (
+                    f"warning: several calls have created {path}, each in its own copy"
+                )
+                self._backlog.tell(text, ("created", ""))
 
     def _take_results(self, task: BatchTask, reports: list[Report]) -> set[str]:
         """Answer the calls whose results are valid; return the ids of all results."""
-        files_read: dict[str, str] = {}
-        for report in reports:
-            files_read.update(report.files_read)
-        self._backlog.known_inputs.update(files_read)
-        for report in reports:
-            files_read.update(report.originals_read)
-        results = [result for report in reports for result in report.results]
+        found = stored_in(reports)
+        results = [stored.result for stored in found]
         if results and task.calls:
-            call = next(iter(task.calls.values()))
-            self._backlog.learn(call.name, results)
-            self._backlog.learn_setup(reports[-1])
-        for stored in batches.stored_in(reports, files_read):
-            if stored.result.id in task.calls:
-                self._offer(task, task.calls[stored.result.id], stored)
-            elif self._is_named and not stored.result.traceback:
-                self._stored[stored.result.id] = stored
+            pace = self._link.status.pace(found[0].seen.node if found[0].seen else "")
+            self._backlog.learn(next(iter(task.calls.values())).name, results, pace)
+            self._backlog.learn_setup(reports[-1].setup_seconds / pace)
+        for stored in found:
+            call = task.calls.get(stored.result.id)
+            if call is None:
+                if self._is_named and not stored.result.traceback:
+                    self._stored[stored.result.id] = stored
+            elif not task.is_fresh or stored.seen is None:
+                self._reuse(call, stored, task.had_finished)
+            elif not self._rulings.repeats_failure(
+                call, stored.result, stored.seen, task.manners
+            ):
+                self._answer(call, stored, is_stored=False)
         if not task.had_finished:
             show_output(*batches.last_words(reports))
         return {result.id for result in results}
 
-    def _offer(self, task: BatchTask, call: Future, stored: Stored) -> None:
-        if task.is_fresh and stored.seen is not None:
-            is_valid = call.files.agrees_with(
-                stored.files_read
-            ) and not self._remedies.repeats(call, stored.result, stored.seen.sight)
-        else:
-            is_valid = self._remedies.may_reuse(call, stored)
-        if is_valid:
-            self._answer(call, stored, task.had_finished)
+    def _reuse(self, call: Future, stored: Stored, is_stored: bool) -> bool:
+        if not stored.suits(call, self._link, self._backlog):
+            return False
+        if stored.seen is not None:
+            self._rulings.tell_of(stored.seen)
+        return self._answer(call, stored, is_stored)
 
     def _answer(self, call: Future, stored: Stored, is_stored: bool) -> bool:
         if is_stored and stored.result.traceback:
@@ -452,7 +471,7 @@ class Queued:
                     BatchTask(unfit.successor, task.hints, True, False)
                 )
                 successor.is_overflow = task.is_overflow
-                successor.is_fresh = task.is_fresh
+                successor.is_fresh, successor.manners = task.is_fresh, task.manners
                 self._to_follow.append(successor.id)
             successor.give(left)
         self._backlog.note_unfit(left[0].needs, unfit, self._link.status)

@@ -111,6 +111,6 @@ class Router:
             return False
         if time.monotonic() > head.submitted_at + OVERDUE_S:
             return True
-        starting = sum(worker.writer is None for worker in self._crew.workers)
+        starting = sum(not worker.is_ready for worker in self._crew.workers)
         seconds = max(TASK_START_S, backlog.setup_seconds) * self._link.status.own_slots
         return len(backlog.pending) > starting and backlog.pending_seconds() > seconds

@@ -1,12 +1,13 @@
 """A pool's background thread. router.py makes its decisions.
 
-The thread ends when the pool has been idle for a while, and the next call starts a new
-one. It is not a daemon, so a script that ends without waiting still gets its calls run.
+The thread and the workers last until the pool is shut down or dropped. It is not a
+daemon, so a script that ends without waiting still gets its calls run.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import sys
 import threading
@@ -21,9 +22,9 @@ from .pool_options import PoolOptions
 from .queued import UNSTARTED
 from .router import Router, Script
 from .status import PoolStatus
-from .warm import IDLE_S
 
 TICK_S = 0.05  # how soon timers, and the end of the main thread, are noticed
+RESTING_S, RESTING_TICK_S = 10.0, 0.5  # after so long without calls, it is this
 RECONNECT_S, RECONNECTS = 0.5, 120  # a node that was stopped may come back
 START_S = 5.0  # a call that has not started by then had no free core
 
@@ -34,6 +35,7 @@ class Session:
     def __init__(self, options: PoolOptions, backlog: OpenCalls) -> None:
         self.is_shut = False
         self.is_interrupted = False  # hand everything over, or stop it, at once
+        self.idle_s = math.inf  # Then the thread ends, and the next call starts one.
         self.slots = 0  # while the thread is connected
         self._options, self._backlog = options, backlog
         self._thread: threading.Thread | None = None
@@ -97,14 +99,14 @@ class Session:
         self._starting = waiting[:free]
 
     def shut(self) -> None:
-        """Take no more calls."""
-        with self._backlog.lock:
-            self.is_shut = True
+        """Take no more calls. The collector may call this, so it takes no lock."""
+        self.is_shut = True
         self.wake()
 
     def join(self) -> None:
         """Wait until all calls have finished and the workers have ended."""
-        thread = self._thread
+        with self._backlog.lock:  # A submit may be starting it.
+            thread = self._thread
         if thread is not None and thread is not threading.current_thread():
             thread.join()
 
@@ -151,10 +153,8 @@ class Session:
                     return
 
     async def _serve(self, setup: Setup, initializer: Captured | None) -> None:
-        loop, link = (
-            asyncio.get_running_loop(),
-            NodeLink(self._options, setup, initializer),
-        )
+        loop = asyncio.get_running_loop()
+        link = NodeLink(self._options, setup, initializer)
         router = Router(link, self._backlog, self._lends_core)
         self._wake = lambda: loop.call_soon_threadsafe(link.changed.set)
         busy_at = time.monotonic()
@@ -166,9 +166,11 @@ class Session:
                 self._cancel_unstarted(link.status)
                 if self._backlog.open:
                     busy_at = time.monotonic()
-                if self._step(router, time.monotonic() > busy_at + IDLE_S):
+                idle_s = time.monotonic() - busy_at
+                if self._step(router, idle_s > self.idle_s):
                     return
-                timer = loop.call_later(TICK_S, link.changed.set)
+                tick_s = RESTING_TICK_S if idle_s > RESTING_S else TICK_S
+                timer = loop.call_later(tick_s, link.changed.set)
                 await link.changed.wait()
                 timer.cancel()
             raise link.error

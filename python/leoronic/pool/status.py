@@ -54,6 +54,10 @@ class PoolStatus:
         self.own_slots = 1  # of those, on nodes that are not borrowed
         self.tasks: dict[str, TaskStatus] = {}
         self.voids: dict[str, list[str]] = {}  # by task: why, and a missed placeholder
+        self.blames: dict[str, str] = {}  # likewise: what its next run avoids
+        self.home_slots = 0  # how many calls the script's node can run at once
+        self._paces: dict[str, float] = {}  # by node; a greater one is slower
+        self._resting: set[str] = set()  # the tasks at home that hardly compute
         self.has_views = True  # False if the node runs version 1.2
         self.ended_at = math.inf  # when the tasks of the pool's previous run ended
         self._options = options
@@ -77,6 +81,11 @@ class PoolStatus:
         has_own_only = not borrowed and BORROWED not in options.given.get("on", ())
         self.own_slots = self.slots if has_own_only else self._count_slots(own)
         self.voids.update(news.get("voids", {}))
+        self.blames.update(news.get("blames", {}))
+        self.home_slots = self._count_slots([n for n in own if n.name == self.home])
+        self._paces = news.get("paces", {})
+        self._resting.difference_update(task["id"] for task in news["tasks"])
+        self._resting.update(news.get("resting", ()))
         self.has_views = "voids" in news
         self.ended_at = news.get("ended") or math.inf
         changed = [TaskStatus(**fields) for fields in news["tasks"]]
@@ -94,6 +103,12 @@ class PoolStatus:
         is_alone = "alone" in options.given
         slots = sum(1 if is_alone else node.cores // options.cores for node in nodes)
         return min(slots, options.max_workers or slots)
+
+    def pace(self, node: str) -> float:
+        """Return how many times as long as at home a call takes on a node."""
+        if self._resting or node not in self._paces:
+            return 1.0
+        return self._paces[node] / self._paces.get(self.home, min(self._paces.values()))
 
     def is_paused(self, task: str) -> bool:
         """Return whether a task is frozen, because its node's owner needs it."""

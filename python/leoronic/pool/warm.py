@@ -1,11 +1,10 @@
-"""Runs calls on warm workers: tasks that stay for as long as there are calls.
+"""Runs calls on warm workers: tasks that last as long as their pool.
 
-A worker is an ordinary task, so it counts against its node's cores, and the files that
-its calls write come home when it ends. It is told to end when
-- it has been idle for a while, or the pool is closing;
+A worker is an ordinary task, so it counts against its node's cores. What its calls
+write is collected while it lives, and their results are held until that has arrived.
+It is told to end early only if
 - other work is waiting for its node, and it has had its turn;
-- the waiting calls need other files, or packages that its node lacks;
-- its calls have written files. Their results are held until those have arrived.
+- the waiting calls need packages that its node lacks, or files that it cannot be sent.
 A replacement joins the back of the queue.
 
 The options `timeout` and `retries` apply to calls, so the script enforces them here.
@@ -13,6 +12,7 @@ The options `timeout` and `retries` apply to calls, so the script enforces them 
 
 from __future__ import annotations
 
+import copy
 import itertools
 import math
 import time
@@ -21,6 +21,7 @@ from ..calls import Future
 from ..messages import Batch
 from .link import Ending, NodeLink, small_blobs
 from .open_calls import OpenCalls
+from .pacing import Pacing
 from .task_folder import Errand, program_files
 from .worker_links import Crew
 from .worker_record import WorkerRecord
@@ -28,8 +29,9 @@ from .worker_record import WorkerRecord
 BATCH_S = 0.1  # short calls are sent together until they take this long
 BATCH_CALLS, BATCH_BYTES = 2000, 1 << 20
 LOOKS_KEPT = 50_000
-IDLE_S = 10.0  # then a worker ends
-YIELD_S = 0.2  # ... or after this, if other work is waiting for its node
+HOLD_S = 1.0  # the longest that a busy worker keeps results for the sake of its files
+NEEDED = "other tasks needed its cores"
+YIELD_S = 0.2  # an idle worker ends after this, if other work is waiting for its node
 TURN_S, SETUP_FACTOR = 2.0, 5  # a busy one gives way after 2 s, or 5 times its setup
 SURPLUS_S = 1.0  # a worker that is still queued is deleted after this long unwanted
 STALL_S = 0.25  # if the script stands still for longer, results may be waiting unread
@@ -40,6 +42,7 @@ class Warm:
 
     def __init__(self, link: NodeLink, backlog: OpenCalls, crew: Crew) -> None:
         self._link, self._backlog, self._crew = link, backlog, crew
+        self._pacing = Pacing(link.status, backlog)
         self._numbers = itertools.count(1)
         self._wanted_at = time.monotonic()  # when calls were last pending
         self._tended_at = time.monotonic()
@@ -48,48 +51,56 @@ class Warm:
 
     def dispatch(self, lends_core: bool) -> None:
         """Give pending calls to idle workers, and start workers for the rest."""
+        status, workers = self._link.status, self._crew.workers
         if self._backlog.head() is None:
             return
         self._wanted_at = time.monotonic()
-        for worker in self._crew.workers:
-            if worker.is_idle and not self._must_go(worker):
-                self._assign(worker)
+        idle = [w for w in workers if w.is_idle and not self._must_pause(w)]
+        idle.sort(
+            key=lambda w: (status.pace(w.hello.node), w.hello.node != status.home)
+        )
+        for worker in idle:
+            if self._backlog.head() is not None and not self._assign(worker):
+                if worker.held:  # With its files home, it may be able to take others.
+                    self._crew.collect(worker)
+                else:  # It must not stand in their way.
+                    self._crew.retire(worker, "calls needed other files or packages")
         if self._backlog.head() is None:
             return
-        for worker in self._crew.workers:
-            if worker.is_idle:  # It cannot serve them, and must not stand in their way.
-                self._crew.retire(worker)
-        if lends_core and not any(worker.view is None for worker in self._crew.workers):
+        if lends_core and not any(worker.view is None for worker in workers):
             self._start_locally()
-        self._start_workers(self._link.status.own_slots + lends_core)
+        most = status.own_slots if lends_core else self._pacing.most_workers(workers)
+        self._start_workers(most + lends_core)
 
     def tend(self, has_cancelled: bool, must_free_cores: bool) -> None:
-        """End the workers that are no longer wanted."""
+        """Collect the files of idle workers, and end the unwanted ones."""
         now, status = time.monotonic(), self._link.status
         stuck = {task.id: task.obstacle for task in status.stuck()}
         elapsed, self._tended_at = now - self._tended_at, now
+        self._pacing.note_time(self._crew.workers)
         for worker in self._crew.workers:
-            if worker.is_leaving:
+            if worker.is_leaving or worker.is_collected:
                 continue
-            if worker.writer is None:
+            if worker.writer is None or worker.rehearsed:
                 is_queued = status.state(worker.task) == "waiting"
                 if must_free_cores or (is_queued and now > self._wanted_at + SURPLUS_S):
                     self._crew.stop(worker)
                 elif worker.task in stuck:
                     self._on_stuck(worker, stuck[worker.task])
             elif worker.is_idle:
-                is_expired = now > worker.idle_at + IDLE_S
-                if (
-                    must_free_cores
-                    or is_expired
-                    or worker.held
-                    or self._must_go(worker)
-                ):
-                    self._crew.retire(worker)
+                self._tend_idle(worker, must_free_cores)
             elif has_cancelled and not any(c.is_open for c in worker.calls.values()):
+                worker.why_ended = "a running call was cancelled"
                 self._crew.stop(worker)
             elif self._link.options.timeout_s:
                 self._run_clock(worker, min(elapsed, now - worker.busy_at))
+
+    def _tend_idle(self, worker: WorkerRecord, must_free_cores: bool) -> None:
+        why = NEEDED if must_free_cores else self._reason_to_go(worker)
+        if why is not None:
+            self._crew.retire(worker, why)
+        elif worker.held:
+            self._crew.collect(worker)
 
     def _run_clock(self, worker: WorkerRecord, seconds: float) -> None:
         """Charge time to a busy worker's call, unless its node is paused."""
@@ -98,33 +109,39 @@ class Warm:
         if worker.unanswered_s > self._link.options.timeout_s:
             self._crew.time_out(worker)
 
-    def _must_go(self, worker: WorkerRecord) -> bool:
-        """Return whether an idle worker must end even if calls are pending."""
-        if worker.calls_given >= self._link.options.calls_per_process:
-            return True
-        now = time.monotonic()
-        turn = max(TURN_S, SETUP_FACTOR * self._backlog.setup_seconds)
-        if worker.held and now > worker.held_at + turn:
-            return True
-        if worker.basis.checking_s > turn or len(worker.basis.looks) > LOOKS_KEPT:
-            return True  # A new one starts with nothing to check.
-        status = self._link.status.tasks.get(worker.task)
-        if status is None or status.rival is None:
-            return status is not None and status.must_leave
-        if status.must_leave or now > worker.idle_at + YIELD_S:
-            return True
-        outranks = status.rival < self._link.options.priority
-        return not outranks and now > worker.connected_at + turn
+    def _must_pause(self, worker: WorkerRecord) -> bool:
+        """Return whether an idle worker gets no call now, even if some are pending."""
+        is_due = bool(worker.held) and time.monotonic() > worker.held_at + HOLD_S
+        return is_due or self._reason_to_go(worker) is not None
 
-    def _can_run(self, worker: WorkerRecord, call: Future) -> bool:
+    def _reason_to_go(self, worker: WorkerRecord) -> str | None:
+        """Return why an idle worker must end; '' if the user has asked for that."""
+        if worker.calls_given >= self._link.options.calls_per_process:
+            return ""
+        now, status = time.monotonic(), self._link.status.tasks.get(worker.task)
+        turn = max(TURN_S, SETUP_FACTOR * self._backlog.setup_seconds)
+        if self._link.options.name and len(worker.basis.looks) > LOOKS_KEPT:
+            return "calls had used too many files to keep track of"
+        if status is not None and status.must_leave:
+            return f"{worker.hello.node} stopped taking tasks"
+        if status is None or status.rival is None:
+            return None
+        outranks = status.rival < self._link.options.priority
+        has_had_turn = not outranks and now > worker.connected_at + turn
+        return NEEDED if has_had_turn or now > worker.idle_at + YIELD_S else None
+
+    def _may_run(self, worker: WorkerRecord, call: Future) -> bool:
+        """Return whether a worker suits a call, apart from its files."""
         node = worker.hello.node
         if node in call.avoids or node in self._backlog.unfit.get(call.needs, ()):
             return False
-        return worker.view is None or (
-            self._backlog.fits(call, worker.manners)
-            and call.files.accepts(worker.view, self._backlog.known_inputs)
-            and worker.has_files_for(call)
+        return worker.view is None or self._backlog.fits(
+            call, worker.manners, worker.moot_manners
         )
+
+    def _can_run(self, worker: WorkerRecord, call: Future) -> bool:
+        updates = worker.updates_for(call) if self._may_run(worker, call) else None
+        return updates is not None and not (updates and worker.held)
 
     def _on_stuck(self, worker: WorkerRecord, obstacle: str) -> None:
         avoiding = [call for call in self._backlog.pending if call.avoids]
@@ -136,50 +153,69 @@ class Warm:
             self._backlog.give_up_on(worker.needs)
             self._crew.stop(worker)
         else:
-            self._link.warn_stuck(obstacle)
+            self._backlog.warn_stuck(obstacle)
 
-    def _assign(self, worker: WorkerRecord) -> None:
-        """Send a worker the first calls that it can run."""
-        backlog, slots = self._backlog, self._link.status.slots
-        backlog.head()
-        window = itertools.islice(backlog.pending, slots + 1)
+    def _assign(self, worker: WorkerRecord) -> bool:
+        """Send calls, unless others are sooner. Return whether the worker suits any."""
+        window = itertools.islice(self._backlog.pending, self._link.status.slots + 1)
         first = next(
             (c for c in window if c.is_open and self._can_run(worker, c)), None
         )
         if first is None:
-            return
+            return False
+        others = (w for w in self._crew.workers if w.is_serving and w is not worker)
+        rivals = [w for w in others if not w.rehearsed and self._may_run(w, first)]
+        if worker.is_ready and self._pacing.is_outpaced(worker, first, rivals):
+            return True
+        updates = worker.updates_for(first) or []
+        if worker.view is not None and (
+            first.files.uses_files or first.files.view.sent
+        ):
+            worker.view = first.files.view
+        if updates:
+            worker.basis.note_update({each.path: each.version for each in updates})
+        calls = self._take_batch(worker, first) if worker.is_ready else [first]
+        blobs = {digest: blob for call in calls for digest, blob in call.blobs.items()}
+        worker.blobs = {**self._link.setup_blobs, **blobs}
+        worker.digests = set(worker.blobs)
+        worker.busy_at, worker.unanswered_s = time.monotonic(), 0.0
+        news = updates if updates or worker.basis.starts_anew else None
+        requests = [call.request for call in calls]
+        worker.send(Batch(requests, small_blobs(blobs), news, not worker.is_ready))
+        worker.rehearsed = [] if worker.is_ready else [copy.copy(first)]
+        worker.is_ready, worker.basis.starts_anew = True, False
+        return True
+
+    def _take_batch(self, worker: WorkerRecord, first: Future) -> list[Future]:
+        backlog, slots = self._backlog, self._link.status.slots
         backlog.pending.remove(first)
         most = min(BATCH_CALLS, math.ceil((len(backlog.pending) + 1) / slots))
         most = min(most, self._link.options.calls_per_process - worker.calls_given)
-        calls, blobs = [first], dict(first.blobs)
+        calls, digests = [first], set(first.blobs)
         seconds, size = backlog.estimate(first) or BATCH_S, 0
+        most_s = BATCH_S / self._link.status.pace(worker.hello.node)
         while len(calls) < most and size < BATCH_BYTES and not first.runs_alone:
             call = backlog.head()
-            if call is None or call.runs_alone:
+            if call is None or call.runs_alone or not self._may_run(worker, call):
                 break
             seconds += backlog.estimate(call) or BATCH_S
-            if seconds > BATCH_S or not self._can_run(worker, call):
+            if seconds > most_s or worker.updates_for(call) != []:
                 break
             calls.append(backlog.pending.popleft())
             size += len(call.request.data)
-            if call.blobs.keys() - blobs.keys():
-                size += sum(
-                    len(b.data) for d, b in call.blobs.items() if d not in blobs
-                )
-                blobs.update(call.blobs)
+            size += sum(len(call.blobs[d].data) for d in call.blobs.keys() - digests)
+            digests.update(call.blobs)
         for call in calls:
             worker.calls[call.id], call.task = call, worker.task
         worker.calls_given += len(calls)
-        worker.blobs = {**self._link.setup_blobs, **blobs}
-        worker.busy_at, worker.unanswered_s = time.monotonic(), 0.0
-        worker.send(Batch([call.request for call in calls], small_blobs(blobs)))
+        return calls
 
     # --- starting workers -------------------------------------------------------------
 
     def _start_workers(self, limit: int) -> None:
         limit = min(limit, self._link.options.max_workers or limit)
         staying = [worker for worker in self._crew.workers if not worker.is_leaving]
-        starting = [worker for worker in staying if worker.writer is None]
+        starting = [w for w in staying if w.writer is None or w.rehearsed]
         if len(staying) >= limit and not starting:
             return
         # A leaving worker that is still in a call counts against max_workers.
@@ -202,10 +238,9 @@ class Warm:
             self._link.spawn(self._add(model, workers))
 
     def _is_like(self, model: Future, call: Future) -> bool:
-        known = self._backlog.known_inputs
         has_same_nodes = (call.needs, call.avoids) == (model.needs, model.avoids)
         fits = self._backlog.fits(call, self._backlog.manners_of(model))
-        return has_same_nodes and fits and call.files.accepts(model.files.view, known)
+        return has_same_nodes and fits and call.files.accepts(model.files.view)
 
     async def _add(self, model: Future, workers: list[WorkerRecord]) -> None:
         link, node = self._link, ""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import json
 import math
 import os
 import pickle
@@ -15,7 +16,7 @@ import socket
 import subprocess
 import sys
 import time
-from typing import Callable
+from typing import Callable, Sequence
 
 from ..calls import Future, TaskDied, show_output
 from ..control import JOINED
@@ -28,20 +29,26 @@ from ..messages import (
     BlobAt,
     Broken,
     Hello,
+    Outdated,
     Plan,
+    Ready,
     Report,
     Seen,
     Sight,
     Unfit,
+    Use,
     WantBlob,
+    Whose,
     encode,
 )
 from ..pickling import logs
+from .call_gaps import Gap, is_missed
+from .file_checks import set_aside, state_here
 from .link import Ending, NodeLink, PortChannel, small_blobs
 from .open_calls import OpenCalls
 from .package import PACKAGE
 from .queued import FINISHED
-from .remedies import Remedies
+from .rulings import Rulings
 from .task_folder import origin_of
 from .worker_record import BlobCopy, WorkerRecord
 
@@ -75,13 +82,14 @@ class Crew:
         self._link, self._backlog = link, backlog
         self._copies: dict[tuple[str, str], BlobCopy] = {}  # by node and digest
         self._failed_starts = 0
-        self._remedies = Remedies(link.options, link.status, backlog)
+        self._rulings = Rulings(link.options, link.status, backlog)
 
     # --- ending workers ---------------------------------------------------------------
 
-    def retire(self, worker: WorkerRecord) -> None:
-        """Tell an idle worker to end."""
+    def retire(self, worker: WorkerRecord, why: str) -> None:
+        """Tell an idle worker to end, for a reason that the user may hear."""
         self._dismiss(worker, lambda: worker.send(Batch([], {})))
+        worker.why_ended = why
 
     def stop(self, worker: WorkerRecord, keeps_files: bool = False) -> None:
         """End a worker, even in the middle of a call."""
@@ -93,10 +101,12 @@ class Crew:
             self._leave(worker)
             self._link.delete(worker.task)
 
-    def _discard(self, worker: WorkerRecord) -> None:
+    def _discard(self, worker: WorkerRecord, why: str) -> None:
         """End a worker without its files, and run its unfinished calls again."""
+        if worker.basis.has_effects:
+            self._backlog.tell_of_repeat(worker.unfinished(), why)
         self._backlog.requeue(worker.unfinished())
-        worker.calls, worker.held = {}, []
+        worker.calls, worker.held, worker.rehearsed, worker.why_ended = {}, [], [], why
         self.stop(worker)
 
     def time_out(self, worker: WorkerRecord) -> None:
@@ -105,6 +115,7 @@ class Crew:
         limit, node = self._link.options.timeout_s, worker.hello.node
         text = f"{calls[0].name} failed on {node}: timeout after {limit:g} s"
         self._blame(worker, calls, TaskDied(text))
+        worker.why_ended = "a call ran out of time"
         self.stop(worker, keeps_files=True)
 
     def _leave(self, worker: WorkerRecord) -> None:
@@ -136,7 +147,7 @@ class Crew:
         finally:
             channel.writer.close()
         status, deadline = self._link.status, time.monotonic() + GRACE_S
-        while not ending.done():
+        while not ending.done() or worker.is_collected:
             known = status.tasks.get(worker.task)
             if worker.is_stopped and time.monotonic() > deadline:
                 self._link.delete(worker.task)  # Its call never releases the GIL.
@@ -144,7 +155,11 @@ class Crew:
             elif known is not None and known.is_lost:
                 self._link.delete(worker.task)  # The queue would start it again.
                 self._link.end(worker.task, Ending("gone", "its node was lost"))
-            await asyncio.wait([ending], timeout=LOOK_S)
+            await (
+                asyncio.sleep(STATUS_S)
+                if ending.done()
+                else asyncio.wait([ending], timeout=LOOK_S)
+            )
         self._settle(worker, await self._first_ending(worker, ending.result()))
 
     async def _first_ending(self, worker: WorkerRecord, ending: Ending) -> Ending:
@@ -214,6 +229,12 @@ class Crew:
             return  # It has timed out or is discarded, and its calls are settled.
         if isinstance(message, Report):
             self._on_report(worker, message)
+        elif isinstance(message, Ready):
+            worker.rehearsed, worker.idle_at = [], time.monotonic()
+            self._learn_setup(worker, message.setup_seconds)
+        elif isinstance(message, Outdated):
+            worker.basis.has_effects = False  # These calls have not begun.
+            self._discard(worker, "a worker's copy of the files was out of date")
         elif isinstance(message, Hello):
             self._on_hello(worker, channel, message)
         elif isinstance(message, (WantBlob, BlobAt)):
@@ -227,6 +248,7 @@ class Crew:
         worker.hello, worker.writer = hello, channel.writer
         worker.connected_at = worker.idle_at = time.monotonic()
         self._failed_starts = 0
+        self._backlog.note_new_process()
         self._link.changed.set()
 
     async def _on_blob(self, worker: WorkerRecord, message: WantBlob | BlobAt) -> None:
@@ -250,64 +272,130 @@ class Crew:
 
     def _on_refusal(self, worker: WorkerRecord, message: Unfit | Broken) -> None:
         calls = list(worker.calls.values())
-        if worker.sight is Sight.FULL and calls[0].submitted_at > worker.added_at:
-            return self._discard(worker)  # The package may have been installed since.
-        worker.calls = {}
+        first = (calls or worker.rehearsed)[0]
+        if worker.seen.sight is Sight.FULL and first.submitted_at > worker.added_at:
+            return self._discard(worker, "a package may have been installed since")
+        worker.calls, worker.rehearsed = {}, []
         if isinstance(message, Broken):
             self._backlog.break_down(message.traceback)
         else:
             self._backlog.requeue(calls)
-            self._backlog.note_unfit(calls[0].needs, message, self._link.status)
+            self._backlog.note_unfit(first.needs, message, self._link.status)
 
-    def _is_wrong(self, worker: WorkerRecord, seen: Seen, report: Report) -> bool:
-        """Take note of what a worker has used; return whether that spoils its calls."""
-        worker.sight = seen.sight
-        worker.basis.extend(seen.looks)
-        self._backlog.known_inputs.update(report.files_read)
-        calls = [
-            call for call in worker.calls.values() if call.id not in report.returned
-        ]
+    def _objection(self, worker: WorkerRecord, report: Report) -> str:
+        """Take note of what a worker has used; return why that spoils its calls."""
+        looks = report.seen.looks if report.seen else []
+        worker.seen, copies = report.seen or worker.seen, worker.basis.extend(looks)
+        calls = [c for c in worker.calls.values() if c.id not in report.returned]
         if worker.view is None:
-            return False
-        later = {c.files.view for c in calls if c.submitted_at > worker.added_at}
-        return (
-            not all(
-                files.agrees_with(report.files_read)
-                for files in {c.files for c in calls}
-            )
-            or not all(worker.basis.are_current(seen.looks, view) for view in later)
-            or self._remedies.rejects(seen, calls)
-        )
+            self._rulings.tell_of(worker.seen)
+            return ""
+        for view in {c.files.view for c in calls if worker.may_be_outdated_for(c)}:
+            look = worker.basis.first_outdated(copies, view)
+            if look is not None:
+                return f"a worker's copy of {look.path} was out of date"
+        for look in looks:
+            if look[:2] == (Use.AWAIT, Whose.COPY) and not look.state:
+                if is_missed(look, worker.view):
+                    why = f"it waits for {look.path}, which its copy of the files lacks"
+                    self._backlog.tell_of_repeat(calls, why)
+                    return why
+        rulings, had = self._rulings, worker.manners
+        failures = ((worker.calls[result.id], result) for result in report.results)
+        why = rulings.rejects(report, calls or worker.rehearsed, had)
+        whys = (rulings.repeats_failure(*pair, worker.seen, had) for pair in failures)
+        return why or max(whys, default="")
 
     def _on_report(self, worker: WorkerRecord, report: Report) -> None:
-        backlog = self._backlog
-        if report.seen is not None and self._is_wrong(worker, report.seen, report):
-            return self._discard(worker)
-        pairs = ((worker.calls[result.id], result) for result in report.results)
-        if [pair for pair in pairs if self._remedies.repeats(*pair, worker.sight)]:
-            return self._discard(worker)
+        backlog, pace = self._backlog, self._link.status.pace(worker.hello.node)
+        objection = self._objection(worker, report)
+        if objection:
+            return self._discard(worker, objection)
         show_output(report.stdout, report.stderr)
         logs.show(report.logged)
-        backlog.learn_setup(report)
+        self._learn_setup(worker, report.setup_seconds)
         backlog.requeue([worker.calls.pop(name) for name in report.returned])
         calls = [worker.calls.pop(result.id) for result in report.results]
         if calls:
             worker.unanswered_s = 0.0
         ended = zip(calls, report.results)
         for name, group in itertools.groupby(ended, key=lambda pair: pair[0].name):
-            backlog.learn(name, [result for _, result in group])
-        if not worker.calls:
+            backlog.learn(name, [result for _, result in group], pace)
+        if not (worker.calls or worker.rehearsed):
             worker.idle_at, worker.blobs = time.monotonic(), {}
         elif report.returned:  # The call that is still running is slower than expected.
             running = next(iter(worker.calls.values()))
-            backlog.learn_at_least(running.name, time.monotonic() - worker.busy_at)
+            seconds = (time.monotonic() - worker.busy_at) / pace
+            backlog.learn_at_least(running.name, seconds)
             if not running.is_open:
                 self.stop(worker)
         if calls and report.has_written:
-            worker.held_at = worker.held_at or time.monotonic()
+            worker.held_at = worker.held_at if worker.held else time.monotonic()
             worker.held.append((report, calls))
         elif calls:
             self._deliver(worker, report, calls)
+
+    def _learn_setup(self, worker: WorkerRecord, seconds: float) -> None:
+        """A cold machine's first start says little about the next."""
+        if self._link.status.home in ("", worker.hello.node):
+            self._backlog.learn_setup(seconds)
+
+    # --- results ----------------------------------------------------------------------
+
+    def collect(self, worker: WorkerRecord) -> None:
+        """Bring an idle worker's files home, and then the results that it holds."""
+        worker.is_collected = True
+        self._link.spawn(self._collect(worker))
+
+    async def _collect(self, worker: WorkerRecord) -> None:
+        try:
+            # Whoever builds on a file must find it unchanged until it is replaced.
+            async with self._link.amending if worker.basis.amended else asyncio.Lock():
+                if not self._is_overtaken(worker):
+                    words = "pool_collect", worker.task, worker.hello.run
+                    self._on_collected(
+                        worker, **json.loads(await self._link.ask(*words))
+                    )
+        except ValueError:
+            self.retire(worker, "its files could come home only with its end")
+        finally:
+            worker.is_collected = False
+
+    def _is_overtaken(self, worker: WorkerRecord) -> bool:
+        """Repeat a worker's calls if a file that they changed has changed here too."""
+        view, calls = worker.view, worker.unfinished()
+        for look in worker.basis.amended if calls else ():
+            assert view is not None
+            is_folded = look.path in view.files and view.files[look.path].data is None
+            if not is_folded and state_here(look, view) != look.state:
+                gap = Gap("SHARING", f"changes {look.path}, which others change too")
+                if not look.state or self._rulings.repeats(
+                    gap, calls, worker.seen, worker.manners
+                ):
+                    self._discard(
+                        worker, f"a worker's copy of {look.path} was out of date"
+                    )
+                    return True
+        return False
+
+    def _on_collected(
+        self, worker: WorkerRecord, paths: list[str], notes: list[str]
+    ) -> None:
+        assert worker.view is not None
+        self._release(worker, notes)
+        worker.basis.note_delivery(paths, worker.view.home)
+        for path in set_aside(paths, notes):
+            self.retire(worker, f"a worker's copy of {path} was out of date")
+
+    def _release(self, worker: WorkerRecord, notes: Sequence[str]) -> None:
+        """Answer the calls whose files have been delivered."""
+        held, worker.held = worker.held, []
+        lost = set_aside([look.path for look in worker.basis.amended], notes)
+        for note in notes:
+            self._backlog.tell(note)
+        for report, calls in held:
+            if not self._backlog.fail_if_update_is_lost(calls, lost):
+                self._deliver(worker, report, calls)
 
     def _deliver(
         self, worker: WorkerRecord, report: Report, calls: list[Future]
@@ -321,8 +409,8 @@ class Crew:
                 good += [] if result.traceback else [result]
         self._backlog.requeue(again)
         if good and self._link.options.name:
-            seen = Seen(worker.hello.node, worker.sight, worker.basis.looks, {})
-            saved = report._replace(results=good, files_read={}, seen=seen)
+            seen = Seen(worker.hello.node, worker.seen.sight, worker.basis.looks, {})
+            saved = report._replace(results=good, seen=seen)
             self._on_results(calls[0].name, saved)
 
     def _settle(self, worker: WorkerRecord, ending: Ending) -> None:
@@ -330,19 +418,18 @@ class Crew:
         backlog, error = self._backlog, TaskDied(ending.description)
         self.workers.remove(worker)
         self._leave(worker)
-        self._remedies.pass_on(ending.notes)
-        why, missed = self._link.status.voids.pop(worker.task, ("", ""))
-        backlog.missed += [missed] if missed else []
-        for report, calls in worker.held:
-            if ending.undelivered:
-                backlog.fail(calls, OSError(ending.undelivered))
-            elif ending.state in ("done", "failed"):
-                self._deliver(worker, report, calls)
-            elif why:
-                backlog.requeue_lost(calls, why)
-            else:
-                backlog.requeue(calls)
+        is_plain = not worker.basis.has_effects
+        why = self._rulings.on_void(worker.task, worker.unfinished(), is_plain)
+        if worker.calls_given:
+            backlog.why_replaced = why or worker.why_ended or backlog.why_replaced
+        self._settle_held(worker, ending, why)
         running = list(worker.calls.values())
+        for call in list(backlog.pending) if worker.rehearsed else ():
+            if (
+                call.id == worker.rehearsed[0].id
+            ):  # It may be what has ended the worker.
+                backlog.pending.remove(call)
+                running.append(call)
         if worker.is_stopped:
             backlog.requeue(running)
         elif ending.state == "gone" or LINK_LOST in ending.output:
@@ -359,6 +446,17 @@ class Crew:
             if self._failed_starts >= FAILED_STARTS_MAX or ending.state == "deleted":
                 text = f"no worker has started: {ending.description}"
                 backlog.fail(list(backlog.pending), TaskDied(text))
+
+    def _settle_held(self, worker: WorkerRecord, ending: Ending, void: str) -> None:
+        held = [call for _, calls in worker.held for call in calls]
+        if ending.undelivered:
+            self._backlog.fail(held, OSError(ending.undelivered))
+        elif ending.state in ("done", "failed"):
+            self._release(worker, ending.notes)
+        elif void:
+            self._backlog.requeue_lost(held, void)
+        else:
+            self._backlog.requeue(held)
 
     def _blame(
         self, worker: WorkerRecord, calls: list[Future], error: TaskDied

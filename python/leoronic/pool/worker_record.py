@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from typing import NamedTuple
 
 from ..calls import Future
-from ..inputs.call_files import Manners, View
-from ..messages import Hello, Report, Sight, encode
+from ..inputs.call_files import FOR_FILES, FileAtSubmit, Manner, Manners, View
+from ..inputs.states import lies_in
+from ..messages import OUTSIDE, Hello, NewFile, Report, Seen, Sight, encode
 from ..pickling.uses import Blob
 from .file_checks import Basis
+
+UPDATE_BYTES = 16 << 20  # For more, a new worker is quicker: nodes share what they get.
 
 
 class WorkerRecord:
@@ -21,17 +25,23 @@ class WorkerRecord:
     ) -> None:
         self.task, self.needs, self.manners = task, needs, manners
         self.added_at = time.monotonic()  # Its copies of files are no older.
-        self.sight = Sight.PLAIN  # until it has reported
+        self.seen = Seen("", Sight.PLAIN, [], {})  # as in its latest report
         self.basis = Basis()
-        self.view = view  # None: it is a child of the script, in the same directory
+        # None: it is a child of the script, in the same directory.
+        self.view = self.first_view = view
         self.hello = Hello("", "")
         self.writer: asyncio.StreamWriter | None = None  # None until it has connected
         self.is_leaving = False  # it gets no more calls
+        self.why_ended = "a call ended its process, or its node was lost"
         self.is_stopped = False  # the pool has ended it in the middle of a call
         self.calls: dict[str, Future] = {}  # that it is running
+        self.rehearsed: list[Future] = []  # a copy of the one that it gets ready for
+        self.is_ready = False  # it has done that
         self.calls_given = 0  # in its whole life
         self.blobs: dict[str, Blob] = {}  # that those may ask for
+        self.digests: set[str] = set()  # of the blobs of its latest batch
         self.held: list[tuple[Report, list[Future]]] = []  # until its files are home
+        self.is_collected = False  # They are on their way.
         self.connected_at = self.busy_at = self.idle_at = self.held_at = 0.0
         self.unanswered_s = 0.0  # since it last got a batch or sent a result
 
@@ -43,15 +53,75 @@ class WorkerRecord:
     @property
     def is_idle(self) -> bool:
         """Whether it is ready for a batch."""
-        return self.is_serving and not self.calls
+        return self.is_serving and not (
+            self.calls or self.rehearsed or self.is_collected
+        )
 
-    def has_files_for(self, call: Future) -> bool:
-        """Return whether all that it has used so far is still right for a call."""
-        if call.submitted_at < self.added_at:
-            return True
-        if self.basis.is_incomplete and call.files.uses_files:
-            return False
-        return self.basis.suits(call.files.view, call.submitted_at)
+    @property
+    def moot_manners(self) -> Manners:
+        """Those that make no difference where it runs."""
+        if self.seen.sight is Sight.VIEW_AT_HOME:
+            return frozenset([Manner.IN_PLACE])
+        is_away = self.seen.node and not self.seen.sight.is_at_home
+        return FOR_FILES if is_away else frozenset()
+
+    def may_be_outdated_for(self, call: Future) -> bool:
+        """Return whether it was added before a call, or with other files."""
+        is_other = call.files.uses_files and call.files.view is not self.first_view
+        return is_other or call.submitted_at > self.added_at
+
+    def updates_for(self, call: Future) -> list[NewFile] | None:
+        """Return the files to send it before a call; None if it needs a new worker.
+
+        Any other outdated copy shows in its looks, if the call uses it.
+        """
+        old, new, updates = self.view, call.files.view, []
+        if old is None or not self.may_be_outdated_for(call):
+            return []
+        if old.home == new.home and self.seen.sight is Sight.IN_PLACE:
+            return []
+        if old.home != new.home or (self.basis.is_incomplete and call.files.uses_files):
+            return None
+        is_wanted = call.files.uses_files or new.sent
+        for place in sorted(new.differences(old)) if is_wanted else ():
+            update = self._update(place, new, call)
+            if update is not None:
+                updates.append(update)
+            elif place in new.files and lies_in(place, *new.sent, *call.files.named):
+                if not self.basis.has_written(
+                    place, new.files[place].state, call.submitted_at
+                ):
+                    return None
+        if sum(len(update.data or b"") for update in updates) > UPDATE_BYTES:
+            return None
+        is_current = self.basis.suits(new, call.submitted_at, {u.path for u in updates})
+        return updates if is_current else None
+
+    def _update(self, place: str, view: View, call: Future) -> NewFile | None:
+        path, file = os.path.join(view.home, place), view.files.get(place)
+        is_plain = os.path.realpath(path) == path and not place.startswith(OUTSIDE)
+        if not is_plain or self.basis.has_written(
+            place, file.state if file else "", call.submitted_at
+        ):
+            return None
+        if file is not None:
+            if file.data is None or self._has_placeholder(place, file):
+                return None
+            return NewFile(place, file.data, file.mode, file.modified_ns, file.version)
+        if place in view.directories:
+            return (
+                NewFile(place, None, os.stat(path).st_mode)
+                if os.path.isdir(path)
+                else None
+            )
+        return None if os.path.lexists(path) else NewFile(place, None)
+
+    def _has_placeholder(self, place: str, file: FileAtSubmit) -> bool:
+        assert self.view is not None
+        is_older = (
+            time.time() - file.modified_ns / 1e9 > time.monotonic() - self.added_at
+        )
+        return is_older and not self.seen.sight.is_view and place not in self.view.files
 
     def unfinished(self) -> list[Future]:
         """Return the open calls whose results would be lost with it."""

@@ -1,12 +1,8 @@
-"""Keeps a worker from removing the script's shared memory.
-
-Python's resource tracker removes every segment that its processes have opened, when the
-last of them ends. The processes of a process pool share the script's tracker, but a
-worker has its own. So a worker may track only the segments that it has created.
-"""
+"""On a node: makes multiprocessing treat this process as a child of the script."""
 
 from __future__ import annotations
 
+import os
 import sys
 from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Sequence
@@ -17,22 +13,41 @@ if TYPE_CHECKING:
     from multiprocessing.shared_memory import SharedMemory  # novermin
 
 MODULE, KIND = "multiprocessing.shared_memory", "shared_memory"
+PROCESS = "multiprocessing.process"
 
 
-class SegmentGuard:
-    """A finder for sys.meta_path, since importing the module at every start is slow."""
+class AsChild:
+    """A finder for sys.meta_path, since importing these at every start is slow."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: object = None
     ) -> ModuleSpec | None:
-        """Have the module adapted as soon as it is imported."""
-        spec = PathFinder.find_spec(name, path) if name == MODULE else None
-        if spec is not None:
-            spec.loader = AfterImport(spec, _adapt)  # type: ignore[assignment]
+        """Have a module adapted as soon as it is imported."""
+        adapt = {MODULE: _guard_segments, PROCESS: _name_process}.get(name)
+        spec = adapt and PathFinder.find_spec(name, path)
+        if spec and adapt:
+            spec.loader = AfterImport(spec, adapt)  # type: ignore[assignment]
         return spec
 
 
-def _adapt() -> None:
+def _name_process() -> None:
+    module, end = (
+        sys.modules[PROCESS],
+        os.environ.get("LEORONIC_TASK_ID", "").split("-")[-1],
+    )
+    own, number = module.current_process(), int(end) if end.isdigit() else os.getpid()
+    own.name, own._identity = f"ClusterProcess-{number}", (number,)
+    if hasattr(module, "_ParentProcess"):  # A pipe that stays open keeps it alive.
+        parent = module._ParentProcess("MainProcess", os.getppid(), os.pipe()[0])
+        vars(module)["_parent_process"] = parent
+
+
+def _guard_segments() -> None:
+    """Keep this process from removing the script's shared memory.
+
+    Python's resource tracker removes every segment that its processes have opened. The
+    children of the script share its tracker, but this process has its own.
+    """
     from multiprocessing.resource_tracker import register, unregister
 
     cls = sys.modules[MODULE].SharedMemory

@@ -1,0 +1,332 @@
+"""Tests that workers last, and that what calls cannot share is never silent."""
+
+import socket
+
+import pytest
+
+from tests.python.test_pool_files import Place
+from tests.support.distant_worker import distant_cluster
+from tests.support.nodes import Cluster
+from tests.support.pool_scripts import AS_TASKS, HERE, VERSIONS
+from tests.support.tiers import extra
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+START = """
+import os, random, subprocess, sys, time
+from pathlib import Path
+from leoronic import Cluster
+"""
+
+
+@pytest.fixture(scope="module")
+def full(tmp_path_factory):
+    with distant_cluster(tmp_path_factory, first=181, views=True) as cluster:
+        yield Place(cluster.home, cluster.top)
+
+
+@pytest.fixture(scope="module")
+def plain(tmp_path_factory):
+    with distant_cluster(tmp_path_factory, first=185) as cluster:
+        yield Place(cluster.home, cluster.top)
+
+
+@pytest.fixture(scope="module")
+def home(tmp_path_factory):
+    env = {"LEORONIC_VIEW": "on", "LEORONIC_CORES": "2"}
+    with Cluster(1, first=189, env=env) as cluster:
+        yield Place(cluster.nodes[0], tmp_path_factory.mktemp("home"))
+
+
+@pytest.fixture(params=["home", "full", "plain"])
+def place(request):
+    return request.getfixturevalue(request.param)
+
+
+def run(place, text, folder=None, **more):
+    """Return the lines that a script prints on stdout and on stderr."""
+    out, err = place.output(folder or place.folder(), START + text, **more)
+    print(out, err)
+    return out.splitlines(), err.splitlines()
+
+
+# --- workers that last ----------------------------------------------------------------
+
+
+def test_a_worker_outlives_the_files_that_its_calls_and_the_script_write(place):
+    text = """
+def start():
+    global LOG
+    random.seed(1)
+    LOG = open("log", "a", buffering=1)
+
+def step(number):
+    print(number, file=LOG)
+    os.makedirs(f"out/{number}")
+    Path(f"out/{number}/large").write_bytes(bytes([number]) * 300_000)
+    Path("last").write_text(Path("given").read_text() + str(sorted(os.listdir("out"))))
+    return random.random()
+
+local = random.Random(1)
+with Cluster(max_workers=1, initializer=start) as pool:
+    for number in range(4):
+        Path("given").write_text(str(number))
+        assert pool.submit(step, number).result() == local.random()
+        assert Path(f"out/{number}/large").read_bytes() == bytes([number]) * 300_000
+        print(Path("last").read_text(), Path("log").read_text().split())
+        if number == 1:
+            subprocess.run("rm -r out/0 last", shell=True)
+    os.remove("last")
+print(sorted(os.listdir()), sorted(os.listdir("out")))
+"""
+    assert run(place, text) == (
+        [
+            "0['0'] ['0']",
+            "1['0', '1'] ['0', '1']",
+            "2['1', '2'] ['0', '1', '2']",
+            "3['1', '2', '3'] ['0', '1', '2', '3']",
+            "['given', 'log', 'out', 'script.py'] ['1', '2', '3']",
+        ],
+        [],
+    )
+
+
+def test_two_workers_read_what_each_other_wrote_and_may_write_outside(full):
+    text = """
+def write(number):
+    time.sleep(0.3)
+    Path(f"{number}.txt").write_text(str(number))
+    Path(f"../beside{number}").write_text(str(number))
+    return os.getpid()
+
+def read(number):
+    return sum(int(path.read_text()) for path in Path().glob("*.txt")), os.getpid()
+
+with Cluster(max_workers=2, initializer=random.seed) as pool:
+    pids = set(pool.map(write, range(8)))
+    print(sum(int(path.read_text()) for path in Path("..").glob("beside*")))
+    totals, readers = zip(*pool.map(read, range(8)))
+    print(set(totals), len(pids.union(readers)) <= 2)
+"""
+    assert run(full, text) == (["28", "{28} True"], [])
+
+
+@pytest.mark.extra
+def test_an_idle_worker_stays_until_its_pool_is_dropped(home):
+    text = """
+pool = Cluster()
+pid = pool.submit(os.getpid).result()
+time.sleep(12)
+print(pool.submit(os.getpid).result() == pid)
+del pool
+while os.path.exists(f"/proc/{pid}"):
+    time.sleep(0.05)
+"""
+    assert run(home, text) == (["True"], [])
+
+
+def test_no_copy_replaces_a_file_of_a_worker_that_has_the_real_directory(home):
+    text = """
+def add(name):
+    with open(name, "a") as file:
+        file.write("x")
+
+from leoronic.inputs.call_files import Manner
+with Cluster(max_workers=1) as pool:
+    pool._backlog.manners["add"] = frozenset([Manner.WITHOUT_VIEW, Manner.IN_PLACE])
+    for _ in range(3):
+        calls = [pool.submit(add, "shared") for _ in range(20)]
+        [call.result() for call in calls]
+print(len(Path("shared").read_text()))
+"""
+    assert run(home, text) == (["60"], [])
+
+
+def test_one_warning_says_why_the_initializer_runs_again(home):
+    text = """
+import sqlite3
+def start():
+    global DB
+    DB = sqlite3.connect("rows.db", isolation_level=None)
+    DB.executescript("pragma journal_mode = wal; create table if not exists t (x)")
+def add():
+    DB.execute("insert into t values (1)")
+
+with Cluster(max_workers=1, initializer=start) as pool:
+    for _ in range(3):
+        pool.submit(add).result()
+print(*sqlite3.connect("rows.db").execute("select count(*) from t"))
+with Cluster(max_workers=1, max_tasks_per_child=1, initializer=int) as pool:
+    print(len({pool.submit(os.getpid).result() for _ in range(2)}))
+"""
+    out, (warning,) = run(home, text)
+    assert out == ["(3,)", "2"]
+    assert "the initializer runs again" in warning and "its files" in warning
+
+
+def test_files_come_home_with_the_worker_if_they_cannot_be_collected(home):
+    text = """
+from leoronic.pool.link import NodeLink
+usual = NodeLink.ask
+NodeLink.ask = lambda self, verb, *words, **more: usual(
+    self, verb, *([words[0], "unknown"] if verb == "pool_collect" else words), **more
+)
+with Cluster() as pool:
+    pool.submit(Path("made").write_text, "x").result()
+    print(Path("made").read_text())
+"""
+    assert run(home, text) == (["x"], [])
+
+
+# --- what calls do not share ----------------------------------------------------------
+
+JOURNAL = """
+def add(number):
+    before = len(Path("journal").read_text())
+    time.sleep(0.7)
+    with open("journal", "a") as file:
+        file.write("xxx")
+
+Path("journal").touch()
+with Cluster(NAME) as pool:
+    calls = [pool.submit(add, number) for number in range(6)]
+    errors = [call.exception() for call in calls]
+print(len(Path("journal").read_text()), errors.count(None) * 3)
+print(*set(map(str, filter(None, errors))))
+"""
+
+
+def test_calls_that_change_one_file_share_it_on_the_scripts_machine(home):
+    out, (line,) = run(home, JOURNAL, NAME="")
+    assert out == ["18 18", ""]
+    assert "add runs again on this machine" in line and "changes journal" in line
+
+
+@pytest.mark.parametrize("name", ["", "journal"])
+def test_elsewhere_a_lost_update_raises_an_error(full, name):
+    (counts, error), _ = run(full, AS_TASKS * bool(name) + JOURNAL, NAME=name)
+    arrived, succeeded = map(int, counts.split())
+    assert arrived == succeeded < 18
+    assert "journal was changed elsewhere" in error and "its own file" in error
+
+
+def test_one_call_wins_a_race_to_create_a_file(place):
+    text = """
+def claim(_):
+    try:
+        os.close(os.open("lock", os.O_CREAT | os.O_EXCL))
+    except FileExistsError:
+        return False
+    time.sleep(1.5)
+    return True
+
+with Cluster() as pool:
+    print(sum(pool.map(claim, range(4))))
+"""
+    assert run(place, text) == (["1"], [])
+
+
+def test_a_call_that_polls_sees_a_new_file_and_is_told_of_a_removed_one(place):
+    text = """
+def wait(name, exists):
+    print("polling", flush=True)
+    for _ in range(60 if exists else 20):
+        if os.path.exists(name) == exists:
+            return True
+        time.sleep(0.1)
+
+class Output:  # The script changes the files once a call is running.
+    def write(self, text):
+        if "polling" in text:
+            Path("stop").touch()
+            if is_second and os.path.exists("flag"):
+                os.remove("flag")
+    def flush(self): pass
+
+Path("flag").touch()
+sys.stdout, is_second = Output(), False
+with Cluster(max_workers=1) as pool:
+    found = pool.submit(wait, "stop", True).result()
+    is_second = True
+    print(found, pool.submit(wait, "flag", False).result(), file=sys.__stdout__)
+"""
+    out, (repeat, warning) = run(place, text)
+    assert out == ["True None"]
+    assert "wait runs again: it waits for stop" in repeat
+    assert "do not see that flag is gone" in warning
+
+
+def test_a_temporary_file_that_stays_on_its_node_gets_a_warning(full, tmp_path):
+    text = """
+import tempfile
+def make(_):
+    with tempfile.NamedTemporaryFile(dir="/var/tmp", delete=False) as file:
+        file.write(b"x")
+    return file.name
+
+from leoronic.pool import call_gaps
+usual = call_gaps.status_at  # These machines have one /var/tmp.
+call_gaps.status_at = lambda path: None if "/var/tmp/" in path else usual(path)
+with Cluster() as pool:
+    for name in list(pool.map(make, range(4))):
+        os.remove(name)
+"""
+    _, (warning,) = run(full, text)
+    assert "returns the name of its own /var/tmp/" in warning
+
+
+def test_a_variable_or_a_server_that_only_the_script_has_gets_a_warning(full):
+    text = """
+import socket
+def call(name):
+    socket.create_connection(("127.0.0.1", PORT)).close()
+    return os.environ.get(name + "_TOKEN"), os.getenv(name + "_UNSET")
+
+with Cluster() as pool:
+    print(set(pool.map(call, ["shop".upper()] * 3)))
+"""
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        server.listen()
+        port = server.getsockname()[1]
+        full.node.env["SHOP_TOKEN"] = "secret"
+        out, (first, second) = run(full, text, PORT=port)
+    assert out == ["{(None, None)}"]
+    assert f"connects to its own port {port}" in first
+    assert "SHOP_TOKEN, which was not sent" in second and "env=" in second
+
+
+@pytest.mark.parametrize("name", ["", extra("effect")])
+def test_one_line_says_which_call_is_repeated_for_a_missing_program(full, name):
+    text = """
+def mail():
+    subprocess.run(["no-such-program"])
+
+print(repr(Cluster(NAME).submit(mail).exception()))
+"""
+    (error,), (line,) = run(full, text, NAME=name)
+    assert error.startswith("FileNotFoundError")
+    assert "a call of mail runs again" in line and "program" in line
+
+
+def test_another_version_of_python_gets_one_warning(plain):
+    if "3.7" not in VERSIONS or VERSIONS["3.7"] == HERE:
+        pytest.skip("this machine has no other Python")
+    text = """
+sys.executable = OTHER  # as if the node had that at the script's path
+with Cluster() as pool:
+    print(sum(pool.map(abs, range(-9, 0))))
+"""
+    out, (warning,) = run(plain, text, OTHER=VERSIONS["3.7"])
+    assert out == ["45"] and "has Python 3.7, and this script has 3." in warning
+
+
+def test_multiprocessing_knows_that_a_call_is_in_a_worker(home):
+    text = """
+import multiprocessing as mp
+def who():
+    parent = mp.parent_process()
+    return mp.current_process().name, parent.name, parent.is_alive()
+
+print(*Cluster().submit(who).result())
+"""
+    assert run(home, text) == (["ClusterProcess-1 MainProcess True"], [])
