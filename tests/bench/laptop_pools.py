@@ -24,7 +24,7 @@ from tests.support.helpers import copy_program
 
 PYTHON = "/usr/bin/python3"
 PACKAGES = "scikit-learn", "pandas", "matplotlib"
-TIMED = "one_second", "short_search", "long_search"
+TIMED = "one_second", "short_search", "medium_search", "long_search"
 SMALL = "tables", "rounds", "plots", "evolution", "short_search"
 RUN = (
     "source ~/venv/bin/activate; PYTHONPATH=~/leoronic/python OMP_NUM_THREADS=1 python"
@@ -65,17 +65,14 @@ def new_laptop(venv):
 
 
 def measure_times(venv, programs):
-    print("| program | local, s | first run, s | second run, s |\n" + "|---" * 4 + "|")
+    print("| program | local, s | on the cluster, s |\n" + "|---" * 3 + "|")
     for program in programs:
         program, _, kind = program.partition(":")
         with new_laptop(venv) as run:
             run("one_second", "local")
-            kinds = "local", kind or "cluster", kind or "cluster", "local"
-            before, first, second, after = (run(program, kind)[0] for kind in kinds)
-        print(
-            f"| {program} | {(before + after) / 2:.1f} | {first:.1f} | {second:.1f} |",
-            flush=True,
-        )
+            kinds = "local", kind or "cluster", "local"
+            before, first, after = (run(program, kind)[0] for kind in kinds)
+        print(f"| {program} | {before:.1f}, {after:.1f} | {first:.1f} |", flush=True)
 
 
 def measure_costs(venv, programs):

@@ -13,44 +13,57 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 PROGRAM, KIND = sys.argv[1:3]
-LOCAL_WORKERS = 2  # With one, joblib would make its calls in the script.
 
 
 def new_pool(**options):
     if KIND == "local":
-        return ProcessPoolExecutor(LOCAL_WORKERS, **options)
+        return ProcessPoolExecutor(1, **options)
     from leoronic import Cluster
 
     return Cluster(f"run{os.getpid()}" if KIND == "named" else "", **options)
 
 
-def grid_search(values, copies):
+def grid_search(values):
     import joblib
     import numpy
     from sklearn.datasets import load_digits
     from sklearn.model_selection import GridSearchCV
     from sklearn.svm import SVC
 
+    class LokyWithOneWorker(joblib.parallel.LokyBackend):
+        """The laptop has one slot, but with n_jobs=1 joblib would use no worker."""
+
+        def configure(self, *args, **options):
+            count = super().configure(*args, **options)
+            self._workers._max_workers = 1
+            return count
+
     if KIND != "local":
         import leoronic.joblib
 
         leoronic.joblib.register()
     images, digits = load_digits(return_X_y=True)
-    noise = numpy.random.default_rng(1).normal(0, 3, (copies * len(images), 64))
+    noise = numpy.random.default_rng(1).normal(0, 3, images.shape)
     grid = {"C": numpy.logspace(0, 2, values), "gamma": [2e-4, 5e-4, 1e-3]}
     search = GridSearchCV(SVC(), grid, refit=False)
-    backend = ("loky", LOCAL_WORKERS) if KIND == "local" else ("leoronic", -1)
+    backend = (
+        (LokyWithOneWorker(nesting_level=0), 2) if KIND == "local" else ("leoronic", -1)
+    )
     with joblib.parallel_config(backend[0], n_jobs=backend[1]):
-        search.fit(numpy.tile(images, (copies, 1)) + noise, numpy.tile(digits, copies))
+        search.fit(images + noise, digits)
     return search.cv_results_["mean_test_score"].tolist()
 
 
 def short_search():
-    return grid_search(4, 1)
+    return grid_search(1)
+
+
+def medium_search():
+    return grid_search(4)
 
 
 def long_search():
-    return grid_search(24, 3)
+    return grid_search(28)
 
 
 def determinant(seed):

@@ -24,7 +24,6 @@ from ..messages import (
     Result,
     Root,
     Seen,
-    Sight,
     Source,
     Whose,
     identity_of,
@@ -191,9 +190,7 @@ class Runner:
         """Do the imports that a call will need. Raises the same errors as `run`."""
         self._prepare(request)
         began = _own_seconds()
-        if (
-            self._here.sight is Sight.FULL
-        ):  # They may take long, and no call should wait.
+        if self._here.has_scripts_packages:
             for name in self._definitions[self._current].late_imports:
                 with suppress(Exception, SystemExit):  # The call will meet it itself.
                     importlib.import_module(name)

@@ -19,7 +19,7 @@ from .open_calls import OpenCalls
 from .status import PoolStatus
 from .worker_record import WorkerRecord
 
-COLD_S, COLD_FACTOR = 0.3, 2  # another machine's start: at least; times its imports
+COLD_S, COLD_FACTOR = 0.5, 2  # another machine's start: so long, and twice its imports
 FASTER = 1.25  # smaller differences in speed are ignored
 LINK_BYTES_S, TRIP_S = 10e6, 0.01
 UNKNOWN_S = 0.1  # the least that a call is taken to last until one has finished
@@ -50,9 +50,11 @@ class Pacing:
             return status.own_slots
         others = [node.name for node in status.nodes if node.name != status.home]
         pace = min(map(status.pace, others), default=1.0)
-        cold_s = max(COLD_S, COLD_FACTOR * backlog.setup_seconds) * pace
+        cold_s = (COLD_S + COLD_FACTOR * backlog.setup_seconds) * pace
         head = backlog.head()
-        each_s = self._length_s(head, known) if head and self._waited_s else 0.0
+        # At first, a call's age is mostly its imports.
+        is_telling = head and (backlog.estimate(head) or self._waited_s > COLD_S)
+        each_s = self._length_s(head, known) if head and is_telling else 0.0
         ahead_s = len(backlog.pending) * each_s / status.home_slots
         return (
             status.own_slots if self._waited_s + ahead_s > cold_s else status.home_slots
