@@ -36,6 +36,7 @@ OVERDUE_S = 600.0  # ... or this long, if no task like it has finished yet
 REVIEW_S, REVIEW_SHARE = 0.05, 0.1  # the next look: after this, or of the job's age
 HOLD_S = 0.25  # the longest for which a comparison is not repeated
 TIE_S = 1e-6
+YIELD_S, JOBS_MAX = 1.5, 1000  # for idle warm workers to end; jobs that wait for that
 
 WILLING = (*OPEN, *FAVOUR, *FIT, *HISTORY)  # It may be busy.
 FOR_A_RIVAL = (INPUTS, *WILLING)
@@ -65,6 +66,7 @@ class EndTimes:
         self._runs: dict[str, LiveRun] = {}  # by key
         self._outlooks: dict[str, Outlook] = {}  # by job, until anything changes
         self._outlooks_at = 0.0
+        self._yield_by: dict[str, float] = {}  # by job
 
     # --- following the queue ----------------------------------------------------------
 
@@ -135,6 +137,8 @@ class EndTimes:
         """
         if len(self._board.workers) < 2:
             return False
+        if self._awaits_idle_workers(pairing):
+            return True
         if is_warm_worker(pairing.record):
             return self._has_better_place(pairing)
         outlook = self._with_caller(pairing.record, pairing.now)
@@ -146,6 +150,25 @@ class EndTimes:
         if is_held:
             self._review_soon(outlook, pairing.now)
         return is_held
+
+    def _awaits_idle_workers(self, pairing: Pairing) -> bool:
+        """A pool's workers on the caller's machine soon give way if they are idle."""
+        record, caller = pairing.record, self._board.caller_of(pairing.record)
+        if caller is None or caller is pairing.worker or not caller.is_full():
+            return False
+        tasks = (t for t in caller.runs.values() if t.label.name != record.label.name)
+        if not any(map(is_warm_worker, tasks)):
+            return False
+        if not Pairing(self._board, caller, record, pairing.now).passes(WILLING):
+            return False
+        if len(self._yield_by) > JOBS_MAX:
+            self._yield_by.clear()
+        by = self._yield_by.setdefault(
+            record.label or record.key, pairing.now + YIELD_S
+        )
+        if pairing.now < by:
+            self.review_at = min(self.review_at, by)
+        return pairing.now < by
 
     def _has_better_place(self, pairing: Pairing) -> bool:
         board, record, now = self._board, pairing.record, pairing.now

@@ -14,6 +14,7 @@ from typing import Iterable, Iterator
 
 from commands.inputs.choosing import ChosenInputs, InputPart, InputRequest
 from commands.inputs.directory_listing import with_index
+from commands.inputs.pool_programs import usage_of_pool
 from commands.port.errors import UsageError
 from commands.port.remote_work import Json, WorkSite
 from commands.port.wording import quoted
@@ -105,6 +106,7 @@ def _survey(
     submitter = survey.submitter._replace(
         serves_views=handover.uses_views,
         is_pool=True,
+        usage=usage_of_pool(site, request.staged),
         wants_trace=handover.outlives_script,
         is_plain_at_home=handover.is_plain_at_home,
         missed=tuple(handover.missed[-MISSES_MAX:]),

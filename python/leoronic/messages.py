@@ -322,6 +322,8 @@ class Ready(NamedTuple):
     """A worker has done its rehearsal."""
 
     setup_seconds: float
+    session: int  # These two are as in LoadedPrograms.
+    modules: list[str]
 
 
 class Outdated(NamedTuple):

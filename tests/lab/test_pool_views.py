@@ -6,6 +6,7 @@ The script's machine is drained, and its venv is private. Links carry 100 Mbit/s
 import json
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -120,7 +121,9 @@ print(*Cluster("kept").submit(call).result())
         folder = script_in(caller, "versions", text)
         _, first, err = caller.sh(f"echo old >.k; {RUN}", 300, cwd=folder)
         assert first.split()[:2] == [b"1.26", b"old"], err
-        (warning,) = err.splitlines()
+        *others, warning = err.splitlines()
+        assert len(others) == (worker.system != BARE_I386)  # That has the same Python.
+        assert all(b"has Python 3.9, and this script has" in line for line in others)
         assert b"has rare 1.26, and this script has 2.4" in warning
         assert caller.check(RUN, folder) == first.decode()
         assert caller.check(f"echo new >.k; {RUN}", folder).split()[1] == "new"
@@ -166,6 +169,29 @@ print(len(open("../log").read()))
         )
         found = caller.check(f"{prepare}; {RUN}", folder)
         assert found.split() == ["mine", "None", "0", "k", "12"]
+
+
+def test_a_worker_waits_for_its_view_while_the_link_is_down():
+    text = """
+import rare
+from leoronic import Cluster
+
+pool = Cluster()
+print("submitted", pool.submit(lambda: rare.VALUE).result())
+"""
+    with bare_lan(Setup()) as lan:
+        caller, (old,) = lan.first, lan.workers
+        (install(caller) / "rare.py").write_text("VALUE = 100")
+        folder = script_in(caller, "link", text)
+        with ThreadPoolExecutor() as threads:
+            script = threads.submit(caller.sh, RUN, 200, cwd=folder)
+            until("the worker starts", lambda: "running" in old.states().values())
+            lan.unplug(caller)
+            until("it misses the caller", lambda: len(old.members()) == 1, 60)
+            time.sleep(5)
+            lan.plug(caller)
+            code, out, err = script.result()
+        assert (code, out) == (0, b"submitted 100\n"), err
 
 
 def is_safe(caller):

@@ -8,6 +8,7 @@ from tests.python.test_pool_files import Place
 from tests.support.distant_worker import distant_cluster
 from tests.support.nodes import Cluster
 from tests.support.pool_scripts import AS_TASKS, HERE, VERSIONS
+from tests.support.real_ghosts import GhostCluster
 from tests.support.tiers import extra
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -20,20 +21,20 @@ from leoronic import Cluster
 
 @pytest.fixture(scope="module")
 def full(tmp_path_factory):
-    with distant_cluster(tmp_path_factory, first=181, views=True) as cluster:
+    with distant_cluster(tmp_path_factory, first=161, views=True) as cluster:
         yield Place(cluster.home, cluster.top)
 
 
 @pytest.fixture(scope="module")
 def plain(tmp_path_factory):
-    with distant_cluster(tmp_path_factory, first=185) as cluster:
+    with distant_cluster(tmp_path_factory, first=165) as cluster:
         yield Place(cluster.home, cluster.top)
 
 
 @pytest.fixture(scope="module")
 def home(tmp_path_factory):
     env = {"LEORONIC_VIEW": "on", "LEORONIC_CORES": "2"}
-    with Cluster(1, first=189, env=env) as cluster:
+    with Cluster(1, first=169, env=env) as cluster:
         yield Place(cluster.nodes[0], tmp_path_factory.mktemp("home"))
 
 
@@ -88,6 +89,26 @@ print(sorted(os.listdir()), sorted(os.listdir("out")))
         ],
         [],
     )
+
+
+def test_a_worker_on_a_ghost_outlives_its_files_whatever_their_times_become(tmp_path):
+    text = """
+def add():
+    with open("sum", "a") as file:
+        file.write(Path("term").read_text())
+    os.utime("sum", (5, 5))
+    return os.getpid()
+
+from leoronic.pool.file_checks import Basis
+usual = Basis.note_delivery  # as on a disk with coarse times, or with a wrong clock
+Basis.note_delivery = lambda *words: (os.utime("sum", (9, 9)), usual(*words))
+with Cluster(max_workers=1) as pool:
+    pids = {Path("term").write_text(x) and pool.submit(add).result() for x in "abc"}
+print(len(pids), Path("sum").read_text())
+"""
+    with GhostCluster(1, 1, env={"LEORONIC_CORES": "1"}) as cluster:
+        cluster.nodes[0].call("leoronic_drain")
+        assert run(Place(cluster.nodes[0], tmp_path), text) == (["1 abc"], [])
 
 
 def test_two_workers_read_what_each_other_wrote_and_may_write_outside(full):
@@ -209,6 +230,9 @@ def test_elsewhere_a_lost_update_raises_an_error(full, name):
     assert "journal was changed elsewhere" in error and "its own file" in error
 
 
+@pytest.mark.parametrize(
+    "place", ["home", extra("full"), extra("plain")], indirect=True
+)
 def test_one_call_wins_a_race_to_create_a_file(place):
     text = """
 def claim(_):
@@ -225,6 +249,9 @@ with Cluster() as pool:
     assert run(place, text) == (["1"], [])
 
 
+@pytest.mark.parametrize(
+    "place", [extra("home"), "full", extra("plain")], indirect=True
+)
 def test_a_call_that_polls_sees_a_new_file_and_is_told_of_a_removed_one(place):
     text = """
 def wait(name, exists):

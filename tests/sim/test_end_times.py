@@ -65,6 +65,32 @@ def test_the_others_start_at_once_if_the_caller_is_no_alternative(why):
     assert begun(world, key) == ["b"]
 
 
+def test_a_pools_workers_go_to_the_laptop_and_then_to_the_fastest_machine():
+    world = Home(b=5, c=0.5, d=2)
+    for number in range(3):
+        kind = {"is_pool": True, "wants_trace": False, "name": f"pool{number}"}
+        submit(world, world.tasks(1, "100 0", **kind))
+        world.run(5)
+    assert begun(world) == ["a", "c", "d"]
+
+
+@pytest.mark.parametrize("is_idle", [True, False])
+def test_a_job_gives_a_pools_worker_on_the_laptop_a_moment_to_end(is_idle):
+    world = Home(b=5)
+    kind = {"is_pool": True, "wants_trace": False, "name": "pool"}
+    submit(world, world.tasks(1, "1.5 0" if is_idle else "100 0", **kind))
+    world.run(1)
+    (key,) = submit(world, world.tasks(1, "1 0")).keys
+    world.run(2)
+    assert begun(world, key) == ["a" if is_idle else "b"]
+
+
+def test_a_named_pools_small_job_stays_on_the_laptop():
+    world = Home(**SLOW)
+    world.map(4, "2.5 0", is_pool=True)
+    assert begun(world) == ["a"] * 4
+
+
 def test_a_limited_job_keeps_to_the_fastest_cores():
     world = Home(cores=2, **SLOW)
     world.map(20, "1 0", at_most=2)

@@ -141,6 +141,18 @@ def without_caller(command):
     return world
 
 
+def test_a_pools_worker_waits_for_its_view_while_the_caller_is_away():
+    world = cluster(b="old", c="old")
+    for name in "abc":
+        drain(world, name)
+    add(world, 1, "1 0", is_pool=True, wants_trace=False)
+    assert world.until(world.is_agreed, 5)
+    world.kill("a")
+    drain(world, "b", False)
+    world.run(30)
+    assert [record.state for record in job(world, "b")] == [State.WAITING]
+
+
 def test_the_last_machine_finishes_a_job_in_a_view_from_its_trace():
     world = without_caller("2 0 +convert")
     assert finish(world, "c") == {State.DONE}

@@ -29,9 +29,12 @@ _MAPPING = re.compile(rb"(?m)^(\w+)-(\w+) r\S+ (\w+) \S+ \d+ +(/.*)")
 
 
 class Sampler:
-    """Looks at the processes in a session, except its leader."""
+    """Looks at the processes in a session, except its leader.
 
-    def __init__(self, scope: Scope) -> None:
+    Without a scope, it keeps all files. The library leaves out those of no program.
+    """
+
+    def __init__(self, scope: Scope | None) -> None:
         self._scope = scope
         self._masks: dict[bytes, int] = {}  # by path
         self._resident: dict[int, bytes] = {}  # by pid: its pages of files, when read
@@ -68,7 +71,7 @@ class Sampler:
         for name, mask in self._masks.items():
             path = os.fsdecode(name)
             with suppress(OSError):
-                if is_installed(path, self._scope):
+                if self._scope is None or is_installed(path, self._scope):
                     footprint.add(path, os.path.getsize(path), widened(mask | 1))
         return footprint
 

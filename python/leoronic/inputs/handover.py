@@ -1,6 +1,7 @@
 """What a pool leaves in a temporary folder for its node, when it adds tasks.
 
     FOLDER/handover.json  a PoolHandover
+    FOLDER/loaded.json    LoadedPrograms
     FOLDER/files/         the prefetch as it was at submit, and the pool's own files
 
 commands/inputs/staged_inputs.py reads it. A script may have the package of an earlier
@@ -11,8 +12,16 @@ from __future__ import annotations
 
 from typing import Mapping, NamedTuple, Sequence
 
-DESCRIPTION, FILES = "handover.json", "files"
+DESCRIPTION, LOADED, FILES = "handover.json", "loaded.json", "files"
 WAY_VARIABLE = "LEORONIC_POOL_WAY"  # tells a pool's task in which way it runs
+
+
+class LoadedPrograms(NamedTuple):
+    """What a worker on the script's machine has loaded; it is sent ahead to others."""
+
+    name: str = ""  # equal for calls that need the same packages
+    session: int = 0  # of its processes; 0 if there is no such worker
+    modules: Sequence[str] = ()  # the files of bytecode that it has read
 
 
 class PoolHandover(NamedTuple):

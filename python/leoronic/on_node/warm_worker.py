@@ -11,6 +11,7 @@ import os
 import pickle
 import select
 import socket
+import sys
 import threading
 import time
 from collections import OrderedDict, deque
@@ -218,7 +219,11 @@ class WarmWorker:
         request, unsent_bytes = batch.requests[0], 0
         if batch.is_rehearsal:
             self._runner.rehearse(request)
-            return Ready(self._runner.setup_seconds)
+            spaces = (
+                getattr(each, "__dict__", {}) for each in list(sys.modules.values())
+            )
+            files = [space["__cached__"] for space in spaces if space.get("__cached__")]
+            return Ready(self._runner.setup_seconds, os.getsid(0), files)
         while True:
             result = self._runner.run(request)
             with self._lock:

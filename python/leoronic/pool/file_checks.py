@@ -125,7 +125,7 @@ class Basis:
 
     def extend(self, looks: Sequence[Look]) -> list[Look]:
         """Add looks, and return those at copies."""
-        self.amended += (look for look in looks if look.use is Use.AMEND)
+        self.amended += (self._dated(look) for look in looks if look.use is Use.AMEND)
         self.has_effects |= any(map(is_effect, looks))
         self.is_incomplete |= any(x[:2] == (Use.UNKNOWN, Whose.COPY) for x in looks)
         lasting = [self._dated(look) for look in looks if look.use not in PASSING]
@@ -139,6 +139,10 @@ class Basis:
         if look.path not in self._synced or look.whose is not Whose.COPY:
             return look
         since_ns, version = self._synced[look.path]
+        _, own = self._delivered.get(look.path, (0.0, ""))
+        if own and not version and look.use not in (Use.LEFT, Use.LIST):
+            is_same = own.split()[:1] == look.state.split()[:1]  # Times may differ.
+            look = look._replace(state=own) if is_same else look
         return look._replace(since_ns=since_ns, digest=version)
 
     def note_delivery(self, paths: Sequence[str], home: str) -> None:
@@ -190,6 +194,13 @@ def is_effect(look: Look) -> bool:
     """Return whether a call has done something that a second run would do again."""
     is_real = look.use is Use.LEFT and look.whose in (Whose.SCRIPT, Whose.NODE)
     return look.use is Use.CONNECT or (is_real and states.is_file(look.state))
+
+
+def is_overtaken(look: Look, view: View) -> bool:
+    """Return whether what a change has built on is no longer what the script has."""
+    if not look.state:
+        return bool(state_here(look, view))
+    return states.state_of(status_at(os.path.join(view.home, look.path))) != look.state
 
 
 def set_aside(paths: Iterable[str], notes: Sequence[str]) -> list[str]:

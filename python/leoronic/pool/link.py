@@ -15,7 +15,7 @@ from .. import control
 from ..calls import Captured
 from ..control import Part
 from ..inputs.call_files import Manner
-from ..inputs.handover import FILES
+from ..inputs.handover import FILES, LoadedPrograms
 from ..messages import LARGE_BYTES, PROGRAM, Plan, Request, Setup
 from ..pickling.uses import Blob
 from . import task_folder
@@ -97,6 +97,7 @@ class NodeLink:
         self._endings: dict[str, asyncio.Future[Ending]] = {}
         self._adding = asyncio.Lock()  # keeps tasks in the order of their calls
         self.amending = asyncio.Lock()  # for delivering files that calls may share
+        self.loaded = LoadedPrograms()
         self.deletions = 0  # in progress
 
     async def open(self) -> None:
@@ -285,5 +286,6 @@ class NodeLink:
         if "no-send" in self.options.given or not self.status.has_views:
             words += (word for path in paths for word in ("--send", path))
             return [*words, "--home", root + view.home], copies
-        task_folder.write_description(folder, errand, self.options)
+        task_folder.write_description(folder, errand, self.options, self.loaded)
+        self.loaded = LoadedPrograms()  # The node remembers it.
         return [*words, "--send", PROGRAM, "--staged", root + folder], view.home

@@ -16,9 +16,8 @@ from typing import Callable, Iterable, Sequence
 from .. import restore
 from ..calls import Future, NoFitNode, TaskDied, explain, show_notes
 from ..inputs.call_files import FOR_FILES, Manner, Manners
-from ..messages import Result, Unfit
+from ..messages import Result
 from .progress_bar import ProgressBar
-from .status import PoolStatus
 
 BYTES_PER_S = 100e6  # of a LAN: large results count as long calls
 OVERHEAD_S = 20e-6  # of handling one call
@@ -177,13 +176,6 @@ class OpenCalls:
         """Return the error of a pool whose initializer has failed."""
         last_line = self.broken.strip().rpartition("\n")[2]
         return explain(TaskDied(f"the initializer failed: {last_line}"), self.broken)
-
-    def note_unfit(self, needs: str, unfit: Unfit, status: PoolStatus) -> None:
-        """Note that a node cannot run some calls, and fail them if it was the last."""
-        nodes = self.unfit.setdefault(needs, {})
-        nodes[unfit.node] = unfit.reason
-        if status.is_everywhere(list(nodes)):
-            self.give_up_on(needs)
 
     def give_up_on(self, needs: str) -> None:
         """Fail the calls that no node can run. Later ones try all nodes again."""

@@ -19,7 +19,7 @@ from .open_calls import OpenCalls
 from .status import PoolStatus
 from .worker_record import WorkerRecord
 
-COLD_S, COLD_FACTOR = 0.5, 2  # another machine's start: so long, and twice its imports
+COLD_S = 0.7  # for another machine's start, besides its imports
 FASTER = 1.25  # smaller differences in speed are ignored
 LINK_BYTES_S, TRIP_S = 10e6, 0.01
 UNKNOWN_S = 0.1  # the least that a call is taken to last until one has finished
@@ -36,6 +36,12 @@ class Pacing:
     def note_time(self, workers: Sequence[WorkerRecord]) -> None:
         """Count the time for which calls have waited for busy workers."""
         now = time.monotonic()
+        # A worker that has been idle for most of its life seems to rest in any case.
+        self._status.calls_compute = not any(
+            2 * (w.worked_s + (now - w.busy_at) * bool(w.calls)) > now - w.connected_at
+            for w in workers
+            if w.task in self._status.resting
+        )
         if self._backlog.head() is None:
             self._waiting_since = now
         elif any(worker.calls for worker in workers):
@@ -50,7 +56,7 @@ class Pacing:
             return status.own_slots
         others = [node.name for node in status.nodes if node.name != status.home]
         pace = min(map(status.pace, others), default=1.0)
-        cold_s = (COLD_S + COLD_FACTOR * backlog.setup_seconds) * pace
+        cold_s = (COLD_S + backlog.setup_seconds) * pace
         head = backlog.head()
         # At first, a call's age is mostly its imports.
         is_telling = head and (backlog.estimate(head) or self._waited_s > COLD_S)
@@ -79,7 +85,7 @@ class Pacing:
         for rival in rivals:
             its_pace = status.pace(rival.hello.node)
             if pace > FASTER * its_pace or rival.hello.node == status.home:
-                busy_s = sum(self._length_s(c, [rival]) for c in rival.calls.values())
+                busy_s = sum(backlog.estimate(c) or 0.0 for c in rival.calls.values())
                 age_s = now - rival.busy_at if rival.calls else 0.0
                 left_s = abs(
                     busy_s * its_pace - age_s

@@ -319,7 +319,8 @@ class Queued:
             blobs.update(call.blobs)
         requests = {n: [call.request for call in group] for n, group in groups.items()}
         excluded = list(self._backlog.unfit.get(calls[0].needs, ()))
-        errand = Errand(calls[0].files, self._backlog.manners_of(calls[0]), excluded)
+        manners = self._backlog.manners_of(calls[0])
+        errand = Errand(calls[0].files, manners, calls[0].needs, excluded)
         plan = link.plan(errand, blobs, requests)
         large = [blob for digest, blob in blobs.items() if digest not in plan.blobs]
         values = [
@@ -474,7 +475,7 @@ class Queued:
                 successor.is_fresh, successor.manners = task.is_fresh, task.manners
                 self._to_follow.append(successor.id)
             successor.give(left)
-        self._backlog.note_unfit(left[0].needs, unfit, self._link.status)
+        self._rulings.on_unfit(left[0], unfit)
         for other in list(self._tasks.values()):
             self._drop_if_unwanted(other)
         return [] if successor else left

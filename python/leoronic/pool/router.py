@@ -16,12 +16,13 @@ from .link import NodeLink
 from .open_calls import OpenCalls
 from .queued import SETUP_FACTOR, TRIAL_S, Queued
 from .standby import Insurance
-from .warm import Warm
+from .warm import NEEDED, Warm
 from .worker_links import Crew
 
 TASK_START_S = 0.2  # the least that starting a task is assumed to take
 OVERDUE_S = 2.0  # a call that has waited this long for a worker may go anywhere
 HEAVY_SETUP_S = 0.5  # from here on, imports and the initializer are worth saving
+IDLE = "the pool had been idle for long"
 
 
 class Script(NamedTuple):
@@ -61,7 +62,9 @@ class Router:
             is_limited = bool(self._link.options.max_workers)
             busy = [w.task for w in workers if w.calls and w.view and is_limited]
             queued.dispatch(script.is_urgent, after=busy)
-        self._warm.tend(script.has_cancelled, is_closing or needs_cores)
+        self._warm.tend(
+            script.has_cancelled, NEEDED if needs_cores else IDLE * is_closing
+        )
         queued.tend(script.has_cancelled)
         self._insurance.save(is_closing or script.is_leaving)
         if queued.adding or self._insurance.has_unsaved() or self._link.deletions:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from functools import lru_cache
-from typing import Sequence
+from typing import NamedTuple, Sequence
 
 from .. import control, modules
 from ..calls import Future
@@ -29,6 +29,13 @@ NEEDS_FILES = (
     "Let this machine take calls, or see `leoronic doctor` on giving nodes views"
 )
 _ask = lru_cache(maxsize=64)(control.ask)
+
+
+class NodeRuling(NamedTuple):
+    """The node's CallRuling."""
+
+    blames: Sequence[str]
+    is_failure: bool
 
 
 class Rulings:
@@ -65,37 +72,59 @@ class Rulings:
         self, gap: Gap, calls: Sequence[Future], seen: Seen, had: Manners
     ) -> str:
         """Have a gap judged; return why calls run again or have failed, or ''."""
-        backlog, needs = self._backlog, calls[0].needs
-        why = f"on {seen.node} it {gap.what}"
-        case = {
-            "lack": gap.lack,
-            "is_certain": gap.is_certain,
-            "machine": seen.node,
-            "is_at_home": seen.sight.is_at_home,
-            "machines": [node.name for node in self._status.nodes],
-            "home": self._status.home,
-            "avoided": sorted({*had, *backlog.unfit.get(needs, ())} - {seen.node}),
-            "may_run_in_place": self._options.may_run_in_place,
-        }
-        ruling = json.loads(_ask("pool_verdict", json.dumps(case)))
-        if seen.node not in ruling["blames"] and not ruling["is_failure"]:
-            manners = frozenset(map(Manner, ruling["blames"]))
+        backlog, why = self._backlog, f"on {seen.node} it {gap.what}"
+        ruling = self._ruling(gap, calls[0], seen.node, seen.sight.is_at_home, had)
+        if (
+            self._status.name_of(seen.node) not in ruling.blames
+            and not ruling.is_failure
+        ):
+            manners = frozenset(map(Manner, ruling.blames))
             backlog.adopt(manners, calls)
             if manners & {Manner.AT_HOME, Manner.NODES_PROGRAMS}:
                 where = " on this machine" * (Manner.AT_HOME in manners)
                 backlog.tell_of_repeat(calls, why, where)
             return why if manners else ""
-        if all(call.needs == needs for call in calls):
-            backlog.advice[needs] = NEEDS_FILES
-            backlog.note_unfit(
-                needs, Unfit("", seen.node, f"it {gap.what}"), self._status
-            )
-            if ruling["is_failure"]:
-                backlog.give_up_on(needs)
+        if all(call.needs == calls[0].needs for call in calls):
+            backlog.advice[calls[0].needs] = NEEDS_FILES
+            self._rule_out(calls[0], seen.node, f"it {gap.what}", ruling)
         else:
             for call in calls:
                 call.runs_alone = True  # That shows which function it was.
         return why
+
+    def on_unfit(self, call: Future, unfit: Unfit) -> None:
+        """Have it judged that a node could not import what a call needs."""
+        gap = Gap("PROGRAM", unfit.reason, is_certain=True)
+        ruling = self._ruling(
+            gap, call, unfit.node, False, self._backlog.manners_of(call)
+        )
+        self._rule_out(call, unfit.node, unfit.reason, ruling)
+
+    def _ruling(
+        self, gap: Gap, call: Future, node: str, is_at_home: bool, had: Manners
+    ) -> NodeRuling:
+        status, unfit = self._status, self._backlog.unfit.get(call.needs, ())
+        machine = status.name_of(node)
+        case = {
+            "lack": gap.lack,
+            "is_certain": gap.is_certain,
+            "machine": machine,
+            "is_at_home": is_at_home,
+            "machines": [each.name for each in status.nodes],
+            "home": status.home,
+            "avoided": sorted({*had, *unfit} - {machine}),
+            "may_run_in_place": self._options.may_run_in_place,
+        }
+        return NodeRuling(**json.loads(_ask("pool_verdict", json.dumps(case))))
+
+    def _rule_out(
+        self, call: Future, node: str, reason: str, ruling: NodeRuling
+    ) -> None:
+        self._backlog.unfit.setdefault(call.needs, {})[self._status.name_of(node)] = (
+            reason
+        )
+        if ruling.is_failure and self._status.nodes:
+            self._backlog.give_up_on(call.needs)
 
     def repeats_failure(
         self, call: Future, result: Result, seen: Seen, had: Manners

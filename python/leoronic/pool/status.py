@@ -57,7 +57,8 @@ class PoolStatus:
         self.blames: dict[str, str] = {}  # likewise: what its next run avoids
         self.home_slots = 0  # how many calls the script's node can run at once
         self._paces: dict[str, float] = {}  # by node; a greater one is slower
-        self._resting: set[str] = set()  # the tasks at home that hardly compute
+        self.resting: set[str] = set()  # the tasks at home that hardly compute
+        self.calls_compute = True  # Otherwise a slow node is no slower.
         self.has_views = True  # False if the node runs version 1.2
         self.ended_at = math.inf  # when the tasks of the pool's previous run ended
         self._options = options
@@ -84,8 +85,8 @@ class PoolStatus:
         self.blames.update(news.get("blames", {}))
         self.home_slots = self._count_slots([n for n in own if n.name == self.home])
         self._paces = news.get("paces", {})
-        self._resting.difference_update(task["id"] for task in news["tasks"])
-        self._resting.update(news.get("resting", ()))
+        self.resting.difference_update(task["id"] for task in news["tasks"])
+        self.resting.update(news.get("resting", ()))
         self.has_views = "voids" in news
         self.ended_at = news.get("ended") or math.inf
         changed = [TaskStatus(**fields) for fields in news["tasks"]]
@@ -104,9 +105,15 @@ class PoolStatus:
         slots = sum(1 if is_alone else node.cores // options.cores for node in nodes)
         return min(slots, options.max_workers or slots)
 
+    def name_of(self, word: str) -> str:
+        """Return the name of the node that a task knows as $LEORONIC_NODE."""
+        names = [node.name for node in self.nodes if node.is_called(word)]
+        return word if word in names or len(names) != 1 else names[0]
+
     def pace(self, node: str) -> float:
         """Return how many times as long as at home a call takes on a node."""
-        if self._resting or node not in self._paces:
+        node = self.name_of(node)
+        if not self.calls_compute or node not in self._paces:
             return 1.0
         return self._paces[node] / self._paces.get(self.home, min(self._paces.values()))
 

@@ -10,7 +10,13 @@ import time
 from typing import Mapping, NamedTuple, Sequence
 
 from ..inputs.call_files import Interest, Manner, Manners
-from ..inputs.handover import DESCRIPTION, WAY_VARIABLE, PoolHandover
+from ..inputs.handover import (
+    DESCRIPTION,
+    LOADED,
+    WAY_VARIABLE,
+    LoadedPrograms,
+    PoolHandover,
+)
 from ..inputs.states import lies_in
 from ..messages import PROGRAM, Plan, ScriptSite, dumps, identity_of
 from ..pickling.process_state import INCIDENTAL_VARIABLE
@@ -42,6 +48,7 @@ class Errand(NamedTuple):
 
     files: Interest
     manners: Manners
+    needs: str  # of its calls
     excluded: Sequence[str]  # nodes
     is_for_workers: bool = False
     missed: Sequence[str] = ()  # see PoolHandover
@@ -96,8 +103,12 @@ def write_program(folder: str, program: Mapping[str, bytes]) -> None:
         os.utime(path, (FIXED_TIME, FIXED_TIME))
 
 
-def write_description(folder: str, errand: Errand, options: PoolOptions) -> None:
-    """Write a PoolHandover."""
+def write_description(
+    folder: str, errand: Errand, options: PoolOptions, loaded: LoadedPrograms
+) -> None:
+    """Write what inputs/handover.py describes."""
+    with open(os.path.join(folder, LOADED), "w") as file:
+        json.dump(loaded._replace(name=sys.prefix + errand.needs)._asdict(), file)
     prefixes = sys.prefix, sys.base_prefix, *map(str, sys.path), *errand.files.roots
     handover = PoolHandover(
         outside=errand.files.outside,

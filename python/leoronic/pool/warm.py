@@ -72,7 +72,7 @@ class Warm:
         most = status.own_slots if lends_core else self._pacing.most_workers(workers)
         self._start_workers(most + lends_core)
 
-    def tend(self, has_cancelled: bool, must_free_cores: bool) -> None:
+    def tend(self, has_cancelled: bool, why_all_go: str) -> None:
         """Collect the files of idle workers, and end the unwanted ones."""
         now, status = time.monotonic(), self._link.status
         stuck = {task.id: task.obstacle for task in status.stuck()}
@@ -83,20 +83,20 @@ class Warm:
                 continue
             if worker.writer is None or worker.rehearsed:
                 is_queued = status.state(worker.task) == "waiting"
-                if must_free_cores or (is_queued and now > self._wanted_at + SURPLUS_S):
+                if why_all_go or (is_queued and now > self._wanted_at + SURPLUS_S):
                     self._crew.stop(worker)
                 elif worker.task in stuck:
                     self._on_stuck(worker, stuck[worker.task])
             elif worker.is_idle:
-                self._tend_idle(worker, must_free_cores)
+                self._tend_idle(worker, why_all_go)
             elif has_cancelled and not any(c.is_open for c in worker.calls.values()):
                 worker.why_ended = "a running call was cancelled"
                 self._crew.stop(worker)
             elif self._link.options.timeout_s:
                 self._run_clock(worker, min(elapsed, now - worker.busy_at))
 
-    def _tend_idle(self, worker: WorkerRecord, must_free_cores: bool) -> None:
-        why = NEEDED if must_free_cores else self._reason_to_go(worker)
+    def _tend_idle(self, worker: WorkerRecord, why_all_go: str) -> None:
+        why = why_all_go or self._reason_to_go(worker)
         if why is not None:
             self._crew.retire(worker, why)
         elif worker.held:
@@ -251,7 +251,9 @@ class Warm:
         borrowed = [one.name for one in link.status.nodes if one.is_borrowed]
         excluded = [*self._backlog.unfit.get(model.needs, ()), *model.avoids, *borrowed]
         missed = list(self._backlog.missed)
-        errand = Errand(model.files, workers[0].manners, excluded, True, missed)
+        errand = Errand(
+            model.files, workers[0].manners, model.needs, excluded, True, missed
+        )
         plan = link.plan(errand, link.setup_blobs, {}, node)
         tasks = [worker.task for worker in workers if not worker.is_stopped]
         program = program_files(link.options, plan)

@@ -21,6 +21,7 @@ from typing import Callable, Sequence
 from ..calls import Future, TaskDied, show_output
 from ..control import JOINED
 from ..inputs.call_files import Manner
+from ..inputs.handover import LoadedPrograms
 from ..messages import (
     LENGTH,
     LINK_LOST,
@@ -43,7 +44,7 @@ from ..messages import (
 )
 from ..pickling import logs
 from .call_gaps import Gap, is_missed
-from .file_checks import set_aside, state_here
+from .file_checks import is_overtaken, set_aside
 from .link import Ending, NodeLink, PortChannel, small_blobs
 from .open_calls import OpenCalls
 from .package import PACKAGE
@@ -232,6 +233,8 @@ class Crew:
         elif isinstance(message, Ready):
             worker.rehearsed, worker.idle_at = [], time.monotonic()
             self._learn_setup(worker, message.setup_seconds)
+            if worker.hello.node == self._link.status.home:
+                self._link.loaded = LoadedPrograms("", message.session, message.modules)
         elif isinstance(message, Outdated):
             worker.basis.has_effects = False  # These calls have not begun.
             self._discard(worker, "a worker's copy of the files was out of date")
@@ -245,7 +248,8 @@ class Crew:
     def _on_hello(
         self, worker: WorkerRecord, channel: PortChannel, hello: Hello
     ) -> None:
-        worker.hello, worker.writer = hello, channel.writer
+        worker.hello = hello._replace(node=self._link.status.name_of(hello.node))
+        worker.writer = channel.writer
         worker.connected_at = worker.idle_at = time.monotonic()
         self._failed_starts = 0
         self._backlog.note_new_process()
@@ -280,7 +284,7 @@ class Crew:
             self._backlog.break_down(message.traceback)
         else:
             self._backlog.requeue(calls)
-            self._backlog.note_unfit(first.needs, message, self._link.status)
+            self._rulings.on_unfit(first, message)
 
     def _objection(self, worker: WorkerRecord, report: Report) -> str:
         """Take note of what a worker has used; return why that spoils its calls."""
@@ -318,6 +322,7 @@ class Crew:
         calls = [worker.calls.pop(result.id) for result in report.results]
         if calls:
             worker.unanswered_s = 0.0
+            worker.worked_s += sum(result.seconds for result in report.results)
         ended = zip(calls, report.results)
         for name, group in itertools.groupby(ended, key=lambda pair: pair[0].name):
             backlog.learn(name, [result for _, result in group], pace)
@@ -367,7 +372,7 @@ class Crew:
         for look in worker.basis.amended if calls else ():
             assert view is not None
             is_folded = look.path in view.files and view.files[look.path].data is None
-            if not is_folded and state_here(look, view) != look.state:
+            if not is_folded and is_overtaken(look, view):
                 gap = Gap("SHARING", f"changes {look.path}, which others change too")
                 if not look.state or self._rulings.repeats(
                     gap, calls, worker.seen, worker.manners

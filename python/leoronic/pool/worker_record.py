@@ -43,6 +43,7 @@ class WorkerRecord:
         self.held: list[tuple[Report, list[Future]]] = []  # until its files are home
         self.is_collected = False  # They are on their way.
         self.connected_at = self.busy_at = self.idle_at = self.held_at = 0.0
+        self.worked_s = 0.0  # on the calls that it has finished
         self.unanswered_s = 0.0  # since it last got a batch or sent a result
 
     @property
