@@ -4,7 +4,7 @@
     python3 -m tests.bench.laptop_pools short_search tables     # only these
 
 The machines are those of laptop.py. Each timed program has a new cluster with empty
-caches, and runs locally before and after. For the small ones, the figure is the
+caches, and first runs locally. For the small ones, the figure is the
 processor time of all machines together, so the host must be otherwise idle.
 """
 
@@ -69,10 +69,9 @@ def measure_times(venv, programs):
     for program in programs:
         program, _, kind = program.partition(":")
         with new_laptop(venv) as run:
-            run("one_second", "local")
-            kinds = "local", kind or "cluster", "local"
-            before, first, after = (run(program, kind)[0] for kind in kinds)
-        print(f"| {program} | {before:.1f}, {after:.1f} | {first:.1f} |", flush=True)
+            run("one_second", "local")  # The laptop's own files are in memory.
+            local, first = (run(program, k)[0] for k in ("local", kind or "cluster"))
+        print(f"| {program} | {local:.1f} | {first:.1f} |", flush=True)
 
 
 def measure_costs(venv, programs):

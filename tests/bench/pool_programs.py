@@ -9,10 +9,12 @@ import hashlib
 import os
 import shutil
 import sys
+import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 PROGRAM, KIND = sys.argv[1:3]
+FIT_S = 0.4
 
 
 def new_pool(**options):
@@ -38,6 +40,16 @@ def grid_search(values):
             self._workers._max_workers = 1
             return count
 
+    class SteadySVC(SVC):
+        """As in laptop.py, the work is a processor time, whatever the host's speed."""
+
+        def fit(self, images, digits):
+            end = time.process_time() + FIT_S
+            super().fit(images, digits)
+            while time.process_time() < end:
+                sum(range(10000))
+            return self
+
     if KIND != "local":
         import leoronic.joblib
 
@@ -45,7 +57,7 @@ def grid_search(values):
     images, digits = load_digits(return_X_y=True)
     noise = numpy.random.default_rng(1).normal(0, 3, images.shape)
     grid = {"C": numpy.logspace(0, 2, values), "gamma": [2e-4, 5e-4, 1e-3]}
-    search = GridSearchCV(SVC(), grid, refit=False)
+    search = GridSearchCV(SteadySVC(), grid, refit=False)
     backend = (
         (LokyWithOneWorker(nesting_level=0), 2) if KIND == "local" else ("leoronic", -1)
     )
@@ -59,11 +71,11 @@ def short_search():
 
 
 def medium_search():
-    return grid_search(4)
+    return grid_search(8)
 
 
 def long_search():
-    return grid_search(28)
+    return grid_search(75)
 
 
 def determinant(seed):

@@ -111,6 +111,23 @@ print(len(pids), Path("sum").read_text())
         assert run(Place(cluster.nodes[0], tmp_path), text) == (["1 abc"], [])
 
 
+def test_each_call_reads_the_version_of_its_submit_on_whichever_worker(place):
+    text = """
+def read(pause):
+    time.sleep(pause)
+    return Path("given").read_text()
+
+for seed in range(3):
+    with Cluster() as pool:
+        calls = []
+        for number in range(12):
+            Path("given").write_text(str(number))
+            calls.append(pool.submit(read, random.Random(seed + number).random() / 20))
+        print([int(call.result()) for call in calls] == list(range(12)))
+"""
+    assert run(place, text) == (["True"] * 3, [])
+
+
 def test_two_workers_read_what_each_other_wrote_and_may_write_outside(full):
     text = """
 def write(number):

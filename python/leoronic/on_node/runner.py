@@ -73,6 +73,9 @@ class Runner:
         here.arrange_imports(plan.setup.path)
         self.watch = FileWatch(here, plan, open_scratch(here.scratch))
         self._has_reported = False
+        self._is_other_python = (
+            not plan.setup.interpreter and plan.setup.python != PYTHON
+        )
         self._compares_packages = not (
             here.has_scripts_packages or plan.setup.requirements
         )
@@ -248,12 +251,8 @@ class Runner:
         flush_streams()
         looks = self.watch.take_looks(bool(results)) if checks_files else []
         versions = self._new_versions() if self._compares_packages and results else {}
-        if not (
-            self._has_reported
-            or self._setup.interpreter
-            or self._setup.python == PYTHON
-        ):
-            versions["Python"] = PYTHON
+        if results and self._is_other_python:
+            versions["Python"], self._is_other_python = PYTHON, False
         node, seen = os.environ.get("LEORONIC_NODE", ""), None
         notes = restore.context.notes
         if checks_files and (looks or versions or notes or not self._has_reported):

@@ -24,7 +24,7 @@ from .router import Router, Script
 from .status import PoolStatus
 
 TICK_S = 0.05  # how soon timers, and the end of the main thread, are noticed
-RESTING_S, RESTING_TICK_S = 10.0, 0.5  # after so long without calls, it is this
+CALM_S, CALM_TICK_S = 10.0, 0.25  # It is this during calls, or after so long without.
 RECONNECT_S, RECONNECTS = 0.5, 120  # a node that was stopped may come back
 START_S = 5.0  # a call that has not started by then had no free core
 
@@ -170,7 +170,9 @@ class Session:
                 idle_s = time.monotonic() - busy_at
                 if self._step(router, idle_s > self.idle_s):
                     return
-                tick_s = RESTING_TICK_S if idle_s > RESTING_S else TICK_S
+                has_timers = self._options.timeout_s or self._options.name
+                is_calm = not has_timers if self._backlog.open else idle_s > CALM_S
+                tick_s = CALM_TICK_S if is_calm else TICK_S
                 timer = loop.call_later(tick_s, link.changed.set)
                 await link.changed.wait()
                 timer.cancel()

@@ -171,6 +171,7 @@ class Warm:
         if worker.view is not None and (
             first.files.uses_files or first.files.view.sent
         ):
+            worker.is_updated |= worker.view is not first.files.view
             worker.view = first.files.view
         if updates:
             worker.basis.note_update({each.path: each.version for each in updates})

@@ -28,7 +28,8 @@ class WorkerRecord:
         self.seen = Seen("", Sight.PLAIN, [], {})  # as in its latest report
         self.basis = Basis()
         # None: it is a child of the script, in the same directory.
-        self.view = self.first_view = view
+        self.view = view
+        self.is_updated = False  # It has had another view.
         self.hello = Hello("", "")
         self.writer: asyncio.StreamWriter | None = None  # None until it has connected
         self.is_leaving = False  # it gets no more calls
@@ -68,8 +69,13 @@ class WorkerRecord:
 
     def may_be_outdated_for(self, call: Future) -> bool:
         """Return whether it was added before a call, or with other files."""
-        is_other = call.files.uses_files and call.files.view is not self.first_view
-        return is_other or call.submitted_at > self.added_at
+        if (
+            self.view is not None
+            and not self.is_updated
+            and call.files.accepts(self.view)
+        ):
+            return call.submitted_at > self.added_at
+        return True
 
     def updates_for(self, call: Future) -> list[NewFile] | None:
         """Return the files to send it before a call; None if it needs a new worker.
