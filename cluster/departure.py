@@ -28,6 +28,7 @@ from cluster.scheduling.eligibility import CONDITIONS, FIT, SOFTWARE, asks_of
 from cluster.scheduling.pairing import Board, Pairing
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.scouts import TYPES_MAX, type_of
+from cluster.scheduling.way_choice import CALLER_IS_AWAY
 from records.record import (
     NO_CONTENT,
     SMALL_BYTES,
@@ -265,8 +266,16 @@ def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
     board = cast(Board, _BoardWithout(scheduler, others))
     pairings = (Pairing(board, w, record, 0.0) for w in others.values() if not w.lease)
     return not any(
-        p.passes(rules) and not _outgrows_trace(scheduler, p) for p in pairings
+        p.passes(rules) and not (_outgrows_trace(scheduler, p) or _loses_packages(p))
+        for p in pairings
     )
+
+
+def _loses_packages(pairing: Pairing) -> bool:
+    """Without a trace, a pool's task tries the node's packages, and may well fail."""
+    is_pools = pairing.guest is not None and pairing.guest.is_pool
+    is_cut_off = is_pools and pairing.choice is CALLER_IS_AWAY
+    return is_cut_off and pairing.board.programs.used_by(pairing.record).has_callers
 
 
 def _outgrows_trace(scheduler: Scheduler, pairing: Pairing) -> bool:

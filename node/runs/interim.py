@@ -15,7 +15,7 @@ from typing import Collection, Sequence
 
 import conditions
 from node.contents import sqlite_files
-from node.contents.manifest import Entry
+from node.contents.manifest import Entry, Kind
 from node.contents.repositories import root_of
 from node.view.directory_index import Scope
 from node.view.upper_layers import DirectoryLayer, OutsideLayer
@@ -59,7 +59,8 @@ class Interim:
         capture.is_live = True
         if outside is not None:
             capture.root = outside.workspace.path
-            changes.entries.extend(_new_outside(outside))
+            has_removed = any(e.kind is Kind.REMOVED for e in changes.entries)
+            changes.entries.extend(_new_outside(outside, has_removed))
         if changes.problems or any(root_of(entry.path) for entry in changes.entries):
             raise ValueError("a repository or an unreadable file has changed")
         patterns = conditions.split_list(directory.record.needs.results or "")
@@ -95,12 +96,14 @@ class Interim:
         return changes
 
 
-def _new_outside(outside: OutsidePart) -> list[Entry]:
+def _new_outside(outside: OutsidePart, has_removed: bool) -> list[Entry]:
     workspace = outside.workspace
     earlier = {"/" + path for path in workspace.placed}
     layer = OutsideLayer(workspace.path, outside.lower, outside.scope, earlier, True)
     if layer.changed:
         raise ValueError(f"it changes {layer.changed}")
+    if layer.dropped and has_removed:  # --mirror must not take the only copy.
+        raise ValueError(f"it may have moved a file to {layer.dropped[0]}")
     changes = workspace.changes(is_live=True)
     entries = [e for e in changes.entries if "/" + e.path in layer.kept or e.base]
     _refuse_open_databases(workspace, entries)

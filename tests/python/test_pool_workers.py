@@ -128,6 +128,20 @@ for seed in range(3):
     assert run(place, text) == (["True"] * 3, [])
 
 
+def test_mirror_keeps_a_file_that_a_call_has_moved_to_where_it_is_dropped(full):
+    text = """
+import shutil
+Path("only").write_text("x"), Path("spent").write_text("x")
+with Cluster(mirror=True) as pool:
+    pool.submit(os.remove, "spent").result()
+    print(os.path.exists("spent"))
+    pool.submit(lambda: shutil.move("only", "/usr/" + "moved".upper())).result()
+    print(os.path.exists("only"))
+"""
+    out, err = run(full, text)
+    assert out == ["False", "True"] and "has removed nothing" in " ".join(err)
+
+
 def test_two_workers_read_what_each_other_wrote_and_may_write_outside(full):
     text = """
 def write(number):

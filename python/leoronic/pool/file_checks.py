@@ -20,6 +20,7 @@ from ..messages import Look, Use, Whose
 
 COPIES = Whose.COPY, Whose.MISPLACED
 REMARKS = Use.UNKNOWN, Use.HINDERED, Use.SPLIT  # They have no path.
+CHECKED_MAX = 2000  # looks of a worker that are compared before each later call
 PASSING = Use.AMEND, Use.AWAIT, Use.CONNECT  # No later result rests on these.
 
 
@@ -116,7 +117,8 @@ class Basis:
         self.has_effects = False  # It has done more than change its copies.
         self.amended: list[Look] = []  # what the files that it holds have built on
         self.starts_anew = False  # Its files have gone home, and it has yet to be told.
-        self._copies: list[Look] = []  # of what does not follow the script's machine
+        # The looks at what does not follow the script's machine, by use and path.
+        self._copies: dict[tuple[Use, str], Look] = {}
         self._read: set[str] = set()
         self._checked: tuple[View | None, float, bool] = (None, -math.inf, True)
         # By path, since it was added: when the script had the same, and which version.
@@ -132,7 +134,7 @@ class Basis:
         self.looks += lasting
         self._read.update(look.path for look in lasting if look.use is Use.READ)
         copies = [look for look in lasting if _is_of_copy(look)]
-        self._copies += copies
+        self._copies.update(((look.use, look.path), look) for look in copies)
         return copies
 
     def _dated(self, look: Look) -> Look:
@@ -158,15 +160,22 @@ class Basis:
         self._synced.update((p, (time.time_ns(), v)) for p, v in versions.items())
         self._copies, self._checked = self._others(versions), (None, -math.inf, True)
 
+    def shed_looks(self) -> None:
+        """Have the worker report its looks anew, if checking them all would be slow."""
+        if len(self._copies) > CHECKED_MAX:
+            self._copies, self.starts_anew = {}, True
+
     def has_written(self, path: str, state: str, submitted_at: float) -> bool:
         """Return whether the worker has made a file's state at a submit, or since."""
         at, own = self._delivered.get(path, (-math.inf, None))
         return at > submitted_at or (state == own and not self._synced[path][1])
 
-    def _others(self, paths: Collection[str]) -> list[Look]:
+    def _others(self, paths: Collection[str]) -> dict[tuple[Use, str], Look]:
         """Return the looks at copies that a change of some paths does not concern."""
         gone = {*paths, *(os.path.dirname(path) or "." for path in paths)}
-        return [look for look in self._copies if look.path not in gone]
+        return {
+            key: look for key, look in self._copies.items() if look.path not in gone
+        }
 
     def first_outdated(self, looks: Iterable[Look], view: View) -> Look | None:
         """Return a look that has found an outdated copy."""
@@ -185,7 +194,9 @@ class Basis:
         if self._copies and (
             self._checked[0] is not view or self._checked[1] < submitted_at
         ):
-            is_current = self.first_outdated(self._others(updated), view) is None
+            is_current = (
+                self.first_outdated(self._others(updated).values(), view) is None
+            )
             self._checked = view, began, is_current
         return self._checked[2]
 

@@ -163,11 +163,15 @@ class Warm:
         )
         if first is None:
             return False
+        is_paused = self._link.status.is_paused
         others = (w for w in self._crew.workers if w.is_serving and w is not worker)
-        rivals = [w for w in others if not w.rehearsed and self._may_run(w, first)]
+        rivals = [w for w in others if not (w.rehearsed or is_paused(w.task))]
+        rivals = [w for w in rivals if self._may_run(w, first)]
         if worker.is_ready and self._pacing.is_outpaced(worker, first, rivals):
             return True
         updates = worker.updates_for(first) or []
+        if not worker.held:
+            worker.basis.shed_looks()
         if worker.view is not None and (
             first.files.uses_files or first.files.view.sent
         ):

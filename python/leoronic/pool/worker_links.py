@@ -291,6 +291,8 @@ class Crew:
         looks = report.seen.looks if report.seen else []
         worker.seen, copies = report.seen or worker.seen, worker.basis.extend(looks)
         calls = [c for c in worker.calls.values() if c.id not in report.returned]
+        if not self._link.options.name:  # No stored result rests on them.
+            worker.basis.looks.clear()
         if worker.view is None:
             self._rulings.tell_of(worker.seen)
             return ""
