@@ -72,7 +72,7 @@ class WorkspaceDirectory:
         self._stand_ins = StandIns(path)
         self._paths_found = 0  # after the last run
         self._compared_at = 0.0  # the end of the last comparison
-        self._proposed: tuple[int, dict[str, Placed | None]] = 0, {}  # see `propose`
+        self._proposed: tuple[int, dict[str, Placed | None]] = (0, {})  # see `propose`
         self._accepted_as_gone: set[str] = set()
 
     @property
