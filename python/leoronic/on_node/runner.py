@@ -30,11 +30,11 @@ from ..messages import (
 )
 from ..pickling.process_state import Ambience, adopt_variables
 from ..source import PYTHON
-from .as_child import AsChild
 from .file_watch import FileWatch
 from .importer import Importer
 from .observers import DescriptorCapture, flush_streams, open_scratch
 from .own_reading import unobserved
+from .segments import AsChild
 from .surroundings import Surroundings
 
 Call = Tuple[Callable[..., object], Sequence[object], Mapping[str, object]]

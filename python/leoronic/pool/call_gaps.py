@@ -1,4 +1,4 @@
-"""Finds in the looks of calls what they have lacked. rulings.py has that judged."""
+"""Finds in the looks of calls what they have lacked. remedies.py has that judged."""
 
 from __future__ import annotations
 

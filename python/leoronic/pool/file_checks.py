@@ -152,7 +152,7 @@ class Basis:
         for path in paths:
             state = states.state_of(status_at(os.path.join(home, path)))
             self._delivered[path] = time.monotonic(), state
-        self.amended, self.starts_anew = [], True
+        self.starts_anew = True
         self.note_update(dict.fromkeys(paths, ""))
 
     def note_update(self, versions: Mapping[str, str]) -> None:
@@ -165,9 +165,9 @@ class Basis:
         if len(self._copies) > CHECKED_MAX:
             self._copies, self.starts_anew = {}, True
 
-    def has_written(self, path: str, state: str, submitted_at: float) -> bool:
+    def has_written(self, path: str, state: str | None, submitted_at: float) -> bool:
         """Return whether the worker has made a file's state at a submit, or since."""
-        at, own = self._delivered.get(path, (-math.inf, None))
+        at, own = self._delivered.get(path, (-math.inf, "never"))
         return at > submitted_at or (state == own and not self._synced[path][1])
 
     def _others(self, paths: Collection[str]) -> dict[tuple[Use, str], Look]:
@@ -218,6 +218,13 @@ def set_aside(paths: Iterable[str], notes: Sequence[str]) -> list[str]:
     """Return the files whose new versions have been delivered under other names."""
     text = " ".join(notes)
     return [path for path in paths if f"result is in {path}." in text]
+
+
+def lost_updates(paths: Iterable[str], notes: Sequence[str]) -> list[str]:
+    """Return those that were set aside because they had been changed here too."""
+    text = " ".join(notes)
+    causes = "task; this", "task ran; the"
+    return [p for p in paths if any(f"{c} result is in {p}." in text for c in causes)]
 
 
 def _is_of_copy(look: Look) -> bool:

@@ -16,10 +16,10 @@ from ..messages import LARGE_BYTES, Broken, Look, Report, Unfit, Use, digest_of
 from ..pickling import logs
 from . import batches
 from .batches import CALLS_MAX, HINT_CHARS, BatchTask, hints_of, large_blobs
-from .file_checks import is_effect, set_aside
+from .file_checks import is_effect, lost_updates
 from .link import Ending, NodeLink
 from .open_calls import OpenCalls
-from .rulings import Rulings
+from .remedies import Rulings
 from .status import BORROWED, TaskStatus
 from .stored_results import Stored, stored_in
 from .task_folder import Errand, program_files
@@ -412,7 +412,7 @@ class Queued:
         """Look for lost updates, which the script could not prevent in a task."""
         amended = {x.path: x.state for x in reversed(looks) if x.use is Use.AMEND}
         calls = list(task.calls.values())
-        self._backlog.fail_if_update_is_lost(calls, set_aside(amended, ending.notes))
+        self._backlog.fail_if_update_is_lost(calls, lost_updates(amended, ending.notes))
         for path in (path for path, state in amended.items() if not state):
             if self._creators.setdefault(path, task.id) != task.id:
                 text = (

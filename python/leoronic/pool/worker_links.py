@@ -44,12 +44,12 @@ from ..messages import (
 )
 from ..pickling import logs
 from .call_gaps import Gap, is_missed
-from .file_checks import is_overtaken, set_aside
+from .file_checks import is_overtaken, lost_updates, set_aside
 from .link import Ending, NodeLink, PortChannel, small_blobs
 from .open_calls import OpenCalls
 from .package import PACKAGE
 from .queued import FINISHED
-from .rulings import Rulings
+from .remedies import Rulings
 from .task_folder import origin_of
 from .worker_record import BlobCopy, WorkerRecord
 
@@ -389,15 +389,17 @@ class Crew:
         self, worker: WorkerRecord, paths: list[str], notes: list[str]
     ) -> None:
         assert worker.view is not None
-        self._release(worker, notes)
+        # This comes first, since the script may act on a result at once.
         worker.basis.note_delivery(paths, worker.view.home)
+        self._release(worker, notes)
         for path in set_aside(paths, notes):
             self.retire(worker, f"a worker's copy of {path} was out of date")
 
     def _release(self, worker: WorkerRecord, notes: Sequence[str]) -> None:
         """Answer the calls whose files have been delivered."""
         held, worker.held = worker.held, []
-        lost = set_aside([look.path for look in worker.basis.amended], notes)
+        lost = lost_updates([look.path for look in worker.basis.amended], notes)
+        worker.basis.amended = []
         for note in notes:
             self._backlog.tell(note)
         for report, calls in held:

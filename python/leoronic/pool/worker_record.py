@@ -107,9 +107,8 @@ class WorkerRecord:
     def _update(self, place: str, view: View, call: Future) -> NewFile | None:
         path, file = os.path.join(view.home, place), view.files.get(place)
         is_plain = os.path.realpath(path) == path and not place.startswith(OUTSIDE)
-        if not is_plain or self.basis.has_written(
-            place, file.state if file else "", call.submitted_at
-        ):
+        # An equal state proves nothing: a write through a mapping may keep the time.
+        if not is_plain or self.basis.has_written(place, None, call.submitted_at):
             return None
         if file is not None:
             if file.data is None or self._has_placeholder(place, file):

@@ -18,6 +18,7 @@ from commands.software.survey import Shell
 from leoronic.inputs.call_files import FileReader
 from leoronic.inputs.file_choice import Reason
 from leoronic.inputs.handover import FILES as STAGED
+from leoronic.inputs.handover import LoadedPrograms
 from leoronic.pool.task_folder import Errand, write_description
 from node.contents.content_store import ContentStore
 from node.futures import spawn
@@ -363,7 +364,8 @@ def test_a_pool_has_the_same_filter(home, send, strings, stored, outside):
     interest = FileReader().read(send, {"open"}, set(strings.split()), roots, False)
     interest.view.write(str(folder / STAGED))
     options = SimpleNamespace(chooses_python=True, name="")
-    write_description(str(folder), Errand(interest, frozenset(), ()), options)
+    errand = Errand(interest, frozenset(), "", ())
+    write_description(str(folder), errand, options, LoadedPrograms())
     job = Job(home, "true", staged=str(folder))
     assert job.stored() == set(stored.split())
     assert job.served() - job.stored() == set(outside.split())
