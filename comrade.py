@@ -239,7 +239,15 @@ class Comrade(Machine[Core]):
             for node_id, facts in members.members.items()
             if not (members.is_ghost(node_id) or facts["writer"] in members.forgotten)
         }
-        if known and known != self._addresses:
+        has_met_any = bool(known)
+        for node_id in list(filter(members.has_left, known)):
+            del known[node_id]
+            self._stored_addresses = {
+                i: address
+                for i, address in self._stored_addresses.items()
+                if i != node_id
+            }
+        if has_met_any and known != self._addresses:
             self._addresses = known
             self.links.know({**self._stored_addresses, **known})
             self.store.remember(members=json.dumps(known, sort_keys=True))
@@ -294,6 +302,11 @@ class Comrade(Machine[Core]):
         others = [*sorted(members.component), *members.present.values()]
         others = [other for other in others if other != members.node_id]
         return list(dict.fromkeys([first, *others]))
+
+    def mismatches(self) -> dict[str, net.Mismatch]:
+        """Return the addresses of the comrades that this node cannot join, and why."""
+        unmet = self.links.recently_unmet().items()
+        return {address: each.mismatch for address, each in unmet if each.mismatch}
 
     def _own_ghosts(self) -> list[str]:
         return [ghost.writer for ghost in self.core.ghosts.values()]
@@ -365,7 +378,11 @@ class Comrade(Machine[Core]):
     async def _on_nodes(self, stream: Stream) -> net.Fields:
         found = nodes.node_rows(self.core).items()
         facts = self.core.members.facts_of
-        return {"nodes": [dict(row, id=i, user=facts(i)["user"]) for i, row in found]}
+        rows = [
+            dict(row, id=i, user=facts(i)["user"], diskless=facts(i)["diskless"])
+            for i, row in found
+        ]
+        return {"nodes": rows}
 
 
 # --- the program ----------------------------------------------------------------------

@@ -24,6 +24,7 @@ from records.compat import Protocol
 
 BLANKS = " \t\r\n"  # trimmed from list items; other white space may be part of a name
 SHOWN_CHARS = 200  # of an invalid condition, in a message
+CLAIRVOYANT = "clairvoyant"  # the tag of a comrade that has ghosts
 
 
 class Disk(Protocol):
@@ -149,6 +150,7 @@ _KINDS = {kind.verb: kind for kind in ConditionKind}
 ON_ONE_TASK = (ConditionKind.DONE, ConditionKind.AFTER)  # unless `is_on_job`
 ON_COMMANDS = (ConditionKind.ALL_DONE, ConditionKind.ALL_OK)
 ANY_END_WILL_DO = (ConditionKind.DONE, ConditionKind.ALL_DONE)
+SELECTING = (ConditionKind.IS, ConditionKind.ON, ConditionKind.TAG)  # by name or tag
 ON_DISK = (ConditionKind.HAS_FILE, ConditionKind.HAS_COMMAND, ConditionKind.MAY_PLACE)
 
 # What users may write, and what it means.

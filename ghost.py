@@ -110,6 +110,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
             self._ask_around()
         self.loop.timers[self._tell_lonely] = clock() + LONELY_S
         self._dial_errors: dict[str, str] = {}  # by address
+        self._mismatches: dict[str, net.Mismatch | None] = {}  # likewise
         self._announced = ""  # its clairvoyant, as the user was last told
 
     def _load(self) -> ghostcore.GhostCore:
@@ -204,6 +205,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
         if not self.config.address:
             self.core.executor.offer["address"] = link.here
         self._dial_errors.clear()
+        self._mismatches.clear()
         self.core.on_link(link.name, link.writer)
         self.keyring.on_link(link.name)
 
@@ -220,6 +222,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
             self._named.refresh()
         else:
             self._dial_errors[link.address] = str(link.why)
+            self._mismatches[link.address] = link.mismatch
             self.choice.on_failed(clock())
 
     def _tell_lonely(self) -> None:
@@ -233,6 +236,10 @@ class Ghost(Machine[ghostcore.GhostCore]):
         """Return some addresses that were tried since the last link, each with why."""
         failures = {**self._named.failures, **self._dial_errors}
         return ["%s: %s" % one for one in failures.items()][:DIALS_SHOWN]
+
+    def mismatches(self) -> dict[str, net.Mismatch]:
+        """Return the addresses of the comrades that this node cannot join, and why."""
+        return {address: how for address, how in self._mismatches.items() if how}
 
     # --- other nodes ------------------------------------------------------------------
 

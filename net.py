@@ -20,6 +20,7 @@ import socket
 import sys
 from collections import deque
 from contextlib import suppress
+from enum import Enum, auto
 from itertools import chain, count
 from typing import Callable, Iterable
 
@@ -30,7 +31,7 @@ from node.wire import Closed, Codec, End, Fields, Frame, PeerHello, Why, encode
 from records.compat import NamedTuple, Protocol
 
 # A link's owner needs no other import: the types in these signatures are included.
-__all__ = ["Handover", "Link", "LinkOwner", "adopt", "dial", "flush"]
+__all__ = ["Handover", "Link", "LinkOwner", "Mismatch", "adopt", "dial", "flush"]
 __all__ += ["Codec", "End", "Fields", "Frame", "PeerHello", "Why"]
 
 DEAD_S = 4.8  # a peer that sends no frame for this long is dead
@@ -73,6 +74,14 @@ class LinkOwner(Protocol):
 
     def on_ended(self, link: Link) -> None:
         """The link or the dial has ended. This is called once."""
+
+
+class Mismatch(Enum):
+    """What another node has that keeps it apart from this one."""
+
+    NEWER_PROTOCOL = auto()
+    OLDER_PROTOCOL = auto()
+    COOKIE = auto()
 
 
 class Handover(NamedTuple):
@@ -150,6 +159,14 @@ class Link:
         theirs = self.codec.version
         older = "this" if theirs > PROTOCOL else "that"
         return Why(problem.format(theirs, PROTOCOL), remedy.format(older))
+
+    @property
+    def mismatch(self) -> Mismatch | None:
+        """How the other end differs, if that is why it ended."""
+        if self.ended not in (End.WRONG_VERSION, End.UNENCRYPTED):
+            return Mismatch.COOKIE if self.ended is End.WRONG_COOKIE else None
+        is_newer = self.codec.version > PROTOCOL
+        return Mismatch.NEWER_PROTOCOL if is_newer else Mismatch.OLDER_PROTOCOL
 
     @property
     def how(self) -> str:

@@ -36,6 +36,7 @@ from node.running.interfaces import UNBOUND, Prepared, Workspaces
 from node.running.output_capture import PIPE_BYTES, OutputCapture, OutputStore
 from node.running.resources import read_kernel_file
 from node.running.slots import Inherited, Slot
+from node.running.storage_guard import StorageGuard
 from node.running.supervisor import Supervisor
 from node.runs.judging import PARENT_LOST, Judge, lost_output
 from node.runs.local_runs import LocalRange, LocalRun, RunBatch
@@ -118,7 +119,10 @@ class Sandbox:
         self.disks = DiskWatch(
             loop, config.directory, self._folder, store, self._on_trouble
         )
-        self._judge = Judge(loop, executor.killed, self.sentry, self.disks)
+        self._guard: StorageGuard | None = None
+        if config.diskless:
+            self._guard = StorageGuard(loop, config.directory, lambda: bool(self.runs))
+        self._judge = Judge(loop, executor.killed, self.sentry, self.disks, self._guard)
         self._finder, self._writer = loop.thread(), loop.thread()
         os.makedirs(self._folder, 0o700, exist_ok=True)
         self._writer.do(partial(self._remove_outputs, os.listdir(self._folder)))
@@ -417,6 +421,8 @@ class Sandbox:
             run.capture.connect(partial(slot.launch, task, own))
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
         self._set_memory_rules(batch.execution, run.record)
+        if self._guard is not None:
+            self._guard.look()
         if needs.has_workspace:  # Its files are collected as soon as it is gone.
             batch.execution.linger_s = LINGER_S
         return batch.execution

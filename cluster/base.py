@@ -179,7 +179,7 @@ class Node:
         is_ghost = self.me.node_id == self.me.writer  # It has no queue to compare.
         return not self.executor.mine and any(
             self.replicas.is_sent(box.peer) and (box.was_equal or is_ghost)
-            for box in self.replicas.comrades
+            for box in self.replicas.keepers()
         )
 
     def stop(self) -> None:

@@ -12,7 +12,7 @@ from cluster.base import Node
 from cluster.frames import Fields, News, clipped, parse_ghost_offer
 from cluster.replication.membership import Membership, in_order
 from cluster.scheduling.scheduler import Scheduler
-from cluster.working.worker import CLAIRVOYANT
+from conditions import CLAIRVOYANT
 from records.compat import NamedTuple
 
 

@@ -73,6 +73,8 @@ class Core(Node):
         self.members = Membership(facts, self)
         self.replicas.hears = self.members.hears
         self.replicas.need_of = self._need_of
+        self.replicas.is_diskless = self.members.is_diskless
+        self.replicas.stores_in_memory = me.is_diskless
         self.scheduler = Scheduler(queue, search, inventory)
         self.chains, self.inputs = self.scheduler.chains, self.scheduler.inputs
         self.inputs.unneeded_listeners.append(self._on_unneeded)
@@ -356,11 +358,15 @@ class Core(Node):
         }
         if links[peer].writer in workers:
             return Need.NOW
-        if self.me.writer in workers and peer == min(links):
+        if self.me.writer in workers and peer == self._witness():
             is_granted = any(run.phase is Phase.GRANTED for run in record.runs.values())
             is_urgent = is_granted or not self.executor.is_routine(record)
             return Need.NOW if is_urgent else Need.SOON
         return Need.LATER if self._is_bystander(peer, record) else Need.SOON
+
+    def _witness(self) -> str:
+        keepers = self.replicas.keepers()
+        return min([box.peer for box in keepers] or self.members.links)
 
     def _is_bystander(self, node_id: str, record: Record) -> bool:
         """Return whether another comrade follows a task's job, and more is to come."""

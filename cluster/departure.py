@@ -14,6 +14,9 @@ They would if all of these hold for each of them:
 5. No ghost of this machine may run it: that would lose the trace with its link.
 
 A task that needs more than the earlier ones did cannot be foreseen. It waits.
+
+Diskless comrades count for 1 only if no other one stays. The user is told if they alone
+would keep or run some task, since a power cut would then undo or stop the work.
 """
 
 from __future__ import annotations
@@ -144,6 +147,8 @@ class Departure:
         self._core, self._writer = core, writer
         self._staying: dict[str, Worker] = {}  # by writer
         self._keepers: set[str] = set()  # the comrades among them
+        self._in_memory = False  # those are diskless
+        self.relies_on_diskless = False  # in the last answer
         # The tasks that a keeper has. Their later changes may still be on the way.
         self._copied: set[str] = set()
         self._precedents: dict[str, _Precedents] = {}  # by label
@@ -151,6 +156,7 @@ class Departure:
     def decide(self, unfinished: Iterable[Record]) -> Leave:
         """Return whether the machine may be switched off, as far as these tasks go."""
         self._look_around()
+        self.relies_on_diskless = self._in_memory
         if not self._keepers:
             return Leave.NO if self._staying else Leave.ALONE
         answer = Leave.YES
@@ -178,6 +184,8 @@ class Departure:
         }
         staying = self._staying.values()
         keepers = {w.writer for w in staying if not (w.clairvoyant or w.stuck)}
+        with_disks = {writer for writer in keepers if not workers[writer].is_diskless}
+        keepers, self._in_memory = with_disks or keepers, not with_disks
         if not keepers >= self._keepers:
             self._copied.clear()
         self._keepers = keepers
@@ -206,7 +214,7 @@ class Departure:
         ids = (self._staying[writer].node_id for writer in self._keepers)
         boxes = filter(None, map(core.replicas.boxes.get, ids))
         has_record = any(box.was_equal and not box.lacks(record.key) for box in boxes)
-        return has_record and core.safety.is_safe(record)
+        return has_record and core.safety.is_safe(record, self._in_memory)
 
     def _could_run(self, record: Record, types: set[str]) -> Leave:
         scheduler, submitter = self._core.scheduler, record.needs.submitter
@@ -217,6 +225,7 @@ class Departure:
         fitting = self._fitting(board, record)
         if not fitting:  # With a trace, they may fit as they do while the caller is on.
             return Leave.NOT_YET if self._fitting(scheduler, record) else Leave.NO
+        self.relies_on_diskless |= all(p.worker.is_diskless for p in fitting)
         if (
             record.line is None
             and record.state is State.WAITING

@@ -157,6 +157,7 @@ class Offer(TypedDict):
     draining: bool
     paused: str  # why its machine is not available now, or ''
     lease: int  # of a borrowed node: the seconds until it must leave; otherwise 0
+    diskless: bool  # what it stores is lost with the power
     stuck: str  # how one of its disks fails, or ''
     whole: bool  # it offers the whole machine, shared with other nodes at its address
     lasting_id: str  # outlasts a ghost's processes; the pilots of one borrow share one
@@ -196,6 +197,7 @@ def parse_offer(value: object) -> Offer:
         draining=field(fields, "draining", flag),
         paused=field(fields, "paused", _word),
         lease=field(fields, "lease", NUMBER),
+        diskless=field(fields, "diskless", flag),
         stuck=field(fields, "stuck", _word),
         whole=field(fields, "whole", flag),
         lasting_id=field(fields, "lasting_id", _word),
@@ -373,9 +375,10 @@ def parse_mark(fields: Fields) -> Mark:
     return Mark(parse_number(fields), tuple(field(fields, "files", _list_of(DIGEST))))
 
 
-def parse_marked(fields: Fields) -> tuple[int, bool]:
-    """Parse MARKED: the number of a mark, and the answer to it."""
-    return parse_number(fields), field(fields, "ok", flag)
+def parse_marked(fields: Fields) -> tuple[int, bool, bool]:
+    """Parse MARKED: a mark's number, the answer, and if that holds only in memory."""
+    in_memory = flag(fields.get("in_memory", False))
+    return parse_number(fields), field(fields, "ok", flag), in_memory
 
 
 # --- large contents -------------------------------------------------------------------

@@ -82,6 +82,7 @@ class Lack(Enum):
     NO_VIEW = auto()  # something that cannot be done in a view
     SERVER = auto()  # the view's server, which has ended
     VERSION = auto()  # a file as it was at the add; no further run could have it
+    ROOM = auto()  # for its files, on a diskless node
     # Only a pool's tracer notices these.
     SHARING = auto()  # the very file that other calls change too
     RIGHTS = (

@@ -98,6 +98,7 @@ class Machine(Generic[CoreT]):
             resources=config.resources,
             site=abilities.site(),
             processor=measure_processor(config.cores or cores),
+            is_diskless=config.diskless,
         )
 
     def equip(self, links: dict[str, net.Link]) -> None:
@@ -136,6 +137,10 @@ class Machine(Generic[CoreT]):
     def failed_dials(self) -> list[str]:
         """Return the addresses where a ghost has sought a comrade, each with why."""
         return []
+
+    def mismatches(self) -> dict[str, net.Mismatch]:
+        """Return the addresses of the comrades that this node cannot join, and why."""
+        raise NotImplementedError
 
     def shown_name(self) -> str:
         """Return this node's name as users see it."""

@@ -4,6 +4,9 @@ Pure (D6). A task is *safe* once another comrade has its record and its inputs. 
 and small inputs are confirmed by a mark (replication.py). Large inputs are copied when
 placement.py orders it, and the inventory shows when they have arrived. An add waits for
 them as long as their bytes keep moving.
+
+A diskless comrade's copy makes nothing safe, so no add waits for it. It is followed all
+the same, because such comrades can finish a job while this machine is off.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ ONLY_HERE = (
     "it is kept on this node only so far; no other comrade %s; "
     "it is copied once one is there"
 )
+ONLY_IN_MEMORY = "it is kept in memory only so far; no comrade has it on a disk"
 FILES_ONLY_HERE = (
     "its input files are on this node only so far; they are copied in the background. "
     "See: leoronic_jobs"
@@ -53,6 +57,37 @@ class Adding:
         del self.remaining[digest]
 
 
+class Unconfirmed:
+    """Small inputs that no other comrade is known to have; see `Replication.keep`."""
+
+    def __init__(self, replicas: Replication, owner: Owner, in_memory: bool) -> None:
+        self.digests: set[str] = set()
+        self._replicas, self._owner, self._in_memory = replicas, owner, in_memory
+        self._ask_at, self._ask_pause = 0.0, ASK_FIRST_S
+
+    def add(self, digests: set[str]) -> None:
+        """Note the inputs of an add, whose own mark usually confirms them."""
+        self.digests |= digests
+        if self._ask_at != NEVER:
+            self._ask_at = self._owner.now + PATIENCE_S + ASK_FIRST_S
+
+    def ask(self) -> None:
+        """Ask the comrades about them, if that is due."""
+        owner, replicas, in_memory = self._owner, self._replicas, self._in_memory
+        if self.digests and replicas.keepers(in_memory) and owner.is_due(self._ask_at):
+            self._ask_at, asked = NEVER, set(self.digests)
+            on_asked = partial(self._on_asked, asked)
+            replicas.keep([], on_asked, asked, is_saved=True, in_memory=in_memory)
+            owner.turn_by(owner.now)
+
+    def _on_asked(self, digests: set[str], error: str, has_copy: bool) -> None:
+        if has_copy:
+            self.digests -= digests
+        doubled = min(2 * self._ask_pause, ASK_MOST_S)
+        self._ask_pause = ASK_FIRST_S if has_copy else doubled
+        self._ask_at = self._owner.now + self._ask_pause
+
+
 class Safety:
     """One comrade's answers to the requests of its users."""
 
@@ -68,8 +103,8 @@ class Safety:
         self._queue, self._replicas, self._members = queue, replicas, members
         self._inputs, self._inventory, self._owner = inputs, inventory, owner
         self._waiting: dict[Adding, Acked] = {}  # with the answer that each will get
-        self._unconfirmed: set[str] = set()  # small inputs that may be only here
-        self._ask_at, self._ask_pause = 0.0, ASK_FIRST_S
+        self._not_on_disk = Unconfirmed(replicas, owner, in_memory=False)
+        self._not_copied = Unconfirmed(replicas, owner, in_memory=True)
         inventory.listeners.append(self._on_holding)
         inputs.unneeded_listeners.append(self._on_unneeded)
 
@@ -84,15 +119,14 @@ class Safety:
         """
         files = {file for task in self._unfinished(keys) for file in task.needs.files}
         small = {file.digest for file in files if not is_large(file)}
-        self._unconfirmed |= small
-        if self._ask_at != NEVER:
-            self._ask_at = self._owner.now + PATIENCE_S + ASK_FIRST_S
+        self._not_on_disk.add(small)
+        self._not_copied.add(small)
         large = {file.digest: file.size for file in files if is_large(file)}
 
         def on_kept(error: str, has_copy: bool) -> None:
             answer = self._answer(ticket, keys, error, has_copy)
             if has_copy:
-                self._unconfirmed -= small
+                self._not_on_disk.digests -= small
             if has_copy and adding is not None:
                 self._wait_for_copies(adding, large, answer)
             else:
@@ -120,7 +154,9 @@ class Safety:
         note = ""
         if error:
             note = "kept by other comrades, not on this disk: " + error
-        elif not has_copy and self._members.links:
+        elif not has_copy and self._replicas.stores_in_memory:
+            note = ONLY_IN_MEMORY
+        elif not has_copy and self._replicas.keepers():
             note = ONLY_HERE % "confirmed it in time"
         elif not has_copy and self._members.misses_a_comrade():
             note = ONLY_HERE % "is reachable"
@@ -159,11 +195,12 @@ class Safety:
             if digest in adding.remaining and holding.presence is Presence.HERE:
                 if self.has_other_copy(digest):
                     adding.finish(digest, self._owner.now)
-                else:  # A ghost has it now, and a comrade is next.
+                else:  # A ghost or a diskless node has it now, and a disk is next.
                     adding.advance(digest, 0, self._owner.now)
 
     def _on_unneeded(self, digest: str) -> None:
-        self._unconfirmed.discard(digest)
+        self._not_on_disk.digests.discard(digest)
+        self._not_copied.digests.discard(digest)
         for adding in self._waiting:
             if digest in adding.remaining:
                 adding.finish(digest, self._owner.now)
@@ -178,10 +215,12 @@ class Safety:
                 del self._waiting[adding]
                 note = FILES_ONLY_HERE if adding.remaining else answer.note
                 owner.emit(answer._replace(note=note))
-        if self._unconfirmed and self._replicas.comrades and owner.is_due(self._ask_at):
-            self._ask_at, asked = NEVER, set(self._unconfirmed)
-            self._replicas.keep([], partial(self._on_asked, asked), asked, True)
-            owner.turn_by(owner.now)
+        self._not_on_disk.ask()
+        if self._not_copied.digests and self._has_diskless_peer():
+            self._not_copied.ask()
+
+    def _has_diskless_peer(self) -> bool:
+        return any(map(self._members.is_diskless, self._members.links))
 
     def _is_going_to_ghost(self, adding: Adding) -> bool:
         # The relay may be sending it, and this process does not see those bytes.
@@ -193,33 +232,31 @@ class Safety:
             for writer, digest in self._inventory.incoming
         )
 
-    def _on_asked(self, digests: set[str], error: str, has_copy: bool) -> None:
-        if has_copy:
-            self._unconfirmed -= digests
-        doubled = min(2 * self._ask_pause, ASK_MOST_S)
-        self._ask_pause = ASK_FIRST_S if has_copy else doubled
-        self._ask_at = self._owner.now + self._ask_pause
-
     # --- what would survive -----------------------------------------------------------
 
-    def has_other_copy(self, digest: str) -> bool:
-        """Return whether another comrade has a large content."""
+    def has_other_copy(self, digest: str, in_memory: bool = False) -> bool:
+        """Return whether another comrade has a large content; see `is_safe`."""
         members = self._members
         return any(
             writer != members.writer
             and writer in members.present
             and not members.is_ghost(writer)
+            and (in_memory or not members.is_diskless(members.present[writer]))
             for writer in self._inventory.holders(digest)
         )
 
-    def is_safe(self, record: Record) -> bool:
-        """Return whether a task could finish, or has, if this machine were lost now."""
+    def is_safe(self, record: Record, in_memory: bool = False) -> bool:
+        """Return whether a task could finish, or has, if this machine were lost now.
+
+        Only with `in_memory` do the copies of diskless comrades count.
+        """
         if record.state not in UNFINISHED:
             return True
-        synced = (box for box in self._replicas.comrades if box.was_equal)
+        synced = (box for box in self._replicas.keepers(in_memory) if box.was_equal)
         if all(box.lacks(record.key) for box in synced):
             return False
-        if any(file.digest in self._unconfirmed for file in record.needs.files):
+        unconfirmed = self._not_copied if in_memory else self._not_on_disk
+        if any(file.digest in unconfirmed.digests for file in record.needs.files):
             return False
         large = self._inputs.bulky.get(record.key, ())
-        return all(self.has_other_copy(file.digest) for file in large)
+        return all(self.has_other_copy(file.digest, in_memory) for file in large)

@@ -323,12 +323,27 @@ class Membership:
         }
 
     def misses_a_comrade(self) -> bool:
-        """Return whether a known comrade is absent without having been stopped."""
+        """Return whether a comrade with a disk is absent, though it was not stopped."""
         return any(
             facts["writer"] in self.missed
-            and not (facts["stopping"] or self.is_ghost(node_id))
+            and self.is_keeper(node_id)
+            and not facts["stopping"]
             for node_id, facts in self.everyone().items()
         )
+
+    def has_left(self, node_id: str) -> bool:
+        """Return whether a borrowed or diskless node has ended. Neither is missed."""
+        facts = self.facts_of(node_id)
+        is_over = facts["writer"] in self.dead and facts["writer"] not in self.present
+        return is_over and bool(facts["lease"] or facts["diskless"])
+
+    def is_diskless(self, node_id: str) -> bool:
+        """Return whether a node is known to lose what it holds with the power."""
+        return self.facts_of(node_id).get("diskless", False)
+
+    def is_keeper(self, node_id: str) -> bool:
+        """Return whether a node's copies count (D10): it is a comrade with a disk."""
+        return not (self.is_ghost(node_id) or self.is_diskless(node_id))
 
     def is_ghost(self, node_id: str) -> bool:
         """Return whether a node is a ghost, whose writer is also its id."""
@@ -402,8 +417,7 @@ class Membership:
         places = {(facts["name"], facts["address"]) for facts in nodes.values()}
         lost = [f for f in self.members.values() if f["writer"] in self.missed]
         lost = [f for f in lost if f["writer"] not in self.forgotten]
-        # A borrowed node is expected to leave.
-        lost = [f for f in lost if not (f["lease"] and f["writer"] in self.dead)]
+        lost = [f for f in lost if not self.has_left(f["id"])]
         for facts in sorted(lost, key=lambda f: -self.missed[f["writer"]]):
             if (facts["name"], facts["address"]) not in places:
                 places.add((facts["name"], facts["address"]))

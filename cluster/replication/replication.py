@@ -18,7 +18,8 @@ its clairvoyant as the only peer.
 D2   A grant by this process to itself or to its ghosts takes effect once another
      comrade knows of it. Otherwise nobody would, if this process died.
 D10  `keep` calls back once tasks are on this disk and on another comrade's, or when no
-     other comrade has confirmed them PATIENCE_S after all were asked.
+     other comrade has confirmed them PATIENCE_S after all were asked. A diskless
+     comrade says in its answer that it is one, since its facts may come later.
 """
 
 from __future__ import annotations
@@ -65,9 +66,15 @@ class Keeping:
     """Tasks that are acknowledged once they are stored as D10 requires."""
 
     def __init__(
-        self, keys: list[str], mark: Mark, then: OnKept, deadline: float
+        self,
+        keys: list[str],
+        mark: Mark,
+        then: OnKept,
+        deadline: float,
+        in_memory: bool,
     ) -> None:
         self.keys, self.mark, self.then, self.deadline = keys, mark, then, deadline
+        self.in_memory = in_memory  # whether a diskless comrade's copy is enough
         self.error: str | None = None  # this disk's answer; None: not yet
         self.answers: dict[str, bool] = {}  # peer -> whether it has them on disk
 
@@ -84,9 +91,11 @@ class Replication:
     ) -> None:
         self._queue, self._disk, self._owner = queue, disk, owner
         self._files = files  # the digests in this node's store
-        # A comrade replaces these two with what its membership knows.
+        # A comrade replaces these four with what its membership knows.
         self.hears: Callable[[str, str], bool] = lambda peer, source: False
         self.need_of: Callable[[str, Record], Need] = lambda peer, record: Need.NOW
+        self.is_diskless: Callable[[str], bool] = lambda peer: False
+        self.stores_in_memory = False  # this node itself
         self.boxes: dict[str, Outbox] = {}  # by peer
         self.comrades: list[Outbox] = []  # the boxes that are not ghosts'
         self.living: dict[str, float] = {}  # tasks with live runs -> since when
@@ -326,13 +335,17 @@ class Replication:
 
     def _answer(self, box: Outbox, n: int, error: str, has_copy: bool = True) -> None:
         if self.boxes.get(box.peer) is box:  # A later link numbers its own marks.
-            self._owner.send(box.peer, "MARKED", {"n": n, "ok": not error})
+            answer = {"n": n, "ok": not error}
+            if self.stores_in_memory and not box.ghost:  # For a ghost, `keep` has run.
+                answer["in_memory"] = True
+            self._owner.send(box.peer, "MARKED", answer)
 
     def _on_marked(self, box: Outbox, fields: Fields) -> None:
-        number, is_stored = frames.parse_marked(fields)
+        number, is_stored, in_memory = frames.parse_marked(fields)
         for keeping in self.keeping:
             if keeping.mark.n == number:
-                keeping.answers[box.peer] = is_stored
+                is_enough = keeping.in_memory or not in_memory
+                keeping.answers[box.peer] = is_stored and is_enough
 
     # --- comparing --------------------------------------------------------------------
 
@@ -370,6 +383,10 @@ class Replication:
 
     # --- acknowledging (D10) ----------------------------------------------------------
 
+    def keepers(self, in_memory: bool = False) -> list[Outbox]:
+        """Return the boxes of the comrades with disks, or with `in_memory` of all."""
+        return [b for b in self.comrades if in_memory or not self.is_diskless(b.peer)]
+
     def keep(
         self,
         tasks: Iterable[str],
@@ -377,16 +394,19 @@ class Replication:
         files: Iterable[str] = (),
         is_saved: bool = False,
         patience_s: float = PATIENCE_S,
+        in_memory: bool = False,
     ) -> None:
         """Call `then` once tasks, and the files with these digests, are stored safely.
 
-        `is_saved` says that the tasks are new and already on this disk.
+        `is_saved` says that the tasks are new and already on this disk. With
+        `in_memory`, the copy of a diskless comrade counts too.
         """
         self._marks += 1
         mark = Mark(self._marks, tuple(sorted(files)))
-        keeping = Keeping(list(tasks), mark, then, self._owner.now + patience_s)
+        deadline = self._owner.now + patience_s
+        keeping = Keeping(list(tasks), mark, then, deadline, in_memory)
         self.keeping.append(keeping)
-        for box in self.comrades:
+        for box in self.keepers(in_memory):
             # New tasks are queued or sent already, unless a comparison must find them.
             self._ask(box, keeping, is_sent=is_saved and box.was_equal)
         if is_saved:
@@ -410,7 +430,8 @@ class Replication:
         """Answer each request that is confirmed, or will not be."""
         for keeping in list(self.keeping):
             mark, error = keeping.mark, keeping.error
-            for box in self.comrades:
+            keepers = self.keepers(keeping.in_memory)
+            for box in keepers:
                 if box.holds(mark):  # Not asked yet: wait while its outbox moves.
                     keeping.deadline = max(keeping.deadline, box.sent_at + PATIENCE_S)
             has_copy = any(keeping.answers.values())
@@ -418,7 +439,7 @@ class Replication:
             if error is None:
                 is_settled = is_late and has_copy
             else:
-                all_answered = all(box.peer in keeping.answers for box in self.comrades)
+                all_answered = all(box.peer in keeping.answers for box in keepers)
                 is_settled = is_late or all_answered or (has_copy and not error)
             if is_settled:
                 self.keeping.remove(keeping)

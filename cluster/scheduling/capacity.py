@@ -108,6 +108,7 @@ class Worker:
         self.waits, self.resting = facts["waits"], facts["resting"]
         self.processor, self.is_securing = facts["processor"], facts["securing"]
         self.round_trip_s, self.rates = facts["round_trip"], facts["rates"]
+        self.is_diskless = facts["diskless"]
         # The rules in OPEN, which are asked too often to be looked up each time.
         self.is_open = not (self.draining or self.paused or self.stuck)
         self.fresh.clear()

@@ -31,6 +31,7 @@ from cluster.scheduling.fallbacks import other_programs, unseen_files
 from cluster.scheduling.pairing import Pairing, Rule
 from cluster.scheduling.verdicts import ELSEWHERE, full_view_on
 from cluster.scheduling.way_choice import NO_VIEWS
+from conditions import CLAIRVOYANT, SELECTING
 from records.ended import CauseKind, classify, was_returned
 from records.needs import File, Needs
 from records.record import Checking, Record
@@ -71,6 +72,13 @@ def _unmet_conditions(pairing: Pairing) -> list[str]:
     """Return the Condition objects themselves, so that `why` can show them its way."""
     holds = pairing.worker.holds
     return [c for c in pairing.needs.conditions if c not in holds and c.kind.is_worker]
+
+
+def _is_selected(pairing: Pairing) -> bool:
+    """The tags that a node gives itself do not show that the user has meant it."""
+    automatic = pairing.worker.architecture, CLAIRVOYANT
+    conditions = pairing.needs.worker_conditions
+    return any(c.kind in SELECTING and c.argument not in automatic for c in conditions)
 
 
 def _awaited_files(pairing: Pairing) -> list[str]:
@@ -290,6 +298,12 @@ HARDWARE = (
         lambda p: p.worker.lease and not p.needs.has_workspace,
         "it runs in a node's own working directory",
         for_borrow="needing a node's own working directory",
+    ),
+    Rule(
+        lambda p: (
+            p.worker.is_diskless and not (p.needs.has_workspace or _is_selected(p))
+        ),
+        "it has no disk for the task's files; select it with worker:is or worker:tag",
     ),
     Rule(
         lambda p: 0 < p.worker.lease < p.needs.timeout,

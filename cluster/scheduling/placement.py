@@ -6,6 +6,7 @@ so the leader orders each copy, in this order of urgency:
 1. Feeding: to the worker that will run the task next (prefetch.py).
 2. Second copies (D10): to a comrade that could run the task, waiting tasks first. A
    task is granted where its inputs are, so this copy is usually the only one it needs.
+   Only where there is no second disk does a diskless comrade get it instead.
 3. Spreading: to all other comrades, when nothing more urgent is under way. In time any
    single comrade can finish the queue.
 
@@ -39,6 +40,7 @@ ROUND_S = 0.01  # the least time between two rounds ...
 TASK_S = 0.0003  # ... plus this for each task examined, to leave the loop time for more
 CALM_S = 0.3  # ... plus this while no worker needs more than the last round gave it
 BATCH = 100  # tasks examined in one round, for second copies and for each spreading
+COPIES = 2  # of each input, on comrades (D10)
 LOST_S = 20.0  # a result that no node has for this long is made again
 
 
@@ -195,15 +197,24 @@ class Placement:
         self._work_through(self._unsafe, self._copy_once)
 
     def _copy_once(self, key: str) -> CopyOutcome:
-        """See to it that two comrades have each large input of a task."""
-        comrades, files = self._comrades.keys(), self._inputs.bulky[key]
+        """See to it that two comrades have each large input, on disks if possible."""
+        with_disks = {w for w, one in self._comrades.items() if not one.is_diskless}
+        outcome = self._copy_among(with_disks, key)
+        if outcome is CopyOutcome.DONE and len(with_disks) < COPIES:
+            return self._copy_among(set(self._comrades), key)
+        return outcome
+
+    def _copy_among(self, comrades: set[str], key: str) -> CopyOutcome:
+        files, wanted = self._inputs.bulky[key], min(COPIES, len(comrades))
         unsafe = [
-            f for f in files if len(comrades & self._inventory.holders(f.digest)) < 2
+            f
+            for f in files
+            if len(comrades.intersection(self._inventory.holders(f.digest))) < wanted
         ]
         if not unsafe:
             return CopyOutcome.DONE
         keepers = {file: self.transfers.keepers(file.digest) for file in files}
-        missing = [file for file in unsafe if len(comrades & keepers[file]) < 2]
+        missing = [file for file in unsafe if len(comrades & keepers[file]) < wanted]
         if not missing:
             return CopyOutcome.MOVING
         record = self._scheduler.queue.records.live[key]
@@ -216,7 +227,7 @@ class Placement:
             # This is usual during a prefetch, and ranking all nodes is slow.
             return CopyOutcome.BUSY
         outcome = CopyOutcome.BLOCKED
-        for worker in self._best_keepers(key, missing, keepers):
+        for worker in self._best_keepers(comrades, key, missing, keepers):
             lacking = [file for file in missing if worker.writer not in keepers[file]]
             outcome = self._send(lacking, worker, urgency)
             if outcome is CopyOutcome.MOVING:
@@ -225,14 +236,22 @@ class Placement:
         return outcome
 
     def _best_keepers(
-        self, key: str, missing: list[File], keepers: dict[File, set[str]]
+        self,
+        among: set[str],
+        key: str,
+        missing: list[File],
+        keepers: dict[File, set[str]],
     ) -> list[Worker]:
         """Return the comrades best suited to a second copy, the least loaded first."""
         record = self._scheduler.queue.records.live[key]
         ranked: dict[tuple[bool, int], list[Worker]] = {}
         for writer, worker in self._comrades.items():
             lacking = [file for file in missing if writer not in keepers[file]]
-            if lacking and self._may_send(lacking, worker, Urgency.SECOND):
+            if (
+                writer in among
+                and lacking
+                and self._may_send(lacking, worker, Urgency.SECOND)
+            ):
                 can_run = worker.is_open and self._scheduler.fits(worker, record)
                 # Keep a task's own files together, whoever has the shared ones.
                 held = sum(file.size for file, by in keepers.items() if writer in by)

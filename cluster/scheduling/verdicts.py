@@ -9,6 +9,7 @@ back, and runs again in a way that cannot fail for the same reason:
     the caller's machine  the task waits for it, unless it can do without a view
     a withheld file, or a change outside the directory    the job runs only there
     what no view can do   the job avoids that machine's views; after the caller's, all
+    room for its files    that diskless machine refuses the task for a while
 
 fallbacks.py decides whether a task can do without a view.
 
@@ -166,7 +167,8 @@ def _verdict_on_void(
     elif kind in (Lack.HOME, Lack.NO_VIEW):
         blame = _blame_for(kind, machine, is_at_home=machine == submitter.node)
         evidence = Evidence(void=what, blame=blame)
-    if kind is Lack.VERSION or not submitter.may_repeat:
+    is_stranded = kind is Lack.ROOM and submitter.is_for_one_machine
+    if kind is Lack.VERSION or is_stranded or not submitter.may_repeat:
         return Ruling(Evidence(void=evidence.void), False, evidence.void)
     return Ruling(evidence, True)
 

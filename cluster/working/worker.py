@@ -52,7 +52,6 @@ MUCH_MEMORY = 64 << 20  # a task that frees this much causes a measurement at on
 SIZE_STEP = 1 << 20  # free space is rounded to this, or it would change all the time
 SIZE_DRIFT = 0.005  # ... and is gossiped again once it has changed by this share
 PROVEN_MAX = 8  # jobs that are remembered to have succeeded here
-CLAIRVOYANT = "clairvoyant"  # the tag of a comrade that has ghosts
 
 # Why a run was stopped or handed back, besides DELETED and HANDED_BACK.
 DUPLICATE = "a duplicate: the same task started earlier on another node"
@@ -90,6 +89,7 @@ class Identity(NamedTuple):
     site: str = ""
     resources: Mapping[str, int] = {}
     processor: Processor = Processor()
+    is_diskless: bool = False
 
 
 class RunKeeper:
@@ -401,6 +401,7 @@ def _first_offer(me: Identity, tags: list[str]) -> Offer:
         draining=False,
         paused="",
         lease=0,
+        diskless=me.is_diskless,
         stuck="",
         whole=me.is_whole,
         lasting_id=me.lasting_id or me.node_id,

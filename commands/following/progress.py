@@ -34,6 +34,11 @@ TEXT_CHARS_MIN = 20  # before the advice, on a narrow terminal
 EXPLAINED_MAX = 10  # lines of waiting tasks that are examined in one update
 MAY_LEAVE, MUST_STAY = "this machine may be switched off", "keep this machine on"
 MAY_MOSTLY_LEAVE = "may be switched off, but other file types may wait"
+# The same two, if the job would depend on machines that forget it with the power.
+TO_DISKLESS = {
+    MAY_LEAVE: "may be switched off; only diskless PCs go on",
+    MAY_MOSTLY_LEAVE: "diskless PCs can go on; other file types may wait",
+}
 
 
 class Progress:
@@ -114,7 +119,8 @@ class Progress:
             return MUST_STAY
         if leave is Leave.NOT_YET:
             return f"{MUST_STAY} for now"
-        return MAY_LEAVE if leave is Leave.YES else MAY_MOSTLY_LEAVE
+        advice = MAY_LEAVE if leave is Leave.YES else MAY_MOSTLY_LEAVE
+        return TO_DISKLESS[advice] if self._departure.relies_on_diskless else advice
 
     def _line(self, left: list[Record], is_running: bool) -> str:
         core = self._call.core
@@ -132,7 +138,7 @@ class Progress:
             text += f": {why}" if why else ""
             text = text if self._total == 1 else f"{self._counts}; {text}"
             # Why nothing runs matters more than a reminder to change nothing.
-            if len(text) > room and advice not in (MAY_LEAVE, MAY_MOSTLY_LEAVE):
+            if len(text) > room and (not advice or advice.startswith(MUST_STAY)):
                 return text
             return cut(text, room) + tail
         for text in self._wordings(self._time_left(unfinished), fetchers):

@@ -84,7 +84,7 @@ async def _settle(call: Call, node: str) -> None:
 
 
 async def _copy(call: Call, node: str) -> None:
-    """Fetch the contents that matter, unless another comrade has them."""
+    """Fetch the contents that matter, unless another comrade has them on its disk."""
     core, role = call.core, call.role
     needed = core.needed_contents()
     wanted: dict[Content, bool] = {}  # whether it is an input
@@ -94,7 +94,7 @@ async def _copy(call: Call, node: str) -> None:
         await call.checkpoint()
     for (size, digest), is_input in wanted.items():
         holders = (each for each in core.holders(digest) if each != node)
-        if digest in core.stock.files or not all(map(core.members.is_ghost, holders)):
+        if digest in core.stock.files or any(map(core.members.is_keeper, holders)):
             continue
         found = await role.files.find(digest, size, node, is_input)
         if is_input:

@@ -39,6 +39,10 @@ async def new_cookie(call: Call) -> int:
     missing = [node["name"] for node in nodes if not await _has(call, node, rank)]
     count = f"{len(nodes) - len(missing)} of {len(nodes)} nodes have the new cookie"
     grace = format_duration(grace_s)
+    if any(node["diskless"] for node in nodes):
+        call.err(
+            "USB sticks keep the old cookie; make a new image: leoronic_boot_image"
+        )
     if missing:
         call.line(
             f"{count}, not {', '.join(missing)}: a node that is back within {grace} "

@@ -62,6 +62,7 @@ class KnownNode(NodeRow):
     """A node as other verbs address it."""
 
     id: str
+    diskless: bool
 
 
 async def nodes(call: Call) -> None:

@@ -8,6 +8,7 @@ from records.compat import Protocol
 
 if TYPE_CHECKING:
     from cluster.base import Node
+    from net import Mismatch
     from node.config.node_settings import Settings
     from node.delivery.delivery import DeliveryOutcome
     from node.delivery.working_directory import Folder
@@ -67,6 +68,9 @@ class Role(Protocol):
 
     def failed_dials(self) -> list[str]:
         """Return the addresses where a ghost has sought a comrade, each with why."""
+
+    def mismatches(self) -> Mapping[str, Mismatch]:
+        """Return the addresses of the comrades that this node cannot join, and why."""
 
     def stop(self) -> None:
         """Begin to stop this node."""

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
 CLOCK_TOLERANCE_S = 2.0
 TASKS_EXAMINED = 200  # of the waiting ones, and of those whose results are not home
+NEW_STICK = "start it from a new image: leoronic_boot_image FILE"
 
 
 class NodeReport(KnownNode, total=False):
@@ -162,7 +163,8 @@ def findings(node: NodeReport, nodes: list[NodeReport]) -> list[Problem]:
     if "wall" not in node:
         for other in nodes:  # It may have come back with another version.
             if node["address"] in other.get("strange", ()):
-                return [Problem(*other["strange"][node["address"]])]
+                problem, remedy = other["strange"][node["address"]]
+                return [Problem(problem, NEW_STICK if node.get("diskless") else remedy)]
         dials = dict(chain.from_iterable(other.get("failing", ()) for other in nodes))
         outcome = dials.get(node["address"], "")
         return [_unreachable(node["address"], outcome, node)]
@@ -181,6 +183,9 @@ def _unreachable(address: str, outcome: str, node: NodeReport | None = None) -> 
     role = "--ghost " if node and node.get("role") == "ghost" else ""
     join = f"leoronic_join {role}{host}  # with --install, it also starts at boot"
     forget = f"if it is gone for good: leoronic_leave --forget {shlex.quote(address)}"
+    if node and node.get("diskless"):
+        look = "look at its screen, or start it from its stick again"
+        return Problem("it does not answer", f"{look}\n{forget}")
     if outcome == "refused":
         return Problem("Leoronic is not running there", f"{join}\n{forget}")
     return Problem("it does not answer", f"{ping}\nif it is: {join}\n{forget}")
@@ -201,7 +206,7 @@ def _check_links(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]
         yield Problem(f"{address} is not a node of this cluster: {problem}", remedy)
     known = {*node["strange"], *(other["address"] for other in nodes)}
     for address, outcome in node["failing"]:
-        if address not in known:
+        if address not in known and not node.get("diskless"):  # Its peers are fixed.
             problem, remedy = _unreachable(address, outcome)
             yield Problem(f"{address}: {problem}", remedy)
 
@@ -226,7 +231,9 @@ def _check_version(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Proble
         yield Problem(
             f"its Leoronic {node['version']} is behind "
             f"{newest['name']}'s {newest['version']}",
-            f"copy the newer folder to {node['name']}, then there: "
+            NEW_STICK
+            if node.get("diskless")
+            else f"copy the newer folder to {node['name']}, then there: "
             "leoronic_stop; bash leoronic",
         )
 
@@ -253,6 +260,8 @@ def _check_worker(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem
         )
     if node.get("stuck"):
         look = f"on {name}: df -h; df -i; sudo dmesg | tail"
+        if node.get("diskless"):
+            look = "leoronic_clean; if that does not help, restart the PC to empty it"
         yield Problem(f"it takes no task: {node['stuck']}", look)
     for problem, remedy in node.get("problems", ()):
         yield Problem(problem, remedy)

@@ -55,6 +55,7 @@ SETTINGS = {
     "MAX_TEMP": Definition("", "30 to 120: pause above this many degrees Celsius"),
     "VIEW": Definition("on", "on, or off to neither mount nor serve views"),
     "RESOURCES": Definition("", "what tasks may ask for by --needs: gpu=2 scanner=1"),
+    "DISKLESS": Definition("off", "on if its files are lost with the power, or off"),
 }
 # What Leoronic itself sets, in the user's shell and for the commands that it runs.
 NOT_SETTINGS = (
@@ -84,6 +85,7 @@ class Settings(NamedTuple):
     max_temp: int | None
     view: bool
     resources: Mapping[str, int]
+    diskless: bool
 
     program: str  # the folder of the scripts
     directory: str  # the working directory
@@ -136,6 +138,7 @@ def read_settings(
         max_temp=read("MAX_TEMP", _number(30, 120)) if texts["MAX_TEMP"] else None,
         view=read("VIEW", _switch("on")),
         resources=_within_devices(read("RESOURCES", read_resources), environ),
+        diskless=read("DISKLESS", _switch("on")),
         program=os.path.abspath(program),
         directory=directory,
         hostname=hostname,

@@ -26,7 +26,7 @@ import socket
 from contextlib import suppress
 
 import net
-from net import End, Why
+from net import End, Mismatch, Why
 from node.config.node_settings import Settings
 from node.links.beacons import (
     ADDRESSES_MAX,
@@ -101,6 +101,7 @@ class Unmet(NamedTuple):
     at: float
     how: str  # as Link.how
     why: Why  # as Link.why
+    mismatch: Mismatch | None
 
 
 class Health(TypedDict):
@@ -190,7 +191,7 @@ class Links:
     def on_hint(self, address: str, node: str, is_ours: bool) -> None:
         """Dial a comrade whose beacon was heard."""
         if not is_ours:
-            self._note(address, "wrong_cookie", End.WRONG_COOKIE.value)
+            self._note(address, "wrong_cookie", End.WRONG_COOKIE.value, Mismatch.COOKIE)
         elif node not in self.links:
             self.dial(address)
 
@@ -275,20 +276,22 @@ class Links:
         elif link.ended is End.SELF:
             self.targets.pop(link.address, None)
         elif link.how in REPORTED or (link.is_dialled and not link.node):
-            self._note(link.address, link.how, link.why)
+            self._note(link.address, link.how, link.why, link.mismatch)
             if link.ended is End.REFUSED:
                 self._core.on_dial_refused(self.targets.get(link.address, ""))
 
     # --- messages for the user --------------------------------------------------------
 
-    def _note(self, address: str, how: str, why: Why) -> None:
+    def _note(
+        self, address: str, how: str, why: Why, mismatch: Mismatch | None = None
+    ) -> None:
         """Remember why an address has no link. Report a node that cannot join, once."""
         former, now = self._unmet.get(address), self._loop.clock()
         if former and former.how in REPORTED and now < former.at + UNMET_S:
             if how in UNANSWERED:
                 return  # A busy node misses a dial, and is still the same node.
         if former or len(self._unmet) < ADDRESSES_MAX:
-            self._unmet[address] = Unmet(now, how, why)
+            self._unmet[address] = Unmet(now, how, why, mismatch)
             if how in REPORTED and (former is None or former.how not in REPORTED):
                 self._owner.tell("%s: %s" % (address, why))
 
@@ -305,10 +308,14 @@ class Links:
         elif self.beacons or self.targets or failed:
             self._owner.tell("\n  ".join([ALONE % self._config.port, *failed[:3]]))
 
+    def recently_unmet(self) -> dict[str, Unmet]:
+        """Return why some addresses have no link."""
+        since = self._loop.clock() - UNMET_S
+        return {a: unmet for a, unmet in self._unmet.items() if unmet.at >= since}
+
     def health(self) -> Health:
         """Return who is linked, who cannot join, and which dials fail."""
-        since = self._loop.clock() - UNMET_S
-        recent = {a: unmet for a, unmet in self._unmet.items() if unmet.at >= since}
+        recent = self.recently_unmet()
         strange = {a: unmet.why for a, unmet in recent.items() if unmet.how in REPORTED}
         unresolved = {name: Why(text) for name, text in self._peers.failures.items()}
         return Health(

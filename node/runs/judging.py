@@ -14,6 +14,7 @@ from node.running.disks import FRESH_S, NO_SPACE, DiskWatch, describe
 from node.running.execution import Execution
 from node.running.interfaces import UNMOUNTED, Collected, Finished
 from node.running.slots import QuickEnd
+from node.running.storage_guard import StorageGuard
 from node.runs.local_runs import LocalRun, RunBatch
 from node.software.old_processor import refusal_in
 from node.software.sentry import Sentry
@@ -28,6 +29,7 @@ LEFT_RUNNING = (
     "To wait for them, write: set -o pipefail; ( COMMAND ) 9>&1 | cat"
 )
 PARENT_LOST = "the parent process of its range has ended"
+NO_ROOM = "it has run out of room for files, on a machine without a disk"
 
 
 class Case(NamedTuple):
@@ -41,13 +43,20 @@ class Case(NamedTuple):
 class Judge:
     """Makes the ends of one node's runs.
 
-    `killed` has the runs that are requeued instead of failing, and why.
+    `killed` has the runs that are requeued instead of failing, and why. Only a
+    diskless node has a `guard`.
     """
 
     def __init__(
-        self, loop: Loop, killed: dict[str, str], sentry: Sentry, disks: DiskWatch
+        self,
+        loop: Loop,
+        killed: dict[str, str],
+        sentry: Sentry,
+        disks: DiskWatch,
+        guard: StorageGuard | None,
     ) -> None:
         self._killed, self._sentry, self._disks = killed, sentry, disks
+        self._guard = guard
         self._keeper = loop.thread()
         # A thread starts at its first use. Later, tasks may use up all processes.
         self._keeper.do(bool)
@@ -60,8 +69,12 @@ class Judge:
             cases.append(await self._last_case(batch, last))
         if not cases:
             return
-        for case in [case for case in cases if _has_run_out_of_space(case)]:
-            if await self._was_crowded_out(case.run.record):
+        for number, case in enumerate(cases):
+            if self._has_lacked_room(batch, case):
+                cases[number] = await self._void_for_room(case)
+            elif _has_run_out_of_space(case) and await self._was_crowded_out(
+                case.run.record
+            ):
                 self._killed.setdefault(case.run.key, CROWDED)
         ends = []
         for case, collected in zip(cases, await self._collect(batch, cases)):
@@ -125,6 +138,19 @@ class Judge:
         return Finished(
             run.key, run.record, not ended.exit, errors, ended.at, ended.took, is_wanted
         )
+
+    def _has_lacked_room(self, batch: RunBatch, case: Case) -> bool:
+        """A pool's call gets the OSError instead, since its worker lives on."""
+        submitter = case.run.record.needs.submitter
+        if not (self._guard and submitter) or submitter.is_pool or case.ended.void:
+            return False
+        has_said = NO_SPACE in case.files.errors or _has_run_out_of_space(case)
+        return has_said or self._guard.was_full(batch.age_s)
+
+    async def _void_for_room(self, case: Case) -> Case:
+        await self._disks.yield_room(sum(f.size for f in case.run.record.needs.files))
+        ended = case.ended._replace(void=Void(Lack.ROOM, NO_ROOM))
+        return Case(case.run, ended, case.files._replace(is_wanted=False))
 
     async def _was_crowded_out(self, record: Record) -> bool:
         """Return whether a task deserves one more run because the store took its room.

@@ -600,10 +600,13 @@ class Judge:
             if covers(process, key):
                 continue
             disks = self.kept[what].get(key, {}).keys()
+            diskless = {n for n, host in self.world.hosts.items() if host.is_diskless}
+            disks -= diskless - {here}
             if "not on this disk" in note:
                 is_kept = bool(disks - {here})
             else:
-                is_alone = bool(note) or not process.node.members.links
+                peers = {node_id[0] for node_id in process.node.members.links}
+                is_alone = bool(note) or peers <= diskless
                 is_kept = here in disks and (is_alone or len(disks) >= 2)
             self.check(is_kept, "D10", "%s is on %s: %s", key, sorted(disks), note)
             self.promised[what].add(key)

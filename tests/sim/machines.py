@@ -122,13 +122,14 @@ class Machine:
         self.wanted = ""  # the argument of ghost.py
         self.system, self.lacks = NEW, set()  # and the programs that it does not have
         self.architecture, self.viewless, self.lease = "", NO_VIEWS, 0
-        self.resources = {}
+        self.resources, self.is_diskless = {}, False
         self.crashes = 0.0  # how often a view's server ends during a run
 
     def software(self):
         """Return the fields of Identity that say how tasks can run here."""
         fields = {"system": self.system, "architecture": self.architecture}
         fields.update(resources=self.resources, processor=self.processor)
+        fields.update(is_diskless=self.is_diskless)
         return dict(fields, viewless=self.viewless, site=self.name)
 
     def tag_names(self):

@@ -56,12 +56,13 @@ def test_an_early_notification_is_noticed(monkeypatch, owner, rule):
 class Laptop:
     """A caller with a map, among other machines. x and y are ghosts."""
 
-    def __init__(self, kinds, seed=1, caller="a"):
+    def __init__(self, kinds, seed=1, caller="a", diskless=""):
         names = sorted({caller, *kinds})
         ghosts = [name for name in names if name in "xy"]
         self.world = world = World(seed, [n for n in names if n not in ghosts], ghosts)
         for name, host in world.machines.items():
             equip(host, kinds.get(name, "new"))
+            host.is_diskless = name in diskless
             world.start(name)
         self.caller, self.core = caller, world.node("a")
         assert world.until(lambda: len(self.core.scheduler.workers) == len(names), 10)
@@ -146,6 +147,27 @@ def test_it_is_never_said_to_a_caller_that_is_needed(kinds, job, answer):
     laptop = Laptop(kinds)
     laptop.map(**job)
     assert not laptop.may_leave() and answer in laptop.said
+
+
+@pytest.mark.parametrize(
+    "kinds, is_mentioned",
+    [({}, True), ({"c": "old"}, False), ({"c": "viewless"}, True)],
+)
+def test_it_is_said_if_only_diskless_machines_would_go_on(kinds, is_mentioned):
+    laptop = Laptop({"b": "old", **kinds}, diskless="b")
+    laptop.map("+convert", large_files(1))
+    assert laptop.may_leave() and laptop.departure.relies_on_diskless == is_mentioned
+    assert laptop.finishes_after("power_off")
+
+
+def test_a_power_cut_in_the_callers_absence_loses_no_task():
+    laptop = Laptop({"b": "old"}, diskless="b")
+    laptop.map("+convert", large_files(1))
+    assert laptop.may_leave() and laptop.finishes_after("power_off")
+    world = laptop.world
+    world.harm("b", "wipe")
+    world.start("a")
+    assert world.until(lambda: world.node("a").queue.counts[State.DONE] == TASKS, 200)
 
 
 def map_of_types(laptop, extensions):

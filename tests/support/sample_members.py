@@ -11,6 +11,7 @@ OFFER.update(free_memory=None, free_disk=1 << 30, draining=False, stuck="", whol
 OFFER.update(packs={}, traces=[])
 OFFER.update(awaits=[], paused="", lease=0, version="1.2")
 OFFER.update(waits={}, resting=[], securing=False, round_trip=0.0, rates={})
+OFFER.update(diskless=False)
 OFFER.update(processor=Processor())
 OFFER.update(meets={}, lasting_id="", architecture="x86_64", system="")
 OFFER.update(viewless="it has no views", site="", user="user", resources={})

@@ -50,6 +50,17 @@ def test_the_advice_fits_beside_the_counts(monkeypatch, leave, ending):
     assert line.endswith(ending) and len(line) < 80
 
 
+@pytest.mark.parametrize("leave", [Leave.YES, Leave.MOSTLY])
+def test_the_advice_mentions_diskless_machines(monkeypatch, leave):
+    def decide(self, records):
+        self.relies_on_diskless = True
+        return leave
+
+    monkeypatch.setattr(Departure, "decide", decide)
+    line = start(OfflineComrade(), "map echo -- 1 2 3", tty="2").answer.progress[-1]
+    assert line.startswith("0/3 finished") and "diskless PCs" in line and len(line) < 80
+
+
 def test_a_run_needs_its_caller(monkeypatch):
     monkeypatch.setattr(Departure, "decide", lambda self, records: Leave.YES)
     client = start(OfflineComrade(), "run true", tty="2")
