@@ -166,6 +166,13 @@ _ENTRIES = (
     VerbEntry(
         "leave", "commands.programs.leave", MACHINES, is_program=True, synonyms="remove"
     ),
+    VerbEntry(
+        "boot_image",
+        "commands.boot.boot_image",
+        MACHINES,
+        is_program=True,
+        synonyms="usb stick",
+    ),
     VerbEntry("update", "commands.programs.update", MACHINES, is_program=True),
     VerbEntry("borrow", "commands.borrow.borrow", MACHINES, is_program=True),
     VerbEntry("new_cookie", "commands.machines.new_cookie", MACHINES, is_late=True),
@@ -184,6 +191,9 @@ _ENTRIES = (
     VerbEntry("identity", "commands.machines.identity", local=_always, is_late=True),
     VerbEntry("take_over", "commands.machines.leaving", is_late=True),
     VerbEntry("forget", "commands.machines.leaving", is_late=True),
+    # For a PC that has booted from a stick.
+    VerbEntry("console", "commands.boot.console", local=_always, is_late=True),
+    VerbEntry("clock_lag", "commands.boot.clock_lag", local=_always, is_late=True),
     # For the Python pool.
     VerbEntry("submit", "commands.pool.pool_add", is_late=True),
     VerbEntry("pool_add", "commands.pool.pool_add", is_late=True),

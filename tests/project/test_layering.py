@@ -56,7 +56,7 @@ LAYERS = {
         seven_fields pool web
         verbs old_shells attaching completion control
         programs
-        borrow""",
+        boot borrow""",
     "roles": """result_locations job_outlooks interims
         deliveries node_files output_readers gauges machine_sharing shared_inputs
         starting updating node_requests
@@ -108,6 +108,7 @@ HEAVY = set(
 )
 SHORT_LIVED = re.compile(  # modules that no lasting node loads
     r"commands\.(borrow|programs|web)\..*|roles\.(pilot|shared_inputs)|"
+    r"commands\.boot\.(?!console|clock_lag).*|"
     r"node\.update\.(?!receiving).*|python\..*"
 )
 # What these do not load at their start, to save memory.

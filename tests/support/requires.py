@@ -19,6 +19,11 @@ PACKAGES = {  # on Debian, where the name differs
     "/usr/bin/python3": "python3",
     "/usr/bin/f2py3": "python3-numpy",
     **{"getfattr": "attr", "setfattr": "attr"},
+    **{
+        "mcopy": "mtools",
+        "dnsmasq": "dnsmasq-base",
+        "qemu-system-x86_64": "qemu-system-x86",
+    },
 }
 
 
