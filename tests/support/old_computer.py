@@ -35,6 +35,10 @@ FILES = {
     ),
     "etc/sudoers.d/bob": "bob ALL=(ALL) NOPASSWD: ALL\n",
 }
+PHOTOS = """mkdir -p ~/photos && cd ~/photos && rm -rf small && mkdir small
+for n in 1 2 3; do [ -e $n.jpg ] || convert -size 400x300 plasma: $n.jpg; done
+leoronic_map 'convert {} -resize 50% small/{}' -- *.jpg
+for n in *.jpg; do convert $n -resize 50% jpg:- | cmp - small/$n; done"""
 SSH_CONFIG = f"""Host old2 {ADDRESS}
     HostName {ADDRESS}
     StrictHostKeyChecking no
@@ -121,6 +125,29 @@ class OldComputer:
         code, out, err = self.sh("set -e\n" + script, user)
         assert code == 0, f"{script}: exit {code}\n{err}"
         return out
+
+
+class User:
+    """Types on the laptop, and prints the session."""
+
+    def __init__(self, laptop):
+        self.laptop = laptop
+
+    def __call__(self, script, code=0):
+        done, out, _ = self.laptop.sh("exec 2>&1; set -e; cd ~\n" + script, 1500)
+        print(f"$ {script}\n{out.decode()}", flush=True)
+        assert done == code, out.decode()
+        return out.decode()
+
+    def await_old2(self):
+        until("old2 is ready", lambda: ADDRESS in self.laptop.ready(), 300)
+
+    def leave(self, old2):
+        assert "has left" in self("leoronic_leave bob@old2")
+        assert "1 node, all is well" in self("leoronic_doctor")
+        assert old2.sh("pgrep -u bob python3")[0] == 1
+        left = old2.check("ls -A; crontab -l || :; ls .config/systemd/user || :")
+        assert "leoronic" not in left.replace("leoronic-work", "")
 
 
 @contextmanager

@@ -6,38 +6,11 @@ import shlex
 import pytest
 
 from tests.support.helpers import until
-from tests.support.old_computer import ADDRESS, old_computer
+from tests.support.old_computer import ADDRESS, PHOTOS, User, old_computer
 
-PHOTOS = """mkdir -p ~/photos && cd ~/photos && rm -rf small && mkdir small
-for n in 1 2 3; do [ -e $n.jpg ] || convert -size 400x300 plasma: $n.jpg; done
-leoronic_map 'convert {} -resize 50% small/{}' -- *.jpg
-for n in *.jpg; do convert $n -resize 50% jpg:- | cmp - small/$n; done"""
 AVX = 'int main() { __asm__("vzeroupper"); __builtin_puts("ran"); }'
 PLAIN = 'int main() { __builtin_puts("ran"); }'
 HOG = "python3 -c 'a = [bytearray(b\"x\") * 2**20 for _ in range(700)]' | cat"
-
-
-class User:
-    """Types on the laptop, and prints the session."""
-
-    def __init__(self, laptop):
-        self.laptop = laptop
-
-    def __call__(self, script, code=0):
-        done, out, _ = self.laptop.sh("exec 2>&1; set -e; cd ~\n" + script, 1500)
-        print(f"$ {script}\n{out.decode()}", flush=True)
-        assert done == code, out.decode()
-        return out.decode()
-
-    def await_old2(self):
-        until("old2 is ready", lambda: ADDRESS in self.laptop.ready(), 300)
-
-    def leave(self, old2):
-        assert "has left" in self("leoronic_leave bob@old2")
-        assert "1 node, all is well" in self("leoronic_doctor")
-        assert old2.sh("pgrep -u bob python3")[0] == 1
-        left = old2.check("ls -A; crontab -l || :; ls .config/systemd/user || :")
-        assert "leoronic" not in left.replace("leoronic-work", "")
 
 
 def test_debian_12_from_join_to_leave():
