@@ -220,7 +220,7 @@ def test_a_node_of_another_version_that_misses_a_dial_is_not_reported_again(lan)
     for how in ("wrong_version", "silent", "wrong_version", "eof"):
         dial = Dial("127.0.0.2", [])
         dial.ended, dial.how = wire.End[how.upper()], how
-        dial.why = wire.Why("it is " + how, "update")
+        dial.why, dial.mismatch = wire.Why("it is " + how, "update"), None
         a.links.on_ended(dial)
     assert a.notices == ["127.0.0.2: it is wrong_version; update"]
     assert a.links.health()["strange"] == {
