@@ -83,3 +83,11 @@ def test_it_takes_a_seven_field_task_only_if_selected(conditions, places):
     added(world, "a", 12, conditions=conditions)
     finish(world)
     assert set(begun(world)) == set(places)
+
+
+@pytest.mark.parametrize("diskless, may_go", [("", True), ("b", False)])
+def test_a_node_that_leaves_hands_over_only_to_a_disk(diskless, may_go):
+    world = room("ab", diskless)
+    added(world, "a", conditions=NOWHERE)
+    world.run(5)
+    assert world.node("a").retire() == world.node("a").members.is_keeper("b") == may_go
