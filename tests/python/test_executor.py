@@ -7,6 +7,8 @@ from itertools import cycle
 
 import pytest
 
+from leoronic.pool import batches
+from leoronic.pool.queued import TASK_S
 from tests.support import releases
 from tests.support.helpers import CHECKOUT, PATIENCE_S, is_alive
 from tests.support.nodes import Cluster, until
@@ -496,7 +498,16 @@ if __name__ == "__main__":
     for size, most in (2000, 2000), (2500, 2500), (2000, 2500), (2500, 2500), (9, 2500):
         assert script(text, LEDGER=str(ledger), SIZE=size) == "%d\n" % sum(range(size))
         assert len(ledger.read_text().split()) == most
-    assert len([name for name in tasks() if name.startswith("short-")]) < 40
+    # The number depends on how long the calls took; the next test has the exact rule.
+    assert len([name for name in tasks() if name.startswith("short-")]) < 2500 / 2
+
+
+@pytest.mark.parametrize(
+    "call_s, calls, size",
+    [(0.001, 2000, 167), (0.001, 10**6, 1000), (0.05, 2000, 20), (3.0, 2000, 1)],
+)
+def test_a_batch_lasts_a_second_unless_a_core_would_get_only_one(call_s, calls, size):
+    assert batches.size(call_s, TASK_S, calls, cores=6) == size
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import pickle
 import re
 from typing import Iterator, Sequence
@@ -39,6 +40,14 @@ class BatchTask:
         """Make this task responsible for calls."""
         for call in calls:
             self.calls[call.id], call.task = call, self.id
+
+
+def size(call_s: float, task_s: float, calls: int, cores: int) -> int:
+    """Return how many of some calls one task takes, if it should last `task_s`.
+
+    Every core gets two tasks or more, in case the later calls are slower.
+    """
+    return max(min(int(task_s / call_s), math.ceil(calls / (2 * cores))), 1)
 
 
 def task_id(job: str, options_hash: str, kind: str, calls: Sequence[str]) -> str:

@@ -219,8 +219,8 @@ class Queued:
         if estimate is None:
             is_trial = len(self._tasks) < slots
             count = 1 if is_trial else math.ceil(self._peak / UNTIMED_TASKS_MAX)
-        else:  # Every core gets some, in case the later calls are slower.
-            count = min(int(seconds / estimate), math.ceil(self._peak / (2 * slots)))
+        else:
+            count = batches.size(estimate, seconds, self._peak, slots)
         group, blobs, size = [backlog.pending.popleft()], set(head.blobs), 0
         while len(group) < min(count, self._calls_max) and size < TASK_BYTES:
             call = backlog.head()
