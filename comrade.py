@@ -11,7 +11,7 @@ This file creates the parts and connects them. It makes no decision about tasks.
 A task's path: a command arrives at the control port, and its verb checks it and calls
 `core.add`. The core has the task written (Persist) and copied to other comrades (Send),
 and then acknowledges it (Acked). The leader grants it to a worker, whose core tells the
-sandbox to Startup it. The end of the run is written and copied like any other change.
+sandbox to Start it. The end of the run is written and copied like any other change.
 
 When idle, the event loop wakes only for heartbeats (D5). SIGINT, SIGTERM and SIGHUP
 requeue the running tasks and end the process with exit code 0 within two seconds.

@@ -1,6 +1,6 @@
 """What Tab offers: verbs, options, ids, jobs, states, tags and nodes.
 
-The candidates follow from each verb's help (its options, and placeholders such as ID or
+The candidates follow from each verb's help (its options, and metavars such as ID or
 NODE) and from its row in verbs.py, so a new verb needs nothing here. When there is no
 candidate, bash falls back on file names. Only plain words are offered, because bash
 inserts them unquoted.
@@ -32,7 +32,7 @@ class Expectation(NamedTuple):
     verb: str
     start: str  # what has been typed of the word
     words: list[str]  # candidates that need no node
-    kinds: set[str]  # placeholders that a node has candidates for
+    kinds: set[str]  # metavars that a node has candidates for
 
 
 async def complete(call: Call) -> None:
@@ -81,7 +81,7 @@ def expectation(verbs: Mapping[str, object], args: list[str]) -> Expectation:
 
 
 def _options(verbs: Mapping[str, object], verb: str) -> dict[str, str]:
-    """Return a verb's options, each with the placeholder for its value."""
+    """Return a verb's options, each with the metavar for its value."""
     terms = " ".join(option.term for option in options_of(verb) if option.help)
     return {**usage.parse(verbs[verb]).options(), **dict(usage.OPTION.findall(terms))}
 

@@ -18,7 +18,7 @@ class Misuse(Quit):
     code = 100
 
 
-def traced() -> str:
+def last_traceback() -> str:
     """Return the traceback of the exception that is being handled."""
     try:
         from traceback import format_exc  # 0.3 MiB that only a bug needs

@@ -27,7 +27,7 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Callable, Iterable, TypeVar, cast
 
-from node.errors import traced
+from node.errors import last_traceback
 from node.futures import NEVER, LoopFuture
 
 SELECT_S_MAX = 1e6  # select() rejects much longer timeouts
@@ -130,7 +130,7 @@ class Loop:
         try:
             next_tick = self._tick()
         except Exception:
-            self.log(traced())
+            self.log(last_traceback())
             next_tick = self.clock() + RETRY_S
         if self.is_over:
             return
@@ -170,7 +170,7 @@ class Loop:
         try:
             return function()
         except Exception:
-            self.log(traced())
+            self.log(last_traceback())
             owner = getattr(function, "__self__", None)
             if owner is not None and getattr(owner, "is_expendable", False):
                 owner.close()

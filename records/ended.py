@@ -73,7 +73,7 @@ class Lack(Enum):
 
     PROGRAM = auto()
     PROCESSOR = auto()  # one that is new enough for a program
-    FILE = auto()  # one that was not sent, such as a placeholder
+    FILE = auto()  # one that was not sent, such as a dummy
     PATH = auto()  # one outside that it spells out; this is known before it starts
     CALLER = auto()  # an answer from the caller's machine
     CALLERS_FILE = auto()  # the same, about a data file outside the directory
@@ -83,11 +83,11 @@ class Lack(Enum):
     SERVER = auto()  # the view's server, which has ended
     VERSION = auto()  # a file as it was at the add; no further run could have it
     ROOM = auto()  # for its files, on a diskless node
-    # Only a pool's tracer notices these.
+    # Only a pool's monitor notices these.
     SHARING = auto()  # the very file that other calls change too
     RIGHTS = (
         auto()
-    )  # those of a set-id program or a debugger, which a tracer takes away
+    )  # those of a set-id program or a debugger, which a monitor takes away
 
 
 class Void(NamedTuple):

@@ -28,7 +28,7 @@ PROGRAM, ENVIRONMENT, PATH, LOCALE = "program", "environment", "path", "locale"
 ARCHITECTURE, LIBRARY = "architecture", "library"
 BUILD, PACKAGES, SHARED_HOME = "build", "packages", "home"
 REQUIREMENTS_MAX = 100  # of one task
-MISSES_MAX = 4  # placeholders that a task opens before it gets the whole directory
+MISSES_MAX = 4  # dummies that a task opens before it gets the whole directory
 
 MINE, NODE = "mine", "node"  # the values of --programs
 # These stand in `Needs.files` where a file's name would. No path has two slashes.
@@ -64,7 +64,7 @@ class Submitter(NamedTuple):
     above: str = ""  # a path that it spells out, and that leads through ..
     home: str = ""  # a requirement, if it spells out a path in the home directory
     paths: tuple[str, ...] = ()  # the other paths outside that it spells out
-    is_unlisted: bool = False  # It may use files that would get no placeholders.
+    is_unlisted: bool = False  # It may use files that would get no dummies.
     needs_view: bool = False  # For `above` or that, even on the submitter's machine.
     usage: str = ""  # equal for jobs that probably load the same programs and modules
     is_tools_only: bool = False  # It calls only well-known tools, and runs no code.

@@ -17,7 +17,7 @@ class Way(str, Enum):
     FULL = "full"  # the caller's, at their real paths
     LOCAL = "local"  # a directory view on the caller's own machine
     DIRECTORY = "directory"  # the caller's at its path; the rest is the node's
-    PLAIN = "plain"  # a workspace, with placeholders for what was not sent
+    PLAIN = "plain"  # a workspace, with dummies for what was not sent
 
     @property
     def has_callers_programs(self) -> bool:

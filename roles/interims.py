@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Callable, Sequence, TypeVar
 
 from net import Fields
+from node.runs.dummy_way import DummyWay
 from node.runs.interim import Interim
-from node.runs.placeholder_way import PlaceholderWay
 from node.runs.plain_way import PlainWay
 from node.runs.view_way import ViewWay
 from sandbox import Sandbox
@@ -23,7 +23,7 @@ async def answer(
     "given" has the paths of the script's files that the run has put into its workspace.
     """
     way = sandbox.runs[run].way
-    if not isinstance(way, (PlainWay, PlaceholderWay, ViewWay)) or sandbox.is_void(run):
+    if not isinstance(way, (PlainWay, DummyWay, ViewWay)) or sandbox.is_void(run):
         raise ValueError("the run has no results")
     files = way.live_files()
     interim, directory = Interim(files), files.directory

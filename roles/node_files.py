@@ -97,9 +97,9 @@ class TaskFiles:
 
             return PlainWay(self._workspaces(), runs[0])
         if way_of(record.runs[key].detail) is Way.PLAIN:
-            from node.runs.placeholder_way import PlaceholderWay
+            from node.runs.dummy_way import DummyWay
 
-            return PlaceholderWay(self._workspaces(), self.views(), runs[0], witness)
+            return DummyWay(self._workspaces(), self.views(), runs[0], witness)
         from node.runs.view_way import ViewWay
 
         return ViewWay(self.views(), runs, witness)

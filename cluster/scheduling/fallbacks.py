@@ -1,17 +1,17 @@
 """Whether a task may run without a full view (D20). Pure (D6).
 
 A weaker way is allowed only where a miss would be noticed. Stubs notice a missing
-program, and placeholders a file that was not sent. Nothing would notice these:
+program, and dummies a file that was not sent. Nothing would notice these:
 
 - that `..` or `~` is another folder;
-- that a file is absent from a directory which is too large for placeholders;
+- that a file is absent from a directory which is too large for dummies;
 - that a job has changed programs halfway, because its caller was switched off.
 
 A task that uses a server at localhost runs on no other machine in any way.
 
 The worker itself looks for the other paths that a task spells out, since each task may
 have its own (node/software/job_setting.py). Pilots are exempt, and so are the tasks of
-pools, whose tracer sees every miss. But a warm worker is of no use without its script,
+pools, whose monitor sees every miss. But a warm worker is of no use without its script,
 so it waits for its view.
 
 Each function returns its objection, or ''. eligibility.py makes rules of them.

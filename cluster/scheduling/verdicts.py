@@ -23,7 +23,7 @@ until the submitter's machine, the *last resort*, has *checked* it by running th
 A job checks one task at a time. Nothing loops: each blame removes a machine or a way
 from the job, and a void run without one counts as a refusal (scheduler.py).
 
-A Python pool repeats calls, not runs. Its script reports what its tracer has found, and
+A Python pool repeats calls, not runs. Its script reports what its monitor found, and
 keeps the blames of `verdict_on_call` for the function's later calls.
 
 Workers write the evidence into their runs (`verdict_on`), and only `upheld` is the
@@ -69,7 +69,7 @@ ANY_VIEW = "any view"
 # Only for a pool's calls. python/leoronic/inputs/call_files.py has all five as Manner.
 COPY_AT_HOME = "a copy on the caller's machine"
 CALLERS_PROGRAMS = "the caller's programs"
-TRACER = "the tracer"
+MONITOR = "the monitor"
 
 
 def full_view_on(machine: str) -> str:
@@ -219,7 +219,7 @@ def _blames_of(case: CallCase) -> list[str]:
     if case.lack is Lack.CALLERS_PROGRAM:  # The node itself may have it.
         return [CALLERS_PROGRAMS]
     if case.lack is Lack.RIGHTS:
-        return [TRACER, ANY_VIEW, *in_place, *at_home]
+        return [MONITOR, ANY_VIEW, *in_place, *at_home]
     if case.lack is Lack.SHARING:
         return [ANY_VIEW, *in_place, *at_home] if at_home and in_place else []
     if case.lack is Lack.PATH and case.is_at_home and in_place:

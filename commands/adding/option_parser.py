@@ -57,9 +57,9 @@ def _grammar(verb: str) -> _Grammar:
     short, long = "", []
     for spelling, option in meanings.items():
         if spelling.startswith("--"):
-            long.append(spelling[2:] + ("=" if option.placeholder else ""))
+            long.append(spelling[2:] + ("=" if option.metavar else ""))
         else:
-            short += spelling[1] + (":" if option.placeholder else "")
+            short += spelling[1] + (":" if option.metavar else "")
     return _Grammar(short, long, meanings)
 
 
@@ -86,7 +86,7 @@ def with_options(needs: Needs, given: Given) -> Needs:
 def value_of(option: TaskOption, word: str) -> object:
     """Return what a word means as the value of an option, or raise UsageError."""
     name, kind = option.called or option.spelling, option.value
-    if not option.placeholder:
+    if not option.metavar:
         return not getattr(NO_NEEDS, option.field, False)
     if isinstance(kind, Size):
         remedy = "Write bytes, or 64K, 512M, 2G"

@@ -1,7 +1,7 @@
 """Giving a call's tasks the index of their directory. Blocks, so it runs in a thread.
 
 With it, a task gets what the choice of files has left out: through a view, or in the
-place of a placeholder.
+place of a dummy.
 """
 
 from __future__ import annotations

@@ -97,11 +97,11 @@ def outside_warning(reply: ChosenInputs, here: str, machines: Sequence[str]) -> 
 
 
 def unguarded_warning(machines: Sequence[str]) -> str:
-    """Return a line about the workspaces that have no placeholders."""
+    """Return a line about the workspaces that have no dummies."""
     return (
         f"on {listed(machines, NAMES_SHOWN)}, a file that is not sent is missing "
         "without notice: ~, /tmp and directories of over 5,000 entries get no "
-        "placeholders"
+        "dummies"
     )
 
 

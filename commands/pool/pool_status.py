@@ -36,7 +36,7 @@ class TaskStatusRow(NamedTuple):
     rival: int | None
     must_leave: bool
     is_paused: bool
-    void: tuple[str, str] | None  # why a run was, and the placeholder that it opened
+    void: tuple[str, str] | None  # why a run was, and the dummy that it opened
     blame: str  # of that run
     is_resting: bool  # It runs at home, and hardly uses the processor.
 

@@ -14,7 +14,7 @@ from commands.port.bookmark import VERB, Released
 from commands.port.call import Call, CallContext
 from commands.port.channel import Channel
 from commands.port.errors import CommandError
-from node.errors import traced
+from node.errors import last_traceback
 from node.futures import Activity, spawn
 
 REQUEST_BYTES_MAX = 256 << 20  # a million long values
@@ -88,7 +88,7 @@ class Connection:
             self.outbox.is_ended = True
             return
         except Exception:  # A bug must cost one call, not the node.
-            call.role.log.write(traced())
+            call.role.log.write(last_traceback())
             call.err("this is a bug in Leoronic; the node's log has the details")
             code = 1
         call.put("X", str(code))

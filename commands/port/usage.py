@@ -32,7 +32,7 @@ class Help(NamedTuple):
     details: str  # the remaining paragraphs, as written
 
     def options(self) -> dict[str, str]:
-        """Return each option with the placeholder for its value, or ""."""
+        """Return each option with the metavar for its value, or ""."""
         terms = [
             re.split(r"\s{2,}", line)[0]
             for line in self.details.splitlines()

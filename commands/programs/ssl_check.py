@@ -8,7 +8,7 @@ Version 1.2 has two ways to run code on a node, and the gentler one is tried fir
 1. A task. It needs a free core on a node that is neither paused nor draining.
 2. A version that only checks, and so fails its trial. Every node restarts for that and
    stays on 1.2. Running tasks are requeued, as the update itself is about to do. So
-   that none starts for nothing between the two restarts, placeholder tasks occupy the
+   that none starts for nothing between the two restarts, filler tasks occupy the
    nodes as they return, until they are drained. The update ends the draining. If it
    does not take place, a process that outlives its command does so.
 
@@ -68,8 +68,8 @@ def check(return_s: float, command_pid: int) -> None:
     _refuse_unusable(answers, "")
     if len(answers) < len(nodes):
         # Twice as many, since a ghost's may still count as running when it returns.
-        placeholder = "false", "", f"sleep {return_s:g}"
-        with _first_in_queue([placeholder] * 2 * len(everyone)) as ids:
+        filler = "false", "", f"sleep {return_s:g}"
+        with _first_in_queue([filler] * 2 * len(everyone)) as ids:
             names = [node["name"] for node in nodes]
             _tidy_after([command_pid, os.getpid()], ids, names)
             answers = _ask_by_restart(script, return_s)

@@ -92,7 +92,7 @@ class Header:
 
 def _option(name: str, cell: str) -> str:
     option = OPTIONS[name]
-    if option.placeholder:
+    if option.metavar:
         return f"{option.spelling}={cell}"
     return option.spelling if fields.parse_truth(name, cell) else ""
 

@@ -1,4 +1,4 @@
-"""The node's end of ptracer.py, which notices illegal instructions in one slot.
+"""The node's end of lookout_process.py, which notices illegal instructions in one slot.
 
 Only a machine that lacks some processor features of a task's submitter has one.
 """
@@ -18,12 +18,12 @@ from records.ended import Lack
 
 READ_BYTES = 1 << 16
 BOOTSTRAP = "import os; exec(os.read(0, 1 << 16))"  # as in slots.py, and for its reason
-with open(os.path.join(os.path.dirname(__file__), "ptracer.py"), "rb") as _file:
+with open(os.path.join(os.path.dirname(__file__), "lookout_process.py"), "rb") as _file:
     SOURCE = _file.read()
 
 
 class Lookout:
-    """One tracer. What it reports goes to `witness`."""
+    """One such process. What it reports goes to `witness`."""
 
     def __init__(self, loop: Loop, parent: int, level: int) -> None:
         """Start it for a parent process that is ready. Raises OSError."""

@@ -126,7 +126,7 @@ class Process(NamedTuple):
     cpu_s: float  # including the children that it has reaped
     resident_bytes: int
     mark: int  # 0: none, or not read
-    is_held: bool = False  # It is stopped for its tracer, perhaps only for a moment.
+    is_held: bool = False  # It is stopped for its monitor, perhaps only for a moment.
 
 
 def read_process(pid: int, with_mark: bool = False) -> Process | None:

@@ -10,7 +10,7 @@ A way is a part that is passed in (`RunWay` in node/running/interfaces.py):
 
     shared_way        a seven-field task, in the node's working directory
     plain_way         a workspace with what was sent, and nothing else
-    placeholder_way   the same, with placeholders for the rest of the directory
+    dummy_way         the same, with dummies for the rest of the directory
     view_way          a view
 
 local_runs.py has the state of runs, and judging.py the last two steps.

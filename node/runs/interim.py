@@ -84,8 +84,8 @@ class Interim:
 
     def _inside(self, ignores_logs: bool = False) -> Changes:
         workspace, lowers = self._workspace, self._files.lowers
-        if workspace.placeholders.signatures and workspace.placeholders.used():
-            raise ValueError("a placeholder has been used")
+        if workspace.dummies.signatures and workspace.dummies.used():
+            raise ValueError("a dummy has been used")
         if lowers:
             given = workspace.placed, workspace.lent
             layer = DirectoryLayer(workspace.path, lowers, *given, is_live=True)

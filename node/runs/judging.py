@@ -155,7 +155,7 @@ class Judge:
     async def _was_crowded_out(self, record: Record) -> bool:
         """Return whether a task deserves one more run because the store took its room.
 
-        Only a run in a workspace can be repeated without a trace.
+        Only a run in a workspace can be repeated and leave nothing.
         """
         runs = record.runs.values()
         is_repeated = any(was_returned(run, CauseKind.CROWDED) for run in runs)
@@ -202,7 +202,7 @@ class Judge:
         if failure:
             ended = ended._replace(exit=ended.exit or 1, cause=failure)
         if ended.void is not None and ended.void.kind is Lack.FILE:
-            out = NO_CONTENT  # It may have printed a placeholder's zeros.
+            out = NO_CONTENT  # It may have printed a dummy's zeros.
         return ended._replace(
             out=Content(*out),
             err=Content(*err),

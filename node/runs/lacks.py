@@ -61,7 +61,7 @@ def void_by_denial(
 
 def _lack_of_answer(path: str, scope: Scope) -> Lack:
     """Return what a run lacks if its caller does not answer about a path."""
-    if not path or is_within(path, scope.directory):  # Placeholders would notice that.
+    if not path or is_within(path, scope.directory):  # Dummies would notice that.
         return Lack.CALLER
     ends = scope.directory, scope.home, *scope.prefixes
     is_on_the_way = any(is_within(end, path) for end in ends) or path.count("/") == 1

@@ -48,7 +48,7 @@ class Visit:
         self.grant = run.record.runs[run.key].detail
         self.way, submitter = way_of(self.grant), run.record.needs.submitter
         self.caller = submitter.node if submitter else ""
-        # A pool's tracer notices set-id programs itself.
+        # A pool's monitor notices set-id programs itself.
         self._may_gain_rights = not (
             submitter and (submitter.is_tools_only or submitter.is_pool)
         )

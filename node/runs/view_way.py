@@ -186,7 +186,9 @@ class ViewWay:
         outside, denials = "outside" * bool(machine), through + string(plan["denials"])
         undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
         overlays = [".", "/"] if machine else ["."]
-        if self._directory.is_of_pool:  # The filter would hide renames from its tracer.
+        if (
+            self._directory.is_of_pool
+        ):  # The filter would hide renames from its monitor.
             overlays = []
         return ViewEntry(
             SOURCES, visit.server.pid, slot.folder, steps, overlays, self._way, undoing
@@ -199,7 +201,7 @@ class ViewWay:
         if is_callers:  # The directory is a mount, at which git would stop looking.
             variables.setdefault("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1")
         submitter = self._record.needs.submitter
-        # A change to what stays on this node could not be traced to one task.
+        # A change to what stays on this node could not be pinned on one task.
         is_alone = bool(self._staying.places)
         followers = self._layers.tasks[1:] if self._layers and not is_alone else ()
         return task._replace(

@@ -5,7 +5,7 @@ A program that is too new for it ends in one of two ways, and either makes the r
 1. It gets SIGILL, or its loader refuses it. A lookout sees that (node/running/).
 2. It checks the processor itself, and says so on stderr.
 
-A traced program gains no privileges. So a run without a view has no lookout if it names
+Under ptrace nothing gains privileges, so a run without a view has no lookout if it names
 a set-id program or asks for the machine's own programs, unless it brings machine code.
 """
 
@@ -19,7 +19,7 @@ from node.software.elf import read_binary
 from records.ended import Lack, Void
 from records.submitter import NODE, Submitter
 
-# A pool's worker has a tracer of its own. This variable makes that one the lookout.
+# A pool's worker has a monitor of its own. This variable makes that one the lookout.
 POOL_VARIABLE = "LEORONIC_OLDER_PROCESSOR"
 UNWATCHED = "programs that it cannot watch, since ptrace is not allowed there"
 # How glibc, Go and NumPy refuse a processor. The first group is the program, if known.

@@ -126,7 +126,7 @@ class Sentry:
     # --- before a run -----------------------------------------------------------------
 
     async def needs_lookout(self, watch: Watch, needs: Needs, task: Prepared) -> bool:
-        """Compare the processors; return whether a run's processes must be traced."""
+        """Compare the processors; return whether a run must be monitored."""
         submitter, own = needs.submitter, system.processor_features()
         watch.is_on_older = bool(submitter and is_older(own, submitter.features))
         if submitter is None or submitter.is_pool or not watch.is_on_older:
@@ -136,7 +136,7 @@ class Sentry:
         return True
 
     async def do_without_lookout(self, watch: Watch, task: Prepared) -> None:
-        """Where tracing is forbidden, a run may use only this machine's programs."""
+        """Where ptrace is forbidden, a run may use only this machine's programs."""
         if await self._ask(old_processor.brings_binaries, task):
             watch.note(old_processor.UNWATCHED, Lack.PROCESSOR)
 

@@ -139,7 +139,7 @@ class DirectoryIndex(NamedTuple):
                 yield f"{path}/{name}" if path else name, row
 
     def guarded_rows(self) -> Iterator[tuple[str, FileRow]]:
-        """Like `rows`, for the entries that a plain workspace has placeholders for."""
+        """Like `rows`, for the entries that a plain workspace has dummies for."""
         return self.rows() if self.is_complete else iter(self.withheld.items())
 
     def row(self, path: str) -> FileRow | None:

@@ -5,7 +5,7 @@
     examine the real rows for some of them, which a listing has left unexamined
     check   whether all that an earlier job has looked at is unchanged
     read    chunks of one version of a file
-    take    whole files of the directory, stored like inputs, to replace placeholders
+    take    whole files of the directory, stored like inputs, to replace dummies
 
 Every path is resolved here and then judged by exposure.py, whatever a request claims.
 The caller's own node may read a withheld file, but is told not to store it.

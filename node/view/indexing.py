@@ -40,7 +40,7 @@ from node.view.exposure import is_wide
 from records.compat import NamedTuple
 
 ENTRIES_MAX = 5000  # beyond these, folders are listed when a view uses them
-VIEWLESS_ENTRIES_MAX = 20_000  # if the caller's own machine needs placeholders
+VIEWLESS_ENTRIES_MAX = 20_000  # if the caller's own machine needs dummies
 # A larger folder is listed by names alone. A job with many inputs can afford more, and
 # its trace then has the rows that its tasks need while the caller is away.
 EXAMINED_MAX, EXAMINED_PER_INPUT = 20_000, 10

@@ -54,7 +54,7 @@ class KnownJob:
         self.batch_length = BATCH_FIRST  # the most tasks that its next batch here gets
         self.small_files: Sequence[File] | None = None  # once they have been fetched
         self.is_local = False  # This node sees the same files as the submitter.
-        self.entries: dict[str, Entry] = {}  # for placeholders, made once
+        self.entries: dict[str, Entry] = {}  # for dummies, made once
         self.withheld = WithheldInputs()  # for a plain workspace at home
         self.amendment = Amendment({})  # for views; that of the latest run
 

@@ -23,15 +23,15 @@ class WithheldInputs:
         self._entries: dict[str, Entry] = {}  # by path
 
     def add(self, layout: Layout, sources: Mapping[str, str]) -> dict[str, str]:
-        """Replace placeholders with the files at `sources`; return the ones used."""
+        """Replace dummies with the files at `sources`; return the ones used."""
         used = {}
         for path, source in sources.items():
-            if path in layout.placeholders and path not in layout.earlier:
-                with suppress(OSError):  # It stays a placeholder.
-                    entry = self._entry(layout.placeholders[path], source)
+            if path in layout.dummies and path not in layout.earlier:
+                with suppress(OSError):  # It stays a dummy.
+                    entry = self._entry(layout.dummies[path], source)
                     # Its manifest is the file itself, so its bytes are at offset 0.
                     layout.add_beneath(Manifest(source, {path: entry}))
-                    del layout.placeholders[path]
+                    del layout.dummies[path]
                     used[path] = source
         return used
 

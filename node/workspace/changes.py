@@ -69,7 +69,7 @@ class Baseline(NamedTuple):
     time_ns: int  # by the file system's clock
     has_modes: bool  # FAT and some file servers do not store them
     stand_ins: StandIns
-    placeholders: Container[str] = ()  # unused, or the run would be void
+    dummies: Container[str] = ()  # unused, or the run would be void
     lent: Iterable[Entry] = ()  # further inputs, of which results may be copies
     is_live: bool = False  # The run goes on, so nothing in it may be changed.
 
@@ -81,7 +81,7 @@ class Comparison:
         self._top, self._now_ns = top, now_ns
         self._group = -1  # of the workspace, and so of new files in it
         self._placed, self._started_ns, self._has_modes, self._stand_ins = start[:4]
-        self._placeholders, self._lent = start.placeholders, start.lent
+        self._dummies, self._lent = start.dummies, start.lent
         self._is_live = start.is_live
         self._untouched: set[str] = set()  # files whose signatures prove that
         self._below_replaced: set[str] = set()  # paths in stand-ins that are gone
@@ -194,7 +194,7 @@ class Comparison:
             problems.append(f"{prefix:.100}: {words(error)}")
         for name in names:
             path = prefix + name
-            if path in self._placeholders:
+            if path in self._dummies:
                 continue
             try:
                 status = os.lstat(directory + name)

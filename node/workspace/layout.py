@@ -56,7 +56,7 @@ class Layout:
         self.is_confined = False  # it has links that a borrowed node made
         # All results of earlier tasks, by path. Other layouts may have the same object.
         self.earlier: dict[str, Entry] = NO_RESULTS.latest
-        self.placeholders: dict[str, Entry] = {}  # files that are not in `items`
+        self.dummies: dict[str, Entry] = {}  # files that are not in `items`
         self.lent: dict[str, Entry] = {}  # nor are these; see node/view/lending.py
         self.spare_links: list[str] = []  # a disk without links can do without these
         self._present = NO_RESULTS.present  # `earlier` without the removals
@@ -80,8 +80,8 @@ class Layout:
             if path not in self.earlier and self._is_free(path):
                 self._put(Item(entry, manifest))
 
-    def add_placeholders(self, entries: Mapping[str, Entry]) -> None:
-        """Fill the free paths with directories, links and placeholders."""
+    def add_dummies(self, entries: Mapping[str, Entry]) -> None:
+        """Fill the free paths with directories, links and dummies."""
         listing = self._listing
         if listing.entries is not entries or listing.earlier is not self.earlier:
             listing = self._listing = Listing(entries, self.earlier)
@@ -91,8 +91,8 @@ class Layout:
                 self.spare_links += [entry.path] if entry.kind is Kind.LINK else []
         for directory, files in listing.files.items():
             if self._is_directory(directory):
-                self.placeholders.update(files)
-        self.placeholders = _without(self.placeholders, self.items)
+                self.dummies.update(files)
+        self.dummies = _without(self.dummies, self.items)
 
     def _is_free(self, path: str) -> bool:
         return path not in self.items and self._is_directory(path.rpartition("/")[0])

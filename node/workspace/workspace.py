@@ -40,9 +40,9 @@ from node.contents.manifest import (
 )
 from node.workspace.changes import Baseline, Changes, Comparison, Placed
 from node.workspace.copying import copy_content, write_pieces
+from node.workspace.dummy_files import DummyFiles
 from node.workspace.inodes import generation_of
 from node.workspace.layout import Layout
-from node.workspace.placeholder_files import PlaceholderFiles
 from node.workspace.stand_ins import StandIns
 from node.workspace.turns import MANY_PATHS, in_turn
 from records.needs import File
@@ -59,7 +59,7 @@ class WorkspaceDirectory:
 
     def __init__(self, path: str, contents: ContentStore) -> None:
         self.path = path
-        self.placeholders = PlaceholderFiles(path)
+        self.dummies = DummyFiles(path)
         self.beneath: dict[str, Placed] = {}  # what else a run in a view has changed
         self.lent: dict[str, Entry] = {}  # the inputs that its view supplies
         self.originals: Iterable[Entry] = ()  # inputs elsewhere that it may have copied
@@ -83,14 +83,12 @@ class WorkspaceDirectory:
     @property
     def is_empty(self) -> bool:
         """Whether it exists and holds nothing, so that it needs no `build`."""
-        return self._started_ns != 0 and not (
-            self._placed or self.placeholders.signatures
-        )
+        return self._started_ns != 0 and not (self._placed or self.dummies.signatures)
 
     @property
     def is_slow_to_build(self) -> bool:
         """Whether it has many files, or a large one."""
-        if len(self._placed) + len(self.placeholders.signatures) >= MANY_PATHS:
+        if len(self._placed) + len(self.dummies.signatures) >= MANY_PATHS:
             return True
         return any(placed.entry.is_large for placed in self._placed.values())
 
@@ -109,14 +107,14 @@ class WorkspaceDirectory:
 
     def build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:
         """Make the directory equal to a layout. Raises OSError or ValueError."""
-        with in_turn(len(layout.items) + len(layout.placeholders)):
+        with in_turn(len(layout.items) + len(layout.dummies)):
             self._build(layout, is_cancelled)
 
     def _build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:
         self.beneath, self.lent, self._items = {}, layout.lent, layout.items
         self.originals = layout.lent.values()
         try:
-            self.placeholders.remove_others(layout.placeholders)
+            self.dummies.remove_others(layout.dummies)
             self._remove_unwanted(layout)
         except OSError:  # Someone has meddled with it since the last run.
             self.remove()
@@ -137,7 +135,7 @@ class WorkspaceDirectory:
                     generations[entry.path] = self._create(
                         entry, manifest, is_cancelled
                     )
-        self.placeholders.create(layout.placeholders, is_sparse=self._has_modes)
+        self.dummies.create(layout.dummies, is_sparse=self._has_modes)
         entries = [item.entry for item in layout.items.values()]
         directories = [entry for entry in entries if entry.kind is Kind.DIRECTORY]
         others = [item.entry for item in new if item.entry.kind is not Kind.DIRECTORY]
@@ -147,7 +145,7 @@ class WorkspaceDirectory:
         self._set_attributes([*outdated, *others, *directories], generations)
         self._stand_ins.hold(entries)
         self._start_clock(sum(entry.size for entry in others))
-        self.placeholders.watch()
+        self.dummies.watch()
 
     def take_over(self, mode: int) -> None:
         """Empty the existing directory at its path, and use that with this mode."""
@@ -278,9 +276,9 @@ class WorkspaceDirectory:
             self.release()
         placed = {**self.beneath, **self._placed} if self.beneath else self._placed
         disk = self._started_ns, self._has_modes
-        others = self.placeholders.signatures, self.originals
+        others = self.dummies.signatures, self.originals
         start = Baseline(placed, *disk, self._stand_ins, *others, is_live)
-        with in_turn(len(placed) + len(self.placeholders.signatures)):
+        with in_turn(len(placed) + len(self.dummies.signatures)):
             changes = Comparison(self.path, start, self._now_ns).changes()
         new = sum(path not in self._placed for path in changes.present)
         self._paths_found = len(self._placed) + new
@@ -381,7 +379,7 @@ class WorkspaceDirectory:
     def remove(self) -> None:
         """Remove the directory, with all that is in it."""
         self.release()
-        self.placeholders.close()
+        self.dummies.close()
         self._placed, self._started_ns = {}, 0
         with suppress(FileNotFoundError):
             remove_tree(self.path)

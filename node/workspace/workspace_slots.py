@@ -79,7 +79,7 @@ class WorkspaceSlot:
         """Remove it, once its thread has finished what it is doing."""
         self._slots.forget(self)
         self.thread.do(self.workspace.release)
-        self.thread.do(self.workspace.placeholders.close)
+        self.thread.do(self.workspace.dummies.close)
         self.thread.do(self.remove)
         self.thread.close(0)
 

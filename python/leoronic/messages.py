@@ -184,7 +184,7 @@ class Use(Enum):
     CHANGE = "change"
     LEFT = "left"  # The state is that after a change.
     UNKNOWN = "unknown"  # Not all uses are known. The state says why.
-    HINDERED = "hindered"  # A program, named in the state, cannot run under a tracer.
+    HINDERED = "hindered"  # A program, named in the state, cannot run under a monitor.
     SPLIT = "split"  # Both a file and its copy were used, and one of them was changed.
     CONTEXT = "context"  # The path and the state are an item of ScriptSite.context.
     AMEND = "amend"  # A change has built on this state, or on the file's being new.

@@ -57,7 +57,7 @@ class OneOf(NamedTuple):
 class TaskOption(NamedTuple):
     """One option."""
 
-    term: str  # as help shows it: the spelling, and a placeholder if it takes a value
+    term: str  # as help shows it: the spelling, and a metavar if it takes a value
     help: str  # lines that fit 80 columns beside the terms; "": it is not listed
     takers: tuple[str, ...]  # SHELL, SHELL_AND_POOL, ALL, or single verbs
     effect: OptionEffect
@@ -79,7 +79,7 @@ class TaskOption(NamedTuple):
         return self.term.split()[0].partition("[")[0]
 
     @property
-    def placeholder(self) -> str:
+    def metavar(self) -> str:
         """What stands for its value in help; "" for a flag."""
         return self.term.partition(" ")[2]
 

@@ -45,7 +45,7 @@ class WorkflowSources:
         ]
         if not self._looks_at_files:
             return paths
-        # Without a view or placeholders, glob_wildcards() would silently find fewer.
+        # Without a view or dummies, glob_wildcards() would silently find fewer.
         names = (name for name in os.listdir() if not name.startswith("."))
         return paths + [name for name in names if name != inside(sys.prefix)]
 

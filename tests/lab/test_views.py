@@ -134,7 +134,7 @@ class TestNestedTasks:
         assert lan.first.check(script, folder) == "late\n"
 
 
-class TestPlaceholders:
+class TestDummies:
     OTHERS = (Setup(HOST, has_views=False),)
 
     @pytest.mark.parametrize("line", as_local.IN_DIRECTORY)

@@ -78,7 +78,7 @@ def test_a_script_at_a_ghost_serves_its_files(in_view):
 
 
 @pytest.mark.parametrize("options", [extra([]), ["name=files"]], ids=str)
-def test_placeholders_give_a_call_the_whole_directory(plain, options):
+def test_dummies_give_a_call_the_whole_directory(plain, options):
     plain.compare("inside", *options)
 
 
@@ -201,7 +201,7 @@ print(open("result").read())
     assert in_view.output(folder, text) == ("made beside\n", "")
 
 
-def test_a_directory_too_large_for_placeholders_gives_no_wrong_count(plain):
+def test_a_directory_too_large_for_dummies_gives_no_wrong_count(plain):
     text = """
 import os
 from leoronic import Cluster

@@ -166,7 +166,7 @@ def test_a_task_that_needs_more_than_the_trace_runs_in_a_plain_workspace():
     assert runs(world, max(job(world, "c"))) == expected
 
 
-def test_a_task_that_also_opens_a_placeholder_waits_for_the_caller():
+def test_a_task_that_also_opens_a_dummy_waits_for_the_caller():
     world = without_caller("2 0 rare unsent")
     world.run(60)
     last = max(job(world, "c"))

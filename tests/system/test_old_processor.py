@@ -75,7 +75,7 @@ def test_sigill_among_short_tasks_fails_only_its_own(caller):
 
 
 @in_ways(Way.PLAIN)
-def test_a_traced_task_is_paused_and_resumed(caller):
+def test_a_monitored_task_is_paused_and_resumed(caller):
     beat, gate = caller.shared / "beat", caller.shared / "gate"
     line = f"until [ -e {gate} ]; do echo $$ >>{beat}; sleep 0.02; done"
     caller.check(f"leoronic_add --name j {shlex.quote(line)}")

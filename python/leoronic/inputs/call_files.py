@@ -57,7 +57,7 @@ class Manner(str, Enum):
     IN_PLACE = "a copy on the caller's machine"  # unless it has a view there
     AT_HOME = "any machine but the caller's"
     WITHOUT_VIEW = "any view"
-    UNOBSERVED = "the tracer"
+    UNOBSERVED = "the monitor"
     NODES_PROGRAMS = "the caller's programs"
 
 

@@ -31,7 +31,7 @@ class PoolHandover(NamedTuple):
     unignored: Sequence[str]  # the directories inside it that they name
     prefixes: Sequence[str]  # where the script's interpreter and modules are
     variables: Mapping[str, str]
-    missed: Sequence[str]  # placeholders that earlier workers have opened
+    missed: Sequence[str]  # dummies that earlier workers have opened
     uses_views: bool
     is_plain_at_home: bool  # on the script's own machine, it uses none all the same
     outlives_script: bool

@@ -19,9 +19,9 @@ WATCHED_MAX = 200  # files that may still be open; then only this process's are 
 
 
 class FileWatch:
-    """Starts a tracer that writes to the file `log`.
+    """Starts a monitor that writes to the file `log`.
 
-    Without a tracer, one look says that nothing is known, and every call counts as
+    Without a monitor, one look says that nothing is known, and every call counts as
     having written.
     """
 
@@ -33,18 +33,18 @@ class FileWatch:
         self._written: set[str] = set()  # since the files last went home
         self._forgiven: dict[str, tuple[int, ...]] = {}  # their shapes at home
         self._latest: list[Touch] = []  # what has changed for the latest results
-        obstacle = self._start_tracer(plan)
+        obstacle = self._start_monitor(plan)
         self._is_blind = bool(obstacle) and here.sight is not Sight.IN_PLACE
         if obstacle:
             self._looks.append(Look(Use.UNKNOWN, Whose.COPY, "", obstacle))
 
-    def _start_tracer(self, plan: Plan) -> str:
+    def _start_monitor(self, plan: Plan) -> str:
         if not self._here.origin.is_observed:
             return "a call ran a set-id program or a debugger"
         try:
-            from . import tracer
+            from . import monitor
 
-            tracer.start(LookLog(self._here, plan, self._log).on_act, self._log)
+            monitor.start(LookLog(self._here, plan, self._log).on_act, self._log)
         except (AttributeError, ImportError, OSError) as problem:
             return str(problem)
         own_reading.hide(self._here.is_irrelevant)

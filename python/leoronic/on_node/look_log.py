@@ -1,4 +1,4 @@
-"""In the tracer: turns the paths that calls use into Looks, and writes those to a file.
+"""In the monitor: turns the paths that calls use into Looks, and writes them to a file.
 
 Each is written before its system call takes place, so the worker finds it there when
 the call returns. A look has the state that the path had before any call changed it.
@@ -89,7 +89,7 @@ class LookLog:
         elif act is Act.CONNECT:
             if not (self._pauses.get(thread) or (Use.UNKNOWN, ADDED) in self._noted):
                 self._remark(Use.CONNECT, path, Whose.NODE)
-        elif act is Act.TRACE or (act is Act.RUN and _is_privileged(path)):
+        elif act is Act.PTRACE or (act is Act.RUN and _is_privileged(path)):
             self._remark(Use.HINDERED, path or "a debugger")
         elif act is Act.HIDE:
             self._remark(Use.UNKNOWN, "a program hid which files it used")
@@ -237,7 +237,7 @@ def _interpreter_of(program: str) -> str:
 
 
 def _is_privileged(program: str) -> bool:
-    """Return whether a program would lack its rights in a process that is traced."""
+    """Return whether a program would lack its rights in a process that is monitored."""
     with suppress(OSError):
         is_set_id = os.stat(program).st_mode & (stat.S_ISUID | stat.S_ISGID)
         is_special = is_set_id or "security.capability" in os.listxattr(program)

@@ -1,4 +1,4 @@
-"""On a node: keeps what Python and this package read out of the tracer's sight.
+"""On a node: keeps what Python and this package read out of the monitor's sight.
 
 Some of it rests on private names of importlib. If a later Python lacks one, imports
 are slower or results are computed again sooner, but nothing becomes wrong.
@@ -28,7 +28,7 @@ def unobserved() -> Iterator[None]:
 
 
 class FailedImports:
-    """The last finder in sys.meta_path. It shows the tracer what was sought in vain."""
+    """The last finder in sys.meta_path: shows the monitor what was sought in vain."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: object = None
@@ -66,9 +66,9 @@ def _hide_sources() -> None:
 
 
 def hide(is_irrelevant: Callable[[str], object]) -> None:
-    """Hide Python's own reading, and let imports pass where the tracer would not care.
+    """Hide Python's own reading, and let imports pass where the monitor would not care.
 
-    A large package would otherwise stop for the tracer thousands of times.
+    A large package would otherwise stop for the monitor thousands of times.
     """
 
     def mark(path: object) -> int | None:

@@ -209,11 +209,11 @@ class Runner:
             function, args, kwargs = cast("Call", restore.loads(request.data))
             is_loaded = True
             self._ambience.apply_settings()
-            data, trace = self._dump(function(*args, **kwargs)), ""
+            data, stack = self._dump(function(*args, **kwargs)), ""
         except BaseException as problem:  # Even SystemExit belongs to the caller.
             if isinstance(problem, (ImportError, SyntaxError)) and not is_loaded:
                 raise UnfitError(str(problem)) from problem
-            trace = _traceback()
+            stack = _traceback()
             if not is_loaded:
                 from ..calls import TaskDied
 
@@ -222,7 +222,7 @@ class Runner:
         importing = self._importer.take_seconds()  # The next call will not need this.
         self.setup_seconds += importing
         seconds = max(0.0, time.perf_counter() - began - importing)
-        return Result(request.id, data, trace, seconds)
+        return Result(request.id, data, stack, seconds)
 
     def _dump(self, value: object) -> bytes:
         try:

@@ -82,7 +82,7 @@ class Surroundings:
     def is_at_script(self, path: str) -> bool:
         """Return whether the script's machine is known to have a path."""
         if self.sight is Sight.PLAIN_AT_HOME and self.way:
-            return os.path.exists("/proc/self/root" + path)  # unseen by the tracer
+            return os.path.exists("/proc/self/root" + path)  # unseen by the monitor
         return lies_in(path, *self.origin.present)
 
     def twin_of(self, path: str) -> str:

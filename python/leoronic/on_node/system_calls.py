@@ -1,6 +1,6 @@
 """The system calls that take a path, and a seccomp filter that reports them. Pure.
 
-The filter forbids nothing. It stops a process for its tracer, and gives that the
+The filter forbids nothing. It stops a process for its monitor, and gives that the
 number of a row in CALLS.
 """
 
@@ -27,7 +27,7 @@ class Act(Enum):
     UPDATE = auto()  # READ, then APPEND
     CONNECT = auto()  # The argument is an address.
     HIDE = auto()  # Files may be used without a system call from now on.
-    TRACE = auto()  # fails in a process that is being traced
+    PTRACE = auto()  # fails in a process that is being monitored
 
 
 class SystemCall(NamedTuple):
@@ -95,9 +95,9 @@ CALLS = (
     SystemCall("utimensat", (280, 320, 348, 88), {1: Act.ALTER}),
     SystemCall("utimensat_time64", (0, 412, 412, 0), {1: Act.ALTER}),
     SystemCall("connect", (42, 362, 283, 203), {1: Act.CONNECT}),
-    SystemCall("ptrace", (101, 26, 26, 117), {0: Act.TRACE}),
+    SystemCall("ptrace", (101, 26, 26, 117), {0: Act.PTRACE}),
     # CLONE_UNTRACED, as in a sanitizer. The filter would fail that child's calls.
-    SystemCall("clone", (56, 120, 120, 220), {0: Act.TRACE}, only_with=0x800000),
+    SystemCall("clone", (56, 120, 120, 220), {0: Act.PTRACE}, only_with=0x800000),
 )
 
 INSTRUCTION = struct.Struct("HBBI")  # a code, how far to jump if true or false, a value

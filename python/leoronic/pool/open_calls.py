@@ -43,7 +43,7 @@ class OpenCalls:
         self.unfit: dict[str, dict[str, str]] = {}  # needs -> node -> reason
         self.advice: dict[str, str] = {}  # by needs, if installing would not help
         self.manners: dict[str, Manners] = {}  # by function name
-        self.missed: list[str] = []  # the placeholders that workers have opened
+        self.missed: list[str] = []  # the dummies that workers have opened
         self.told: set[tuple[str, str]] = set()  # the subjects of messages
         self._seconds: dict[str, float] = {}  # per call, by function name
         self._progress = progress

@@ -103,7 +103,7 @@ def _words(given: Mapping[str, list[str]]) -> list[str]:
     words = []
     for name, values in given.items():
         option = KNOWN[name]
-        if option.placeholder:
+        if option.metavar:
             words += [word for value in values for word in (option.spelling, value)]
         else:
             words.append(option.spelling)
@@ -156,10 +156,10 @@ def _run_options(others: Mapping[str, object]) -> dict[str, list[str]]:
     for keyword, value in others.items():
         name = _option_of(keyword)
         if name not in KNOWN:
-            flags_last = sorted(KNOWN, key=lambda name: not KNOWN[name].placeholder)
+            flags_last = sorted(KNOWN, key=lambda name: not KNOWN[name].metavar)
             known = ", ".join(flags_last).replace("-", "_")
             raise TypeError(f"Cluster has no option {keyword!r}. It takes {known}")
-        if not KNOWN[name].placeholder and not isinstance(value, (bool, type(None))):
+        if not KNOWN[name].metavar and not isinstance(value, (bool, type(None))):
             raise TypeError(f"{keyword} must be True or False")
         if isinstance(value, Mapping):
             given[name] = [f"{key}={item}" for key, item in value.items()]

@@ -2,7 +2,7 @@
 
 The node decides (cluster/scheduling/verdicts.py). Each of its blames is a machine or a
 Manner, and holds for the function's other calls too. The node also voids runs itself,
-for placeholders, missing programs and withheld files.
+for dummies, missing programs and withheld files.
 """
 
 from __future__ import annotations

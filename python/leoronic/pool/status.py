@@ -53,7 +53,7 @@ class PoolStatus:
         self.slots = 1  # how many calls can run at once
         self.own_slots = 1  # of those, on nodes that are not borrowed
         self.tasks: dict[str, TaskStatus] = {}
-        self.voids: dict[str, list[str]] = {}  # by task: why, and a missed placeholder
+        self.voids: dict[str, list[str]] = {}  # by task: why, and a missed dummy
         self.blames: dict[str, str] = {}  # likewise: what its next run avoids
         self.home_slots = 0  # how many calls the script's node can run at once
         self._paces: dict[str, float] = {}  # by node; a greater one is slower

@@ -111,7 +111,7 @@ class WorkerRecord:
         if not is_plain or self.basis.has_written(place, None, call.submitted_at):
             return None
         if file is not None:
-            if file.data is None or self._has_placeholder(place, file):
+            if file.data is None or self._has_dummy(place, file):
                 return None
             return NewFile(place, file.data, file.mode, file.modified_ns, file.version)
         if place in view.directories:
@@ -122,7 +122,7 @@ class WorkerRecord:
             )
         return None if os.path.lexists(path) else NewFile(place, None)
 
-    def _has_placeholder(self, place: str, file: FileAtSubmit) -> bool:
+    def _has_dummy(self, place: str, file: FileAtSubmit) -> bool:
         assert self.view is not None
         is_older = (
             time.time() - file.modified_ns / 1e9 > time.monotonic() - self.added_at

@@ -9,7 +9,7 @@ from cluster.scheduling.verdicts import (
     CALLERS_PROGRAMS,
     COPY_AT_HOME,
     ELSEWHERE,
-    TRACER,
+    MONITOR,
     CallCase,
     verdict_on_call,
 )
@@ -39,7 +39,7 @@ LACKS = [Lack[name] for name in "PROGRAM PATH HOME NO_VIEW SHARING RIGHTS".split
         (Lack.SHARING, {}, {ELSEWHERE, ANY_VIEW, COPY_AT_HOME}),
         (Lack.SHARING, {"may_run_in_place": False}, set()),
         (Lack.SHARING, DRAINED, set()),
-        (Lack.RIGHTS, DRAINED, {TRACER, ANY_VIEW, COPY_AT_HOME}),
+        (Lack.RIGHTS, DRAINED, {MONITOR, ANY_VIEW, COPY_AT_HOME}),
     ],
 )
 @pytest.mark.parametrize("is_certain", [True, False])
@@ -69,5 +69,5 @@ def test_no_series_of_lacks_repeats_a_call_for_ever_or_leaves_it_no_machine():
 
 
 def test_the_pool_has_a_manner_for_each_blame():
-    blames = {ELSEWHERE, ANY_VIEW, COPY_AT_HOME, CALLERS_PROGRAMS, TRACER}
+    blames = {ELSEWHERE, ANY_VIEW, COPY_AT_HOME, CALLERS_PROGRAMS, MONITOR}
     assert set(map(Manner, blames)) == set(Manner) - {Manner.PLAIN_AT_HOME}

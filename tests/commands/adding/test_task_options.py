@@ -27,7 +27,7 @@ STORED = [option for option in TASK_OPTIONS if option.field]
 def samples(option):
     """Return valid words for an option, each with the value that it stands for."""
     kind = option.value
-    if not option.placeholder:
+    if not option.metavar:
         return [(None, not getattr(NO_NEEDS, option.field))]
     if isinstance(kind, Integer):
         return [(str(kind.low), kind.low), (str(kind.high), kind.high)]

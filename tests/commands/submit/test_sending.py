@@ -226,14 +226,14 @@ def test_a_secret_that_the_code_reads_is_pointed_out(any_user):
     assert "$SEED is set here and read by config.py, but is not sent." in err
 
 
-def test_without_placeholders_a_missed_file_is_pointed_out(any_user):
+def test_without_dummies_a_missed_file_is_pointed_out(any_user):
     any_user.write({"a.txt": "1\n", **{f"many/{n}": "" for n in range(20001)}})
     hint = "leoronic: the result may be wrong: a.txt was not sent. Add: --send a.txt\n"
     line = "--programs node 'echo txt.a | rev | xargs cat | wc -l'"
     for call in f"run {line}", f"map {line}'; : {{}}' -- 1 2":
         code, _, err = any_user("leoronic_" + call)
         assert code == 0 and err.endswith(hint), err
-        assert err.count("get no placeholders") == 1
+        assert err.count("get no dummies") == 1
     assert any_user.ok(f"leoronic_run --send a.txt {line}") == "1\n"
     for other in (
         "cat nowhere | wc",

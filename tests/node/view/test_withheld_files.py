@@ -24,7 +24,7 @@ from node.contents.content_store import ContentStore
 from node.futures import spawn
 from node.loop import Loop
 from node.running.interfaces import Granted
-from node.runs.placeholder_way import PlaceholderWay
+from node.runs.dummy_way import DummyWay
 from node.view import entries, file_service, indexing
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import Outer, parse_index, read_index
@@ -177,9 +177,7 @@ class Job:
         )
         witness = SimpleNamespace(void=None, note=lambda *lack: lacks.append(lack))
         host = SimpleNamespace(job_of=job_of, find=find)
-        run = PlaceholderWay(
-            WorkspaceSlots(files, None), host, Granted(key, record), witness
-        )
+        run = DummyWay(WorkspaceSlots(files, None), host, Granted(key, record), witness)
 
         async def perform():
             task = await run.prepare()
@@ -187,7 +185,7 @@ class Job:
                 subprocess.check_output(line, shell=True, cwd=task.directory)
             )
             workspace = run._directory.slot.workspace
-            run._on_used(workspace.placeholders.used())
+            run._on_used(workspace.dummies.used())
             self.changes = [entry.path for entry in workspace.changes().entries]
 
         try:
@@ -265,7 +263,7 @@ def test_only_what_the_user_has_released_leaves(home, line, fields, stored, outs
 
 
 @pytest.mark.parametrize("fields", [dict(shell=None), dict(no_send=True, sends=["."])])
-def test_a_task_without_views_and_placeholders_is_sent_whole_folders(home, fields):
+def test_a_task_without_views_and_dummies_is_sent_whole_folders(home, fields):
     assert Job(home, "ls", **fields).stored() >= {"work/.env", "work/.npmrc"}
 
 

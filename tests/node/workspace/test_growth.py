@@ -30,17 +30,17 @@ def test_a_layout_costs_the_same_after_any_number_of_tasks(name):
         results, listed = ResultIndex(results_of_a_map(count)), {}
         first = Layout()
         first.add_results(results, [name])
-        first.add_placeholders(listed)
+        first.add_dummies(listed)
         layout = Layout(first)
 
         def lay_out():
             layout.add_results(results, [name])
-            layout.add_placeholders(listed)
+            layout.add_dummies(listed)
             assert layout.is_unsent("out/8.a") and not layout.is_unsent("out/7.a")
 
         made = calls_of(lay_out)
         assert list(layout.items) == ["out", "out/7.a"]
-        assert len(layout.placeholders) == count - 1
+        assert len(layout.dummies) == count - 1
         return made
 
     assert calls(1000) == calls(10)

@@ -1,4 +1,4 @@
-"""A run in a plain workspace, with placeholders for the files that were not sent.
+"""A run in a plain workspace, with dummies for the files that were not sent.
 
 It is void if it uses one. Its next run then gets that file from the caller.
 """
@@ -17,9 +17,9 @@ from node.view.entries import AWAY, CHANGED, WITHHELD, FileRow
 from node.view.known_jobs import KnownJob
 from node.view.places import child_of
 from node.view.view_keeper import ViewKeeper
+from node.workspace.dummy_files import EVERYTHING
 from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import Layout
-from node.workspace.placeholder_files import EVERYTHING
 from node.workspace.run_directory import RunDirectory
 from node.workspace.snapshot import MANIFEST_NAME
 from node.workspace.workspace_slots import WorkspaceSlots
@@ -32,7 +32,7 @@ from records.ways import Way
 SMALL_FILE_BYTES, SMALL_BYTES_MAX = 1 << 20, 32 << 20  # fetched after a first miss
 
 
-class PlaceholderWay:
+class DummyWay:
     """The files of one run."""
 
     _job: KnownJob
@@ -46,7 +46,7 @@ class PlaceholderWay:
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(run.record)
         self._is_unsent_result: Callable[[str], bool] = lambda path: False
         self._staying = Staying({})
-        self._watched = -1  # the descriptor of its placeholders' events
+        self._watched = -1  # the descriptor of its dummies' events
         self._supplied: Sequence[File] = ()  # what the caller has stored in their place
         self._withheld: Mapping[str, str] = {}  # at home: where those are, by path
         self._copied: Mapping[str, str] = {}  # those of them that the workspace has
@@ -72,7 +72,7 @@ class PlaceholderWay:
             self._staying = await directory.slot.thread.submit(
                 Staying, dict(zip(paths, paths))
             )
-        self._watched = directory.slot.workspace.placeholders.fd
+        self._watched = directory.slot.workspace.dummies.fd
         if self._watched >= 0:
             directory.files.loop.watch(self._watched, self.drain)
         self.drain()
@@ -133,15 +133,12 @@ class PlaceholderWay:
 
     def _outdated(self) -> list[str]:
         """In the thread: return the withheld files that are not as at the add."""
-        left = (
-            self._directory.slot.workspace.placeholders.signatures.keys()
-            & self._withheld
-        )
+        left = self._directory.slot.workspace.dummies.signatures.keys() & self._withheld
         needed = left.intersection(misses_of(self._record))
         return [*self._job.withheld.changed(self._copied), *needed]
 
     def _lay_out(self, received: ReceivedResults | None) -> Layout:
-        """In the thread: add what was fetched, and placeholders for all the rest."""
+        """In the thread: add what was fetched, and dummies for all the rest."""
         job, layout = self._job, self._directory.lay_out(received)
         self._is_unsent_result = layout.is_unsent
         if not (job.index.is_complete or job.index.withheld):
@@ -152,7 +149,7 @@ class PlaceholderWay:
         if not job.entries:
             rows = job.index.guarded_rows()
             job.entries = {path: _entry_of(path, row) for path, row in rows}
-        layout.add_placeholders(job.entries)
+        layout.add_dummies(job.entries)
         self._copied = job.withheld.add(layout, self._withheld)
         return layout
 
@@ -163,8 +160,8 @@ class PlaceholderWay:
         return 0.0
 
     def drain(self) -> None:
-        """Take note of the placeholders that have been used."""
-        self._on_used(self._directory.slot.workspace.placeholders.tripped())
+        """Take note of the dummies that have been used."""
+        self._on_used(self._directory.slot.workspace.dummies.tripped())
 
     def _on_used(self, path: str) -> None:
         job = self._job
@@ -178,7 +175,7 @@ class PlaceholderWay:
         return LiveFiles(self._directory)
 
     async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
-        """Look at the placeholders once more, and capture the result if it counts."""
+        """Look at the dummies once more, and capture the result if it counts."""
         self._unwatch()
         used, collected = await self._directory.finish(partial(self._capture, *runs))
         self._on_used(used)
@@ -186,8 +183,8 @@ class PlaceholderWay:
 
     def _capture(self, run: Finished) -> tuple[str, Collected]:
         directory, workspace = self._directory, self._directory.slot.workspace
-        placeholders = workspace.placeholders
-        used = placeholders.used() if placeholders.signatures else ""
+        dummies = workspace.dummies
+        used = dummies.used() if dummies.signatures else ""
         capture = directory.capture_at(workspace.path)
         capture.seeks_own_path = True  # The user expects the caller's path in results.
         directory.notes += self._staying.notes(

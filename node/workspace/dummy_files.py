@@ -1,8 +1,8 @@
-"""Placeholders: empty files with the names, sizes and times of those not sent.
+"""Dummies: empty files with the names, sizes and times of those not sent.
 
 A run that opens, moves, links, changes or removes one is void. inotify(7) reports that
 at once. It watches directories, because old kernels allow few watches, and misses a
-new hard link; so after the run each placeholder's status is compared too.
+new hard link; so after the run each dummy's status is compared too.
 
 Only `tripped` may be used in the event loop.
 """
@@ -31,7 +31,7 @@ EVENTS |= inotify.MOVED_FROM | inotify.MOVED_TO
 EVERYTHING = "."  # what a run has missed if that is not known
 
 
-class PlaceholderFiles:
+class DummyFiles:
     """Those of the workspace at `top`."""
 
     def __init__(self, top: str) -> None:

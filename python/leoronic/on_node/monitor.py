@@ -1,12 +1,12 @@
 """On a node: a process that hears of every path that this one and its children use.
 
-Hooks in Python would miss libraries written in C, and other programs. So the tracer
+Hooks in Python would miss libraries written in C, and other programs. So the monitor
 uses ptrace(2), with a filter that lets all system calls without a path pass at full
 speed. Unlike seccomp's notifications, that works on old kernels, and cannot make a
 stat fail with EINTR.
 
-The tracer is no child of this process, so a call's os.wait() does not see it. It ends
-with the last process that it traces.
+The monitor is no child of this process, so a call's os.wait() does not see it. It ends
+with the last process that it monitors.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from .system_calls import CALLS, COLUMNS, INSTRUCTION, SECCOMP, Act
 Listener = Callable[[int, Act, str], None]
 
 CONTINUE, GET_EVENT, SEIZE, LISTEN = 7, 0x4201, 0x4206, 0x4208
-# Follow fork, vfork, clone, exec and the filter; kill all if the tracer is killed.
+# Follow fork, vfork, clone, exec and the filter; kill all if the monitor is killed.
 OPTIONS = 0x2 | 0x4 | 0x8 | 0x10 | 0x80 | 0x100000
 EVENT_FILTER, EVENT_STOP = 7, 128
 ALL_THREADS = 0x40000000
@@ -46,18 +46,18 @@ def start(listener: Listener, kept_descriptor: int) -> None:
 
     Raises OSError if the system does not allow it.
     """
-    number, traced = SECCOMP[_column()], os.getpid()
-    (answers, to_traced), (orders, to_tracer) = os.pipe(), os.pipe()
+    number, monitored = SECCOMP[_column()], os.getpid()
+    (answers, to_monitored), (orders, to_monitor) = os.pipe(), os.pipe()
     child = os.fork()
     if not child:
-        _become_tracer(traced, listener, (orders, to_traced, kept_descriptor))
-    os.close(to_traced)
+        _become_monitor(monitored, listener, (orders, to_monitored, kept_descriptor))
+    os.close(to_monitored)
     os.close(orders)
-    with open(answers, "rb", 0) as answer, open(to_tracer, "wb", 0):
+    with open(answers, "rb", 0) as answer, open(to_monitor, "wb", 0):
         os.waitpid(child, 0)
-        for (tracer,) in PID.iter_unpack(answer.read(PID.size)):
-            _libc.prctl(PR_SET_PTRACER, tracer, 0, 0, 0)  # for Ubuntu
-            os.write(to_tracer, b".")
+        for (monitor,) in PID.iter_unpack(answer.read(PID.size)):
+            _libc.prctl(PR_SET_PTRACER, monitor, 0, 0, 0)  # for Ubuntu
+            os.write(to_monitor, b".")
         if not answer.read(1):
             raise OSError("ptrace is not allowed")
     _install_filter(number)
@@ -85,8 +85,8 @@ def _install_filter(seccomp: int) -> None:
     raise OSError("seccomp is not available")
 
 
-def _become_tracer(
-    traced: int, listener: Listener, descriptors: tuple[int, int, int]
+def _become_monitor(
+    monitored: int, listener: Listener, descriptors: tuple[int, int, int]
 ) -> NoReturn:
     orders, answers, _ = descriptors
     try:
@@ -98,10 +98,10 @@ def _become_tracer(
                     os.closerange(descriptor, descriptor + 1)
             os.write(answers, PID.pack(os.getpid()))
             os.read(orders, 1)
-            StoppedThread(traced)  # Some kernels lack its files.
-            if not _libc.ptrace(SEIZE, traced, 0, OPTIONS):
+            StoppedThread(monitored)  # Some kernels lack its files.
+            if not _libc.ptrace(SEIZE, monitored, 0, OPTIONS):
                 os.write(answers, b".")
-                Tracer(listener, traced).run()
+                Monitor(listener, monitored).run()
     finally:
         os._exit(0)
 
@@ -142,8 +142,8 @@ class StoppedThread:
         return os.readlink(f"/proc/{self.id}/{name}")
 
 
-class Tracer:
-    """The loop of the tracer's process."""
+class Monitor:
+    """The loop of the monitor's process."""
 
     def __init__(self, listener: Listener, worker: int) -> None:
         self._listener = listener
@@ -191,7 +191,7 @@ class Tracer:
     def _tell(self, thread: StoppedThread, call: system_calls.SystemCall) -> None:
         arguments = thread.arguments()
         for position, act in call.acts.items():
-            if act is Act.HIDE or act is Act.TRACE:
+            if act is Act.HIDE or act is Act.PTRACE:
                 return self._listener(thread.id, act, "")
             if act is Act.LIST:
                 return self._listener(thread.id, act, thread.directory(arguments[0]))

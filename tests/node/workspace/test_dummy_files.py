@@ -1,4 +1,4 @@
-"""Any use of a placeholder is noticed, and a look at its status is not."""
+"""Any use of a dummy is noticed, and a look at its status is not."""
 
 import os
 import shutil
@@ -9,7 +9,7 @@ import pytest
 
 from node import inotify
 from node.contents.manifest import Entry, Kind
-from node.workspace.placeholder_files import EVERYTHING, PlaceholderFiles
+from node.workspace.dummy_files import EVERYTHING, DummyFiles
 
 SIZE, TIME_NS = 1 << 20, 1_500_000_000 * 10**9
 PATHS = ["data", "sub/data", "sub/caf\udce9 \n" + "x" * 200]
@@ -57,19 +57,19 @@ def top(tmp_path):
 
 @pytest.fixture
 def unwatched(top):
-    with closing(PlaceholderFiles(str(top))) as placeholders:
-        yield placeholders
+    with closing(DummyFiles(str(top))) as dummies:
+        yield dummies
 
 
 @pytest.fixture
-def placeholders(unwatched):
+def dummies(unwatched):
     unwatched.create(ENTRIES, is_sparse=True)
     unwatched.watch()
     return unwatched
 
 
 @pytest.mark.parametrize("is_sparse, size", [(True, SIZE), (False, 0)])
-def test_a_placeholder_has_the_status_of_its_file(top, unwatched, is_sparse, size):
+def test_a_dummy_has_the_status_of_its_file(top, unwatched, is_sparse, size):
     unwatched.create(ENTRIES, is_sparse)
     statuses = [(top / path).stat() for path in PATHS]
     found = {(one.st_size, one.st_mode & 0o777, one.st_mtime_ns) for one in statuses}
@@ -78,35 +78,35 @@ def test_a_placeholder_has_the_status_of_its_file(top, unwatched, is_sparse, siz
 
 @pytest.mark.parametrize("path", PATHS, ids=["top", "below", "odd name"])
 @pytest.mark.parametrize("use", USES)
-def test_a_use_is_noticed_at_once(top, placeholders, use, path):
+def test_a_use_is_noticed_at_once(top, dummies, use, path):
     USES[use](top / path)
-    assert placeholders.tripped() == path and placeholders.used() == path
+    assert dummies.tripped() == path and dummies.used() == path
 
 
 @pytest.mark.parametrize("look", LOOKS)
-def test_a_look_is_no_use(top, placeholders, look):
+def test_a_look_is_no_use(top, dummies, look):
     for path in PATHS[:2]:
         LOOKS[look](top / path)
-    assert (placeholders.tripped(), placeholders.used()) == ("", "")
+    assert (dummies.tripped(), dummies.used()) == ("", "")
 
 
 @pytest.mark.parametrize("link", ["link", "../link"], ids=["inside", "outside"])
-def test_a_hard_link_is_noticed_after_the_run(top, placeholders, link):
+def test_a_hard_link_is_noticed_after_the_run(top, dummies, link):
     os.link(top / "sub/data", top / link)
-    assert placeholders.used() == "sub/data"
+    assert dummies.used() == "sub/data"
 
 
 @pytest.mark.parametrize("is_replaced", [False, True])
-def test_moving_its_directory_is_noticed_after_the_run(top, placeholders, is_replaced):
+def test_moving_its_directory_is_noticed_after_the_run(top, dummies, is_replaced):
     (top / "sub").rename(top / "moved")
     if is_replaced:
         (top / "sub").write_text("a file")
-    assert placeholders.used() in PATHS[1:]
+    assert dummies.used() in PATHS[1:]
 
 
-def test_removing_its_directory_is_noticed_at_once(top, placeholders):
+def test_removing_its_directory_is_noticed_at_once(top, dummies):
     shutil.rmtree(top / "sub")
-    assert placeholders.tripped() in PATHS[1:]
+    assert dummies.tripped() in PATHS[1:]
 
 
 def test_a_file_of_the_same_name_in_another_directory_is_free_to_use(top, unwatched):
@@ -117,17 +117,17 @@ def test_a_file_of_the_same_name_in_another_directory_is_free_to_use(top, unwatc
 
 
 def test_the_first_use_is_reported_even_behind_many_other_events(
-    top, placeholders, monkeypatch
+    top, dummies, monkeypatch
 ):
     monkeypatch.setattr(inotify, "READ_BYTES", 512)
     for number in range(100):
         (top / f"result{number}").touch()
     for path in ("sub/data", "data"):
         USES["open"](top / path)
-        assert placeholders.tripped() == "sub/data"
+        assert dummies.tripped() == "sub/data"
 
 
-def test_a_lost_event_counts_as_a_use_of_everything(top, placeholders):
+def test_a_lost_event_counts_as_a_use_of_everything(top, dummies):
     with open("/proc/sys/fs/inotify/max_queued_events") as setting:
         limit = int(setting.read())
     results = [top / "one", top / "two"]  # Equal events in a row would be merged.
@@ -135,7 +135,7 @@ def test_a_lost_event_counts_as_a_use_of_everything(top, placeholders):
         for _ in range(limit // 2 + 1):
             one.write(b"x")
             two.write(b"x")
-    assert placeholders.used() == EVERYTHING
+    assert dummies.used() == EVERYTHING
 
 
 def test_a_run_that_cannot_be_watched_has_used_everything(unwatched, monkeypatch):
@@ -147,23 +147,23 @@ def test_a_run_that_cannot_be_watched_has_used_everything(unwatched, monkeypatch
     assert unwatched.used() == EVERYTHING
 
 
-def test_the_next_run_in_a_workspace_starts_afresh(top, placeholders):
+def test_the_next_run_in_a_workspace_starts_afresh(top, dummies):
     USES["open"](top / "data")
-    assert placeholders.tripped() == "data"
+    assert dummies.tripped() == "data"
     wanted = {path: ENTRIES[path] for path in PATHS[1:]}
-    placeholders.remove_others(wanted)
+    dummies.remove_others(wanted)
     (top / "data").write_text("sent this time")
-    placeholders.create(wanted, is_sparse=True)
-    placeholders.watch()
-    assert (top / "data").read_text() == "sent this time" and not placeholders.used()
+    dummies.create(wanted, is_sparse=True)
+    dummies.watch()
+    assert (top / "data").read_text() == "sent this time" and not dummies.used()
     USES["open"](top / "sub/data")
-    assert placeholders.tripped() == "sub/data"
+    assert dummies.tripped() == "sub/data"
 
 
-def test_closing_releases_the_descriptor_and_ends_the_watch(top, placeholders):
-    descriptor = placeholders.fd
-    placeholders.close()
+def test_closing_releases_the_descriptor_and_ends_the_watch(top, dummies):
+    descriptor = dummies.fd
+    dummies.close()
     with pytest.raises(OSError):
         os.fstat(descriptor)
     USES["open"](top / "data")
-    assert placeholders.used() == ""
+    assert dummies.used() == ""

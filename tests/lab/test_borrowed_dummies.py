@@ -9,7 +9,7 @@ pytestmark = pytest.mark.timeout(600)
 UNSENT = "only for the machines at home\n"
 
 
-def test_a_task_that_opens_a_placeholder_on_a_pilot_runs_again_at_home():
+def test_a_task_that_opens_a_dummy_on_a_pilot_runs_again_at_home():
     with SlurmLab() as slurm, slurm.comrade() as home:
         (home.directory / "notes.txt").write_text(UNSENT)
         home.call("leoronic_drain")  # Only a pilot can start the tasks.

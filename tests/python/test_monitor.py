@@ -1,4 +1,4 @@
-"""Tests that a traced process behaves like any other, and that no path is missed."""
+"""Tests that a monitored process behaves like any other, and that no path is missed."""
 
 import re
 import subprocess
@@ -13,15 +13,15 @@ from tests.support.helpers import CHECKOUT
 
 START = """
 import os, signal, subprocess, sys, threading, time
-from leoronic.on_node import tracer
+from leoronic.on_node import monitor
 
 log = os.open("log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 note = lambda _, act, path: os.write(log, os.fsencode(f"{act.name} {path}\\n"))
-tracer.start(note, log)
+monitor.start(note, log)
 """
 
 
-def traced(folder, text, **more):
+def monitored(folder, text, **more):
     """Return the exit code, the output, and the acts in the folder."""
     env = {"PYTHONPATH": str(CHECKOUT / "python"), "PATH": "/usr/bin:/bin", **more}
     words = [sys.executable, "-Bc", START + text]
@@ -42,7 +42,7 @@ os.path.exists(b"\\xff")
 subprocess.run("cd d; ls >>list; cat new >copy", shell=True)
 os.rename("d/copy", "moved")
 """
-    code, _, acts = traced(tmp_path, text)
+    code, _, acts = monitored(tmp_path, text)
     assert code == 0 and "HIDE " not in acts
     assert acts >= {
         *("ALTER d", "STAT " + "x/" * 1000, "CLAIM d/new", "STAT \ufffd", "LIST d"),
@@ -59,7 +59,7 @@ while len(ticks) < 200:
     os.stat("log")
 signal.setitimer(signal.ITIMER_REAL, 0)
 """
-    assert traced(tmp_path, text)[0] == 0
+    assert monitored(tmp_path, text)[0] == 0
 
 
 def test_children_stop_continue_and_die_as_usual(tmp_path):
@@ -75,17 +75,17 @@ try:
 except ChildProcessError:
     os.kill(os.getpid(), signal.SIGUSR1)
 """
-    assert traced(tmp_path, text)[:2] == (-10, "True\nFalse\n-15 True\n")
+    assert monitored(tmp_path, text)[:2] == (-10, "True\nFalse\n-15 True\n")
 
 
-def test_a_second_tracer_is_refused_and_does_no_harm(tmp_path):
+def test_a_second_monitor_is_refused_and_does_no_harm(tmp_path):
     text = """
 try:
-    tracer.start(print, 1)
+    monitor.start(print, 1)
 except OSError as problem:
     print(problem, os.path.exists("log"))
 """
-    assert traced(tmp_path, text)[:2] == (0, "ptrace is not allowed True\n")
+    assert monitored(tmp_path, text)[:2] == (0, "ptrace is not allowed True\n")
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_a_sanitizer_is_noticed(tmp_path):
     requires.programs("cc")
     build = ["cc", "-fsanitize=address", "-xc", "-"]
     subprocess.run(build, input=b"int main() {}", cwd=tmp_path, check=True)
-    assert "TRACE " in traced(tmp_path, "subprocess.run('./a.out')")[2]
+    assert "PTRACE " in monitored(tmp_path, "subprocess.run('./a.out')")[2]
 
 
 def test_on_an_older_processor_a_childs_sigill_ends_the_worker(tmp_path):
@@ -116,5 +116,5 @@ import resource, subprocess
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 subprocess.call("sh -c 'kill -ILL $$' | cat", shell=True)
 """
-    assert traced(tmp_path, text)[0] == 0
-    assert traced(tmp_path, text, LEORONIC_OLDER_PROCESSOR="1")[0] == -4
+    assert monitored(tmp_path, text)[0] == 0
+    assert monitored(tmp_path, text, LEORONIC_OLDER_PROCESSOR="1")[0] == -4
