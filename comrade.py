@@ -69,20 +69,23 @@ JOINING_S = 3.0  # ... and how long while it is joining one, or measuring its di
 
 USAGE = """usage: bash leoronic [OPTION | VERB ...]
 
-Starts a comrade in this folder, which becomes its working directory.
+Spreads shell commands over your machines. Start it, add one, and run a job:
+  bash leoronic --background
+  bash leoronic join USER@HOST
+  bash leoronic map 'gzip -k {}' -- *.txt
+
+  help [VERB]    list the commands, or explain one
+  (nothing)      start on this machine, until Ctrl-C
   --background   detach; print the pid and the log's path once it is ready
-  --ghost [X]    start a ghost instead, as python3 ghost.py [X] does
+  --ghost [X]    start a ghost, which runs tasks but holds no queue
   --install [--yes] [--cron] [--ghost [X]]
                  start at boot, from this folder and with these settings
   --uninstall    undo --install
   --demo         run a small cluster on this machine for a few seconds
-  --help         print this text
+  --help [--all] print this text; --all, or a pipe, adds the settings
   --version      print the version
-  VERB ...       run a command, as in: bash leoronic jobs
-  help [VERB]    list the commands, or explain one
-
-Settings (environment variables, with their current values):
 """
+SETTINGS_HEADING = "\nSettings (environment variables, with their current values):\n"
 
 
 class Comrade(Machine[Core]):
@@ -187,6 +190,8 @@ class Comrade(Machine[Core]):
             self.loop.turn(start + self._joining_s())
         if not self.loop.is_over:
             self._start.finish(lambda: show(self._ready_line() + "\n"))
+            if os.isatty(2) and not (self._other_nodes() or self._addresses):
+                say("to add other machines: leoronic_join USER@HOST")
             on_ready(self._ready_line())
             self._announced = self._other_nodes()
             launcher = os.path.join(self.config.program, "leoronic")
@@ -212,7 +217,7 @@ class Comrade(Machine[Core]):
         text = f"leoronic: {me.name} is ready at {me.address}:{self.config.port}, "
         text += f"{cores}, {format_size(memory)} of memory; "
         met = "joined " + ", ".join(others.values())
-        return text + (met if others else "no other comrade was found yet")
+        return text + (met if others else "no other machine yet")
 
     # --- the loop ---------------------------------------------------------------------
 
@@ -437,19 +442,20 @@ def detach(config: node_settings.Settings) -> int:
 def main(args: Sequence[str]) -> int:
     """Run a comrade and return its exit code."""
     option = " ".join(args)
-    if option not in ("", "--background", "--help", "--version"):
+    if option not in ("", "--background", "--help", "--help --all", "--version"):
         raise Misuse("unknown argument: %s; see --help" % option)
     if option == "--version":
         return show("leoronic %s\n" % VERSION)
     program = os.path.dirname(os.path.abspath(__file__))
     config = node_settings.read_settings(os.environ, program)
-    if option == "--help":
+    if option.startswith("--help"):
         for notice in setting_slips.notices(os.environ, config.user_home):
             say(notice)
-        return show(
-            usage.spelled(USAGE, SPELLING)
-            + node_settings.help_table(config, *resources.measure()[:2])
-        )
+        text = usage.spelled(USAGE, SPELLING)
+        if "--all" in args or not os.isatty(1):
+            text += SETTINGS_HEADING
+            text += node_settings.help_table(config, *resources.measure()[:2])
+        return show(text)
     if option == "--background":
         return detach(config)
     Comrade(config).run(lambda line: show(line + "\n"))

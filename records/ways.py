@@ -25,8 +25,15 @@ class Way(str, Enum):
         return self is Way.FULL or self is Way.LOCAL
 
     @property
+    def plainly(self) -> str:
+        """What it means to a user who has read only the guide."""
+        if self.has_callers_programs:
+            return "with your programs and files"
+        return "with your directory and the programs installed there"
+
+    @property
     def shown(self) -> str:
-        """What messages call it."""
+        """What the reference calls it."""
         if self is Way.PLAIN:
             return "a plain workspace"
         return "a full view" if self is Way.FULL else "a directory view"

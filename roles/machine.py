@@ -69,11 +69,7 @@ class Machine(Generic[CoreT]):
         self._stuck = ""  # why this node takes no tasks, as the user was last told
         self._notices: NoticeServices | None = None  # A pilot has none.
         self._compiler: Compiler | None = None  # A pilot has none either.
-        notices = [
-            node_settings.place_notice(config),
-            *self.store.open(config.former_homes),
-        ]
-        for notice in filter(None, notices):
+        for notice in filter(None, self.store.open(config.former_homes)):
             self.tell(notice)
 
     def identity(self, node_id: str, writer: str, starts: int = 1) -> Identity:

@@ -11,6 +11,7 @@ import re
 from getopt import GetoptError
 
 from commands.adding import enqueue, fields, option_parser
+from commands.following import lookup
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument, parse_argument
 from conditions import ConditionKind
@@ -60,12 +61,10 @@ class Options:
             "--everywhere" in self or "--no-send" in self and "--programs" not in self
         )
 
-    def needs(self, call: Call) -> Needs:
+    async def needs(self, call: Call) -> Needs:
         """Return what the options ask of a node, without any files."""
-        texts = [
-            *self.all("--if"),
-            *(ConditionKind.AFTER.of(n) for n in self.all("--after")),
-        ]
+        earlier = [await lookup.id_or_name(call, word) for word in self.all("--after")]
+        texts = [*self.all("--if"), *map(ConditionKind.AFTER.of, earlier)]
         needs = NO_NEEDS._replace(conditions=fields.parse_conditions(";".join(texts)))
         needs = option_parser.with_options(needs, self._given)
         needs = needs._replace(resources=self._resources())

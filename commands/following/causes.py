@@ -166,12 +166,12 @@ def _has_no_machine(record: Record) -> bool:
 
 def _moved(blame: str, finding: Finding, home: str) -> str:
     if blame == ANY_VIEW:
-        return f"the job ran in plain workspaces: {finding.void}"
+        return f"the job ran on copies of your files: {finding.void}"
     if classify(finding.void) is CauseKind.TOO_OLD:
         what = f"a task was moved from {finding.node}: {finding.void}"
         return f"{what}. To use that machine, {reasons.FOR_OLD_PROCESSORS}"
     if blame != ELSEWHERE:
-        return f"the job cannot use views on {finding.node}: {finding.void}"
+        return f"{finding.node} cannot use your programs for this job: {finding.void}"
     remedy = _remedy_for_move(finding.void)
     return f"the job was moved to {home}: {finding.void}" + (remedy and ". " + remedy)
 

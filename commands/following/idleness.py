@@ -1,4 +1,4 @@
-"""Why a machine has finished none of a job's tasks.
+"""Why a machine has finished none of a job's tasks, or is idle now.
 
 The records say what became of a machine's runs, but not why it got none. That must be
 watched while the job lasts: pauses end, and nodes forget which programs they lacked.
@@ -7,6 +7,7 @@ The obstacle that lasted longest while tasks were waiting is the explanation.
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from cluster.scheduling import eligibility
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from cluster.core import Core
 
 SLOWER_SHARE = 0.8  # of another machine's speed; a smaller difference explains nothing
+SEARCHED_MAX, JOBS_MAX = 2000, 5  # of the unfinished ones, to explain an idle machine
+_PRESENT = {"was ": "is ", "did ": "does ", "would have finished ": "would finish "}
 
 
 class Excuse(NamedTuple):
@@ -29,6 +32,12 @@ class Excuse(NamedTuple):
 
     full: str
     brief: str
+
+    @property
+    def in_present(self) -> str:
+        """Return "idle: it lacks convert"."""
+        past = next((start for start in _PRESENT if self.full.startswith(start)), "")
+        return f"idle: it {_PRESENT.get(past, '')}{self.full[len(past) :]}"
 
 
 BUSY = Excuse("was busy with other work", "busy")
@@ -123,6 +132,26 @@ class Idleness:
         return SLOWER if is_slower else UNKNOWN
 
 
+def excuses_now(core: Core) -> dict[str, Excuse]:
+    """Say by node id why the ready machines without a task have none, if work is left.
+
+    One task stands for each of the oldest jobs: one that could start, if there is one.
+    """
+    examples: dict[str, Record] = {}
+    for record in islice(core.scheduler.unfinished, SEARCHED_MAX):
+        if record.line or record.label not in examples:
+            examples[record.label] = record
+    tasks = sorted(examples.values(), key=lambda record: not record.line)[:JOBS_MAX]
+    excuses = {}
+    for worker in core.scheduler.workers.values() if tasks else ():
+        is_ready = node_state(core, worker.node_id) == "ready"
+        if is_ready and not (worker.runs or fetches.is_fetching(worker)):
+            pairings = (Pairing(core.scheduler, worker, x, core.now) for x in tasks)
+            found = (_exclusion(core, each) or _delay(each) for each in pairings)
+            excuses[worker.node_id] = next(filter(None, found), SPARE)
+    return excuses
+
+
 def _lacks(what: list[str]) -> Excuse:
     return Excuse("lacks " + ", ".join(what), "lacks " + what[0])
 
@@ -131,6 +160,8 @@ def _fate(record: Record, run: Run) -> Excuse:
     """Say why a run did not count."""
     if run.evidence.lack:
         return _lacks([run.evidence.lack])
+    if run.evidence.void:
+        return Excuse(f"could not run it ({run.evidence.void})", "could not run it")
     if record.state is State.DELETED:
         return Excuse("was stopped", "stopped")
     if was_returned(run, CauseKind.TAKEN_BACK):
@@ -162,7 +193,7 @@ def _exclusion(core: Core, pairing: Pairing) -> Excuse | None:
             return _lacks(["the " + resource])
     text = reasons.shown_objection(core, rule.explain(pairing)[0])
     if rule is eligibility.UNSEEN_FILES and worker.viewless:
-        return Excuse(f"has no views ({text})", "has no views")
+        return Excuse(f"lacks your files ({text})", "lacks your files")
     return Excuse(f"was ruled out ({text})", "ruled out")
 
 

@@ -3,16 +3,22 @@
 A word is tried in this order: `last` (the task added last), a whole id, the name of a
 job, the beginning of an id. A job's name means all tasks of the newest job of that
 name, each by its newest try. Each verb decides for itself what `all` means.
+
+Whatever a message or a table calls a task or a job means it too: `resize[a.jpg]`, the
+same with its id in parentheses, and the short forms of short_names.py.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Iterable
+import re
+from typing import TYPE_CHECKING, Iterable, Sequence
 
 from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.errors import Refused, UsageError
-from commands.port.wording import listed, quoted
+from commands.port.short_names import ShortNames, is_shown_as
+from commands.port.wording import counted, listed, quoted
+from node.terminal import printable
 from records.compat import NamedTuple
 from records.record import UNFINISHED, Record
 
@@ -20,6 +26,9 @@ if TYPE_CHECKING:
     from cluster.core import Core
 
 VALUE_CHARS_MAX = 60  # of a map's value, in a task's title
+VALUE_CHARS_MIN = 12  # in a table, beside a job with a long name
+_WITH_ID = re.compile(r".* \((\S+)\):?", re.DOTALL)
+_WITH_VALUE = re.compile(r"([^[]+)\[(.*)\]", re.DOTALL)
 
 
 class Match(NamedTuple):
@@ -54,7 +63,7 @@ async def match(call: Call, word: str) -> Match:
     """Return the task, or the tasks of the job, that a word means."""
     if word in ("", "all"):
         raise UsageError(f"{quoted(word)} is not an id. Name one task or one job")
-    queue = call.core.queue
+    queue, word = call.core.queue, await id_or_name(call, word)
     try:
         return Match(listing(call, [find_task(call.core, word)]), "")
     except Refused:
@@ -64,6 +73,61 @@ async def match(call: Call, word: str) -> Match:
     # The first tries decide the order, so that a map stays in the order of its values.
     tries = listing(call).add_keys(queue.labels[label]).by_age()
     return Match(newest_tries(call, tries.keys), label)
+
+
+async def id_or_name(call: Call, word: str) -> str:
+    """Turn a printed form into a task's id or a job's name; keep any other word."""
+    queue = call.core.queue
+    with_id, with_value = _WITH_ID.fullmatch(word), _WITH_VALUE.fullmatch(word)
+    if with_id:
+        return with_id[1]
+    job = with_value[1] if with_value else word
+    if job not in queue.jobs:
+        if not with_value and queue.find(word):
+            return word
+        names = sorted(name for name in queue.jobs if is_shown_as(name, job))
+        if not names:
+            return word
+        job = _only_one(word, names, "Type the whole name")
+    if not with_value:
+        return job
+    newest = queue.last_under(job)
+    older = [label for label in queue.jobs[job] if label != newest]
+    for labels in ([newest], older):
+        keys = [key for label in labels for key in queue.labels.get(label, ())]
+        ids = await _ids_with_value(call, keys, with_value[2])
+        if ids:
+            return _only_one(word, ids, "Type one of these ids")
+    return word
+
+
+async def _ids_with_value(call: Call, keys: list[str], value: str) -> list[str]:
+    exact, similar = [], []
+    for record in newest_tries(call, keys):
+        if record.value == value:
+            exact.append(record.shown)
+        elif is_shown_as(record.value, value):
+            similar.append(record.shown)
+        await call.checkpoint()
+    return exact or similar
+
+
+def _only_one(word: str, meanings: list[str], remedy: str) -> str:
+    if meanings[1:]:
+        raise Refused(f"{quoted(word)} may mean {listed(meanings)}. {remedy}")
+    return meanings[0]
+
+
+def rest_of_job(core: Core, record: Record, verb: str) -> str:
+    """Say that a verb has left out the other open tasks of a job, or return ""."""
+    keys = core.queue.labels.get(record.label, ()) if record.label else ()
+    count = sum(key != record.key and is_open(core, key) for key in keys)
+    if not count:
+        return ""
+    return (
+        f"that was only {title(record)}; its job goes on with {counted(count)}. "
+        f"For the whole job: leoronic_{verb} {record.label.name}"
+    )
 
 
 async def select(call: Call, word: str) -> TaskList:
@@ -131,11 +195,29 @@ def awaited(core: Core, tasks: TaskList) -> list[Record]:
     return [record for record in possible if is_awaited(core, record)]
 
 
-def short_title(job: str, value: str, value_chars: int = VALUE_CHARS_MAX) -> str:
-    """Return "resize[a.jpg]". A long value keeps its end, where paths differ."""
-    if len(value) > value_chars:
-        value = ".." + value[2 - value_chars :]
-    return f"{job}[{value}]" if value else job
+class ShortTitles:
+    """Names the tasks of a table, given the jobs and values of a sample."""
+
+    def __init__(self, sample: Sequence[tuple[str, str]]) -> None:
+        self._jobs = ShortNames(job for job, _ in sample)
+        values: dict[str, list[str]] = {}
+        for job, value in sample:
+            values.setdefault(job, []).append(printable(value))
+        self._values = {job: ShortNames(texts) for job, texts in values.items()}
+
+    def fit(self, job: str, value: str, width: int) -> str:
+        """Return "resize[a.jpg]" within a width."""
+        if not value:
+            return self._jobs.fit(job, width)
+        room, value = width - len("[]"), printable(value)
+        name = self._jobs.fit(job, room - min(len(value), VALUE_CHARS_MIN, room // 2))
+        values = self._values.get(job) or ShortNames()
+        return f"{name}[{values.fit(value, room - len(name))}]"
+
+
+def short_title(job: str, value: str) -> str:
+    """Return "resize[a.jpg]"."""
+    return f"{job}[{ShortNames().fit(value, VALUE_CHARS_MAX)}]" if value else job
 
 
 def title(record: Record) -> str:

@@ -219,6 +219,11 @@ class OutputPrinter:
         has_own_programs = not way_of(run.detail).has_callers_programs
         return may_be_checked and has_own_programs and worker.system != submitter.system
 
+    def has_shown_errors(self, record: Record) -> bool:
+        """Return whether the task's stderr has been passed on to the caller's."""
+        which = "out" if record.needs.merges_output else "err"
+        return self._streams == BOTH and self._progress[which].offset > 0
+
     def skip_errors(self) -> None:
         """Print nothing on stderr, unless that has begun."""
         if not ("err" in self._progress and self._progress["err"].offset):

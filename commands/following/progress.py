@@ -134,7 +134,8 @@ class Progress:
         fetchers = fetches.fetchers_for(core, unfinished)
         if not fetchers and (self._total == 1 or not is_running):
             next_task = unfinished[-1]
-            text, why = reasons.ending(next_task), reasons.reason(core, next_task)
+            text = reasons.ending(next_task)
+            why = reasons.reason(core, next_task, is_plain=True)
             text += f": {why}" if why else ""
             text = text if self._total == 1 else f"{self._counts}; {text}"
             # Why nothing runs matters more than a reminder to change nothing.

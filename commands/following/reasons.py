@@ -61,6 +61,7 @@ UNSUCCESSFUL = (State.FAILED, State.DELETED)
 FOR_OLD_PROCESSORS = (
     "get a build for older processors, such as one without -march=native"
 )
+CALLER = "the caller's machine"  # the subject of a task that waits for it
 PRECISE_S = 10.0  # a shorter time is shown with its fraction
 PROBLEMS_SHOWN = 3  # then the rest are only counted
 DEPENDENCIES_MAX = 1000  # tasks examined to find out whether one can ever start
@@ -78,7 +79,7 @@ class Requirement(NamedTuple):
 
 def explain(core: Core, record: Record) -> list[str]:
     """Return the lines that leoronic_why shows on a terminal."""
-    lines = ["  " + line for line in explanation(core, record)]
+    lines = ["  " + line for line in explanation(core, record, is_plain=True)]
     return [headline(title(record), record), *lines]
 
 
@@ -92,8 +93,12 @@ def headline(name: str, record: Record) -> str:
     return line
 
 
-def explanation(core: Core, record: Record, is_grouped: bool = False) -> Iterator[str]:
-    """Yield the lines below the headline. `is_grouped` merges nodes that agree."""
+def explanation(core: Core, record: Record, is_plain: bool = False) -> Iterator[str]:
+    """Yield the lines below the headline.
+
+    `is_plain` merges the nodes that agree, and uses the guide's words. Otherwise the
+    lines have the reference's terms, which scripts may look for.
+    """
     if record.state is State.FAILED and cause(record):
         yield cause(record) + memory_advice(record)
     if record.delivery_error:
@@ -110,24 +115,29 @@ def explanation(core: Core, record: Record, is_grouped: bool = False) -> Iterato
     losses = len(record.attempts(Phase.LOST))
     if losses:
         yield "lost its node " + counted(losses, "time")
-    yield from dict.fromkeys(_repeats(record))
+    yield from dict.fromkeys(_repeats(record, is_plain))
     yield from _races(record)
-    yield from _way(core, record)
+    yield from _way(core, record, is_plain)
     retry = lookup.retry_of(core, record)
     if retry is not None:
         yield f"retried as {retry.shown}, which is {retry.state.value}"
     if record.state is State.WAITING:
-        yield from _requirements(core, record, is_grouped)
+        yield from _requirements(core, record, is_plain)
 
 
-def _requirements(core: Core, record: Record, is_grouped: bool) -> Iterator[str]:
+def _requirements(core: Core, record: Record, is_plain: bool) -> Iterator[str]:
     blocker = hopeless(core, record)
     if blocker:
         yield "can't start as things are: " + blocker
     nodes = [*_node_checks(core, record), *_absent_nodes(core)]
-    if is_grouped:
-        nodes = list(_grouped(nodes))
-    for check in [*_cluster_checks(core, record), *nodes]:
+    checks = list(_cluster_checks(core, record))
+    if is_plain:
+        nodes = list(_grouped([check._replace(remedy="") for check in nodes]))
+        checks = [
+            c._replace(subject="your files") if c.subject == CALLER else c
+            for c in checks
+        ]
+    for check in [*checks, *nodes]:
         line = f"{'ok' if check.is_met else 'not yet':7}  {check.subject}: {check.text}"
         yield f"{line}; {check.remedy}" if check.remedy else line
 
@@ -161,15 +171,16 @@ def _precise(seconds: float) -> str:
     return f"{seconds:.2f}s" if seconds < PRECISE_S else format_duration(seconds)
 
 
-def _repeats(record: Record) -> Iterator[str]:
+def _repeats(record: Record, is_plain: bool) -> Iterator[str]:
     """Describe the void runs and the failures that were blamed on their machines."""
+    was_void = "did not count" if is_plain else "was void"
     for key in sorted(record.runs, key=run_order):
         run = record.runs[key]
         node = run.detail.get("node", "")
         if run.phase is Phase.RETURNED and run.evidence.lack:
-            yield f"a run on {node} was void: that machine lacks {run.evidence.lack}"
+            yield f"a run on {node} {was_void}: that machine lacks {run.evidence.lack}"
         elif run.phase is Phase.RETURNED and run.evidence.void:
-            yield f"a run on {node} was void: {run.evidence.void}"
+            yield f"a run on {node} {was_void}: {run.evidence.void}"
         elif run.is_suspect:
             outcome = "does not count" if record.is_excused(run) else "counts"
             if record.is_excused(run) and record.state in UNFINISHED:
@@ -196,7 +207,7 @@ def _races(record: Record) -> Iterator[str]:
             yield f"the run on {node} does not count: {run.detail['why']}"
 
 
-def _way(core: Core, record: Record) -> Iterator[str]:
+def _way(core: Core, record: Record, is_plain: bool) -> Iterator[str]:
     """Say in which way a task runs or ran, and why not a better one if that holds."""
     run = record.runs.get(record.telling_run() or "")
     if run is None or not detail(record) or not record.needs.file(DIRECTORY_NAME):
@@ -205,7 +216,11 @@ def _way(core: Core, record: Record) -> Iterator[str]:
     workers = (w for w in core.scheduler.workers.values() if w.writer == run.worker)
     choices = (_pairing(core, worker, record).choice for worker in workers)
     why = next((choice.why for choice in choices if choice.way is way), "")
-    yield f"in {way.shown}" + (why and f", because {why}")
+    is_at_home = run.detail.get("node") == record.adder
+    if not (is_plain and is_at_home):
+        yield (way.plainly if is_plain else f"in {way.shown}") + (
+            why and f", because {why}"
+        )
     if "build" in run.detail:
         yield other_build([run.detail.get("node", "")], run.detail["build"])
 
@@ -283,7 +298,7 @@ def evidence(record: Record) -> Evidence:
     return evidence_in(detail(record))
 
 
-def reason(core: Core, record: Record) -> str:
+def reason(core: Core, record: Record, is_plain: bool = False) -> str:
     """Say in a few words why a task is waiting, failed, or was not delivered."""
     if record.state is State.FAILED:
         return cause(record) or f"exit {detail(record).get('exit')}"
@@ -295,9 +310,8 @@ def reason(core: Core, record: Record) -> str:
         return ""
     for check in _cluster_checks(core, record):
         if not check.is_met:
-            return (
-                check.text if check.is_about_tasks else f"{check.subject}: {check.text}"
-            )
+            is_clear = check.is_about_tasks or (is_plain and check.subject == CALLER)
+            return check.text if is_clear else f"{check.subject}: {check.text}"
     for check in _node_checks(core, record):
         return f"fits on {check.subject}" if check.is_met else check.text
     return ""
@@ -356,7 +370,7 @@ def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
         needs_caller = standing.has_missed or ELSEWHERE in standing.avoided
         pairings = [_pairing(core, w, record) for w in core.scheduler.workers.values()]
         needs_caller |= any(map(UNSEEN_FILES.forbids, pairings))
-        subject = "the caller's machine" if needs_caller else "programs"
+        subject = CALLER if needs_caller else "programs"
         remedy = ""
         if any(each.first_against(FIT) is OTHER_PROGRAMS for each in pairings):
             name = record.label.name or record.shown

@@ -99,9 +99,9 @@ def outside_warning(reply: ChosenInputs, here: str, machines: Sequence[str]) -> 
 def unguarded_warning(machines: Sequence[str]) -> str:
     """Return a line about the workspaces that have no dummies."""
     return (
-        f"on {listed(machines, NAMES_SHOWN)}, a file that is not sent is missing "
-        "without notice: ~, /tmp and directories of over 5,000 entries get no "
-        "dummies"
+        f"on {listed(machines, NAMES_SHOWN)}, a task has only the files that are sent, "
+        "and may miss others without notice. Use a smaller directory of its own, or "
+        "name them with --send"
     )
 
 
@@ -118,12 +118,13 @@ def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
         yield f"{listed(paths, NAMES_SHOWN)} ({reason.value}{advice})"
 
 
-def ways_described(ways: Mapping[str, Way]) -> Iterator[str]:
+def ways_described(ways: Mapping[str, Way], is_plain: bool) -> Iterator[str]:
     """Yield a line for each way in which some machines would run the tasks."""
     for way, text in _WAYS.items():
         names = sorted(name for name in ways if ways[name] is way)
         if names:
-            yield f"would run on {listed(names, NAMES_SHOWN)} in {way.shown}, {text}"
+            how = way.plainly if is_plain else f"in {way.shown}, {text}"
+            yield f"would run on {listed(names, NAMES_SHOWN)} {how}"
 
 
 def dry_run(reply: ChosenInputs, commands: Iterable[tuple[int, str]]) -> Iterator[str]:

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Mapping, cast
 
 from cluster.replication.membership import GONE_SILENT_S, in_order
 from commands.port.call import Call
-from commands.port.columns import cut, table_lines
+from commands.port.columns import TextTable, cut
 from commands.port.errors import NoComrade, Refused
+from commands.port.short_names import ShortNames, is_shown_as
 from commands.port.wording import quoted
 from node.links.services import Service
 from node.terminal import printable
@@ -66,8 +67,9 @@ class KnownNode(NodeRow):
 
 
 async def nodes(call: Call) -> None:
-    """leoronic_nodes [--json]: list the comrades and ghosts.
+    """leoronic_nodes [--json]: list the machines.
 
+    ROLE     a comrade holds the whole queue; a ghost only runs tasks
     STATE    ready, paused, draining, suspect (briefly silent) or lost
     CORES    free cores / all cores
     MEMORY   free memory
@@ -102,8 +104,11 @@ def table(
     """
     rows = list(node_rows(core).values())
     cells = [_cells(row, is_brief=bool(width)) for row in rows]
-    heading, *lines = table_lines(HEADINGS, cells, width, ELASTIC)
-    entries = [[line] for line in lines]
+    layout, at = TextTable(HEADINGS, cells, width, ELASTIC), HEADINGS.index("NAME")
+    names = ShortNames(each[at] for each in cells)
+    for each in cells if width else ():
+        each[at] = names.fit(each[at], layout.room_under("NAME"))
+    entries = [[layout.line(each)] for each in cells]
     for row, entry in zip(rows, entries):
         if width and row["state"] == "paused":
             entry.append(cut(printable(f"  paused: {row['paused']}"), width))
@@ -111,8 +116,9 @@ def table(
             counts = (f"{name}={count}" for name, count in row["resources"].items())
             entry.append(cut("  resources: " + " ".join(counts), width))
         if width and has_ways and row["no_view"]:
-            entry.append(cut(printable(f"  no views: {row['no_view']}"), width))
-    return heading, entries
+            note = f"  cannot use your programs: {row['no_view']}"
+            entry.append(cut(printable(note), width))
+    return layout.heading, entries
 
 
 def _cells(row: NodeRow, is_brief: bool) -> list[str]:
@@ -217,7 +223,9 @@ def nodes_called(core: Core, word: str) -> list[str]:
     found = []
     for node_id, shown in core.members.names().items():
         facts = core.members.facts_of(node_id)
-        if word.lower() in (shown.lower(), facts["name"].lower(), facts["address"]):
+        names = shown.lower(), facts["name"].lower()
+        is_short = any(is_shown_as(name, word.lower()) for name in names)
+        if is_short or word.lower() in (*names, facts["address"]):
             found.append(node_id)
     return found
 

@@ -111,10 +111,13 @@ async def _waiting(call: Call, tasks: TaskList) -> list[str]:
     for group in shown:
         first, count = group[0], count - len(group)
         lines.append(f"{len(group)} waiting{_example(first, len(group))}")
-        details = list(reasons.explanation(core, first, is_grouped=True))
+        details = list(reasons.explanation(core, first, is_plain=True))
         fetchers = fetches.fetchers_for(core, [first])
         if len(details) > DETAILS_SHOWN // len(shown):
-            details = [reasons.reason(core, first), f"see: leoronic_why {first.shown}"]
+            details = [
+                reasons.reason(core, first, is_plain=True),
+                f"see: leoronic_why {first.shown}",
+            ]
             if fetchers:
                 details.insert(0, fetches.sentence(fetchers))
         lines += [GAP + line for line in details]

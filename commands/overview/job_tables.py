@@ -13,6 +13,7 @@ from commands.following import causes, fetches, reasons
 from commands.overview.tally import Tally, count_safe, tally_jobs, time_left
 from commands.port.call import Call
 from commands.port.columns import GAP, cut, table_lines, width_of
+from commands.port.short_names import ShortNames
 from commands.port.wording import counted, listed
 from node.terminal import printable
 from records.compat import NamedTuple
@@ -93,7 +94,7 @@ def _active_row(call: Call, tally: Tally, first: Record) -> JobRow:
         notes.append(fetches.sentence(fetchers))
     if not tally.count(State.RUNNING):
         waiting = call.core.queue.records.get(tally.keys[State.WAITING][0])
-        reason = reasons.reason(call.core, waiting) if waiting else ""
+        reason = reasons.reason(call.core, waiting, is_plain=True) if waiting else ""
         notes += ["waiting: " + reason] if reason else []
     if tally.count(State.FAILED):
         notes.append(": ".join(_failures(call, tally)))
@@ -166,7 +167,7 @@ def lines_needed(rows: list[JobRow]) -> int:
     return bool(rows) + sum(1 + len(row.notes) for row in rows)
 
 
-def job_lines(rows: list[JobRow], width: int, room: int) -> list[str]:
+def job_lines(call: Call, rows: list[JobRow], width: int, room: int) -> list[str]:
     """Format all rows, and as many notes as fit into `room` lines with them."""
     if not rows:
         return []
@@ -176,8 +177,7 @@ def job_lines(rows: list[JobRow], width: int, room: int) -> list[str]:
     headings = [x for x in rows[0].cells if x != "FAILED" or not are_failures_told]
     columns = {x: [printable(row.cells[x]) for row in rows] for x in headings}
     for heading, size in _widths(columns, width).items():
-        shorten = keep_end if heading == "DIRECTORY" else cut
-        columns[heading] = [shorten(cell, size) for cell in columns[heading]]
+        columns[heading] = _fitted(call, heading, columns[heading], size)
     heading, *texts = table_lines(headings, list(zip(*columns.values())), width)
     lines, spare = [heading], max(room - 1 - len(rows), 0)
     for text, row in zip(texts, rows):
@@ -185,6 +185,18 @@ def job_lines(rows: list[JobRow], width: int, room: int) -> list[str]:
         lines += [text, *notes]
         spare -= len(notes)
     return lines
+
+
+def _fitted(call: Call, heading: str, cells: list[str], size: int) -> list[str]:
+    if heading in ("JOB", "FINISHED"):
+        jobs = call.core.queue.jobs
+        names = ShortNames(jobs)
+        return [names.fit(x, size) if x in jobs else cut(x, size) for x in cells]
+    if heading == "DIRECTORY":  # Its last part says most.
+        names = ShortNames(cell[::-1] for cell in [*cells, ""])
+        return [names.fit(cell[::-1], size)[::-1] for cell in cells]
+    shorten = ShortNames([*cells, ""]).fit if heading == "OWNER" else cut
+    return [shorten(cell, size) for cell in cells]
 
 
 def _widths(columns: dict[str, list[str]], width: int) -> dict[str, int]:
@@ -204,13 +216,3 @@ def _widths(columns: dict[str, list[str]], width: int) -> dict[str, int]:
 
 def _widest(texts: Sequence[str]) -> int:
     return max(map(width_of, texts))
-
-
-def keep_end(text: str, width: int) -> str:
-    """Shorten a path or a machine's name at its start, since they differ at the end."""
-    if width_of(text) <= width:
-        return text
-    text = text[-width:]
-    while text and width_of(".." + text) > width:
-        text = text[1:]
-    return ".." + text

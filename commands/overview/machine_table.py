@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from commands.following import fetches
+from commands.following import fetches, idleness
 from commands.machines.nodes import NodeRow, node_rows
-from commands.overview.job_tables import keep_end
-from commands.port.columns import GAP, table_lines, width_of
+from commands.port.columns import GAP, cut, table_lines, width_of
+from commands.port.short_names import ShortNames
 from commands.port.wording import counted
 from node.terminal import printable
 from records.units import format_size
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 HEADINGS = ("MACHINE", "CORES", "MEMORY", "NOW")
 ABSENT = ("suspect", "lost")
 NAME_COLUMNS_MIN, NAME_COLUMNS_MAX = 8, 24
+EXCUSE_COLUMNS_MAX = 24  # in the grid
 
 
 class MachineTable:
@@ -30,6 +31,8 @@ class MachineTable:
         self._rows = dict(sorted(rows, key=lambda item: item[1]["state"] in ABSENT))
         workers = filter(fetches.is_fetching, core.scheduler.workers.values())
         self._fetchers = {worker.node_id: worker for worker in workers}
+        self._names = ShortNames(printable(row["name"]) for row in self._rows.values())
+        self._excuses = idleness.excuses_now(core)
 
     def summary(self) -> str:
         """Return "5 of 6 cores busy; 4 machines (1 lost)"."""
@@ -50,7 +53,7 @@ class MachineTable:
         return table_lines(HEADINGS, cells, self._width)
 
     def _cells(self, node_id: str, row: NodeRow) -> list[str]:
-        name = keep_end(printable(row["name"]), NAME_COLUMNS_MAX)
+        name = self._names.fit(printable(row["name"]), NAME_COLUMNS_MAX)
         if row["state"] in ABSENT:
             return [name, "-", "-", row["state"]]
         writer = self._core.members.facts_of(node_id)["writer"]
@@ -63,7 +66,9 @@ class MachineTable:
         unusual = state if state != "ready" else ""
         now = "; ".join(filter(None, [unusual, fetching, doing]))
         free = format_size(row["memory_free"]) + " free"
-        return [name, _busy(row), free, printable(now) or "idle"]
+        excuse = self._excuses.get(node_id)
+        now = now or (excuse.in_present if excuse else "idle")
+        return [name, _busy(row), free, printable(now)]
 
     def _brief_state(self, node_id: str, row: NodeRow) -> str:
         if row["state"] != "ready":
@@ -73,9 +78,17 @@ class MachineTable:
 
     def grid(self, room: int) -> list[str]:
         """Put several machines on each line. Names are cut before any is left out."""
+        states = {i: self._brief_state(i, row) for i, row in self._rows.items()}
+        reasons = {
+            node_id: cut(printable(excuse.brief), EXCUSE_COLUMNS_MAX)
+            for node_id, excuse in self._excuses.items()
+        }
+        lines = self._grid(list({**states, **reasons}.values()), len(states))
+        return lines if len(lines) <= room else self._grid(list(states.values()), room)
+
+    def _grid(self, states: list[str], room: int) -> list[str]:
         rows, room = list(self._rows.values()), max(room, 1)
         names = [printable(row["name"]) for row in rows]
-        states = [self._brief_state(*item) for item in self._rows.items()]
         state_size, width = max(map(len, states)), self._width + len(GAP)
         around = len(" ") + state_size + len(GAP)
         size = min(max(map(width_of, names)), NAME_COLUMNS_MAX)
@@ -84,7 +97,7 @@ class MachineTable:
         across = max(width // (size + around), 1)
         cells = [
             f"{name}{' ' * (size - width_of(name))} {state:{state_size}}"
-            for name, state in zip((keep_end(x, size) for x in names), states)
+            for name, state in zip((self._names.fit(x, size) for x in names), states)
         ]
         starts = range(0, len(cells), across)
         lines = [GAP.join(cells[at : at + across]).rstrip() for at in starts]

@@ -8,6 +8,7 @@ shows it.
 from __future__ import annotations
 
 import time
+from itertools import islice
 from typing import Mapping
 
 from commands.following import fetches, lookup, reasons
@@ -16,7 +17,8 @@ from commands.overview.job_tables import folded, job_lines, job_rows, lines_need
 from commands.overview.machine_table import MachineTable
 from commands.overview.tally import Tally, current_labels
 from commands.port.call import ANY_NUMBER, Call
-from commands.port.columns import cut, table_lines
+from commands.port.columns import TextTable, cut
+from commands.port.short_names import ShortNames
 from commands.port.wording import counted
 from commands.tasks import get_queue
 from node.terminal import printable
@@ -25,6 +27,7 @@ from records.units import format_duration, format_size
 
 TASK_HEADINGS = ("TASK", "ID", "MACHINE", "TIME", "")
 TASK_ELASTIC = {"TASK": 20, "MACHINE": 10, "": 10}
+NEIGHBOURS = 50  # unfinished tasks from which the names of running ones are to differ
 TABLE_LINES_MIN = 3  # the headings, a row, and a count of the others
 TASK_LINES_KEPT = 5  # Machines become a grid rather than leave fewer to running tasks.
 JOB_LINES_KEPT = 7  # however many machines there are
@@ -107,7 +110,7 @@ async def _begin(
     count = len(active) if len(active) < room else max(room - 2, 0)
     more = [".. and " + folded(active[count:], "more job")] if active[count:] else []
     rows = await job_rows(call, active[:count], has_safety)
-    screen.add(job_lines(rows, width, room - len(more)) + more)
+    screen.add(job_lines(call, rows, width, room - len(more)) + more)
     return screen, machines
 
 
@@ -118,7 +121,7 @@ async def _add_finished(
     rows = await job_rows(call, finished[: min(most, max(screen.room - 1, 0))])
     while rows[1:] and lines_needed(rows) > screen.room:
         rows.pop()
-    screen.add(job_lines(rows, width, screen.room))
+    screen.add(job_lines(call, rows, width, screen.room))
     hidden = finished[len(rows) :]
     if not hidden:
         return ""
@@ -145,10 +148,10 @@ def _task_lines(
         return []
     count = len(running) if len(running) < room else room - 2
     rows, now = [], time.time()
-    for record in sorted(running[:count]):
+    shown = sorted(running[:count])
+    for record in shown:
         run, size = reasons.detail(record), memory.get(record.shown)
-        job = record.label.name
-        name = lookup.short_title(job, record.value, max(width // 3 - len(job), 8))
+        name = lookup.short_title(record.label.name, record.value)
         use = f"uses {format_size(size)}" if size else ""
         fetcher = fetches.fetcher_of(call.core, record)
         notes = [use, reasons.reason(call.core, record)]
@@ -160,7 +163,16 @@ def _task_lines(
             "; ".join(filter(None, notes)),
         ]
         rows.append(list(map(printable, cells)))
-    lines = table_lines(TASK_HEADINGS, rows, width, TASK_ELASTIC)
+    table = TextTable(TASK_HEADINGS, rows, width, TASK_ELASTIC)
+    sample = [*shown, *islice(call.core.scheduler.unfinished, NEIGHBOURS)]
+    titles = lookup.ShortTitles([(each.label.name, each.value) for each in sample])
+    machines = ShortNames(call.core.members.names().values())
+    lines = [table.heading]
+    for record, (name, task_id, machine, *rest) in zip(shown, rows):
+        if record.label:
+            name = titles.fit(record.label.name, record.value, table.room_under("TASK"))
+        machine = machines.fit(machine, table.room_under("MACHINE"))
+        lines.append(table.line([name, task_id, machine, *rest]))
     if running[count:]:
         hidden = counted(len(running) - count, "more task")
         lines.append(f".. and {hidden}: leoronic_get_queue running")

@@ -83,6 +83,10 @@ class TextTable:
         """The first line of the table."""
         return self.line(self._headings)
 
+    def room_under(self, heading: str) -> int:
+        """Return the width of a column, for cells that are shortened in another way."""
+        return self._sizes[self._headings.index(heading)]
+
     @property
     def last_column_width(self) -> int:
         """The room that a terminal leaves for the last column."""

@@ -36,9 +36,15 @@ COLUMNS = 79
 NAME_COLUMNS = 23
 # With the command and the next prompt, these two fill a terminal of 24 lines.
 FIRST_STEPS = {
-    "leoronic --background": "start this machine's node",
+    "leoronic --background": "start it on this machine",
     "leoronic_join USER@HOST": "add a machine over ssh",
     "leoronic_map 'gzip -k {}' -- *.txt": "use all machines for a job",
+}
+NOT_VERBS = {
+    **dict.fromkeys("start up init daemon background".split(), "leoronic --background"),
+    **{word: "leoronic --" + word for word in "ghost install uninstall demo".split()},
+    "restart": "leoronic_stop; leoronic --background",
+    "settings": "leoronic_config",
 }
 COMMON = (
     "run map add jobs top web get_output why retry del_task nodes doctor stop".split()
@@ -51,7 +57,8 @@ cron and xargs, write `bash FOLDER/leoronic VERB`. Sourcing also defines each co
 
 ID is a task's id, a unique beginning of one, or `last` for the task added last. NAME is
 the name of a job and means all its tasks, each by its newest try. A whole id wins over
-a name, and a name wins over the beginning of an id.
+a name, and a name wins over the beginning of an id. Any name that is printed can be
+typed back, such as `resize[a.jpg]` or one shortened with `..`; quote its brackets.
 
 T is a duration: 90, 90s, 10m, 1h30m.
 Data goes to standard output and messages to standard error."""
@@ -82,7 +89,8 @@ def help_(verbs: Verbs, verb: str = "") -> str:
     if name in verbs:
         return usage.spelled(usage.text_of(verbs[name]), SPELLING)
     guess = nearest(name, list(NAMES))
-    advice = f"did you mean: leoronic_{guess}" if guess else "see: leoronic_help"
+    guess = NOT_VERBS.get(name) or (guess and PREFIX + guess)
+    advice = f"did you mean: {guess}" if guess else "see: leoronic_help"
     raise UsageError(f"there is no command {quoted(verb)}; {advice}")
 
 
@@ -157,7 +165,7 @@ def _overview(verbs: Verbs) -> Iterator[str]:
             )
     yield ""
     yield "Details: leoronic_help VERB"
-    yield "A node's options and settings: leoronic --help"
+    yield "A node's options and settings: leoronic --help --all"
 
 
 def _first_sentence(summary: str) -> str:
@@ -212,7 +220,7 @@ def man_page(verbs: Verbs) -> Iterator[str]:
     for code, meaning in EXIT_CODES.items():
         yield from (".TP", code, _roff(meaning))
     yield from (".PP", _roff_prose(EXIT_CODES_NOTE), ".SH ENVIRONMENT")
-    yield _roff_prose("`leoronic --help` lists the settings and their current values.")
+    yield _roff_prose("`leoronic --help --all` lists the settings and their values.")
 
 
 def _roff_paragraph(paragraph: str) -> Iterator[str]:

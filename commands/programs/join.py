@@ -6,6 +6,7 @@ join_remote.py does the work on each machine, and join_fix.py what needs root.
 from __future__ import annotations
 
 import json
+import os
 import time
 from typing import Mapping, Sequence
 
@@ -53,7 +54,8 @@ def join(arguments: Sequence[str]) -> int:
             say(f"{host} {report.outcome}")
             code = Refused.code
         else:
-            show(f"{host}: {report.outcome}\n")
+            usual = " as a comrade" if os.isatty(1) else ""  # Only a ghost is news.
+            show(f"{host}: {report.outcome.replace(usual, '')}\n")
             reports[host] = report
     advised = dict(reports)
     if request.has("--fix"):
@@ -151,7 +153,8 @@ def _explain_reboot(
             commands.append(request.advice("leoronic_join", "--install", *role, *hosts))
     if commands:
         advice = "after a machine reboots, join it again. To have it return by itself"
-        say(f"{advice}: {'; '.join(commands)}")
+        separator = "\n  " if os.isatty(2) else " "
+        say(f"{advice}:{separator}{'; '.join(commands)}")
 
 
 def _describe(

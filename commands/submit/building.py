@@ -206,7 +206,7 @@ async def build(
 
     With `may_split`, it may return the first tasks while the reading goes on.
     """
-    home, needs = home_of(call, options), options.needs(call)
+    home, needs = home_of(call, options), await options.needs(call)
     variables = await options.variables(call)
     env = tuple(f"{name}={value}" for name, value in variables.items())
     workspace = Workspace(

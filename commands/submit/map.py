@@ -66,7 +66,7 @@ async def map_(call: Call) -> int:
     del earlier, sweep
     rows = [row for row in range(len(built.tasks)) if row not in continuation.reused]
     if rows:
-        announce(call, built)
+        await announce(call, built)
     if "--dry-run" in options:
         await print_dry_run(call, built, rows)
         return 0

@@ -15,7 +15,7 @@ from commands.inputs.recipe import Recipe, recipe_of
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import Refused, UsageError
 from commands.port.remote_work import SiteUnreachable
-from commands.port.wording import listed
+from commands.port.wording import counted, listed
 from commands.software.survey import Shell
 from commands.submit import building, machine_check, variables
 from node.software import profile
@@ -23,6 +23,8 @@ from records.compat import NamedTuple
 from records.needs import File, Needs, Workspace
 from records.record import UNFINISHED, NewTask, Record, State
 from records.submitter import VARIABLES_NAME, Submitter
+
+WORDS_MAX = 3  # in the advice; a wait without any covers all that the shell has added
 
 
 class _Group(NamedTuple):
@@ -59,6 +61,16 @@ async def retry(call: Call) -> None:
         tasks.append(enqueue.as_retry(call.core, task, record))
         await call.checkpoint()
     await enqueue.add_and_print_ids(call, tasks)
+    if call.caller.is_terminal(2) or any(record.label for record in records):
+        call.err(_next_step(tasks, records))
+
+
+def _next_step(tasks: list[NewTask], records: list[Record]) -> str:
+    if not tasks:
+        return "no task has failed, so none runs again"
+    words = sorted({r.label.name or task.name for task, r in zip(tasks, records)})
+    command = " ".join(["leoronic_wait", *(words if len(words) <= WORDS_MAX else [])])
+    return f"retrying {counted(len(tasks))}. To wait: {command}"
 
 
 async def _all_failed(call: Call) -> list[Record]:

@@ -24,7 +24,7 @@ CAUSES_MAX = 20  # failed tasks whose last error message is searched for file na
 async def build_single(call: Call, options: Options) -> Built | None:
     """Make the task of run or add; for --dry-run, print it and return None."""
     built = await building.build(call, options, values.single(options))
-    announce(call, built)
+    await announce(call, built)
     if "--dry-run" in options:
         await print_dry_run(call, built, [0])
         return None
@@ -46,14 +46,16 @@ async def make_tasks(call: Call) -> list[NewTask]:
     ]
 
 
-def announce(call: Call, built: Built) -> None:
+async def announce(call: Call, built: Built) -> None:
     """Say what is sent, and what would not come back from another machine."""
     _say(call, built.summary)
     needs = built.tasks[0].needs if built.tasks else NO_NEEDS
     submitter = needs.submitter
     if submitter is None:
         return
-    ways = machine_check.ways_of(call.core, needs)
+    ways = {}
+    if submitter.is_unlisted or submitter.above or built.reply.outside:
+        ways = await machine_check.able_ways(call, needs)
     if submitter.server and machine_check.home_unless_alone(call.core, needs):
         call.err(
             f"only this machine runs the job, since it uses {submitter.server}. To use "
@@ -86,7 +88,7 @@ async def print_dry_run(call: Call, built: Built, rows: Iterable[int]) -> None:
     ways = (
         await machine_check.able_ways(call, built.tasks[0].needs) if built.tasks else {}
     )
-    for line in report.ways_described(ways):
+    for line in report.ways_described(ways, call.caller.is_terminal(2)):
         call.err(line)
     is_typed = bool(ways) and Way.PLAIN not in ways.values()
     tasks = ((row, built.tasks[row]) for row in rows)

@@ -72,6 +72,7 @@ async def del_task(call: Call) -> int:
     """
     options, words = call.parse(1, ANY_NUMBER, "yes")
     problems: list[str] = []
+    single: Record | None = None  # the only task that was named
     is_asked = "all" in words and "yes" not in options
     if "all" in words:
         chosen = list(call.core.scheduler.unfinished)
@@ -84,6 +85,8 @@ async def del_task(call: Call) -> int:
             keys += found.records.keys
             if set(found.records.states()).isdisjoint(UNFINISHED):
                 problems.append(_already_finished(found))
+            if not found.job and len(words) == 1:
+                single = found.records[0]
     keys = list(dict.fromkeys(keys))
     deleted = Ownership(call)
     for start in range(0, len(keys), DELETE_BATCH):
@@ -96,7 +99,10 @@ async def del_task(call: Call) -> int:
             problems += not_durable(acked)
     if deleted.others and not is_asked:
         call.err(f"deleted the work of {deleted.describe(deleted.others)}")
-    return reasons.report(call, problems, "all")
+    code = reasons.report(call, problems, "all")
+    if single and (words == ["last"] or call.caller.is_terminal(2)):
+        call.err(lookup.rest_of_job(call.core, single, "del_task"))
+    return code
 
 
 async def count_all(call: Call) -> None:

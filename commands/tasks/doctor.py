@@ -100,7 +100,9 @@ async def doctor(call: Call) -> int:
             for line in finding.remedy.splitlines():
                 call.line("    " + line)
     for report in reports:  # These are not problems: such a node only does less.
-        for line in chain(_note_on_views(report), _note_on_sleep(report)):
+        for line in chain(
+            _note_on_views(report, bool(call.width)), _note_on_sleep(report)
+        ):
             call.line(line)
     verdict = counted(count, "problem") if count else "all is well"
     viewless = sum(map(_lacks_views, reports))
@@ -120,13 +122,16 @@ def _lacks_views(node: NodeReport) -> bool:
     return bool(why and why != abilities.IS_OFF and not is_borrowed(node["tags"]))
 
 
-def _note_on_views(node: NodeReport) -> Iterator[str]:
+def _note_on_views(node: NodeReport, is_plain: bool) -> Iterator[str]:
     from commands.machines import fixes  # An idle node does without it.
 
     if _lacks_views(node):
         why = node["no_view"] or ""
-        yield f"{node['name']} has no views: {why}"
-        yield "  It cannot use the programs of other machines."
+        if is_plain:
+            yield f"{node['name']} cannot use other machines' programs: {why}"
+        else:
+            yield f"{node['name']} has no views: {why}"
+            yield "  It cannot use the programs of other machines."
         about = node.get("system", ""), node.get("user", ""), node.get("launcher", "")
         fix = fixes.for_views(why, fixes.NodeAccount(*about))
         yield from fixes.explain(fix, f"leoronic_join --fix {_login(node)}")

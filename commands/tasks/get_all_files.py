@@ -10,6 +10,7 @@ from commands.port.call import Call
 from commands.port.errors import Refused
 from commands.port.wording import amount, counted, listed, quoted
 from commands.tasks.each_node import for_each, report_backups
+from node.config.node_settings import place_notice
 from node.contents.filesystem import make_directories
 from node.errors import words
 
@@ -26,6 +27,7 @@ async def get_all_files(call: Call) -> int:
     given = (call.parse(0, 1)[1] or ["."])[0]
     destination = os.path.abspath(call.path(given))
     nodes = await own_nodes(call)
+    call.err(place_notice(call.role.config))
     try:
         await call.in_thread(make_directories, destination)
     except OSError as error:

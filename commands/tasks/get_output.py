@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from commands.following import lookup, printing
+from commands.following import lookup, printing, reasons
 from commands.following.gaps import Gaps
 from commands.following.lookup import title
 from commands.following.printing import Streams
@@ -10,7 +10,9 @@ from commands.following.task_list import TaskList
 from commands.following.unread_outputs import UnreadOutputs, catch_up
 from commands.port.call import Call
 from commands.port.errors import Refused, WrongOutput
+from commands.port.wording import counted
 from commands.tasks.wait import attend
+from records.record import NO_CONTENT
 from records.units import format_size
 
 
@@ -31,14 +33,22 @@ async def get_output(call: Call) -> int:
         code = await _print_to_the_end(call, records, streams)
     else:
         code = await _print_all_so_far(call, records, streams)
+    only_errors = 0
     for record in records:
         record = printing.newest(call.core, record)
+        run = reasons.detail(record)
+        if run.get("err", NO_CONTENT).size and not run.get("out", NO_CONTENT).size:
+            only_errors += bool(record.label) or call.caller.is_terminal(2)
         dropped = await printing.dropped_bytes(call, record, streams[0][0])
         if dropped:
             lack = f"{format_size(dropped)} are missing from its middle"
             call.err(f"the output of {title(record)} filled its node's disk: {lack}")
             code = 1
         await call.checkpoint()
+    if only_errors and "stderr" not in options:
+        name = records[0].label.name if len(records) > 1 else records[0].shown
+        what = f"{counted(only_errors)} wrote only to standard error"
+        call.err(f"{what}. See: leoronic_get_output --stderr {name}")
     return code
 
 

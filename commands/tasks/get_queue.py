@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 HEADINGS = ("ID", "STATE", "NODE", "TIME", "TRY", "EXIT", "COMMAND", "REASON")
 ELASTIC = {"COMMAND": 14, "REASON": 30}
 WIDE_COLUMNS = 100  # a narrower terminal gets fewer columns
-TASK_COLUMNS = 26  # of a job's name and a value together
+TASK_COLUMNS = 28  # of a job's name and a value together
 SAMPLE_ROWS = 200  # at each end of a table; they decide the widths of its columns
 FINISHED_SHOWN = 20  # on a terminal, by default
 RECENTLY_FINISHED = 100  # how far back `last_failed` looks
@@ -265,6 +265,10 @@ def _as_table(core: Core, keys: list[str], width: int) -> Iterator[str]:
             yield line + "\n"
 
 
+def _naming(row: Row) -> tuple[str, str]:
+    return row["name"] or "", row["value"] or ""
+
+
 class TaskTable:
     """Formats tasks for a terminal of some width, or for a pipe (width 0)."""
 
@@ -277,6 +281,7 @@ class TaskTable:
         if width and has_jobs:
             headings.insert(0, "NAME" if "COMMAND" in headings else "TASK")
         self._headings, self._width = headings, width
+        self._titles = lookup.ShortTitles(list(map(_naming, sample)))
         self._table = TextTable(
             headings, list(map(self._cells, sample)), width, ELASTIC
         )
@@ -299,9 +304,7 @@ class TaskTable:
         started = row["started"]
         ended = time.time() if row["state"] == "running" else row["finished"]
         has_time = started is not None and ended is not None
-        job = row["name"] or ""
-        value_chars = max(TASK_COLUMNS - len(job) - len("[]"), TASK_COLUMNS // 3)
-        name = lookup.short_title(job, row["value"] or "", value_chars)
+        name = self._titles.fit(*_naming(row), TASK_COLUMNS) if self._width else ""
         cells = {
             "NAME": name or "-",
             "TASK": name or row["command"],

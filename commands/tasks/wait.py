@@ -78,9 +78,13 @@ async def wait(call: Call) -> int:
         remaining, by_id, jobs = await _named(call, words)
         covered = set(remaining.keys)
     failures, summary = lookup.listing(call), Summary(call, jobs)
-    return await _await_all(
+    last = remaining[0] if words == ["last"] else None
+    code = await _await_all(
         call, remaining, WaitScope(by_id, covered), deadline, failures, summary
     )
+    if last:
+        call.err(lookup.rest_of_job(core, last, "wait"))
+    return code
 
 
 async def resume_wait(
@@ -340,6 +344,9 @@ class Notes:
             self._jobs.add(record.label)
         if printer.is_spoiled:
             self._spoiled = record
+        if printer.has_shown_errors(record) and _fails_anonymously(record):
+            name = lookup.short_title(record.label.name, record.value)
+            self._call.err(f"the error above is from {name}")
         if _errors_of(record):
             self._errors.add(_errors_of(record))
         notes, removal = split_report(record.brought)
@@ -353,6 +360,12 @@ class Notes:
         if removal and not self._has_reported_removal:
             self._has_reported_removal = True
             self._call.err(f"{title(record)}: {removal}")
+
+
+def _fails_anonymously(record: Record) -> bool:
+    """Return whether a task of a map has failed without naming its value last."""
+    is_named = not record.value.isalnum() and record.value in reasons.cause(record)
+    return record.state is State.FAILED and bool(record.value) and not is_named
 
 
 def _errors_of(record: Record) -> str:

@@ -29,7 +29,7 @@ async def why(call: Call) -> None:
     tasks = await lookup.select(call, words[0])
     if "all" in options or not call.width:
         for record in tasks:
-            for line in _explain_task(call, record, is_grouped=False):
+            for line in _explain_task(call, record, is_plain=False):
                 call.line(line)
             for line in _measured(record):
                 if "all" in options:
@@ -43,7 +43,7 @@ async def why(call: Call) -> None:
 
         lines = await explain_job(call, tasks)
     else:
-        lines = [*_explain_task(call, tasks[0], is_grouped=True), *_measured(tasks[0])]
+        lines = [*_explain_task(call, tasks[0], is_plain=True), *_measured(tasks[0])]
     heights = (-(-width_of(printable(line)) // call.width) for line in lines)
     room = call.caller.lines - RESERVED_LINES
     count = max(sum(total <= room for total in accumulate(heights)), 1)
@@ -56,13 +56,13 @@ async def why(call: Call) -> None:
         call.line(f"For {rest}: leoronic_why --all {quote(words[0])}")
 
 
-def _explain_task(call: Call, record: Record, is_grouped: bool) -> Iterator[str]:
+def _explain_task(call: Call, record: Record, is_plain: bool) -> Iterator[str]:
     # Scripts read the id at the start of the first line.
     name = title(record) if call.width else record.shown
     yield headline(name, record)
     if name != title(record):
         yield "  job " + lookup.short_title(record.label.name, record.value)
-    yield from ("  " + line for line in explanation(call.core, record, is_grouped))
+    yield from ("  " + line for line in explanation(call.core, record, is_plain))
 
 
 def _measured(record: Record) -> Iterator[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 
-from commands.following import fetches
+from commands.following import fetches, idleness
 from commands.machines import live
 from commands.machines.nodes import node_rows
 from commands.port.call import Call
@@ -36,6 +36,7 @@ async def nodes(call: Call) -> object:
             run_jobs[node_id].append((job, colour_of(call, job)))
     fetchers = filter(fetches.is_fetching, core.scheduler.workers.values())
     fetched = {worker.node_id: worker.fetched for worker in fetchers}
+    idle = {i: excuse.in_present for i, excuse in idleness.excuses_now(core).items()}
     return [
         {
             **row,
@@ -45,6 +46,7 @@ async def nodes(call: Call) -> object:
             "paused": core.members.facts_of(node_id)["paused"],
             "run_jobs": run_jobs[node_id],
             "fetched": fetched.get(node_id),  # bytes; None unless it is fetching
+            "idle": idle.get(node_id),  # why, while there is unfinished work
         }
         for node_id, row in node_rows(core, call.ghost).items()
     ]

@@ -283,10 +283,10 @@ def help_table(settings: Settings, machine_cores: int, machine_memory: int) -> s
 
 
 def place_notice(settings: Settings) -> str:
-    """Return a warning if the node was started in the home directory or in /."""
+    """Return a warning for get_all_files, if the node was started in ~ or in /."""
     if settings.directory not in ("/", os.path.realpath(settings.user_home or "/")):
         return ""
     return (
-        f"tasks run in {settings.directory}, where this was started, and "
-        "leoronic_get_all_files copies everything in it; a folder of its own is better"
+        f"this copies all of {settings.directory}, where this node was started. To "
+        "collect only the files of tasks, start it in a folder of its own"
     )

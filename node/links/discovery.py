@@ -52,7 +52,7 @@ UNANSWERED = ("silent", "eof")
 REPORTED = ("wrong_cookie", "wrong_version", "unencrypted", "no_tls", "copy")
 
 ALONE_S = 30.0  # without company; then the user is told the likely reasons
-ALONE = """no other comrade is found. If there is one, both firewalls must let
+ALONE = """no other machine is found. If there is one, both firewalls must let
   port %d through, TCP and UDP, and both machines need the same .leoronic_cookie.
   Where broadcasts don't pass, name it: LEORONIC_PEERS=ADDRESS bash leoronic"""
 

@@ -5,7 +5,7 @@ A program that is too new for it ends in one of two ways, and either makes the r
 1. It gets SIGILL, or its loader refuses it. A lookout sees that (node/running/).
 2. It checks the processor itself, and says so on stderr.
 
-Under ptrace nothing gains privileges, so a run without a view has no lookout if it names
+Under ptrace nothing gains rights, so a run without a view has no lookout if it names
 a set-id program or asks for the machine's own programs, unless it brings machine code.
 """
 

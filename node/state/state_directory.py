@@ -57,10 +57,11 @@ def lock(home: str) -> int:
     except BlockingIOError:
         owner = os.read(fd, 32).decode("ascii", "replace").strip()
         os.close(fd)
-        raise InUse(
-            f"the state directory {home} is in use by process {owner}; stop that with "
-            "leoronic_stop, or set LEORONIC_HOME to another directory"
-        ) from None
+        text = f"it is already running on this machine, as process {owner}"
+        text += "\n  To see its work: leoronic_jobs\n  To stop it: leoronic_stop"
+        if os.environ.get("LEORONIC_HOME"):
+            text += f"\n  A second node needs a LEORONIC_HOME other than {home}"
+        raise InUse(text) from None
     return fd
 
 

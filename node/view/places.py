@@ -15,7 +15,11 @@ HOMES = ("/home", "/root", "/Users")
 _SYSTEM = re.compile(
     r"/(?:usr|lib\w*|s?bin|opt|etc|var|boot|snap|nix|gnu)(?:/.*)?", re.DOTALL
 )
-_CACHE_IN_HOME = re.compile(r"/\.(?:cache|texlive\d*)(?=/|\Z)")
+# Tools write these unasked, and do without them: caches, logs and histories.
+_CACHE_IN_HOME = re.compile(
+    r"/\.(?:cache|texlive\d*|npm|node-gyp|ccache|nv|fontconfig|wget-hsts|lesshst"
+    r"|viminfo|(?:python|sqlite|gnuplot|node_repl)_history|octave_hist)(?=/|\Z)"
+)
 # Python's tools write these at a project's top, which may be above the directory.
 _CACHE = re.compile(r"(?:^/var/cache|/\.(?:pytest|mypy|ruff)_cache)(?=/|\Z)")
 

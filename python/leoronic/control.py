@@ -12,7 +12,7 @@ import os
 import socket
 from typing import Iterable, Iterator, NamedTuple
 
-NO_NODE = "no comrade is reachable from here. Start one with: leoronic --background"
+NO_NODE = "Leoronic is not running here. Start it with: leoronic --background"
 SPELLING = ":leoronic\t"  # asks the node to advise `leoronic VERB`
 BROKE_OFF = "the connection to the node was lost"
 EXIT_UNREACHABLE = b"3"

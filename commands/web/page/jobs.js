@@ -41,12 +41,12 @@ function actions(job) {
 }
 
 /** One job. page.css arranges the parts for the room that there is. */
-export function jobEntry(job, images, now) {
+export function jobEntry(job, images, now, names = []) {
 	const [failure] = job.failures;
 	const example = failure && `${titleOf(failure)}: ${causeOf(failure)}`;
 	const state = [tally(job, ["done", "running", "waiting", "deleted"]), job.fetch_note || spelt(job.reason)].filter(Boolean).join(": ");
 	return html("div.job", { "data-key": job.name },
-		html("div.row.name", {}, html("b.cut", {}, swatch(job.colour), job.is_newest ? jobLink(job.name) : job.name + " (earlier)"),
+		html("div.row.name", {}, html("b.cut", {}, swatch(job.colour), job.is_newest ? jobLink(job.name, names) : job.name + " (earlier)"),
 			html("code.soft.cut.grow.extra", { title: job.command }, job.command)),
 		origin(job, now),
 		html("div.row.buttons", {}, actions(job)),

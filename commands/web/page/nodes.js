@@ -4,7 +4,7 @@
 import { request } from "./api.js";
 import { html } from "./dom.js";
 import { count, duration, size, spelt } from "./format.js";
-import { action, badge, paint, swatch, taskLink } from "./parts.js";
+import { action, badge, paint, swatch, taskLink, telling } from "./parts.js";
 
 const RUNS_SHOWN = 6;
 const ROOMY_NODES_MAX = 6; // With more, each has one line in the first view.
@@ -58,6 +58,9 @@ function actions(node) {
 
 const pauseNote = (node) => html("div.soft.warning.prose", {}, node.paused && "Paused: " + spelt(node.paused));
 
+const idleNote = (node) => node.idle && html("div.soft.cut.idle", { title: spelt(node.idle) }, spelt(node.idle));
+const nameOf = (node, nodes) => telling(node.name, nodes.map((each) => each.name));
+
 function coresText(node) {
 	const all = count(node.cores, "core");
 	return node.state === "lost" ? `${all} offline` : `${node.cores - node.cores_free} of ${all} busy`;
@@ -78,31 +81,34 @@ function coreCells(node) {
 	return html("div.cores" + (node.cores > CELLS_MAX ? ".many" : ""), {}, Array.from({ length: node.cores }, (_, index) => cell(busy[index])));
 }
 
-function nodeCard(node, usage, memory, now) {
+function nodeCard(node, usage, memory, now, nodes) {
+	const commands = nodes.flatMap((each) => each.runs.slice(0, RUNS_SHOWN).map(([, command]) => command));
 	const role = node.clairvoyant ? `ghost of ${node.clairvoyant}` : node.role;
 	const runs = node.runs.slice(0, RUNS_SHOWN).map(([id, command, began], index) =>
 		html("div.row.soft", { "data-key": id },
-			html("span.cut.grow", { title: command }, swatch(node.run_jobs[index][1]), taskLink(id, command)),
+			html("span.cut.grow", { title: command }, swatch(node.run_jobs[index][1]), taskLink(id, telling(command, commands))),
 			html("span.fixed", { title: "The memory that it uses now" }, memory[id] ? size(memory[id]) : ""),
 			html("span.fixed.elapsed", {}, node.paused ? "frozen" : began ? duration(now - began) : "")));
 	return html("div.card.node" + (usage ? "" : ".away"), { "data-key": node.id },
-		html("div.row", {}, html("b.cut.grow", { title: node.name }, node.name), badge(node.state)),
+		html("div.row", {}, html("b.cut.grow", { title: node.name }, nameOf(node, nodes)), badge(node.state)),
 		html("div.soft.prose", {}, `${node.address}, ${role}`),
 		html("div.row", {}, coreCells(node), html("span.soft.fixed", {}, activityText(node))),
 		html("div", {}, usage && meters(node, usage)),
 		pauseNote(node),
+		idleNote(node),
 		html("div", {}, runs),
 		html("div.soft", {}, node.runs.length > RUNS_SHOWN && `and ${node.runs.length - RUNS_SHOWN} more`),
 		html("div.row.actions", {}, actions(node)));
 }
 
-function nodeRow(node, usage) {
+function nodeRow(node, usage, nodes) {
 	const rates = usage && ratesOf(node.id, usage);
 	const load = usage && `processor ${rates ? Math.round(100 * rates.processor) + "%" : "…"}, ${size(usage.memory_free)} of memory free`;
-	const note = node.paused ? spelt(node.paused) : load;
+	const note = spelt(node.paused || node.idle || "") || load;
 	return html("div.machine" + (usage ? "" : ".away"), { "data-key": node.id },
-		html("div.row", {}, html("b.cut", { title: node.name }, node.name),
-			node.state !== "ready" && badge(node.state), coreCells(node), html("span.soft.fixed", {}, activityText(node))),
+		html("div.row", {}, html("b.cut", { title: node.name }, nameOf(node, nodes)),
+			node.state !== "ready" && badge(node.state),
+			node.idle && nodes.length > ROOMY_NODES_MAX ? idleNote(node) : [coreCells(node), html("span.soft.fixed", {}, activityText(node))]),
 		html("div.row.extra", {}, html("span.soft.cut.grow", { title: note }, note), actions(node).slice(0, 1)));
 }
 
@@ -113,11 +119,11 @@ export async function nodeList(now) {
 	return html("section", { id: "machines", "data-key": "machines" },
 		html("div.row.heading", {}, html("h1.grow", {}, count(now.nodes.length, "node")),
 			html("span.soft.fixed", {}, coresText({ cores: sum("cores"), cores_free: sum("cores_free") }))),
-		html("div.card.list" + (now.nodes.length > ROOMY_NODES_MAX ? ".dense" : ""), {}, now.nodes.map((node) => nodeRow(node, usage[node.id]))));
+		html("div.card.list" + (now.nodes.length > ROOMY_NODES_MAX ? ".dense" : ""), {}, now.nodes.map((node) => nodeRow(node, usage[node.id], now.nodes))));
 }
 
 export async function nodes(now) {
 	const [usage, memory] = await Promise.all([request("usage"), request("memory")]);
-	const cards = now.nodes.map((node) => nodeCard(node, usage[node.id], memory, now.at));
+	const cards = now.nodes.map((node) => nodeCard(node, usage[node.id], memory, now.at, now.nodes));
 	return [html("div.stack", {}, html("h1", {}, count(now.nodes.length, "node")), html("div.cards", {}, cards))];
 }

@@ -20,6 +20,7 @@ const ACTIVITY_TASKS_MAX = 5000; // With more, the node would spend its time on 
 
 const panel = (id, heading, note, content) => html("section", { id, "data-key": id },
 	html("div.row.heading", {}, html("h1.grow", {}, heading), html("span.soft.cut", {}, note)), content);
+const namesOf = (found) => [...found.unfinished, ...found.finished].map((job) => job.name);
 const moreLink = (route, text) => html("div.soft.more", { "data-key": "/more" }, html("a", { href: "#" + route }, text));
 
 /** One owner's unfinished tasks that belong to no job. */
@@ -42,7 +43,7 @@ async function unfinishedPanel(found, now) {
 		!isDense && job.done && job.is_newest ? request(path("images", job.name) + "?most=12") : []));
 	const shownImages = images.filter((list) => list.length > 0).slice(0, JOBS_WITH_IMAGES);
 	const entries = [
-		...jobs.map((job, index) => [job, jobEntry(job, shownImages.includes(images[index]) ? images[index] : [], now.at)]),
+		...jobs.map((job, index) => [job, jobEntry(job, shownImages.includes(images[index]) ? images[index] : [], now.at, namesOf(found))]),
 		...jobless.map((group) => [group, joblessEntry(group, now.at)]),
 	].sort(([a], [b]) => !a.running - !b.running).map(([, entry]) => entry);
 	const more = found.unfinished_jobs - jobs.length;
@@ -55,11 +56,11 @@ async function unfinishedPanel(found, now) {
 const endOf = (work) => work.finished || work.added;
 
 /** One line for a finished job, or for a failed task that has no job. */
-function pastRow(work, now) {
+function pastRow(work, now, names) {
 	const problem = work.id ? reasonOf(work) : work.failed > 0 && failuresOf(work);
 	const rest = tally(work, ["done", "deleted"]);
 	return html("div.past", { "data-key": work.id || work.name },
-		html("span.cut", {}, swatch(work.colour), work.id ? taskLink(work.id) : jobLink(work.name)),
+		html("span.cut", {}, swatch(work.colour), work.id ? taskLink(work.id) : jobLink(work.name, names)),
 		html("span.soft.cut", { title: [problem, rest, work.command].filter(Boolean).join("\n") }, html("span.bad", {}, problem), problem && rest && ", ", rest),
 		html("span.soft.cut.owner", { title: work.owner }, work.owner),
 		html("span.soft.extra", {}, directory(work)),
@@ -72,7 +73,7 @@ function finishedPanel(found, now, most, more) {
 	const past = [...found.finished, ...failedTasks].sort((a, b) => endOf(b) - endOf(a)).slice(0, most);
 	const note = found.finished_jobs > 0 && count(found.finished_jobs, "job") + (found.failed_jobs ? `, ${found.failed_jobs} with failures` : "");
 	return past.length > 0 && panel("finished", "Finished", note, html("div.card.list", {},
-		past.map((work) => pastRow(work, now.at)), found.finished_jobs + failedTasks.length > most && more));
+		past.map((work) => pastRow(work, now.at, namesOf(found))), found.finished_jobs + failedTasks.length > most && more));
 }
 
 export async function overview(now, most = UNFINISHED_SHOWN) {

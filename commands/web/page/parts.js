@@ -5,13 +5,24 @@ import { html } from "./dom.js";
 import { dated, duration, listed, size, spelt } from "./format.js";
 
 export const STATES = ["done", "failed", "running", "waiting", "deleted"];
+const CONTEXT_CHARS = 3; // stay visible before the place where two names differ
+const SHARED_CHARS_MIN = 6; // Cutting fewer would gain no room.
 
 export const isUnfinished = (task) => task.state === "waiting" || task.state === "running";
 export const badge = (state) => html("span.state." + state, {}, state);
 export const empty = (...text) => html("div.card.empty", {}, ...text);
 export const taskLink = (id, text = id) => html("a", { href: "#" + path("task", id), title: id }, text);
-export const jobLink = (name) => html("a", { href: "#" + path("job", name), title: name }, name);
+export const jobLink = (name, names = []) => html("a", { href: "#" + path("job", name), title: name }, telling(name, names));
 export const section = (key, heading, ...content) => html("section", { "data-key": key }, html("h2", {}, heading), ...content);
+
+/** A name among others. Where room is short, what it shares with the nearest is cut first. */
+export function telling(name, names) {
+	const letters = [...name];
+	const shared = (other) => [...other, ""].findIndex((letter, index) => letter !== letters[index]);
+	const start = Math.max(0, ...names.filter((other) => other !== name).map(shared)) - CONTEXT_CHARS;
+	if (start < SHARED_CHARS_MIN) return name;
+	return html("span.telling", {}, [letters.slice(0, start), letters.slice(start)].map((part) => html("span.cut", {}, part.join(""))));
+}
 
 /** The CSS colour of a job, from the number that the node gave it. Grey without a job. */
 export const paint = (colour) => Number.isInteger(colour) ? `var(--job-${colour})` : "var(--waiting)";
@@ -75,13 +86,13 @@ export function taskAction(task) {
 /** Show a finished task whose results did not come home as a problem, not as done. */
 export const shownState = (task) => task.undelivered ? "undelivered" : task.state;
 
-function taskRow(task, now, memory) {
+function taskRow(task, now, memory, tasks) {
 	const use = task.state === "running" && memory[task.id] && `uses ${size(memory[task.id])}`;
 	const elapsed = task.started ? duration((task.finished || now) - task.started) : "";
 	return html("tr", { "data-key": task.id },
-		html("td.col-task.cut", {}, swatch(task.colour), taskLink(task.id, titleOf(task))),
+		html("td.col-task.cut", {}, swatch(task.colour), taskLink(task.id, telling(titleOf(task), tasks.map(titleOf)))),
 		html("td.col-state", {}, badge(shownState(task))),
-		html("td.col-node.cut", { title: task.node }, task.node),
+		html("td.col-node.cut", { title: task.node }, telling(task.node || "", tasks.map((each) => each.node || ""))),
 		html("td.col-date.fixed", { title: "by " + task.owner }, dated(task.added, now)),
 		html("td.col-time.fixed", {}, elapsed),
 		html("td.col-detail", {},
@@ -98,7 +109,7 @@ export function table(columns, rows) {
 
 export function taskTable(tasks, now, memory = {}) {
 	const columns = [["task", "Task"], ["state", "State"], ["node", "Node"], ["date", "Added"], ["time", "Time"], ["detail", "Command"], ["action", ""]];
-	return table(columns, tasks.map((task) => taskRow(task, now, memory)));
+	return table(columns, tasks.map((task) => taskRow(task, now, memory, tasks)));
 }
 
 /** One small square for each task of a job, [id, state], coloured like its bar. */
