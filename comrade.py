@@ -217,7 +217,7 @@ class Comrade(Machine[Core]):
         text = f"leoronic: {me.name} is ready at {me.address}:{self.config.port}, "
         text += f"{cores}, {format_size(memory)} of memory; "
         met = "joined " + ", ".join(others.values())
-        return text + (met if others else "no other machine yet")
+        return text + (met if others else "alone so far")
 
     # --- the loop ---------------------------------------------------------------------
 

@@ -1,1 +1,1 @@
-"""What the nodes of a cluster decide together; docs/internals.md explains it."""
+"""What the nodes of a cluster decide together; internals.md explains it."""

@@ -28,9 +28,7 @@ async def take_over(call: Call) -> None:
     if call.ghost and core.me.node_id in nodes:
         raise Refused("this machine works through it. Type this on another comrade")
     if core.me.node_id in nodes or call.ghost in nodes:
-        raise Refused(
-            "it is this machine. To remove Leoronic here, see docs/install.md"
-        )
+        raise Refused("it is this machine. To remove Leoronic here, see docs/guide.md")
     if any(core.way_to(node) is None for node in nodes):
         raise Refused("its node runs, but this one does not see it")
     undrained = [node for node in nodes if not core.members.facts_of(node)["draining"]]

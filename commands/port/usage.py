@@ -8,7 +8,7 @@
                      which may continue on indented lines
 
 --help prints the docstring in the reader's spelling. Usage errors, Tab completion, the
-man page and docs/commands.md use the parts that `parse` finds.
+man page and docs/reference/commands.md use the parts that `parse` finds.
 """
 
 from __future__ import annotations

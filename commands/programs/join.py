@@ -152,9 +152,9 @@ def _explain_reboot(
         if hosts:
             commands.append(request.advice("leoronic_join", "--install", *role, *hosts))
     if commands:
-        advice = "after a machine reboots, join it again. To have it return by itself"
+        advice = "after a machine reboots, join it again."
         separator = "\n  " if os.isatty(2) else " "
-        say(f"{advice}:{separator}{'; '.join(commands)}")
+        say(f"{advice}{separator}To have it return by itself: {'; '.join(commands)}")
 
 
 def _describe(

@@ -35,7 +35,7 @@ from records.compat import NamedTuple
 READY, LEFT, GO = "ready", "left", "go"  # two kinds of answer, and the order between
 STATES = os.path.expanduser("~/.leoronic")
 PACKAGE_UNIT = "/usr/lib/systemd/user/leoronic.service"
-STATE_NAME = re.compile(  # as in docs/limits.md
+STATE_NAME = re.compile(  # as in docs/developers/storage.md
     r"format(-1-.*)?|lock|unused|control|restarting|update|log(\.old)?|queue|files"
     r"|(outputs|delivered)\.db(-\w+)?|versions|views|view\.key|notify|runs|ballast"
     r"|leoronic-stubs-.*"

@@ -4,6 +4,9 @@ Two things are not written in a CSV file: its separator, and whether it has a he
 The options say them best, and the names of columns that the command uses next best.
 Otherwise the rows must show them. If two separators fit equally well, the table is
 refused; what its first row was taken for is always reported.
+
+A comma as in `0,5` or `Doe, Jo` gives way to any other separator. A first row with a
+number, a date or a file name is taken for values. --no-header also skips no title.
 """
 
 from __future__ import annotations

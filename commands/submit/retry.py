@@ -60,9 +60,10 @@ async def retry(call: Call) -> None:
         task = NewTask(record.command, needs, home=record.home, value=record.value)
         tasks.append(enqueue.as_retry(call.core, task, record))
         await call.checkpoint()
+    next_step = _next_step(tasks, records)  # Adding empties the list.
     await enqueue.add_and_print_ids(call, tasks)
     if call.caller.is_terminal(2) or any(record.label for record in records):
-        call.err(_next_step(tasks, records))
+        call.err(next_step)
 
 
 def _next_step(tasks: list[NewTask], records: list[Record]) -> str:

@@ -3,7 +3,7 @@
     browser  --HTTP-->  this process  --control port-->  comrade.py or ghost.py
 
 leoronic_web starts it (web.py). It ends when its node stops, or after IDLE_S without
-a request. access.py decides who may ask for what, and docs/web.md lists the routes.
+a request. access.py decides who may ask for what, and web.md lists the routes.
 """
 
 from __future__ import annotations

@@ -141,7 +141,7 @@ def make_cookie(settings: Places, tell: Tell) -> bytes:
     for path in places:
         with contextlib.suppress(OSError):
             if _write_cookie(path, secret):
-                tell(f"made the cluster's cookie, its secret: {path}")
+                tell(f"made the cluster's cookie {path}")
             return find_cookie(settings, tell)
     raise Misuse(
         f"the cluster's cookie can't be written to {' or '.join(places)}; "

@@ -10,6 +10,8 @@ control list (ACL), which stay at home. Together these are the file's *audience*
    A result with that mode may be a copy of it. If the result ends up with another
    audience, it keeps only the rights that everyone had.
 
+If the user may not set a replaced file's group, that group's extra rights are dropped.
+
 Everything here may block, so it runs in a thread.
 """
 

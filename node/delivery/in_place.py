@@ -5,6 +5,15 @@
 - Any other is written over the file. A *mark* beside it says meanwhile that the file
   may be a mixture, so that a delivery repeated after a crash replaces it all the same.
 
+After a crash, the repeated delivery keeps the mixture as NAME.~1~; after an interrupted
+append, the whole result becomes NAME.1. So does a result that is a link or would
+shorten a mapped file, and one for an open file with a set-id bit or with hard links
+that must keep the old contents.
+
+Hard links keep them unless the task is known to have written into the file. That is
+unknown for a borrowed node, for a file system that cannot tell a reused inode (NFS,
+FAT, overlayfs), and if a task changes several files that its view supplied.
+
 Everything here may block, so it runs in a thread.
 """
 

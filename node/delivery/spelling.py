@@ -2,6 +2,10 @@
 
 FAT, exFAT and SMB shares take a.JPG and a.jpg for the same name. Some also ignore how
 an accent is encoded, or dots at the end. Everything here may block.
+
+There, `mv a.JPG a.jpg` with --mirror renames the file. A folder exists under both
+spellings, so `mv Trip trip` copies it into itself, and its removal is reported as not
+done.
 """
 
 from __future__ import annotations

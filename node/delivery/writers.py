@@ -4,6 +4,10 @@ Linux refuses a read lease on such a file, so a few system calls clear any other
 /proc tells who the writers are and how they write. It also decides where a lease proves
 nothing: on a file server, or for another user's file.
 
+There, only the user's own processes are found, and one that opened the file after the
+add and less than a second before the delivery may be missed. On overlayfs, a mapping is
+missed once its descriptor is closed; Python's mmap keeps one by default.
+
 Everything here may block, so it runs in a thread.
 """
 

@@ -13,7 +13,7 @@ start the file holds any cookie of the list, the list applies, so a crash in bet
 a read-only folder loses nothing. Any other cookie was put there by the user, and the
 list is dropped: a machine that was moved must not join two clusters.
 
-This does not lock out somebody who has the old cookie; see docs/security.md.
+This does not lock out somebody who has the old cookie; see docs/reference/security.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""What a run has met that no view can do, and what follows from that. May block."""
+"""What a run has met that no view can do, and what follows from that. May block.
+
+A set-id program makes the run void. So does a refused rename (renaming.py), such as the
+exchange of two names across the directory's border. A failure is checked if it came at
+a change of owner, at a hard link across that border, after a signal had interrupted a
+rename, or because tar found a folder renumbered. An interrupted rename in a run that
+succeeds is reported. The files of a task that fails at a limit still come home.
+"""
 
 from __future__ import annotations
 

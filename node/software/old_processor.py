@@ -7,6 +7,10 @@ A program that is too new for it ends in one of two ways, and either makes the r
 
 Under ptrace nothing gains rights, so a run without a view has no lookout if it names
 a set-id program or asks for the machine's own programs, unless it brings machine code.
+
+The loader's refusal is a mark for a newer level of x86-64; the refusals on stderr are
+those of glibc, Go and NumPy. A lookout slows starts and signals, but not computing. A
+machine with all of the submitter's instruction sets needs none.
 """
 
 from __future__ import annotations

@@ -16,6 +16,8 @@ from __future__ import annotations
 
 import os
 
+from node import program
+
 FOLDER = "update"  # in the state directory; it holds the following
 ARCHIVE = "version.tar.gz"  # after the ticket and a dash
 STAGED = "new"  # the unpacked version
@@ -23,6 +25,15 @@ TRIAL_STATE = "trial"  # the copy of the state directory that a trial uses
 PREVIOUS = "previous"  # the files that the last update replaced
 OUTCOME = "outcome"  # the ticket, a newline, and the problem if there was one
 BY_RELEASE_1_2 = "by-1.2"  # marks an update that this release has tried to install
+FORMER_MANUAL = "former-manual"  # no file; `leftovers` names it if those pages remain
+
+# The pages that 1.2 or 1.3 had directly in docs/. Their installers leave them there.
+FORMER_PAGES = [
+    f"docs/{name}.md"
+    for name in "borrowing commands contributing failures files install limits "
+    "machines python recipes running security sending sharing snakemake state tasks "
+    "troubleshooting views web internals".split()
+]
 
 INSTALLER = "leoronic_installer"  # a trial node's variable: the pid that started it
 
@@ -43,7 +54,10 @@ def leftovers(home: str) -> list[str]:
     except OSError:
         return []
     temporary = STAGED, TRIAL_STATE, BY_RELEASE_1_2
-    return [name for name in names if name in temporary or ARCHIVE in name]
+    found = [name for name in names if name in temporary or ARCHIVE in name]
+    if PREVIOUS in names and os.path.exists(f"{program.FOLDER}/{FORMER_PAGES[-1]}"):
+        found.append(FORMER_MANUAL)
+    return found
 
 
 def last_line(output: bytes) -> str:

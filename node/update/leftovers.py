@@ -1,4 +1,4 @@
-"""Clean up after an update that was killed, or that version 1.2 has installed.
+"""Clean up after an update that was killed, or that version 1.2 or 1.3 has installed.
 
     leftovers HOME NAME...
 
@@ -9,17 +9,24 @@ from __future__ import annotations
 
 import os
 import shutil
+from contextlib import suppress
 from typing import Sequence
 
 from node import program
 from node.disk import discard
-from node.update import BY_RELEASE_1_2, FOLDER, PREVIOUS, switching
+from node.update import (
+    BY_RELEASE_1_2,
+    FOLDER,
+    FORMER_MANUAL,
+    FORMER_PAGES,
+    PREVIOUS,
+    switching,
+)
 from node.update.replacing import journal_of
 from node.update.sources import Sources
 
 # The installer of version 1.2 removes only obsolete Python files.
 SCRIPTS_OF_1_2 = "commands/autostart.bash", "commands/demo", "commands/temporary.bash"
-PAGES_OF_1_2 = "docs/sending.md", "docs/state.md"
 
 
 def main(arguments: Sequence[str]) -> None:
@@ -28,8 +35,13 @@ def main(arguments: Sequence[str]) -> None:
     previous = f"{home}/{FOLDER}/{PREVIOUS}"
     if BY_RELEASE_1_2 in names:
         _restore_users_modules(previous)
-        for name in (*SCRIPTS_OF_1_2, *PAGES_OF_1_2):
+        for name in SCRIPTS_OF_1_2:
             discard(f"{program.FOLDER}/{name}")
+    if FORMER_MANUAL in names:  # They are kept, since the user may have edited one.
+        os.makedirs(f"{previous}/docs", exist_ok=True)
+        for name in FORMER_PAGES:
+            with suppress(OSError):
+                shutil.move(f"{program.FOLDER}/{name}", f"{previous}/{name}")
     switching.drop(journal_of(program.FOLDER, previous))
     for path in (f"{home}/{FOLDER}/{name}" for name in names):
         if os.path.isdir(path):

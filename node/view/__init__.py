@@ -15,5 +15,5 @@ the worker   view_keeper, view_process, known_jobs, caller_link, lending, upper_
 packs/       programs are sent ahead, as the pages that they touch
 any node     abilities, view_servers; an idle node loads no more than these need
 
-docs/internals.md explains how they work together.
+docs/developers/internals.md explains how they work together.
 """

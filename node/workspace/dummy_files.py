@@ -1,4 +1,4 @@
-"""Dummies: empty files with the names, sizes and times of those not sent.
+"""Dummies: files without contents, with the names, sizes and times of those not sent.
 
 A run that opens, moves, links, changes or removes one is void. inotify(7) reports that
 at once. It watches directories, because old kernels allow few watches, and misses a

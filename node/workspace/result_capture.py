@@ -4,6 +4,10 @@ Large files move into the store by renaming where that is possible. If the state
 has no room for one, it stays on the working disk under a hidden name, and the store
 gets a link to it: a result is never lost, or made again, for lack of room in the store.
 
+A link to an absolute path inside a plain workspace becomes a relative link. No name
+decides where a result goes: one that is called like Leoronic's own files, such as
+.leoronic_part_1f_0, is reported.
+
 Everything here may block, so it runs in a thread.
 """
 

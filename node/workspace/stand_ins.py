@@ -8,6 +8,11 @@ Inode numbers tell the two apart, but many file systems reuse a number at once. 
 stand-in is held open during the run, which keeps its number taken. So is the store of
 each repository, since a new one in its place means that the history was removed.
 
+docs/reference/files.md has the three cases for a change behind such a link. Only where
+the line names the file can its mode become wider. The unclear case also applies to a
+task with more than about 450 such links, and to a result for a link that the task was
+not sent: that goes through the link, as `>` would, although `tar x` would not.
+
 Everything here may block, so it runs in a thread.
 """
 

@@ -2,7 +2,7 @@
 
 The shell's parser, leoronic_add_task and its task files, the pool's keywords, help and
 Tab completion all follow from TASK_OPTIONS. The table is in this package because a pool
-needs it without a node's folders. docs/contributing.md shows how to add a row.
+needs it without a node's folders. contributing.md shows how to add a row.
 """
 
 from __future__ import annotations
@@ -162,7 +162,7 @@ TASK_OPTIONS = (
         seven_field_help="stop it after T: seconds, or 90s, 10m, 1h30m",
     ),
     TaskOption(
-        "--retries N", "run it again, up to N times, if it fails; 0: never twice",
+        "--retries N", "repeat a failure N times; 0: repeat only for a lost node",
         ALL, ATTEMPT, V1_0, field="retries", value=Integer(0, 100),
         seven_field_help="run it again, up to N times, if it fails",
     ),

@@ -1,4 +1,4 @@
-"""The limits of docs/limits.md on results, pools and the cluster, at their real sizes.
+"""The limits of limits.md on results, pools and the cluster, at their real sizes.
 
 test_disks.py covers the limits on large outputs and on lost attempts.
 """

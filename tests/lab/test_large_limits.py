@@ -1,4 +1,4 @@
-"""The large limits of docs/limits.md, at their real sizes and under caps."""
+"""The large limits of docs/reference/limits.md, at their real sizes and under caps."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Both recipes of docs/snakemake.md, from a new virtual environment on."""
+"""Both recipes of docs/reference/snakemake.md, from a new virtual environment on."""
 
 import os
 import re
@@ -26,7 +26,7 @@ def test_the_documented_lines_install_and_run_a_workflow(tmp_path):
     source, venv = copy_program(tmp_path / "leoronic"), tmp_path / "venv"
     subprocess.run([sys.executable, "-m", "venv", str(venv)], check=True)
     path = {"PATH": "%s/bin:%s" % (venv, os.environ["PATH"])}
-    page = (CHECKOUT / "docs/snakemake.md").read_text()
+    page = (CHECKOUT / "docs/reference/snakemake.md").read_text()
     recipes = re.findall(r"```sh\n(pip install .*)\n(snakemake .*)\n```", page)
     assert len(recipes) == 2
     for number, (install, run) in enumerate(recipes):

@@ -4,6 +4,7 @@ The `console` blocks of each page are typed into one bash, in an empty directory
 a node called old1. Line breaks, ids, times and sizes are ignored in the comparison.
 """
 
+import ast
 import os
 import re
 import socket
@@ -16,18 +17,19 @@ import conditions
 from node import program, wire
 from node.config import node_settings
 from tests.support.helpers import CHECKOUT
-from tests.support.manual_examples import examples, fenced, normal
+from tests.support.manual_examples import GUIDE, JARGON, examples, fenced, normal
 from tests.support.nodes import Member
 
 PATHS = [CHECKOUT / "README.md", CHECKOUT / "tests/README.md"]
-PATHS += sorted(CHECKOUT.glob("docs/*.md"))
+PATHS += sorted(CHECKOUT.glob("docs/**/*.md"))
 PAGES = {str(p.relative_to(CHECKOUT)): p.read_text(encoding="utf-8") for p in PATHS}
 README_LINES_MAX = 150
-DEVELOPERS_PAGES = "docs/contributing.md", "docs/internals.md"
+GUIDE_WORDS_MAX = 3000  # twenty minutes
+DEVELOPERS_PAGES = "docs/developers/contributing.md", "docs/developers/internals.md"
 FUNCTIONS_SHOWN = {
-    "docs/install.md": ["leoronic_run"],  # where the functions are explained
+    "docs/reference/install.md": ["leoronic_run"],  # where the functions are explained
     "docs/upgrading.md": ["leoronic_stop"],  # typed in version 1.0
-    "docs/contributing.md": ["leoronic_count"] * 3,  # source code
+    "docs/developers/contributing.md": ["leoronic_count"] * 3,  # source code
 }
 EXAMPLE_FILES = {"commands/tasks/count.py", "leoronic.py", "re.py", "train.py"}
 
@@ -36,14 +38,52 @@ def first_cells(page):
     return re.findall(r"^\| `?([^|`]+?)`? \|", PAGES[page], re.MULTILINE)
 
 
-def test_the_readme_is_short_and_lists_every_page():
+def test_the_readme_is_short_and_with_the_index_lists_every_page():
     readme = PAGES["README.md"]
     assert readme.count("\n") <= README_LINES_MAX
-    assert [page for page in PAGES if "(%s)" % page not in readme] == ["README.md"]
+    lists = readme + PAGES["docs/reference/README.md"].replace(
+        "](", "](docs/reference/"
+    )
+    assert [page for page in PAGES if "(%s)" % page not in lists] == ["README.md"]
+
+
+def test_the_guide_is_short_and_each_section_begins_with_something_to_type():
+    assert len(PAGES["docs/guide.md"].split()) <= GUIDE_WORDS_MAX
+    starts = "```sh\n", "```console\n$ "
+    assert [name for name, text in GUIDE.items() if not text.startswith(starts)] == []
+
+
+def test_the_readme_and_the_guide_need_no_term_of_the_reference():
+    text = re.sub(r"\]\(.*?\)", "", PAGES["README.md"] + PAGES["docs/guide.md"])
+    assert JARGON.findall(text) == ["view"]  # where the guide says what it is called
+
+
+def texts_of_the_program():
+    for name in program.list_files():
+        if name.endswith(".py"):
+            nodes = ast.walk(ast.parse((CHECKOUT / name).read_text("utf-8")))
+            yield from (
+                v for n in nodes for _, v in ast.iter_fields(n) if type(v) is str
+            )
+    yield (CHECKOUT / "leoronic_utilities").read_text()
+
+
+def test_the_program_has_the_words_of_every_listed_message():
+    source = "\n".join(texts_of_the_program())
+    cells = re.findall(r"(?m)^\| (`.*?) \|", PAGES["docs/reference/messages.md"])
+    messages = re.findall("`(.*?)`", "".join(cells))
+    parts = re.split(r"\b[A-Z]+\b|\.\.\.|[:,\n]", "\n".join(messages))
+    assert messages and [part for part in parts if part.strip() not in source] == []
+
+
+def test_every_page_that_the_program_names_exists():
+    names = [name for name in program.list_files() if not name.endswith(".png")]
+    text = "".join((CHECKOUT / name).read_text("utf-8") for name in names)
+    assert set(re.findall(r"\bdocs/[\w/-]+\.md", text)) - set(PAGES) == set()
 
 
 def test_the_protocol_table_has_all_kinds_of_frames():
-    (listing,) = fenced("protocol", PAGES["docs/internals.md"])
+    (listing,) = fenced("protocol", PAGES["docs/developers/internals.md"])
     shown = re.findall(r"^ ?(\d+)  ([A-Z]+) ", listing, re.MULTILINE)
     assert shown == [(str(n), kind) for n, kind in enumerate(wire.KINDS)]
 
@@ -51,15 +91,19 @@ def test_the_protocol_table_has_all_kinds_of_frames():
 def test_the_settings_are_those_that_are_read(tmp_path):
     bare = node_settings.read_settings({"HOME": str(tmp_path)}, "/nowhere")
     names = re.findall(r"^  (LEORONIC_\w+)", node_settings.help_table(bare, 1, 1), re.M)
-    shown = [cell for cell in first_cells("docs/machines.md") if "LEORONIC_" in cell]
+    shown = [
+        cell
+        for cell in first_cells("docs/reference/machines.md")
+        if "LEORONIC_" in cell
+    ]
     assert shown == [*names, "LEORONIC_PYTHON"]  # which the launcher reads
     for name in ("PORT", "NICE"):
         row = "| LEORONIC_%s | `%s` |" % (name, getattr(bare, name.lower()))
-        assert row in PAGES["docs/machines.md"]
+        assert row in PAGES["docs/reference/machines.md"]
 
 
 def test_the_conditions_are_the_grammar():
-    cells = first_cells("docs/tasks.md")
+    cells = first_cells("docs/reference/tasks.md")
     shown = [cell for cell in cells if cell.startswith(("queue:", "worker:"))]
     assert sorted(shown) == sorted(conditions.HELP)
 
@@ -122,8 +166,10 @@ def test_every_python_file_that_is_mentioned_exists():
     assert {pair for pair in missing if pair[1] not in EXAMPLE_FILES} == set()
 
 
-def test_the_guide_lists_every_folder_in_two_screens():
-    opening = PAGES["docs/contributing.md"].partition("## Recipes")[0].splitlines()
+def test_contributing_lists_every_folder_in_two_screens():
+    opening = (
+        PAGES["docs/developers/contributing.md"].partition("## Recipes")[0].splitlines()
+    )
     assert len(opening) <= 2 * 24 and max(map(len, opening)) <= 80
     (tree,) = fenced("tree", "\n".join(opening) + "\n")
     packages = [p.parent for p in CHECKOUT.glob("[a-z]*/**/__init__.py")]

@@ -3,6 +3,7 @@
 import gzip
 import http.server
 import os
+import re
 import zipfile
 
 import pytest
@@ -10,18 +11,20 @@ import pytest
 from node.config import homes
 from tests.support import requires
 from tests.support.helpers import CHECKOUT, until
-from tests.support.manual_examples import fenced
+from tests.support.manual_examples import GUIDE, fenced
 from tests.support.nodes import PATIENCE_S, Member
 
 pytestmark = pytest.mark.slow
 
-SECTIONS = (CHECKOUT / "docs/recipes.md").read_text("utf-8").split("\n## ")[1:]
-RECIPES = dict(section.split("\n", 1) for section in SECTIONS)
+TITLES = list(GUIDE)
+RECIPES = TITLES[
+    TITLES.index("Recipes") + 1 : TITLES.index("What happens to your files")
+]
 README = fenced("sh", (CHECKOUT / "README.md").read_text("utf-8"))
 
 
 def recipe(title, kind="sh"):
-    (block,) = fenced(kind, RECIPES[title])
+    (block,) = fenced(kind, GUIDE[title])
     return block
 
 
@@ -59,7 +62,10 @@ def bash(node, home, folder):
 
 def test_every_recipe_has_a_test():
     names = {"test_" + title.lower().replace(" ", "_") for title in RECIPES}
-    assert names and names <= set(globals())
+    on_a_lan = re.findall(
+        r"def (\w+)", (CHECKOUT / "tests/lab/test_guide.py").read_text()
+    )
+    assert names and names <= {*globals(), *on_a_lan}
 
 
 def test_the_readmes_first_command(bash):
@@ -114,6 +120,10 @@ def test_a_venv(bash, folder):
     bash("mkdir data; seq 3 >data/a.csv; seq 4 >data/b.csv")
     bash(recipe("A venv"), PIP_NO_INDEX="1", PIP_DISABLE_PIP_VERSION_CHECK="1")
     assert bash("cat data/a.out data/b.out") == "6\n10\n"
+
+
+def test_a_python_function(bash):
+    assert bash(recipe("A Python function")) == "328350\n"
 
 
 def test_a_sweep(bash, folder):

@@ -37,7 +37,7 @@ HANDSHAKE_S = 3.0  # the timeout of a handshake
 PEER_TIMEOUT_S = 6.0  # a little more than TCP_USER_TIMEOUT
 ASK_S = 2.0  # between the discovery broadcasts of a detached ghost
 # Which frames may be lost (L), duplicated (D) or reordered (R) when a link breaks.
-PROTOCOL = Path(__file__).parents[2] / "docs" / "internals.md"
+PROTOCOL = Path(__file__).parents[2] / "docs/developers/internals.md"
 ROW = r"(?m)^ ?\d+  (\w+) +\w+ +\w+ +([LDR]+) "
 MAY = dict(re.findall(ROW, PROTOCOL.read_text(encoding="utf-8")))
 
@@ -150,7 +150,7 @@ class Wire:
     """A TCP connection: frames arrive in order, or not at all.
 
     Packet loss costs time, and a cut direction stalls. The product never hands a core a
-    frame twice or on another link (D14), but docs/internals.md says that a core could
+    frame twice or on another link (D14), but internals.md says that a core could
     tolerate it. To test that, `World.echo` duplicates frames, and `World.late` delivers
     frames that a reset has lost on the next wire between the same two processes. Late
     frames lose their number, which belongs to their link.

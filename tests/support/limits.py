@@ -1,4 +1,4 @@
-"""The limits of docs/limits.md as bash scripts, tried on a real node under caps.
+"""The limits of limits.md as bash scripts, tried on a real node under caps.
 
 A case prepares an input of size $N and hands it to a node. `try_at` reports what that
 cost the node. system/test_limits.py runs SMALL, and lab/test_large_limits.py LARGE.
@@ -24,7 +24,7 @@ TASK='0 1 0 true "" ""' NEVER='--on nobody' SPECIAL='"$a"*\;'"'?'"'${b}~[c]'
 class Case(NamedTuple):
     """One way to reach a limit."""
 
-    row: str  # how the limit's row in docs/limits.md begins
+    row: str  # how the limit's row in docs/reference/limits.md begins
     most: int
     prepare: str  # bash, not measured
     call: str  # bash; it succeeds only if the whole input was taken
@@ -292,7 +292,7 @@ def check_growth(case):
 
 
 def documented(heading):
-    """Return the first cell of each row in a section of docs/limits.md."""
-    text = (CHECKOUT / "docs/limits.md").read_text("utf-8")
+    """Return the first cell of each row in a section of docs/reference/limits.md."""
+    text = (CHECKOUT / "docs/reference/limits.md").read_text("utf-8")
     section = text.partition(f"## {heading}\n")[2].partition("\n## ")[0]
     return re.findall(r"(?m)^\| (.*?) \|", section)[1:]

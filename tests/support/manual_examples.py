@@ -2,6 +2,16 @@
 
 import re
 
+from tests.support.helpers import CHECKOUT
+
+_SECTIONS = re.split(r"\n##+ ", (CHECKOUT / "docs/guide.md").read_text("utf-8"))
+GUIDE = dict(section.split("\n\n", 1) for section in _SECTIONS[1:])  # by heading
+# The terms of the reference, which the everyday path does without.
+JARGON = re.compile(
+    r"\b(view|void|workspace|dummy|dummie|placeholder|trace|pack|stub|caller|submitter"
+    r"|withheld|leader|grant|state directory)s?\b"
+)
+
 
 def fenced(kind, text):
     return re.findall(r"^```%s\n(.*?)^```$" % kind, text, re.MULTILINE | re.DOTALL)

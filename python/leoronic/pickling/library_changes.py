@@ -10,6 +10,10 @@
 
 All of this happens only in workers that import the library. Add no names below: each
 spelling that works teaches users to trust the next, and the initializer always works.
+
+A setter is not repeated behind the main guard, or in a loop, a `try` or a notebook. A
+`with` block that has `as` gets no warning. For numpy, pandas and scikit-learn, rule 3
+covers other calls only if a spawned process would run them.
 """
 
 from __future__ import annotations

@@ -242,7 +242,7 @@ def test_an_impossible_install_is_refused_with_the_cause(
 def test_the_manuals_cron_line_works_as_written(tmp_path):
     user = User(tmp_path)
     (tmp_path / "leoronic").symlink_to(CHECKOUT)
-    manual = (CHECKOUT / "docs/machines.md").read_text()
+    manual = (CHECKOUT / "docs/reference/machines.md").read_text()
     (line,) = re.findall("^@reboot (.*)", manual, re.MULTILINE)
     subprocess.run(["/bin/sh", "-c", line], cwd=str(tmp_path), env=user.env, check=True)
     assert user.run("stop").returncode == 0

@@ -1,4 +1,4 @@
-"""Help, the man page, docs/commands.md and Tab completion, all from the docstrings."""
+"""Help, the man page, commands.md and Tab completion, all from the docstrings."""
 
 import re
 import shutil
@@ -72,9 +72,9 @@ def test_an_unknown_verb_is_a_usage_error():
 
 
 def test_the_manual_is_up_to_date():
-    page = (CHECKOUT / "docs" / "commands.md").read_text()
+    page = (CHECKOUT / "docs/reference/commands.md").read_text()
     assert page == offline("--markdown")[1], (
-        "bash leoronic help --markdown >docs/commands.md"
+        "bash leoronic help --markdown >docs/reference/commands.md"
     )
 
 

@@ -186,6 +186,26 @@ def test_a_waiting_job_says_why_and_is_one_box_of_the_graph(cluster, browser, ad
 
 
 @pytest.mark.slow
+def test_idle_nodes_say_why_and_long_names_show_where_they_differ(cluster, browser):
+    first = cluster.nodes[0]
+    values = [f"{'a-long-folder/' * 4}IMG_{n}_final_version.jpg" for n in (1, 2)]
+    first.call(
+        "leoronic_map", "--no-wait", "--name", "wide", "-c", "99", "echo", "--", *values
+    )
+    for view in ("jobs", "nodes"):
+        browser.show(view, "idle: it lacks the cores")
+    browser.show("tasks/waiting", "2_final")
+    visible = """return [...document.querySelectorAll("td.col-task")].map((cell) => {
+        const text = cell.querySelector(".telling").lastChild.firstChild;
+        const range = new Range(), at = text.data.search(/[12]/);
+        range.setStart(text, at), range.setEnd(text, at + 1);
+        return range.getBoundingClientRect().right < cell.getBoundingClientRect().right;
+    })"""
+    assert browser.run(visible) == [True, True]
+    first.call("leoronic_del_task", "wide")
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("width", [1280, 390])
 def test_nothing_overflows_and_no_word_is_broken(cluster, browser, width):
     first, job = (

@@ -1,0 +1,123 @@
+"""The guide, typed into a terminal of 80 x 24 from setting up to removing everything.
+
+No line that Leoronic prints on the way may need a term of the reference.
+"""
+
+import re
+from contextlib import closing
+
+import pytest
+
+from tests.support.helpers import until
+from tests.support.manual_examples import GUIDE, JARGON, examples, fenced
+from tests.support.new_lan import PROMPT, Shell, new_lan
+
+pytestmark = [pytest.mark.ci, pytest.mark.timeout(1800)]  # with debootstrap
+LABEL = """
+import pathlib, socket
+model = pathlib.Path("~/.cache/huggingface/hub/model").expanduser()
+if not model.exists():
+    model.parent.mkdir(parents=True)
+    model.write_text("downloaded by " + socket.gethostname())
+    model.chmod(0o600)
+print(model.read_text())
+"""
+
+
+def commands(title):
+    shown = [command for command, _ in examples(GUIDE[title])]
+    return shown or fenced("sh", GUIDE[title])[0].splitlines()
+
+
+@pytest.fixture(scope="module")
+def lan(tmp_path_factory):
+    with new_lan(tmp_path_factory.mktemp("keys")) as lan:
+        lan.first.check("cp -r ~/leoronic ~/downloaded")
+        yield lan
+
+
+@pytest.fixture
+def type_(lan):
+    """Start the laptop; yield a function that types lines and returns the screen."""
+
+    def type_lines(*lines, code=0):
+        start = len(shell.lines())
+        for line in lines:
+            shell.type(line)
+            assert shell.expect(PROMPT)[1] == str(code), line
+        screen = "\n".join(shell.lines()[start:-1])
+        assert not JARGON.findall(screen), screen
+        assert not re.findall(r" leoronic_[a-z]", screen), screen
+        return screen
+
+    lan.first.check("cp -rT ~/downloaded ~/leoronic")
+    with closing(Shell(lan.first)) as shell:
+        shell.expect(PROMPT)
+        started = type_lines("cd", *commands("Setting up")[:2])
+        assert "leoronic join" in started
+        assert not re.search("comrade|ghost|tasks run in|copy it to", started)
+        yield type_lines
+        type_lines("cd", *commands("Removing everything"))
+    for machine in lan.all:
+        until("it is gone", lambda m=machine: not [*m.user_home.glob("*leoronic*")])
+
+
+def test_everyday_jobs_beside_a_machine_that_has_only_its_own_programs(type_):
+    type_("leoronic join --set VIEW=off ann@old3")
+    assert "comrade" not in type_(commands("Setting up")[2])
+    assert "all is well" in type_(*commands("Checking the machines"))
+    assert "already running" in type_("leoronic", code=100)
+    assert "leoronic --background" in type_("leoronic start", code=100)
+    usage = type_("leoronic --help")
+    assert " map " in usage and " join " in usage and usage.count("\n") < 22
+
+    type_("echo true >s.sh")
+    for option in ("", "--programs node"):
+        said = type_(f"leoronic map {option} 'bash s.sh | figures; : {{}}' -- 1 2")
+        assert "without notice" not in said
+
+    for title, text in GUIDE.items():
+        for command, shown in examples(text):
+            screen = type_(command)
+            data = re.findall(r"(?m)^[\w. ]+$", shown)
+            assert all(line in screen for line in data), (title, command)
+    type_(*commands("Recipes"), *commands("Closing the laptop"), "leoronic jobs")
+
+    type_(
+        "chmod 600 .extra", *commands("Getting a machine back"), "leoronic resume old2"
+    )
+    type_("leoronic add bash mix.sh a.txt")
+    until("it has moved", lambda: "only old1" in type_("leoronic why last"))
+    type_("leoronic jobs", "leoronic undrain", "leoronic wait")
+    assert "did not count" in type_(*commands("When a run lacks something"))
+
+
+def test_a_downloaded_model(type_, lan):
+    folder = lan.first.folder("texts")
+    (folder / "label.py").write_text(LABEL)
+    type_(commands("Setting up")[2], "leoronic drain", "mkdir -pm 700 ~/.cache")
+    type_("cd texts; touch first.txt second.txt", *commands("A downloaded model"))
+    assert [p.read_text() for p in folder.glob("*.label")] == [
+        "downloaded by old1\n"
+    ] * 2
+
+
+def test_a_second_person(type_, lan):
+    invitation, job = fenced("sh", GUIDE["A second person"])
+    type_(invitation.strip().replace("bob@laptop2", "ann@old2 ann@old3"))
+    type_("leoronic drain old2")
+    second = lan.all[1]
+    assert (
+        second.check(f"seq 2 >a.txt\n{job}zcat a.txt.gz", second.folder("his"))
+        == "1\n2\n"
+    )
+    assert "ann@old2" in type_("leoronic jobs")
+
+
+def test_a_classroom(type_):
+    (line,) = commands("A classroom")
+    assert (
+        type_(line.replace("lab@pc{01..20}", "ann@old{2..3}")).count("as a ghost") == 2
+    )
+    settings = type_("leoronic config --node old3 | grep 'NICE\\|HOURS'")
+    assert re.search(r"NICE +19 .*\n.*HOURS +17-7 sat sun", settings)
