@@ -217,7 +217,8 @@ class Comrade(Machine[Core]):
         text = f"leoronic: {me.name} is ready at {me.address}:{self.config.port}, "
         text += f"{cores}, {format_size(memory)} of memory; "
         met = "joined " + ", ".join(others.values())
-        return text + (met if others else "alone so far")
+        alone = "alone so far" if os.isatty(1) else "no other comrade was found yet"
+        return text + (met if others else alone)
 
     # --- the loop ---------------------------------------------------------------------
 

@@ -26,7 +26,7 @@ _NAME = (
 )
 _LEAD = (
     r"(?i)(?:[^\s)](?<!command)(?<!^leoronic): +(?:LEORONIC_\w+=\S+ )*"
-    r"|\b(?:as|run|see|type|until|use|with) )$"
+    r"|\b(?:as|run|see|type|until|use|with) |paused \()$"
 )
 _LEAD_CHARS_MAX = 80
 # From here on, a line is for the shell of another machine, or quotes a task's error.

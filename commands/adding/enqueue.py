@@ -112,7 +112,8 @@ async def add_to_queue(
         obstacle = reasons.impossible(core, record)
         if obstacle not in said:
             said.add(obstacle)
-            call.err(f"{record.shown} can't start as things are: {obstacle}")
+            name = lookup.title(record)
+            call.err(f"{name} was added, but can't start as things are: {obstacle}")
     return added
 
 

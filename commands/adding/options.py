@@ -14,7 +14,7 @@ from commands.adding import enqueue, fields, option_parser
 from commands.following import lookup
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument, parse_argument
-from conditions import ConditionKind
+from conditions import ConditionKind, may_hold
 from node.config.node_settings import read_resources
 from records.needs import NO_NEEDS, Needs, StartTime
 
@@ -81,7 +81,11 @@ class Options:
             if node.split() != [node]:
                 remedy = "Write a node's name or address, or a tag"
                 raise invalid_argument("--on", node, remedy)
-            resolved.append(ConditionKind.ON.of(node))
+            condition, known = ConditionKind.ON.of(node), call.core.members.everyone()
+            resolved.append(condition)
+            is_known = any(may_hold(condition, each) for each in known.values())
+            if not is_known and call.caller.is_terminal(2):
+                call.err(f"no machine has the name or tag {node}. See: leoronic_nodes")
         patterns = [os.path.normpath(text) for text in self.all("--results")]
         results = "" if "--no-results" in self else ";".join(patterns or ["*"])
         return needs._replace(conditions=tuple(filter(None, resolved)), results=results)

@@ -56,7 +56,9 @@ def find_task(core: Core, word: str) -> Record:
         raise Refused(f"{quoted(word)} may mean {candidates}. Type more of the id")
     if queue.is_id_purged(word):
         raise Refused(f"{quoted(word)} has finished and was removed from the queue")
-    raise Refused(f"there is no task {quoted(word)}. See: leoronic_get_queue")
+    jobs = sorted(name for name in queue.jobs if word and name.startswith(word))
+    advice = f"Did you mean {listed(jobs, 3)}?" if jobs else "See: leoronic_get_queue"
+    raise Refused(f"there is no task {quoted(word)}. {advice}")
 
 
 async def match(call: Call, word: str) -> Match:

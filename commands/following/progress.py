@@ -155,10 +155,13 @@ class Progress:
         core = self._call.core
         earlier, self._unfinished = self._unfinished, unfinished
         self._finished.extend(x for x in reversed(earlier) if not is_open(core, x.key))
+        if len({record.label for record in unfinished}) > 1:
+            return ""  # One job's tasks say nothing about another's.
         running = [record for record in unfinished if record.state is State.RUNNING]
         waiting = len(unfinished) - len(running)
         # A quick failure says little about the tasks that succeed.
-        sample = [x for x in self._finished if x.state is State.DONE] or self._finished
+        alike = [x for x in self._finished if x.label == unfinished[0].label]
+        sample = [x for x in alike if x.state is State.DONE] or alike
         seconds = time_left.estimate(core, sample, running, waiting, time.time())
         return f", {format_duration(max(seconds, 1))} left" if seconds else ""
 

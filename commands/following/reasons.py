@@ -216,9 +216,10 @@ def _way(core: Core, record: Record, is_plain: bool) -> Iterator[str]:
     workers = (w for w in core.scheduler.workers.values() if w.writer == run.worker)
     choices = (_pairing(core, worker, record).choice for worker in workers)
     why = next((choice.why for choice in choices if choice.way is way), "")
+    verb = "runs" if record.state is State.RUNNING else "ran"
     is_at_home = run.detail.get("node") == record.adder
     if not (is_plain and is_at_home):
-        yield (way.plainly if is_plain else f"in {way.shown}") + (
+        yield (f"it {verb} {way.plainly}" if is_plain else f"in {way.shown}") + (
             why and f", because {why}"
         )
     if "build" in run.detail:

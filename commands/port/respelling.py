@@ -10,6 +10,7 @@ from typing import Container, Match, Sequence
 from commands.port.columns import GAP, cut, width_of
 from node import advice
 
+OBSTACLE = "  not yet  "  # begins a sentence of leoronic_why that looks like a row
 ARGUMENTS_EXAMINED = 1000  # A map may have a million.
 FOR_PROGRAMS = ("--json", "--csv")
 
@@ -82,7 +83,8 @@ class Respeller:
         parts = re.split(r"(\n|\x1b\[[0-9;]*[A-Za-z])", text)
         for index, line in enumerate(parts):
             names = self._find(line, self.stdout is Stdout.REMEDIES)
-            if not names or GAP in line[: names[0].start()].strip():  # a table's row
+            start = len(OBSTACLE) if width and line.startswith(OBSTACLE) else 0
+            if not names or GAP in line[start : names[0].start()].strip():  # a table
                 continue
             if width and "\x1b" in text:
                 parts[index] = self.redrawn(line, width)

@@ -24,9 +24,8 @@ from records.compat import NamedTuple
 JOINED = "joined"  # the kind of that answer
 MEETING_S = 5.0  # for a node that has only just started
 NO_STARTER = (
-    "it cannot start a node at boot, because it has no cron and systemd refuses "
-    "linger. Nothing was changed. Add --fix, or run this there and join again: "
-    "sudo loginctl enable-linger $USER"
+    "was not changed: it cannot start Leoronic at boot, because it has no cron and "
+    "systemd does not run your programs without a login"
 )
 
 
@@ -69,6 +68,8 @@ def _join(invitation: Invitation, plan: JoinPlan) -> JoinReport:
     if not was_running:
         _refuse_foreign_cookie()
         remote_home.refuse_foreign_folder()
+    if plan.starts_at_boot and not (plan.may_be_fixed or remote_boot.best_starter()):
+        return _refuse_boot(was_running)
     starter = _choose_starter(plan)
     if was_running and plan.restarts:
         remote_home.stop_node(client.identity()["home"])
@@ -111,8 +112,6 @@ def _choose_starter(plan: JoinPlan) -> str:
     """Return what is to start the node at boot, if that is to be arranged now."""
     is_stranded = remote_boot.has_stranded_unit()
     starter = remote_boot.best_starter() if plan.starts_at_boot or is_stranded else ""
-    if plan.starts_at_boot and not (starter or plan.may_be_fixed):
-        raise Refused(NO_STARTER)
     if is_stranded and starter != UNIT:
         remote_boot.output_of(*SYSTEMCTL, "stop", "leoronic")
         remote_boot.output_of("bash", f"{program.FOLDER}/leoronic", "--uninstall")
@@ -141,6 +140,14 @@ def _are_set(
     )
     are_kept = all(kept.get(name, "") == text for name, text in plan.settings.items())
     return are_kept and join_settings.are_in_force(list(plan.settings), wanted, config)
+
+
+def _refuse_boot(is_running: bool) -> JoinReport:
+    remedy = "Add --fix" if remote_boot.has_manager() else "Install cron there"
+    outcome = f"{NO_STARTER}. {remedy}, and repeat this command"
+    if not is_running:
+        raise Refused("it " + outcome)
+    return JoinReport([], outcome, client.identity(), is_refused=True)
 
 
 def _ask_for_stop() -> JoinReport:

@@ -172,6 +172,8 @@ async def _finish_map(
     if built is not None:
         await give_hint(call, built, "".join(keys[:1]), problems, complaints)
     failed = sum(state is State.FAILED for state in problems.states())
+    if failed == count == 1 and "*" in problems[0].value:
+        call.err(f"the value was {problems[0].value} itself. Does any file match it?")
     if failed:
         call.err(
             f"{failed} of {counted(count)} failed. "

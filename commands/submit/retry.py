@@ -64,6 +64,11 @@ async def retry(call: Call) -> None:
     await enqueue.add_and_print_ids(call, tasks)
     if call.caller.is_terminal(2) or any(record.label for record in records):
         call.err(next_step)
+    if words == ["last"] and records[0].label:
+        keys = call.core.queue.labels.get(records[0].label, ())
+        if State.FAILED in lookup.newest_tries(call, keys).states():
+            job = records[0].label.name
+            call.err(f"that was one task. For its job's others: leoronic_retry {job}")
 
 
 def _next_step(tasks: list[NewTask], records: list[Record]) -> str:

@@ -68,7 +68,9 @@ async def finish_run(call: Call, records: TaskList, built: Built | None = None) 
         problems = await wait.attend(
             call, records, BOTH, observers=observers, from_first_attempt=True
         )
-    except (Cancelled, Refused):  # The caller has left, or the task can never start.
+    except (Cancelled, Refused) as end:  # The caller has left, or it can never start.
+        if isinstance(end, Refused) and record.state is State.WAITING:
+            call.err("this run is cancelled. Type it again after you have fixed this:")
         call.core.delete([record.key])
         raise
     call.forget([record.key])

@@ -88,21 +88,29 @@ async def del_task(call: Call) -> int:
             if not found.job and len(words) == 1:
                 single = found.records[0]
     keys = list(dict.fromkeys(keys))
-    deleted = Ownership(call)
+    deleted, count = Ownership(call), 0
     for start in range(0, len(keys), DELETE_BATCH):
         batch = keys[start : start + DELETE_BATCH]
         # Tasks may have finished while the user or the disk was answering.
         batch = [key for key in batch if lookup.is_open(call.core, key)]
+        count += len(batch)
         if batch:
             deleted.add(call.core.queue.records[key] for key in batch)
             acked: Acked = await from_callback(partial(call.core.delete, batch))
             problems += not_durable(acked)
-    if deleted.others and not is_asked:
-        call.err(f"deleted the work of {deleted.describe(deleted.others)}")
+    if not is_asked:
+        _tell(call, deleted, count)
     code = reasons.report(call, problems, "all")
     if single and (words == ["last"] or call.caller.is_terminal(2)):
         call.err(lookup.rest_of_job(call.core, single, "del_task"))
     return code
+
+
+def _tell(call: Call, deleted: Ownership, count: int) -> None:
+    if deleted.others:
+        call.err(f"deleted the work of {deleted.describe(deleted.others)}")
+    elif count > 1 and call.caller.is_terminal(2):
+        call.err(f"cancelled {counted(count)}")
 
 
 async def count_all(call: Call) -> None:

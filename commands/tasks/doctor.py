@@ -128,7 +128,8 @@ def _note_on_views(node: NodeReport, is_plain: bool) -> Iterator[str]:
     if _lacks_views(node):
         why = node["no_view"] or ""
         if is_plain:
-            yield f"{node['name']} cannot use other machines' programs: {why}"
+            yield f"{node['name']} cannot use other machines' programs,"
+            yield f"  because {why}"
         else:
             yield f"{node['name']} has no views: {why}"
             yield "  It cannot use the programs of other machines."
@@ -261,7 +262,8 @@ def _check_worker(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem
     if any(name in other.get("failing_runs", ()) for other in nodes):
         yield Problem(
             "its recent runs failed while other nodes' succeed, so it gets few tasks",
-            f"leoronic_get_queue failed; leoronic_drain {name}",
+            f"leoronic_get_queue failed; leoronic_drain {name}\n"
+            "Drain it only if it is to blame. Its next success ends this.",
         )
     if node.get("stuck"):
         look = f"on {name}: df -h; df -i; sudo dmesg | tail"

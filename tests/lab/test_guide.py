@@ -8,11 +8,12 @@ from contextlib import closing
 
 import pytest
 
+from tests.support import requires
 from tests.support.helpers import until
 from tests.support.manual_examples import GUIDE, JARGON, examples, fenced
 from tests.support.new_lan import PROMPT, Shell, new_lan
 
-pytestmark = [pytest.mark.ci, pytest.mark.timeout(1800)]  # with debootstrap
+pytestmark = pytest.mark.timeout(1800)  # with debootstrap
 LABEL = """
 import pathlib, socket
 model = pathlib.Path("~/.cache/huggingface/hub/model").expanduser()
@@ -46,7 +47,7 @@ def type_(lan):
             shell.type(line)
             assert shell.expect(PROMPT)[1] == str(code), line
         screen = "\n".join(shell.lines()[start:-1])
-        assert not JARGON.findall(screen), screen
+        assert "--all" in line or not JARGON.findall(screen), screen
         assert not re.findall(r" leoronic_[a-z]", screen), screen
         return screen
 
@@ -62,18 +63,25 @@ def type_(lan):
         until("it is gone", lambda m=machine: not [*m.user_home.glob("*leoronic*")])
 
 
+@pytest.mark.ci
 def test_everyday_jobs_beside_a_machine_that_has_only_its_own_programs(type_):
+    requires.programs("convert")
     type_("leoronic join --set VIEW=off ann@old3")
     assert "comrade" not in type_(commands("Setting up")[2])
     assert "all is well" in type_(*commands("Checking the machines"))
     assert "already running" in type_("leoronic", code=100)
     assert "leoronic --background" in type_("leoronic start", code=100)
+    refusal = type_(commands("Starting at boot")[1], code=1)
+    assert "Install cron" in refusal and "not joined" not in refusal
+    assert "LEORONIC_PORT" in type_("leoronic --help --all")
     usage = type_("leoronic --help")
     assert " map " in usage and " join " in usage and usage.count("\n") < 22
 
     type_("echo true >s.sh")
     for option in ("", "--programs node"):
-        said = type_(f"leoronic map {option} 'bash s.sh | figures; : {{}}' -- 1 2")
+        said = type_(
+            f"leoronic map {option} 'bash s.sh ; convert -version >{{}}' -- 1 2"
+        )
         assert "without notice" not in said
 
     for title, text in GUIDE.items():
@@ -90,6 +98,20 @@ def test_everyday_jobs_beside_a_machine_that_has_only_its_own_programs(type_):
     until("it has moved", lambda: "only old1" in type_("leoronic why last"))
     type_("leoronic jobs", "leoronic undrain", "leoronic wait")
     assert "did not count" in type_(*commands("When a run lacks something"))
+
+
+@pytest.mark.ci
+def test_the_slips_of_a_newcomer(type_):
+    type_(commands("Setting up")[2], "mkdir slips; cd slips")
+    assert "Does any file match" in type_("leoronic map cat -- *.csv", code=1)
+    type_("leoronic map --name parts false -- 1 2", code=1)
+    assert "Did you mean parts?" in type_("leoronic why part", code=1)
+    assert "leoronic retry parts" in type_("leoronic retry last")
+    assert "Type it again" in type_("leoronic run --after parts true", code=1)
+    assert "was added, but" in type_("leoronic add --name next --after parts true")
+    assert "leoronic retry" in type_("leoronic pause", "leoronic why next")
+    assert "name or tag old22" in type_("leoronic add --name next --on old22 true")
+    assert "cancelled 2 tasks" in type_("leoronic cancel next", "leoronic resume")
 
 
 def test_a_downloaded_model(type_, lan):

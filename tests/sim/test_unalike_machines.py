@@ -80,7 +80,7 @@ def test_why_shows_a_void_run_and_the_machine_that_the_task_waits_for():
     world.run(60)
     (record,) = world.node("a").queue.job("job")
     text = "\n".join(reasons.explain(world.node("a"), record))
-    assert "a run on b was void: that machine lacks convert" in text
+    assert "a run on b did not count: that machine lacks convert" in text
     assert "b: it lacks convert; a: the node is draining" in text
     assert record.state is State.WAITING and machines_of(world, [record]) == "b"
 

@@ -157,7 +157,7 @@ def test_a_second_start_names_the_running_process_or_the_busy_port(node, words):
     kept = [node.home / name for name in ("lock", "control", "queue/db")]
     before = [path.read_bytes() for path in kept]
     code, out, err = launch(node, *words)
-    assert (code, out) == (100, b"") and b"in use by process %d;" % node.pid in err
+    assert (code, out) == (100, b"") and b"as process %d\n" % node.pid in err
     code, out, err = launch(node, *words, LEORONIC_HOME=str(node.top / "other"))
     port = b"cannot listen on port %d" % node.port
     assert (code, out) == (111, b"") and port in err

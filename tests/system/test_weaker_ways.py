@@ -49,7 +49,7 @@ def test_an_absolute_path_is_looked_for_on_the_worker(caller):
 @in_ways(Way.PLAIN)
 def test_in_a_large_folder_only_a_line_that_names_its_files_needs_no_view(caller):
     code, _, err = caller.sh("touch {1..6000}.jpg; leoronic_map 'gzip -k {}' -- ?.jpg")
-    assert code == 0 and "dummies" not in err
+    assert code == 0 and "without notice" not in err
     assert len(list(caller.folder.glob("*.gz"))) == 9
     script = f"{PHOTOS}; line='sh count.sh' text='it needs the whole directory'"
     assert caller.check(script + AT_LAST) == "6009\n"

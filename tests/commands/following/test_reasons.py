@@ -90,7 +90,10 @@ def test_a_task_that_can_never_start_names_the_task_to_retry(comrade):
     comrade.begin(comrade.add("x", ID="first"))
     comrade.end("first", 3)
     fields = task(CONDITIONS="queue:after first", ID="later")
-    assert "later can't start as things are" in comrade.ask("add_task", *fields).err[0]
+    assert (
+        "later was added, but can't start as things are"
+        in comrade.ask("add_task", *fields).err[0]
+    )
     last = comrade.add(CONDITIONS="queue:after later", ID="z")
     ended = "first failed on old1 (exit 3)"
     shown = why(comrade, "later")

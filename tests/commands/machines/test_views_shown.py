@@ -65,13 +65,17 @@ def shown(comrade, *words, tty="1"):
 def test_nodes_gives_the_whole_reason_below_a_node_without_views(comrade, why):
     link_old2(comrade, why)
     _, first, second, note = shown(comrade, "nodes")
-    assert "old1" in first and "old2" in second and note == "  no views: " + why
+    assert (
+        "old1" in first
+        and "old2" in second
+        and note == "  cannot use your programs: " + why
+    )
 
 
 def test_nodes_cuts_a_long_reason_and_escapes_its_control_characters(comrade):
     link_old2(comrade, UNKNOWN)
     note = shown(comrade, "nodes")[-1]
-    assert note.startswith("  no views: the trial mount failed")
+    assert note.startswith("  cannot use your programs: the trial mount failed")
     assert width_of(note) <= 80 and "\033" not in note
 
 
@@ -89,7 +93,8 @@ def test_scripts_get_one_line_for_each_node_and_the_reason_in_json(comrade):
 @pytest.mark.parametrize("why", OBSTACLES)
 def test_doctor_says_how_a_node_gets_views_but_counts_no_problem(comrade, why):
     link_old2(comrade, why)
-    lines = shown(comrade, "doctor")
+    assert shown(comrade, "doctor")[1] == "  because " + why
+    lines = shown(comrade, "doctor", tty="")
     assert (lines[0], lines[-1]) == (
         "old2 has no views: " + why,
         "2 nodes, no problems, but 1 cannot use other machines' programs",
@@ -113,7 +118,7 @@ def test_doctor_names_the_kernel_for_debian_11(comrade):
 
 def test_doctor_suggests_nothing_for_an_obstacle_that_it_does_not_know(comrade):
     link_old2(comrade, UNKNOWN)
-    note, _, _ = shown(comrade, "doctor")
+    note, _, _ = shown(comrade, "doctor", tty="")
     assert note.startswith("old2 ") and note.endswith("oddly") and "\033" not in note
 
 
@@ -184,7 +189,7 @@ def test_why_says_why_a_node_would_not_use_a_full_view(comrade, offer, wishes, r
     comrade.core.executor.offer["draining"] = True
     add(comrade, **wishes)
     link_old2(comrade, **offer)
-    lines = shown(comrade, "why", "t")
+    lines = shown(comrade, "why", "--all", "t")
     assert lines[:2] == ["t is waiting", "  ok       old2: fits" + remark]
 
 
@@ -192,9 +197,12 @@ def test_why_names_the_view_of_a_running_and_of_a_finished_task(comrade):
     add(comrade)
     comrade.begin("t")
     way = "  in a directory view"
-    assert shown(comrade, "why", "t") == ["t is running on old1", way]
+    assert shown(comrade, "why", "--all", "t") == ["t is running on old1", way]
     comrade.end("t")
-    assert shown(comrade, "why", "t")[:-1] == ["t is done on old1, exit 0", way]
+    assert shown(comrade, "why", "--all", "t")[:-1] == [
+        "t is done on old1, exit 0",
+        way,
+    ]
 
 
 def test_why_says_why_a_running_task_has_a_plain_workspace(comrade):
@@ -204,7 +212,7 @@ def test_why_says_why_a_running_task_has_a_plain_workspace(comrade):
     add(comrade)
     comrade.begin("t")
     way = "  in a plain workspace, because " + abilities.NO_DEVICE
-    assert shown(comrade, "why", "t") == ["t is running on old1", way]
+    assert shown(comrade, "why", "--all", "t") == ["t is running on old1", way]
 
 
 @pytest.mark.parametrize(
@@ -219,20 +227,21 @@ def test_why_says_why_a_running_task_has_a_plain_workspace(comrade):
 def test_why_shows_a_void_run_and_no_failed_try(comrade, kind, lack, text):
     add(comrade)
     end_void(comrade, lack, kind)
-    headline, void, _ = shown(comrade, "why", "t")
+    headline, void, _ = shown(comrade, "why", "--all", "t")
     assert (headline, void) == ("t is waiting", "  a run on old1 was void: " + text)
+    assert shown(comrade, "why", "t")[1] == "  a run on old1 did not count: " + text
 
 
 def test_why_says_that_a_job_has_given_up_views(comrade):
     add(comrade)
     end_void(comrade, "it met a set-id program in a view", Lack.NO_VIEW)
     way = "in a plain workspace, because the job does not work in a view"
-    assert shown(comrade, "why", "t")[-1].endswith(way)
+    assert shown(comrade, "why", "--all", "t")[-1].endswith(way)
 
 
 def test_why_names_the_changed_file_for_which_a_task_has_failed(comrade):
     add(comrade)
     cause = "data.csv has changed since the task was added"
     end_void(comrade, cause, Lack.VERSION)
-    lines = shown(comrade, "why", "t")
+    lines = shown(comrade, "why", "--all", "t")
     assert lines[:2] == ["t is failed on old1, exit 1", "  " + cause]

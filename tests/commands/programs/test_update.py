@@ -90,6 +90,7 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release):
     # The release's Python clients stay, for scripts that are still running.
     released = program.list_files(str(first.program))
     expected = {path for path in released if path.startswith("python/")}
+    expected.discard("python/leoronic/on_node/tracer.py")  # No script imports it.
     expected.update(program.list_files())
     with cluster:
         ghost.start()
@@ -118,6 +119,7 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release):
             )
             own = {"commands/mine.py"} if node is first else set()
             assert set(program.list_files(str(node.program))) == expected | own
+            assert (node.home / "update/previous/docs/files.md").exists()
 
         (first.directory / "script.py").write_text(POOL_SCRIPT)
         client = {"PYTHONPATH": str(first.program / "python")}

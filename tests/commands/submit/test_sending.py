@@ -233,7 +233,7 @@ def test_without_dummies_a_missed_file_is_pointed_out(any_user):
     for call in f"run {line}", f"map {line}'; : {{}}' -- 1 2":
         code, _, err = any_user("leoronic_" + call)
         assert code == 0 and err.endswith(hint), err
-        assert err.count("get no dummies") == 1
+        assert err.count("without notice") == 1
     assert any_user.ok(f"leoronic_run --send a.txt {line}") == "1\n"
     for other in (
         "cat nowhere | wc",

@@ -137,7 +137,7 @@ def test_failed_on_a_terminal_lists_only_tasks_that_were_not_retried(comrade):
     comrade.end(comrade.ask("retry", fixed).lines[0])
     heading, task, reason, note, _ = comrade.ask("get_queue", "failed", tty="1").lines
     assert heading.split() == ["TASK", "ID", "STATE", "NODE", "TIME", "REASON"]
-    assert task.split()[:2] == ["resize[..mer/IMG_0002.jpg]", "2-bbbbbbbb"]
+    assert task.split()[:2] == ["resize[..ummer/IMG_0002.jpg]", "2-bbbbbbbb"]
     assert reason == "  convert: no decode delegate for this image format"
     assert note == ".. and 1 retried: leoronic_get_queue all"
     piped = comrade.ask("get_queue", "failed").lines

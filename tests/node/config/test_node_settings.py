@@ -105,7 +105,7 @@ def test_an_unusable_working_directory_is_refused_and_a_risky_one_reported(
     for place in (str(tmp_path / "home"), "/"):
         os.chdir(place)
         notice = node_settings.place_notice(read())
-        assert notice.startswith(f"tasks run in {place}, where this was started")
+        assert notice.startswith(f"this copies all of {place}, where this node")
     os.chdir(str(tmp_path / "work"))
     (tmp_path / "work").rmdir()
     with pytest.raises(Misuse, match="this directory has been removed; cd to"):
@@ -234,9 +234,7 @@ def test_a_new_cookie_has_256_random_bits_and_is_private(read, tmp_path):
             pool.map(cookie.make_cookie, [read()] * 8, [notices.append] * 8)
         )
     (path,) = (tmp_path / "program").iterdir()  # beside the scripts
-    assert (
-        path.name == NAME and "copy it to every node" in notices.pop() and not notices
-    )
+    assert path.name == NAME and "made the cluster" in notices.pop() and not notices
     assert len(bytes.fromhex(secret.decode())) == 32
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert cookie.find_cookie(read(), notices.append) == secret

@@ -267,7 +267,7 @@ def test_the_directory_is_private_and_locked_by_one_process(home):
     home.mkdir(mode=0o775)  # as with Ubuntu's umask; nothing is in it yet
     node = StoreNode(home)
     assert stat.S_IMODE(home.stat().st_mode) == 0o700
-    with pytest.raises(InUse, match="in use by process %d;" % os.getpid()):
+    with pytest.raises(InUse, match="as process %d\n" % os.getpid()):
         StoreNode(home)
     assert node.write({"1-a": b"1"}) == ""
     node.close()
