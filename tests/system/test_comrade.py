@@ -150,6 +150,13 @@ def test_a_failed_start_exits_100_or_111_and_names_the_cause(new_node):
         assert b"Traceback" not in err and b"Errno" not in err
 
 
+def test_stop_returns_only_when_the_node_has_ended():
+    with nodes.Member() as node:
+        node.add("trap '' TERM; touch began; sleep 600")
+        until("the task runs", (node.directory / "began").exists)
+        assert node.sh(f"leoronic_stop; cat /proc/{node.pid}/cmdline")[1] == b""
+
+
 @pytest.mark.parametrize("words", slow_except([[], ["--background"]], []))
 def test_a_second_start_names_the_running_process_or_the_busy_port(node, words):
     task = node.add("sleep 600")
