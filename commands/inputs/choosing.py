@@ -413,6 +413,8 @@ class _Plan:
             if self._has_views and (os.path.exists(full) or glob.glob(full)):
                 return self._selector.force_outside(path)
             remedy = "Name something in this directory, or link to it from here"
+            if self._has_views:
+                remedy = "There is no such file or directory"
             raise invalid_argument("--send", path, remedy) from None
         for omission in self._shared.omitted:
             if (

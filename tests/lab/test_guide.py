@@ -27,7 +27,7 @@ print(model.read_text())
 
 def commands(title):
     shown = [command for command, _ in examples(GUIDE[title])]
-    return shown or fenced("sh", GUIDE[title])[0].splitlines()
+    return shown or fenced("sh", GUIDE[title])[0].replace("\\\n", "").splitlines()
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,7 @@ import { html } from "./dom.js";
 import { dated, duration, listed, size, spelt } from "./format.js";
 
 export const STATES = ["done", "failed", "running", "waiting", "deleted"];
-const CONTEXT_CHARS = 3; // stay visible before the place where two names differ
+const CONTEXT_CHARS = 4; // stay visible before the place where two names differ
 const SHARED_CHARS_MIN = 6; // Cutting fewer would gain no room.
 
 export const isUnfinished = (task) => task.state === "waiting" || task.state === "running";

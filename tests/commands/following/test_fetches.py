@@ -82,6 +82,16 @@ def test_the_time_left_does_not_rise_while_a_machine_fetches(cluster):
         assert "3m50s left" in client.answer.progress[-1]
 
 
+def test_a_wait_for_two_jobs_does_not_judge_one_by_the_other(cluster):
+    cluster.add_job(5, name="other")
+    client = cluster.client("wait", tty="2")
+    cluster.advance(1)
+    cluster.finish("old1")
+    cluster.advance(1)
+    assert "1/29" in client.answer.progress[-1]
+    assert " left" not in client.answer.progress[-1]
+
+
 def test_a_cold_start_is_not_expected_of_later_tasks(cluster):
     cluster.finish("old1")
     cluster.finish("old2", took=310.0, waited=300.0)
