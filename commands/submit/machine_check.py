@@ -93,7 +93,8 @@ async def able_ways(call: Call, needs: Needs) -> dict[str, Way]:
     ways, submitter = ways_of(call.core, needs), needs.submitter
     wanted = list(submitter.requirements) if submitter else []
     workers = [w for w in call.core.scheduler.workers.values() if w.name in ways]
-    asked = [w for w in workers if wanted and not ways[w.name].has_callers_programs]
+    others = (w for w in workers if not ways[w.name].has_callers_programs)
+    asked = [w for w in others if not all(map(w.meets.get, wanted))]
     answers = await _ask(call, asked, wanted)
     lacking = {w.name for w in asked if False in answers.get(w.node_id, {}).values()}
     return {name: way for name, way in ways.items() if name not in lacking}
