@@ -9,7 +9,8 @@ The first rule that applies to a path without links decides:
 3. Any other file is served if its mode, and those of its folders, let others read it.
 
 The names in the folders above what rule 2 serves are visible too. A withheld file
-therefore stops the run, and does not seem absent.
+therefore stops the run, and does not seem absent. A withheld folder is not listed, but
+a path through it can be followed, so that a name which it lacks is absent.
 
 For a job that was added inside a view, only paths in that view are served, and the
 rules apply to them as its parent sees them.
@@ -89,6 +90,21 @@ class Exposure:
             return False
         counted = (folder for folder in folders if folder not in self._exempt)
         return all(os.stat(self._root + f).st_mode & stat.S_IXOTH for f in counted)
+
+    def may_look_up(self, given: str, real: str) -> bool:
+        """Return whether to tell what is at a path whose folder is not listed.
+
+        `real` is the `given` path without links in its folders. Raises OSError.
+        """
+        if places.is_within_any(self._within(real), OF_THE_KERNEL):
+            return False
+        try:
+            status = os.lstat(real)
+        except FileNotFoundError:
+            return True
+        if stat.S_ISDIR(status.st_mode) or stat.S_ISLNK(status.st_mode):
+            return not self.credentials.include(given, real, status)
+        return stat.S_ISREG(status.st_mode) and self.may_read(given, real, status)
 
 
 def is_wide(path: str, home: str) -> bool:

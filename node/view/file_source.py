@@ -1,7 +1,7 @@
 """The caller's answers about its files. They block, so each runs in a thread.
 
     list    a directory's entries
-    look up one of them, if the directory is huge
+    look up one of them, if the directory is huge or withheld
     examine the real rows for some of them, which a listing has left unexamined
     check   whether all that an earlier job has looked at is unchanged
     read    chunks of one version of a file
@@ -169,13 +169,13 @@ class FileSource:
         if then is not None:
             listed = [each for each in (name, name + "/") if each in then]
             return self.examine(asker, path, listed)
-        real = self._open_folder(asker, path)
+        real = self._open_for(asker, path, [name])
         return self._all_as_added(asker, real, self._rows_now(real, [name]))
 
     def examine(self, asker: Asker, path: str, listed: Sequence[str]) -> Folder:
         """Return some entries of a listing. The name of a folder ends with a slash."""
-        real = self._open_folder(asker, path)
         names = [each.rstrip("/") for each in listed]
+        real = self._open_for(asker, path, names)
         inside = os.path.relpath(path, self._scope.directory)
         indexed = self._index.folders.get("" if inside == "." else inside, {})
         if entries.SOME_LINK in map(indexed.get, names) and not asker.is_at_home:
@@ -248,6 +248,22 @@ class FileSource:
             raise Denied(WITHHELD, path)
         return real if is_served else ""
 
+    def _open_for(self, asker: Asker, path: str, names: Iterable[str]) -> str:
+        """Like `_open_folder`, to look up some names. That needs no right to list."""
+        try:
+            return self._open_folder(asker, path)
+        except Denied as denial:
+            if denial.why != WITHHELD:
+                raise
+        real = real_path(path)
+        for name in () if asker.is_at_home else map(entries.parse_name, names):
+            given = places.child_of(path, name)
+            with suppress(OSError):
+                if self._exposure.may_look_up(given, places.child_of(real, name)):
+                    continue
+            raise Denied(WITHHELD, given)
+        return real
+
     def _as_added(
         self, asker: Asker, folder: str, name: str, row: FileRow
     ) -> FileRow | None:
@@ -278,13 +294,13 @@ class FileSource:
         read: Mapping[str, FileRow],
     ) -> str:
         """Return a hash of these paths as they are now."""
-        folders: dict[str, str] = {}
+        by_folder: dict[str, list[str]] = {}
+        for parent, name in map(os.path.split, looked_up):
+            by_folder.setdefault(parent, []).append(name)
+        shown = {p for p, each in by_folder.items() if self._open_for(asker, p, each)}
         looks = []
         for path in looked_up:
-            parent, name = os.path.split(path)
-            if parent not in folders:
-                folders[parent] = self._open_folder(asker, parent)
-            row = indexing.row_at(path) if folders[parent] else None
+            row = indexing.row_at(path) if os.path.dirname(path) in shown else None
             if row and not row.is_directory and 0 < asker.since_ns < row.changed_ns:
                 row = row._replace(size=-1)  # `read` has to judge it afresh.
             looks.append(entries.look_of(row))

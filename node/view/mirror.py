@@ -24,6 +24,7 @@ from node.view.entries import (
     CHUNK_BYTES,
     FOLDER,
     TOO_LARGE,
+    WITHHELD,
     Denied,
     FileRow,
     Folder,
@@ -93,7 +94,8 @@ class Mirror:
         self.read_files: dict[str, FileRow] = {}
         self.own_files: dict[str, bytes] = {}  # the node's, in place of the caller's
         self.lent: dict[str, tuple[str, int]] = {}  # where the store has some files
-        self._huge: dict[str, int] = {}  # by folder: lookups left before it is listed
+        # By huge or withheld folder: how many more names are looked up one by one.
+        self._lookups_left: dict[str, int] = {}
         self._examining: dict[str, int] = {}  # by folder: the size of the next batch
         self._cache, self.points = cache, points
         self._invented: set[str] = set()  # the points that the caller does not have
@@ -156,10 +158,10 @@ class Mirror:
             raise self._denied[path + "/"]
         if path + "/" in self._asked:
             raise Unanswered
-        if self._huge.get(parent) and not (
+        if self._lookups_left.get(parent) and not (
             parent in self.folders or path in self.points
         ):
-            self._huge[parent] -= 1
+            self._lookups_left[parent] -= 1
             request = {"ask": "look up", "name": name}
             self._ask_about(
                 path, request, lambda f: self.seen.update({path: f.get(name)})
@@ -251,7 +253,7 @@ class Mirror:
                 "ask": "list",
                 "path": path,
                 "is_small": self._is_installed(path),
-                "unless_huge": path not in self._huge,
+                "unless_huge": path not in self._lookups_left,
             }
             self.supply.ask(request, partial(self._on_list, path, levels))
 
@@ -272,9 +274,11 @@ class Mirror:
         self._asked.discard(path)
         if "denied" in head:
             self._denied[path] = Denied(string(head["denied"]), path)
+            if head["denied"] == WITHHELD:
+                self._lookups_left[path] = LOOKUPS_MAX
             return
         if "is_huge" in head:
-            self._huge[path] = LOOKUPS_MAX
+            self._lookups_left[path] = LOOKUPS_MAX
             return
         try:
             listing = entries.unpack(body, is_own=self.supply.is_local)

@@ -19,7 +19,7 @@ from node.contents.manifest import Entry, InodeFate, Kind, stat_version
 from node.contents.repositories import is_store
 from node.view.directory_index import DirectoryIndex, Scope
 from node.view.outside_writes import OutsideWrites
-from node.view.places import is_installation
+from node.view.places import is_installation, is_nodes
 from node.workspace.changes import KINDS, Placed
 from node.workspace.turns import in_turn
 
@@ -255,9 +255,14 @@ class OutsideLayer:
 
     def _on_change(self, path: str) -> None:
         scope, is_dropped = self._rules.scope, self._rules.is_dropped(path)
-        if is_dropped and scope.is_cache(path):
+        if is_dropped and (scope.is_cache(path) or _leads_to_node(self._upper + path)):
             return
         if is_dropped and not is_installation(path, scope.home):
             self.dropped.append(path)
         else:
             self.changed = self.changed or path
+
+
+def _leads_to_node(path: str) -> bool:
+    """Return whether a path is a link that would mean nothing on another machine."""
+    return os.path.islink(path) and is_nodes(os.readlink(path))

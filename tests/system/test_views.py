@@ -152,3 +152,20 @@ def test_each_run_has_a_root_of_its_own_that_ends_with_it(caller, work):
     code, out, err = caller.sh(f"leoronic_map '{line}' -- {{1..8}}", work)
     assert (code, len(set(out.split()))) == (0, 8), err
     assert not any(map(os.path.exists, out.split()))
+
+
+@with_outside_paths
+def test_a_name_that_a_closed_folder_lacks_is_absent(caller, work):
+    (work / "look").write_text(
+        "for path in .config/sound/client.conf .config/sound/sub/a/b .aws/config \\\n"
+        "    .config/sound/link unlisted/x .config/sound/sub\n"
+        "do cat ~/$path 2>&1 | sed 's/.*: //'; done\n"
+    )
+    local = caller.check(
+        "mkdir -p ~/.config/sound/sub; ln -s nowhere ~/.config/sound/link\n"
+        "chmod 700 ~/.config/sound; mkdir ~/.aws; mkdir -m 311 ~/unlisted; sh look"
+    )
+    assert caller.check("leoronic_run --retries 0 sh look\n" * 2) == local * 2
+    (work / "look").write_text("ln -sf /tmp/socket ~/.config/sound/link")
+    code, _, err = caller.sh("leoronic_run --retries 0 sh look")
+    assert code == 0 and "dropped" not in err, err

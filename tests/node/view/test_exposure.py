@@ -140,3 +140,20 @@ def test_a_widened_scope_has_another_signature(home):
     assert index.scope.signature(key) == index.signature
     wider = index.scope._replace(named=[str(home / "diary")])
     assert wider.signature(key) != index.signature
+
+
+def test_a_withheld_directory_tells_what_it_lacks_but_describes_no_file(home):
+    def look_up(path):
+        folder, name = os.path.split(str(home / path))
+        head, body = ask(source, ask="look up", path=folder, name=name)
+        return head.get("denied") or list(entries.unpack(body))
+
+    for folder in ("closed", ".ssh"):
+        (home / folder / "sub").mkdir()
+        (home / folder / "link").symlink_to("sub")
+    source = source_in(home)
+    for path in ("closed/none", "closed/sub/none", ".ssh/none", "work/keys/none"):
+        assert look_up(path) == []
+    assert look_up("closed/sub") + look_up("closed/link") == ["sub", "link"]
+    for path in ("closed/x", ".ssh/id", ".ssh/sub", "work/keys/link", "/proc/none"):
+        assert look_up(path) == entries.WITHHELD

@@ -1,5 +1,7 @@
 """What a mirror tells the kernel when the caller does not answer as asked."""
 
+from contextlib import suppress
+
 import pytest
 
 from node.view import entries
@@ -14,6 +16,13 @@ FILE = FileRow(0o100644, 5)
 SCOPE = Scope("/w", "/w", "/home/ann", 1, 1, (), (), (), (), {}, ())
 
 
+def answered(method, *arguments):
+    """Call a method of a mirror again after each answer, as the server does."""
+    while True:
+        with suppress(Unanswered):
+            return method(*arguments)
+
+
 def look_up(path, listings, points):
     """Walk down to a path. A listing is a dict, or the reason for its denial."""
 
@@ -25,10 +34,7 @@ def look_up(path, listings, points):
 
     mirror, names = Mirror(Supply(ask, SCOPE, False), None, points, {}), path.split("/")
     for count in range(2, len(names) + 1):
-        try:
-            row = mirror.row("/".join(names[:count]))
-        except Unanswered:
-            row = mirror.row("/".join(names[:count]))
+        row = answered(mirror.row, "/".join(names[:count]))
     return row
 
 
