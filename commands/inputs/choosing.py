@@ -206,6 +206,7 @@ def _survey(
     submitter = survey.submitter
     if UNLISTED not in given:  # Snakemake's jobs check their own paths.
         outside = plan.outside_paths(code, environ)
+        outside.add_repositories(sent.union(f"{path}/" for path in large), environ)
         submitter = outside.applied_to(submitter)
         claims = claims._replace(spelled=outside.in_code)
     if plan.may_use_unsent(has_other_code=bool(others)):

@@ -12,12 +12,13 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from typing import Iterable
+from typing import Collection, Iterable, Mapping
 
 from commands.bash.mentions import Extent, Mention
 from commands.software.catalog import is_inside
 from commands.software.code_variables import is_program, is_shell_code
 from leoronic.inputs.tree import Tree
+from node.contents import git_links
 from node.software import likeness
 from node.view import places
 from records.submitter import SAME_FILE, SHARED_HOME, Submitter, requirement
@@ -25,6 +26,7 @@ from records.submitter import SAME_FILE, SHARED_HOME, Submitter, requirement
 PATHS_MAX = 20  # that a worker looks for; each task's record has them
 NEIGHBOURS_MAX = 3  # of those from one folder, as the values of a map are
 IN_CODE_MAX, PATH_CHARS_MAX = 200, 1000
+FOLDERS_MAX = 2000  # that are tried as repositories, nearest the top first
 OF_EVERY_MACHINE = ("/dev", "/proc", "/sys", "/run")
 OF_THE_USER = ("/dev/shm", places.REMOVABLE)  # within those
 
@@ -47,7 +49,11 @@ _ABSOLUTE = re.compile(
 _QUOTED_ABSOLUTE = re.compile(r"""(?<=[\s(=,]["'])/\w[^"'\n$%{]{1,200}""")
 _CHANGES_DIRECTORY = re.compile(r"\b(?:cd|pushd)\s")
 _WILDCARD = re.compile(r"[*?\[]")
-_GIT = re.compile(r"(?<![\w./-])git[\"', ]+(?!clone|init|ls-remote|--version)[\w-]")
+_GIT = re.compile(
+    r"(?:(?<![\w./-])|(?<=/bin/))git[\"', ]+(?!clone|init|ls-remote|--version)[\w-]"
+)
+_GIT_EXPIRY = re.compile(rb"(?im)^\s*\w*expire\w*\s*=")
+GIT_SETTINGS = (".gitconfig", ".config/git/config")  # within ~
 
 
 class OutsidePaths:
@@ -60,6 +66,7 @@ class OutsidePaths:
         self._paths: dict[str, None] = {}
         self.in_code: dict[str, None] = {}  # absolute ones that the line does not name
         self.is_reading_line = True
+        self._runs_git = False
         self._examined: dict[str, set[str]] = {}  # absolute paths, by their folders
         lines = "\n".join(commands)
         self._changes_directory = bool(_CHANGES_DIRECTORY.search(lines))
@@ -110,16 +117,37 @@ class OutsidePaths:
         ):
             self._add_absolute(path, self._home)
 
+    def add_repositories(
+        self, sent: Collection[str], environ: Mapping[str, str]
+    ) -> None:
+        """After the line and its code: take in what git would use, if they run it."""
+        if not self._runs_git:
+            return
+        top, project = self._tree.top, project_above(self._tree.top)
+        if project:
+            self._add_above(os.path.relpath(f"{project}/.git", top), is_certain=False)
+        for name in environ.keys() & {"GIT_DIR", "GIT_WORK_TREE"}:
+            self.add_mention(Mention(environ[name], Extent.ENTRY))
+        if any(_sets_expiry(f"{self._home}/{name}") for name in GIT_SETTINGS):
+            self._home_as = "~"
+        folders = {os.path.dirname(p) for p in sent if ".git/" not in p}
+        folders.update(p for p in sent if p.endswith(".git"))
+        nearest = sorted(folders, key=lambda p: (p.count("/"), p))[:FOLDERS_MAX]
+        for folder in (project or top, *map(self._tree.full, nearest)):
+            for target, is_relative in git_links.links_of(folder):
+                if not (is_relative and places.is_within(target, top)):
+                    shown = os.path.relpath(target, top) if is_relative else target
+                    self._add_above(shown, is_certain=False)
+                    # In /tmp, a full view has only the folders of spelled-out files.
+                    self.in_code[_file_near(target)] = None
+
     def _add_implied(self, text: str, is_shell: bool) -> None:
         for found in _HOME.finditer(text):
             rest = re.match(r"[})\"]*([\w./+-]{0,200})", text[found.end() :][:300])
             self._add_absolute(f"{self._home}/{rest and rest[1]}", "~")
         if is_shell and _SHELL_HOME.search(text):
             self._home_as = "~"
-        if _GIT.search(text):  # It looks for its repository in the folders above.
-            top = project_above(self._tree.top)
-            if top:
-                self._add_above(os.path.relpath(f"{top}/.git", self._tree.top), False)
+        self._runs_git = self._runs_git or bool(_GIT.search(text))
 
     def _add_above(self, path: str, is_certain: bool) -> None:
         if not self._above or is_certain > self._is_certain:
@@ -156,6 +184,19 @@ def project_above(directory: str) -> str:
         if any(os.path.exists(f"{folder}/{name}") for name in (".git", ".hg", ".svn")):
             return "" if folder == directory else folder
     return ""
+
+
+def _sets_expiry(settings: str) -> bool:
+    """Return whether git, without a file of settings, may prune what it should keep."""
+    with suppress(OSError), open(settings, "rb") as file:
+        return bool(_GIT_EXPIRY.search(file.read(git_links.FILE_BYTES_MAX)))
+    return False
+
+
+def _file_near(target: str) -> str:
+    """Return the target of a GitLink if it is a file, or else its repository's HEAD."""
+    heads = f"{target}/HEAD", f"{os.path.dirname(target)}/HEAD"
+    return next(filter(os.path.isfile, (target, *heads)), target)
 
 
 def _leads_up(path: str) -> bool:

@@ -19,7 +19,7 @@ from itertools import chain
 from typing import Callable, Iterable, Iterator
 
 from leoronic.inputs.tree import real_path
-from node.contents import git_index, repositories, sqlite_files
+from node.contents import git_index, git_links, repositories, sqlite_files
 from node.contents.filesystem import PART_PREFIX, status_of
 from node.contents.manifest import (
     DIRECTORY_VERSION,
@@ -130,7 +130,8 @@ class RepositoryChange:
             return "it would no longer be a repository"
         if self._is_replaced() and not arrival.origin.mirror:
             return "the task replaced it with another, which needs --mirror"
-        why = next(filter(None, map(self._obstacle, self._pending)), "")
+        why = self._pruned_in_error()
+        why = why or next(filter(None, map(self._obstacle, self._pending)), "")
         if why or self._has_lost_files() or self._has_news(added_ns):
             return why or self._changed()
         withheld = arrival.home.journal.withheld_from(self.full)
@@ -161,6 +162,22 @@ class RepositoryChange:
         if not self._arrival.manifest.is_marked:  # Format 4 does not tell.
             return f"{self.root}/{self._kind.required[0]}" in self.entries
         return self._store in self.entries and self.entries[self._store].is_recreated
+
+    def _pruned_in_error(self) -> str:
+        """Object if the task has dropped the record of a worktree that still exists.
+
+        Keeping only that record would not do: its commits may have been pruned too.
+        """
+        arrival = self._arrival
+        for entry in () if self.is_removal else filter(_removes_file, self._pending):
+            if git_links.is_worktree_record(entry.path):
+                for target, _ in git_links.links_in(self.at(entry.path)):
+                    path = os.path.relpath(target, arrival.top)
+                    own = arrival.manifest.entries.get(path)
+                    if own is None or own.kind is not Kind.REMOVED:
+                        folder = os.path.dirname(target)
+                        return f"the task pruned the worktree {folder}, which exists"
+        return ""
 
     def _has_arrived(self, entry: Entry) -> bool:
         full = self.at(entry.path)

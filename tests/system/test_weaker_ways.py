@@ -3,6 +3,7 @@
 import pytest
 
 from records.ways import Way
+from tests.support import git_cases
 from tests.support.every_way import in_ways
 from tests.support.nodes import Member
 
@@ -114,3 +115,31 @@ def test_a_path_counts_in_whatever_form_the_code_comes(caller, script):
     code, _, err = caller.sh("touch ../conf; " + script)
     assert code == 0 and "it needs .." in err and "left out" not in err
     caller.expect_ways()
+
+
+def test_git_finds_linked_worktrees_and_their_repository(caller):
+    script = f"""{git_cases.SETUP}
+        git tag -am1 v1; git worktree add -q ../tree
+        git -c protocol.file.allow=always submodule -q add "$PWD" module
+        touch -d '1 year ago' .git/worktrees/tree/*
+        first=$(cd ../tree; leoronic_add 'echo "v $(git describe)" >out')
+        second=$(cd module; leoronic_add 'echo "v $(git describe)" >out')
+    """
+    if not caller.way.has_callers_programs:
+        caller.expect_ways(Way.LOCAL)
+        script += (
+            "leoronic_why $first | grep -F worktrees/tree >&2; leoronic_undrain >&2"
+        )
+    script += """
+        leoronic_wait $first $second; leoronic_run git gc -q
+        cat ../tree/out module/out; git -C ../tree describe
+    """
+    assert caller.check(script) == "v v1\nv v1\nv1\n"
+
+
+@in_ways(Way.PLAIN)
+def test_a_chosen_machine_cannot_prune_a_worktree_that_it_lacks(caller):
+    caller.check(git_cases.SETUP + "git worktree add -q ../tree")
+    code, _, err = caller.sh("leoronic_run --on worker git worktree prune")
+    assert code == 1 and "the task pruned the worktree" in err, err
+    caller.check("git -C ../tree status")

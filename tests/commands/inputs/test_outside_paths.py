@@ -1,5 +1,7 @@
 """Which paths outside its directory a line or its code spells out."""
 
+import subprocess
+
 import pytest
 
 from commands.bash import syntax
@@ -7,6 +9,7 @@ from commands.bash.mentions import find_mentions
 from commands.inputs.outside_paths import OutsidePaths
 from leoronic.inputs.tree import Tree
 from records.submitter import Submitter
+from tests.support import git_cases, requires
 
 
 @pytest.fixture
@@ -23,6 +26,7 @@ def find(tmp_path):
         for mention in find_mentions(syntax.parse(line), {}).paths:
             outside.add_mention(mention)
         outside.add_code(file, file and text)
+        outside.add_repositories(["lib/x.h"], {})
         return outside.applied_to(Submitter())
 
     return find
@@ -100,3 +104,34 @@ def test_a_worker_is_to_look_for_an_absolute_path(find, tmp_path, text, file, pa
 )
 def test_ordinary_code_spells_out_nothing(find, text, file):
     assert find(text, file) == Submitter()
+
+
+@pytest.mark.parametrize(
+    "script, above",
+    [
+        (":", ""),
+        ("mv .git store; echo gitdir: ../store >lib/.git", ""),
+        ("git worktree add ../gone; rm -r ../gone", ""),
+        ("mv .git ../store; echo gitdir: ../store >.git", "../store"),
+        ("mv .git ../store; echo gitdir: ../../store >lib/.git", "../store"),
+        ("git worktree add ../tree", "~/tree/.git"),
+        ("git worktree add tree", "~/work/tree/.git"),
+        ("mv .git ../store; rm -r lib; git clone -s ../store lib", "~/store/objects"),
+    ],
+)
+def test_git_uses_the_folders_to_which_a_repository_refers(
+    find, tmp_path, script, above
+):
+    requires.programs("git")
+    words = ["bash", "-ec", git_cases.SETUP + script]
+    subprocess.run(words, cwd=tmp_path / "ann/work", check=True)
+    expected = Submitter(above=above.replace("~", f"{tmp_path}/ann"))
+    assert find("git gc") == find("V = $(shell /bin/git tag)", "Makefile") == expected
+    assert find("ls") == Submitter()
+
+
+def test_git_needs_the_settings_that_say_what_to_keep(find, tmp_path):
+    (tmp_path / "ann/.gitconfig").write_text("[user]\nname = Ann\n")
+    assert not find("git gc").home
+    (tmp_path / "ann/.gitconfig").write_text("[gc]\n\treflogExpire = never\n")
+    assert find("git gc").home

@@ -233,3 +233,26 @@ def test_a_crash_at_any_point_keeps_the_history_and_the_repeat_completes_it(proj
         if is_done:
             break
     assert fatal > 20
+
+
+@pytest.mark.parametrize(
+    "line", ["git worktree prune", "git -c gc.worktreePruneExpire=now gc -q"]
+)
+def test_a_worktree_that_the_task_could_not_see_is_not_pruned(project, line):
+    project.sh("git worktree add -q ../tree; mv ../tree ../unseen")
+    ended = project.ended(line)
+    project.sh("mv ../unseen ../tree")
+    assert "pruned the worktree" in project.withheld(ended)
+
+
+@pytest.mark.parametrize(
+    "script, line",
+    [
+        ("git worktree add -q ../tree; rm -r ../tree", "git worktree prune"),
+        ("git worktree add -q tree", "rm -r tree .git/worktrees"),
+    ],
+)
+def test_a_worktree_that_is_gone_is_pruned(project, script, line):
+    project.sh(script)
+    assert not project.deliver(project.ended(line, mirror=True)).problems
+    assert not (project.directory / ".git/worktrees/tree").exists()
