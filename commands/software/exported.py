@@ -8,7 +8,9 @@ from __future__ import annotations
 import re
 from typing import Mapping
 
+from commands.software.secret_variables import Secrets, looks_secret
 from node.software.stubs import is_stub_folder
+from records.compat import NamedTuple
 
 LIMITS_AS_PRINTED = "leoronic__limits"  # by `ulimit -Ssn`; see leoronic_utilities
 # They describe a login, a terminal or one shell, or every task gets its own.
@@ -21,55 +23,84 @@ _OF_A_LOGIN = re.compile(
     # Under `set -a`, the functions of leoronic_utilities export their own.
     r"|_(?:[a-z]\w*)?|(?:BASH_FUNC_)?leoronic_.*|BASH_FUNC_leoronic%%"
 )
-_SECRET_NAME = re.compile(
-    r"SECRET|PASS(?:WORD|WD|PHRASE|CODE)|CREDENTIAL|AUTHORI[SZ]ATION|WEBHOOK|_DSN$"
-    r"|(?:API|ACCESS|PRIV|PRIVATE|AUTH|APP|MASTER|LICEN[CS]E|SIGNING|ENCRYPTION)KEY"
-    r"|(?:TOKEN|PASS|PWD|(?:DB|SQL|ROOT|ADMIN|USER|BIND)PW)\d*(?:_|$)"
-    r"|(?:_|^)(?:KEYS?|PW|PAT|O?AUTH|BEARER|CREDS|COOKIE|JWT|MNEMONIC)\d*(?:_|$)"
-    r"|^(?:BW|OP|FASTLANE)_SESSION",
-    re.IGNORECASE,
+# A prompt hook saves the environment in these, in order to restore it after a `cd`.
+_OF_A_PROMPT_HOOK = re.compile(
+    r"DIRENV_(?:DIFF|WATCHES)|__(?:MISE|RTX)_(?:DIFF|SESSION|WATCH)|__shadowenv_data"
 )
-# These parts of a name only resemble the above.
-_ORDINARY_WORD = re.compile(
-    r"(?<![^_])(?:(?:SORT|GROUP|JOIN|PARTITION|CACHE)_KEYS?"
-    r"|(?:BY|COM|OVER|LOW|HIGH|BAND|ONE|TWO|FIRST|SECOND|SINGLE|MULTI|N|RENDER|ASK)PASS"
-    r")(?![^_])",
-    re.IGNORECASE,
-)
-# Most sessions are numbered or named. One with a long random value is a login.
-_SESSION_NAME = re.compile(r"SESS(?:ION)?_?(?:ID)?$", re.IGNORECASE)
-_RANDOM_WORD = re.compile(r"[A-Za-z0-9+]{20}")
-_SECRET_VALUE = re.compile(
-    # an address with a password, or with a token in place of a short user name
-    r"://[^/@\s:]*:[^/\s]*@"
-    r"|(?i:https?|wss?|nats|rediss?)://(?![a-z]{1,8}@|\$)[^/@\s?#]+@"
-    r"|://(?:token|secret|[A-Za-z0-9]{20,})@"
-    r"|(?i:(?:password|passwd|pwd|token|secret|api[_-]?key)="
-    r"|[?&;](?:key|auth|sig|(?:x-\w+-)?signature|(?:account|sharedaccess)key)=[^$])"
-    # a header, but neither `Basic setup` nor a function's `Bearer $TOKEN`
-    r"""|(?i:authorization["']? ?[:=] ?["']?\w+ +\w|(?:api-key|-token): ?\w)"""
-    r"""|(?:^|[:="'])\s?(?:(?i:bearer) +[^\s$"']+"""
-    r"""|(?i:basic) +(?![A-Z]?[a-z]+\b(?![-=+/]))[\w+/=-]{4,}) ?(?:$|["',;\r\n])"""
-    r"|PRIVATE KEY(?: BLOCK)?-----|AGE-SECRET-KEY-"
-)
+# Without these no task would work, even if a password happens to be the user's name.
+_ESSENTIAL = frozenset(["PATH", "HOME", "USER", "LOGNAME"])
+_GIT_KEY = re.compile(r"GIT_CONFIG_KEY_\d+")
+_GIT_PARAMETER = re.compile(r"'([^'=]+)'?='?([^']*)")  # as `git -c` exports them
+UNUSED_GIT_KEY = "leoronic.withheld"
 
 
-def looks_secret(name: str, value: str) -> bool:
-    """Return whether a variable may be a token, a key or a password, or contain one."""
-    return bool(
-        _SECRET_NAME.search(_ORDINARY_WORD.sub("", name))
-        or (_SESSION_NAME.search(name) and _RANDOM_WORD.search(value))
-        or _SECRET_VALUE.search(value)
-    )
+class Screened(NamedTuple):
+    """What becomes of a shell's exported variables."""
+
+    variables: Mapping[str, str] = {}  # may be stored in the queue and given to tasks
+    # The variables that stay only because they contain a secret, each with its name.
+    carriers: Mapping[str, str] = {}
 
 
-def travelling(exported: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables that may be stored in the queue and given to tasks."""
-    variables = {
+def screen(exported: Mapping[str, str]) -> Screened:
+    """Decide which variables travel."""
+    wanted = {
         name: value
         for name, value in exported.items()
-        if not (_OF_A_LOGIN.fullmatch(name) or looks_secret(name, value))
+        if not (_OF_A_LOGIN.fullmatch(name) or _OF_A_PROMPT_HOOK.fullmatch(name))
     }
+    withheld = {name: wanted[name] for name in wanted if _is_secret(name, wanted)}
+    secrets = Secrets(withheld)
+    variables, carriers = {}, {}
+    for name, value in wanted.items():
+        if name not in withheld:
+            secret = "" if name in _ESSENTIAL else secrets.found_in(value)
+            if secret:
+                carriers[name] = secret
+            else:
+                variables[name] = value
+    _complete_git_settings(variables, exported)
+    _adapt_to_task(variables, exported)
+    return Screened(variables, carriers)
+
+
+def travelling(exported: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the variables that may be stored in the queue and given to tasks."""
+    return screen(exported).variables
+
+
+def _is_secret(name: str, exported: Mapping[str, str]) -> bool:
+    """A setting of git is judged by its own name, not by that of its variable."""
+    value, key = exported[name], name.replace("_VALUE_", "_KEY_")
+    if _GIT_KEY.fullmatch(name):
+        return looks_secret("", value)
+    if _GIT_KEY.fullmatch(key):
+        return _is_secret_setting(exported.get(key, ""), value)
+    settings = _GIT_PARAMETER.findall(value) if name == "GIT_CONFIG_PARAMETERS" else []
+    return looks_secret(name, value) or any(_is_secret_setting(*s) for s in settings)
+
+
+def _is_secret_setting(key: str, value: str) -> bool:
+    name = key.rpartition(".")[2].lower()
+    if name == "signingkey":  # It only says which key to use.
+        return looks_secret("", value)
+    return name == "extraheader" or looks_secret(name, value)
+
+
+def _complete_git_settings(
+    variables: dict[str, str], exported: Mapping[str, str]
+) -> None:
+    """Git fails if a numbered key or value is missing, so each gets a placeholder."""
+    for key in filter(_GIT_KEY.fullmatch, exported):
+        value = key.replace("_KEY_", "_VALUE_")
+        variables.setdefault(key, UNUSED_GIT_KEY)
+        if value in exported and value not in variables:
+            variables[value] = ""
+            if variables[key].lower().endswith("insteadof"):  # '' would match any URL.
+                variables[key] = UNUSED_GIT_KEY
+
+
+def _adapt_to_task(variables: dict[str, str], exported: Mapping[str, str]) -> None:
     if variables.get("OMP_NUM_THREADS") == exported.get("LEORONIC_CORES"):
         variables.pop("OMP_NUM_THREADS", None)  # The caller is a task, and got it so.
     limits = re.findall(
@@ -80,4 +111,3 @@ def travelling(exported: Mapping[str, str]) -> dict[str, str]:
     if "PATH" in variables:  # The caller may itself be a task.
         folders = variables["PATH"].split(":")
         variables["PATH"] = ":".join(f for f in folders if not is_stub_folder(f))
-    return variables

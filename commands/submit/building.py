@@ -221,7 +221,7 @@ async def build(
         shell = Shell()  # The pool's folder describes it.
     elif not options.uses_nodes_as_they_are:
         sends_variables = not machine_check.is_for_borrowed(needs)
-        shell = await describe_shell(call, values.command, sends_variables)
+        shell = await describe_shell(call, values.command, sends_variables, variables)
     request = (await _request(call, options, values, needs))._replace(
         variables=variables,
         stdin=given.text,

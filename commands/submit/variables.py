@@ -14,6 +14,7 @@ from commands.bash.words import literal
 from commands.port.call import Call
 from commands.port.wording import quoted
 from commands.software import code_variables, exported
+from commands.software.exported import Screened
 from commands.software.survey import Shell
 from commands.submit.values import parse_aside
 
@@ -37,7 +38,7 @@ _SETTERS = frozenset(
     "readonly".split()
 )
 
-_known_shells: dict[bytes, Mapping[str, str]] = {}  # by `Caller.exported_digest`
+_known_shells: dict[bytes, Screened] = {}  # by `Caller.exported_digest`
 
 
 class _Use:
@@ -73,28 +74,39 @@ def _assigned_before(typed: str) -> list[str]:
     return [name for name in names if not _OURS.fullmatch(name)]
 
 
-async def describe_shell(call: Call, command: str, sends_variables: bool) -> Shell:
-    """Ask the caller's shell for its exported variables."""
-    prefix, variables = await _exported(call) if call.caller.has_variables else ([], {})
+async def describe_shell(
+    call: Call, command: str, sends_variables: bool, given: Container[str]
+) -> Shell:
+    """Ask the caller's shell for its exported variables. --env has `given` some."""
+    prefix, (variables, carriers) = await _exported(call)
+    # Nothing in their names suggests that these stay. Tools hide theirs behind a _.
+    unexpected = [n for n in carriers if not n.startswith("_")]
+    for name in unexpected[:WARNINGS_MAX]:
+        if sends_variables and name not in given:
+            why = f"because it contains ${carriers[name]}"
+            call.err(f"${name} is not sent, {why}. To send it, add: --env {name}")
     referred = await parse_aside(
         call, command, partial(referred_by, command, variables)
     )
     return Shell(variables, [*prefix, *referred], sends_variables)
 
 
-async def _exported(call: Call) -> tuple[list[str], Mapping[str, str]]:
+async def _exported(call: Call) -> tuple[list[str], Screened]:
     """Return the names that are assigned before the call, and all that may travel."""
     caller = call.caller
+    if not caller.has_variables:
+        return [], Screened()
     digest = b"" if caller.has_assignments else await caller.exported_digest()
     if digest in _known_shells:
         return [], _known_shells[digest]
     typed, everything = await caller.exported() or ("", {})
-    variables = exported.travelling(everything)
+    screened = exported.screen(everything)
+    variables = screened.variables
     if digest and variables and sum(map(len, variables.values())) <= KNOWN_CHARS_MAX:
         if len(_known_shells) >= SHELLS_MAX:
             _known_shells.clear()
-        _known_shells[digest] = variables
-    return _assigned_before(typed) if caller.has_assignments else [], variables
+        _known_shells[digest] = screened
+    return _assigned_before(typed) if caller.has_assignments else [], screened
 
 
 def referred_by(command: str, variables: Mapping[str, str]) -> list[str]:

@@ -37,6 +37,8 @@ common_settings = CommonSettings(
 POLL_S = 0.1
 # The node's bookkeeping must not be delivered over ours.
 CLEANUP = """trap 'rm -rf "${LEORONIC_WORKSPACE:?}/.snakemake"' EXIT"""
+# Tools keep copies of the environment in such variables, so the node must screen them.
+TOOLS_OWN = ("__", "DIRENV_")
 # Snakemake imports its plugins before it reads the Snakefile, which may set variables.
 _INITIAL_ENVIRONMENT = dict(os.environ)
 
@@ -161,6 +163,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             name: value
             for name, value in os.environ.items()
             if _INITIAL_ENVIRONMENT.get(name) != value
+            if not name.startswith(TOOLS_OWN)
         }
         return {**changed, **self.envvars()}
 

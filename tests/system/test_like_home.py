@@ -219,3 +219,17 @@ def test_a_dry_run_describes_the_way(caller):
     if caller.way.has_callers_programs:
         _, out, err = caller.sh("touch ../x; leoronic_run --dry-run cat ../x")
         assert "your programs and files" in err and "left out" not in err
+
+
+def test_git_has_its_settings_and_no_variable_has_a_secret(caller):
+    requires.programs("git")
+    code, out, err = caller.sh(
+        """export API_KEY=hush-4f9a1c77 GIT_CONFIG_COUNT=2
+        export ARGS="-u $API_KEY" DIRENV_DIFF=$(env | gzip | base64 -w0)
+        export GIT_CONFIG_KEY_0=http.extraHeader GIT_CONFIG_VALUE_0='Cookie: hush'
+        export GIT_CONFIG_KEY_1=user.name GIT_CONFIG_VALUE_1=Ann
+        leoronic_run 'git config user.name && env'"""
+    )
+    assert code == 0 and out.startswith("Ann\n"), err
+    assert "hush" not in out and "DIRENV_DIFF" not in out
+    assert "$ARGS is not sent, because it contains $API_KEY" in err
