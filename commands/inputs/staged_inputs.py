@@ -23,7 +23,7 @@ from commands.software.code_variables import Code
 from commands.software.survey import Shell, Survey, Surveyor
 from leoronic.inputs.handover import DESCRIPTION, FILES, PoolHandover
 from leoronic.inputs.privacy import Consent, PrivacyFilter, credentials_around
-from leoronic.inputs.tree import Outside, Tree, join
+from leoronic.inputs.tree import Outside, Tree, join, real_path
 from node.contents import sqlite_files
 from node.view.indexing import Claims
 from node.workspace.snapshot import Snapshot
@@ -78,13 +78,16 @@ def _sources(tree: Tree, copies: str) -> dict[str, str]:
     return sources
 
 
-def _consent(tree: Tree, handover: PoolHandover, home: str) -> Consent:
+def _consent(tree: Tree, handover: PoolHandover, home: str, sent: set[str]) -> Consent:
     given = Consent(ignores_modes=handover.ignores_modes)
     privacy = PrivacyFilter(credentials_around(tree.top, home), given)
     for path in handover.sent_outside:
         privacy.allow(path, is_sent=True)
     for path in handover.outside:
         privacy.allow_if_private(path)
+    # The pool has sent a file from a closed folder only if its calls have opened that.
+    for path in filter(os.path.isfile, map(tree.full, sent)):
+        privacy.open_way_to(path, real_path(path))
     return privacy.consent
 
 
@@ -114,7 +117,7 @@ def _survey(
     environ = {**site.environ, **shell.variables, **request.variables}
     environ["PYTHONPATH"] = os.pathsep.join(handover.prefixes)
     claims = Claims(handover.outside, sent, handover.unignored)
-    consent = _consent(tree, handover, environ.get("HOME", ""))
+    consent = _consent(tree, handover, environ.get("HOME", ""), sent)
     claims = claims._replace(
         consent=consent, withheld=set(_located(tree, handover.withheld))
     )

@@ -233,3 +233,14 @@ def test_git_has_its_settings_and_no_variable_has_a_secret(caller):
     assert code == 0 and out.startswith("Ann\n"), err
     assert "hush" not in out and "DIRENV_DIFF" not in out
     assert "$ARGS is not sent, because it contains $API_KEY" in err
+
+
+def test_a_closed_folder_is_read_elsewhere_only_if_the_line_names_a_file_in_it(caller):
+    caller.check("mkdir -m 700 shut; echo 1 >shut/a; echo 2 >shut/b")
+    (caller.folder / "s.sh").write_text("cat shut/b\n")
+    assert caller.check("leoronic_run bash s.sh shut/a") == "2\n"
+    if caller.way is Way.LOCAL:
+        assert caller.check("leoronic_run bash s.sh") == "2\n"
+        return
+    code, out, err = caller.sh("leoronic_run --retries 0 bash s.sh")
+    assert code and "2" not in out and "shut/b" in err, err

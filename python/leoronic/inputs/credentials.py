@@ -76,10 +76,11 @@ def is_at_or_below(path: str, tops: Container[str]) -> bool:
 
 
 class Credentials:
-    """Those of one machine. The `folders`, such as ~, are searched for links."""
+    """Those of one machine. A call's directory and the homes are searched for links."""
 
-    def __init__(self, folders: Iterable[str]) -> None:
-        self._folders = set(folders)
+    def __init__(self, directory: str, homes: Iterable[str]) -> None:
+        self.directory, self.homes = directory, set(homes)
+        self._folders = {directory, *self.homes}
         self._targets: set[str] = set()  # where links with such names lead
         self._inodes: set[tuple[int, int]] = set()  # for hard links; with the device
         self._trusted_until = 0.0

@@ -6,6 +6,8 @@ Sending, serving and traces all ask `PrivacyFilter.reason_to_withhold`:
 2. Any other known credential stays.
 3. So does a file of mode 0600 or 0400, unless it is in a folder that the user has sent
    expressly, or the umask makes every file so.
+4. So does any file in a *closed* folder below the directory, which only its owner may
+   enter. The same exceptions apply, and naming anything in the folder opens it.
 
 Whoever withholds a file must keep its name visible, so that a task which opens it is
 noticed and runs on the caller's machine.
@@ -20,16 +22,20 @@ from typing import NamedTuple, Sequence
 
 from .credentials import Credentials, is_at_or_below
 from .file_choice import Reason
-from .tree import real_path, view_root
+from .tree import directories_above, real_path, view_root
 
 READ_BY_OTHERS = 0o044  # in a mode or a umask
+ENTERED_BY_OTHERS = 0o011
+OPEN_BY_CUSTOM = ("", "/.config", "/.local", "/.local/share")  # within ~
 
 
 class Consent(NamedTuple):
     """What the user has let go. The paths are absolute."""
 
     named: Sequence[str] = ()  # may leave whatever they are, with all that is in them
-    opened: Sequence[str] = ()  # at or below these, the mode does not count
+    # At or below these, modes do not count. One that ends with a slash stands for a
+    # closed folder alone, so the modes of the entries in it still count.
+    opened: Sequence[str] = ()
     ignores_modes: bool = False  # because of the umask
 
 
@@ -46,7 +52,7 @@ def is_private(mode: int) -> bool:
 def credentials_around(directory: str, home: str) -> Credentials:
     """Return the credentials of a call in a directory. Its HOME may not be ours."""
     homes = home, os.path.expanduser("~")
-    return Credentials([directory, *(view_root(directory) + each for each in homes)])
+    return Credentials(directory, [view_root(directory) + each for each in homes])
 
 
 class PrivacyFilter:
@@ -55,6 +61,13 @@ class PrivacyFilter:
     def __init__(self, credentials: Credentials, consent: Consent) -> None:
         self.credentials, self.ignores_modes = credentials, consent.ignores_modes
         self._named, self._opened = set(consent.named), set(consent.opened)
+        self._tops = {credentials.directory.rstrip("/")}
+        homes = map(real_path, credentials.homes)
+        self._exempt = {home + name for home in homes for name in OPEN_BY_CUSTOM}
+
+    def guard(self, top: str) -> None:
+        """Treat the closed folders below a path like those below the directory."""
+        self._tops.add(top)
 
     @property
     def consent(self) -> Consent:
@@ -71,7 +84,7 @@ class PrivacyFilter:
         """
         if self.credentials.include(path, real, status):
             reason, is_allowed = Reason.CREDENTIAL, False
-        elif is_private(status.st_mode):
+        elif is_private(status.st_mode) or self._is_enclosed(path, real, status):
             is_opened = any(is_at_or_below(p, self._opened) for p in (path, real))
             reason, is_allowed = Reason.PRIVATE, self.ignores_modes or is_opened
         else:
@@ -79,8 +92,36 @@ class PrivacyFilter:
         is_allowed = is_allowed or is_at_or_below(real, self._named)
         return None if is_allowed and not _is_withheld_by_view(real, status) else reason
 
+    def _is_enclosed(self, path: str, real: str, status: os.stat_result) -> bool:
+        if self.ignores_modes or not stat.S_ISREG(status.st_mode):
+            return False
+        return any(map(self._closed_above, {path, real}))
+
+    def _closed_above(self, path: str) -> list[str]:
+        """Return the folders that are still closed between a path and its top."""
+        way: list[str] = []
+        for each in (path, *directories_above(path)):
+            if each in self._tops:
+                return list(filter(self._is_closed, way[1:]))
+            way.append(each)
+        return []
+
+    def _is_closed(self, folder: str) -> bool:
+        if folder in self._exempt or folder + "/" in self._opened:
+            return False
+        try:
+            return not os.lstat(folder).st_mode & ENTERED_BY_OTHERS
+        except OSError:  # A delivery has removed it, and has kept the file's version.
+            return False
+
+    def open_way_to(self, *paths: str) -> None:
+        """Open the closed folders above some paths."""
+        for path in set(map(os.path.normpath, paths)):
+            self._opened.update(folder + "/" for folder in self._closed_above(path))
+
     def allow_file(self, path: str, real: str, status: os.stat_result) -> None:
-        """Note that the user has named a path. For a directory, that allows nothing."""
+        """Note that the user has named a path. A directory's contents gain nothing."""
+        self.open_way_to(path, real)
         if stat.S_ISREG(status.st_mode) and self.reason_to_withhold(path, real, status):
             folder, name = os.path.split(path)  # A view has to find the link, too.
             self._named.update([real, os.path.join(real_path(folder), name)])
@@ -88,8 +129,10 @@ class PrivacyFilter:
     def allow_if_private(self, path: str) -> None:
         """Let a private file leave, unless it is a credential."""
         with suppress(OSError, ValueError):
-            if is_private(os.stat(path).st_mode):
-                self._opened.add(real_path(path))
+            mode, real = os.stat(path).st_mode, real_path(path)
+            self.open_way_to(path, real)
+            if is_private(mode):
+                self._opened.add(real)
 
     def allow(self, path: str, is_sent: bool) -> None:
         """Note that the user has named a path, with --send or otherwise."""

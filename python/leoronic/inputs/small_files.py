@@ -42,6 +42,8 @@ def add_small_files(
     if tree.is_home:
         choice.omit("", Reason.HOME, is_named=False)
         return
+    if privacy:  # A pool also sends the files beside its script.
+        privacy.guard(tree.top)
     budget = _Budget()
     # The files are judged last, when all links are known that lead to them.
     candidates = list(_candidates(tree, choice, skipped, privacy, budget))

@@ -348,6 +348,17 @@ def test_an_index_of_version_1_3_keeps_its_signature_and_its_private_files(home)
     assert job.served() == set(PRIVATE)
 
 
+def job_of_pool(home, send, strings):
+    send, folder = list(map(os.path.expanduser, send)), home.parent / "staged"
+    roots = [SimpleNamespace(path=os.getcwd())]
+    interest = FileReader().read(send, {"open"}, set(strings.split()), roots, False)
+    interest.view.write(str(folder / STAGED))
+    options = SimpleNamespace(chooses_python=True, name="")
+    errand = Errand(interest, frozenset(), "", ())
+    write_description(str(folder), errand, options, LoadedPrograms())
+    return Job(home, "true", staged=str(folder))
+
+
 @pytest.mark.parametrize(
     "send, strings, stored, outside",
     [
@@ -357,13 +368,71 @@ def test_an_index_of_version_1_3_keeps_its_signature_and_its_private_files(home)
     ],
 )
 def test_a_pool_has_the_same_filter(home, send, strings, stored, outside):
-    send, folder = list(map(os.path.expanduser, send)), home.parent / "staged"
-    roots = [SimpleNamespace(path=os.getcwd())]
-    interest = FileReader().read(send, {"open"}, set(strings.split()), roots, False)
-    interest.view.write(str(folder / STAGED))
-    options = SimpleNamespace(chooses_python=True, name="")
-    errand = Errand(interest, frozenset(), "", ())
-    write_description(str(folder), errand, options, LoadedPrograms())
-    job = Job(home, "true", staged=str(folder))
+    job = job_of_pool(home, send, strings)
     assert job.stored() == set(stored.split())
     assert job.served() - job.stored() == set(outside.split())
+
+
+# --- closed folders -------------------------------------------------------------------
+
+IN_CLOSED = {"work/shut/a", "work/shut/tool", "work/shut/in/b"}
+ENCLOSED = {*IN_CLOSED, "work/shut/key", "work/shut/inner/c", "work/sub/deep/d"}
+
+
+@pytest.fixture
+def closed(home):
+    for name in ENCLOSED:
+        (home / name).parent.mkdir(parents=True, exist_ok=True)
+        (home / name).write_text(f"<{name}>")
+    modes = {"": 0o700, "shut": 0o700, "shut/inner": 0o700, "sub/deep": 0o744}
+    modes.update({"sub": 0o750, "shut/tool": 0o755, "shut/key": 0o600})
+    for name, mode in modes.items():
+        (home / "work" / name).chmod(mode)
+    (home / "work/shortcut").symlink_to("shut/a")
+    (home / "work/way").symlink_to("shut/in")
+    (home / "work/list").write_text("shut/a\n")
+    return home
+
+
+@pytest.mark.parametrize(
+    "line, fields, released",
+    [
+        ("sh open", {}, set()),
+        ("tar c . shut", {}, set()),
+        ("xargs cat <list", {}, set()),
+        ("sh open shut/a", {}, IN_CLOSED),
+        ("ls shut/in", {}, IN_CLOSED),
+        ("cat shortcut", {}, IN_CLOSED),
+        ("cat sub/deep/*", {}, {"work/sub/deep/d"}),
+        ("true", dict(is_map=True, rows=[["shut/a"]]), IN_CLOSED),
+        ("true", dict(sends=["shut"]), ENCLOSED - {"work/sub/deep/d"}),
+        ("sh open", dict(umask=0o077), ENCLOSED),
+    ],
+)
+def test_a_closed_folder_stays_unless_the_user_opens_it(closed, line, fields, released):
+    job = Job(closed, line, **fields)
+    job.ask({"ask": "take", "needed": [], "optional": list(dict(job.index.rows()))})
+    assert job.stored(ENCLOSED) == job.served(ENCLOSED) == released
+    assert {n for n in ENCLOSED if job.source.public_file(f"{closed}/{n}")} == released
+    assert job.served(PUBLIC) == set(PUBLIC)
+
+
+def test_a_file_in_a_closed_folder_is_missed_elsewhere_and_read_at_home(closed):
+    job = Job(closed, "sh open")
+    assert job.run_plain("cat shut/a", "worker")[1] == ("shut/a", Lack.FILE)
+    assert job.run_plain("true", "worker", ["shut/a"])[1][1] is Lack.HOME
+    assert job.run_plain("cat shut/a", HOME, ["shut/a"]) == ("<work/shut/a>", None)
+    assert job.stored(ENCLOSED) == set()
+
+
+@pytest.mark.parametrize(
+    "send, strings, released",
+    [
+        ([], "shut", set()),
+        ([], "shut/a", IN_CLOSED),
+        (["sub"], "", {"work/sub/deep/d"}),
+    ],
+)
+def test_a_pool_keeps_a_closed_folder_too(closed, send, strings, released):
+    job = job_of_pool(closed, send, strings)
+    assert job.stored(ENCLOSED) == job.served(ENCLOSED) == released
