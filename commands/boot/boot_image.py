@@ -27,7 +27,7 @@ Port: {port}. Discovery: {discovery}. Peers: {peers}.
 
 To copy it to a USB stick, which erases the stick:
   lsblk -d -o NAME,SIZE,TRAN,MODEL    # find the stick; its name replaces sdX
-  sudo dd if={file} of=/dev/sdX bs=4M conv=fsync
+  sudo dd if={file} of=/dev/sdX bs=4M conv=nocreat,fsync
 Connect a PC by Ethernet, and choose the stick in its boot menu (often F12).
 
 The image holds the cookie: whoever has it or the stick can run commands on
