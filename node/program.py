@@ -11,6 +11,7 @@ from typing import Mapping
 FOLDER = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
 INSTALLED_MARKER = "installed"  # this file exists in a copy that a package installed
 LAUNCHER = "leoronic"
+BYTES_MAX = 32 << 20  # of a version that is distributed; each node holds it in memory
 TOP_FILES = (
     *("README.md", "leoronic", "leoronic_utilities", "pyproject.toml"),
     *("comrade.py", "conditions.py", "ghost.py", "net.py", "sandbox.py"),

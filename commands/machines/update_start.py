@@ -12,14 +12,13 @@ from typing import Awaitable, Callable, Mapping, TypeVar
 
 from commands.machines.nodes import node_rows
 from commands.port.call import Call
-from node import wire
+from node import program, wire
 from node.futures import LoopFuture, spawn
 from node.links.services import Service
 from records.lease import is_borrowed
 
 T = TypeVar("T")
 
-ARCHIVE_BYTES_MAX = 32 << 20  # the program is far smaller; each node holds it in memory
 STORE_S = 60.0  # of silence
 ANSWER_S = 5.0
 
@@ -30,7 +29,7 @@ async def update_start(call: Call) -> None:
     Prints a JSON list with each node's name, ticket and problem.
     """
     _, (path,) = call.parse(1, 1)
-    archive = await call.caller.file(path).read_all(ARCHIVE_BYTES_MAX)
+    archive = await call.caller.file(path).read_all(program.BYTES_MAX)
     everyone = node_rows(call.core).items()
     nodes = {i: row for i, row in everyone if not is_borrowed(row["tags"])}
     tickets = {node_id: os.urandom(8).hex() for node_id in nodes}

@@ -43,6 +43,7 @@ def update(arguments: Sequence[str]) -> int:
     if the new one does not start there; the exit code is then 1.
     """
     folder = _parse(arguments)
+    _check_files(folder)
     client.present_nodes()  # Fail at once if there is no cluster.
     archive = _archive_of(folder)
     try:
@@ -72,12 +73,34 @@ def _parse(arguments: Sequence[str]) -> str:
     return folder
 
 
+def _check_files(folder: str) -> None:
+    """Refuse a version that would take long to read, and could not be distributed."""
+    sizes = {}
+    for path in (os.path.join(folder, name) for name in program.list_files(folder)):
+        if not os.path.isfile(path):  # Reading a FIFO or a device may never end.
+            problem = f"{quoted(os.path.relpath(path, folder))} is not a regular file"
+            raise Refused(f"nothing was changed, because {problem}. Move it away")
+        sizes[path] = os.path.getsize(path)
+    largest = max(sizes, key=sizes.__getitem__)
+    _check_size(sum(sizes.values()), f"The largest is {quoted(os.path.relpath(largest, folder))}")
+
+
+def _check_size(size: int, hint: str) -> None:
+    if size > program.BYTES_MAX:
+        raise Refused(
+            "nothing was changed, because the version exceeds the limit of "
+            f"{program.BYTES_MAX >> 20} MiB. Move your own files out of it. {hint}"
+        )
+
+
 def _archive_of(folder: str) -> bytes:
     command = [sys.executable, "-ISB", "-c", ARCHIVE, os.path.abspath(folder)]
     done = subprocess.run(command, input=b"", capture_output=True)
     if done.returncode:
         problem = last_line(done.stderr)
         raise Refused(f"nothing was changed, because {folder} is unreadable: {problem}")
+    # A later version may have folders that `_check_files` does not know.
+    _check_size(len(done.stdout), f"It is in {quoted(folder)}")
     return done.stdout
 
 
