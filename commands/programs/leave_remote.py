@@ -19,6 +19,7 @@ from commands.machines import fixes
 from commands.machines.identity import NodeIdentity
 from commands.port.errors import CommandError, Refused
 from commands.programs import client, join_settings, remote_boot, remote_home
+from commands.programs.program_removal import remove_program
 from commands.programs.remote_boot import SYSTEMCTL
 from commands.programs.remote_home import FOLDER, WORK, Invitation
 from node import program
@@ -28,7 +29,6 @@ from node.errors import words
 from node.state import state_directory
 from node.update import UpdateError
 from node.update.replacing import marked_lines
-from node.update.sources import Sources
 from node.view.places import is_within
 from records.compat import NamedTuple
 
@@ -113,7 +113,7 @@ def _running_node(invitation: Invitation, state: str) -> NodeIdentity:
         if not remote_home.cookie_in_place():
             raise Refused(f"{state} may have tasks. Start its node, and try again")
         settings = {**invitation.settings(), **join_settings.load(FOLDER)}
-        remote_home.copy_program()
+        _provide_program()
         os.makedirs(WORK, exist_ok=True)
         environment = {**os.environ, **settings, "LEORONIC_HOME": state}
         remote_home.start_node("-ghost" in os.path.basename(state), environment)
@@ -122,6 +122,14 @@ def _running_node(invitation: Invitation, state: str) -> NodeIdentity:
         return client.identity(state)
     except CommandError:
         raise Refused("its node has another version. Stop it, and try again") from None
+
+
+def _provide_program() -> None:
+    """Make FOLDER a version that can meet the cluster. Earlier backups stay."""
+    is_complete = all(os.path.isfile(f"{FOLDER}/{p}") for p in program.list_files())
+    versions = (program.read(f"{f}/node/version.py") for f in (FOLDER, program.FOLDER))
+    if not is_complete or len(set(versions)) > 1:
+        remote_home.copy_program(f"{remote_home.BACKUP}-{os.urandom(4).hex()}")
 
 
 # --- after it -------------------------------------------------------------------------
@@ -195,7 +203,7 @@ def _remove_tree(top: str) -> None:
 
 
 def _remove_program() -> list[str]:
-    """Remove the program's files from FOLDER, and keep what the user has added."""
+    """Remove the program from FOLDER, and keep what the user has added or edited."""
     if os.path.exists(f"{FOLDER}/.git"):
         return [f"{FOLDER} stays, because it is a git repository"]
     if any(
@@ -203,15 +211,13 @@ def _remove_program() -> list[str]:
     ):
         return [f"{FOLDER} stays, because it links to a folder that others may use"]
     notes = _save_marked_lines()
-    for path in {*program.list_files(), *Sources(FOLDER).needed}:
-        discard(os.path.join(FOLDER, path))
     discard(remote_home.GHOST_LOG)
-    shutil.rmtree(remote_home.BACKUP, ignore_errors=True)
-    for parent, _, _ in os.walk(FOLDER, topdown=False):
-        if os.path.basename(parent) == "__pycache__":
-            shutil.rmtree(parent)
-        elif parent != FOLDER and not os.listdir(parent):
-            os.rmdir(parent)
+    for backup in sorted(glob.glob(glob.escape(remote_home.BACKUP) + "*")):
+        if os.path.isdir(backup) and not os.path.islink(backup):
+            remove_program(backup)
+        if os.path.exists(backup):
+            notes.append(f"files that you may have edited stay in {backup}")
+    remove_program(FOLDER)
     return notes
 
 

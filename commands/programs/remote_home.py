@@ -132,11 +132,11 @@ def refuse_foreign_folder() -> None:
         raise Refused(f"{FOLDER} exists and is not Leoronic. Move it away first")
 
 
-def copy_program() -> None:
-    """Bring FOLDER to this version."""
+def copy_program(backup: str = BACKUP) -> None:
+    """Bring FOLDER to this version, and keep the files that it replaces."""
     refuse_foreign_folder()
     try:
-        replace(program.FOLDER, FOLDER, BACKUP)
+        replace(program.FOLDER, FOLDER, backup)
     except UpdateError as error:
         raise Refused(f"{FOLDER} was left as it is: {error}") from None
 
