@@ -56,6 +56,15 @@ class Stride(NamedTuple):
     mean_s: float = 0.0
 
 
+class JobOutcomes(NamedTuple):
+    """How a worker's runs of one job have ended; see streaks.py."""
+
+    good: float = 0.0
+    bad: float = 0.0  # before the last success
+    streak: int = 0  # failures since then
+    ended_at: float = 0.0  # the last run
+
+
 class Room(NamedTuple):
     """Free resources; memory and disk in bytes."""
 
@@ -83,8 +92,7 @@ class Worker:
         self.refused: dict[str, Refusal] = {}  # by task
         self.kept_for = ""  # the big task for which it is kept free
         self.units_kept_for = ""  # the same for its counted resources alone
-        self.failed = 1  # runs that failed in a row; 1 also before its first run ends
-        self.next_at = 0.0  # when it gets its next task, if its runs keep failing
+        self.outcomes: dict[str, JobOutcomes] = {}  # by job, the latest last
         self.strides: dict[str, Stride] = {}  # by job, the latest last
         self.held: dict[str, float] = {}  # jobs left to other workers -> until when
         # Lines in which it has no task's inputs -> the versions when that was found.

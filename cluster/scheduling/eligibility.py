@@ -436,16 +436,17 @@ SPACE = (
 )
 ROOM = (*UNITS, *SPACE)
 
+FAILING = Rule(
+    lambda p: p.board.is_failing(p.worker, p.record) and not p.is_at_home,
+    "all its recent runs failed",
+)
 # The scheduler makes exceptions to these two (its policies 1 and 7).
 FAVOUR = (
     Rule(
         lambda p: p.worker.kept_for not in ("", p.record.key),
         "it is reserved for a bigger task that has waited longer",
     ),
-    Rule(
-        lambda p: p.board.is_failing(p.worker) and not p.is_at_home,
-        "all its recent runs failed",
-    ),
+    FAILING,
 )
 
 INPUTS = Rule(

@@ -49,8 +49,8 @@ class Board(Protocol):
     def most_memory_for(self, record: Record) -> int:
         """Return the memory of the largest worker of ours that could run a task."""
 
-    def is_failing(self, worker: Worker) -> bool:
-        """Return whether a worker's last runs all failed while another's succeed."""
+    def is_failing(self, worker: Worker, record: Record) -> bool:
+        """Return whether a worker keeps failing a job that succeeds elsewhere."""
 
     def should_try_another(self, worker: Worker, record: Record, now: float) -> bool:
         """Return whether a task failed on a worker, and waits for a different one."""

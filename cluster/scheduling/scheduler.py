@@ -14,8 +14,8 @@ The policy:
 4. During a partition each side starts with its own share of the tasks.
 5. A task that a worker refused is not offered to it for 1 s, then 2 s, and so on.
 6. A task that failed goes to a worker where it has not failed, if there is one.
-7. A worker whose runs all fail, while others succeed, gets one task each DOUBT_S,
-   besides those that were added there: they fail as they would in the caller's shell.
+7. A worker that keeps failing a job which succeeds elsewhere gets few of its tasks
+   (streaks.py), unless they were added there: those fail as in the caller's shell.
 8. A task that lost its worker twice runs alone; after LOSSES_MAX it is given up.
 9. Short tasks are granted in ranges (ranges.py).
 
@@ -31,10 +31,11 @@ from cluster.contents.inheritance import parents_of
 from cluster.contents.inventory import Inventory
 from cluster.frames import Ballot, Facts
 from cluster.owner import NEVER
-from cluster.scheduling import ranges
+from cluster.scheduling import ranges, streaks
 from cluster.scheduling.backlog import SCAN, Backlog, Matcher
 from cluster.scheduling.capacity import Refusal, Runs, Worker
 from cluster.scheduling.eligibility import (
+    FAILING,
     FIT,
     HISTORY,
     INPUTS,
@@ -67,7 +68,6 @@ from taskqueue import Queue
 
 PATIENCE_S = 60.0  # a big task may be overtaken, or a retry wait for another node
 REFUSED_FIRST_S, REFUSED_MOST_S = 1.0, 600.0
-STREAK, DOUBT_S = 5, 10.0  # after so many failures in a row: one task each 10 s
 LOSSES_MAX = 5  # attempts that lost their worker before a task is given up, as in Slurm
 RUNS_MOST = 300  # of one task; each refusal adds one
 CHOICES = 64  # tasks with their inputs at hand, among which a worker chooses
@@ -103,6 +103,9 @@ class Scheduler(Backlog):
             elif runs.remove(run_key) and worker is not None:
                 worker.fresh.discard(run_key)
                 self._on_run_over(worker, record, run, now)
+            elif worker is not None and old is State.WAITING and new not in UNFINISHED:
+                if run_key == record.telling_run():  # Its grant and end came together.
+                    self._note_outcome(worker, record, run, now)
         self.follow(record, old, new)
         self.end_times.on_change(record, old, new, now)
         if new is not State.WAITING and (old is State.WAITING or new not in UNFINISHED):
@@ -117,6 +120,7 @@ class Scheduler(Backlog):
         self, worker: Worker, record: Record, run: Run, now: float
     ) -> None:
         ranges.note_end(worker, record, run)
+        self._note_outcome(worker, record, run, now)
         if run.evidence.blame or run.evidence.missed or run.is_unstarted:
             return
         if run.phase is Phase.RETURNED:
@@ -125,13 +129,16 @@ class Scheduler(Backlog):
             refusers = self.workers.values() if is_hopeless else [worker]
             for refuser in refusers:
                 self._refuse(refuser, record.key, run.detail.get("why", ""), now)
-        elif run.is_good:
-            worker.failed = 0
-            if not is_warm_worker(record):  # Its script has decided how long it takes.
-                self.speeds.learn(record, worker.name, run.detail, now)
-        elif run.phase is Phase.ENDED and record.state is not State.DELETED:
+        elif run.is_good and not is_warm_worker(record):  # Its script sets its length.
+            self.speeds.learn(record, worker.name, run.detail, now)
+
+    def _note_outcome(
+        self, worker: Worker, record: Record, run: Run, now: float
+    ) -> None:
+        is_excused = run.evidence.blame or run.evidence.missed or record.deleted
+        if run.phase is Phase.ENDED and not is_excused:
             is_own_failure = run.detail.get("exit") == record.needs.own_failure
-            worker.failed = 0 if is_own_failure else worker.failed + 1
+            streaks.note_outcome(worker, record, run.is_good or is_own_failure, now)
 
     def _refuse(self, worker: Worker, key: str, why: str, now: float) -> None:
         earlier = worker.refused.get(key)
@@ -201,8 +208,6 @@ class Scheduler(Backlog):
         while record is not None and not self.is_unblocked(record):
             self.place(record)  # A task that it must wait for has appeared since.
             record = self._first_of_all(worker, now)
-        if record is not None:
-            worker.next_at = now + DOUBT_S
         return record
 
     def _first_of_all(self, worker: Worker, now: float) -> Record | None:
@@ -266,14 +271,14 @@ class Scheduler(Backlog):
 
     def _first_for(self, worker: Worker, line: TaskLine, now: float) -> Record | None:
         """Return the first task of a line that may go to a worker."""
-        shape = line.shape
-        is_doubted = self.is_failing(worker) and (worker.runs or now < worker.next_at)
-        is_own = shape.demands and shape.demands.node == worker.lasting_id
-        if is_doubted and not is_own:
-            return None
         held = self.end_times.held_jobs(worker, now)
         for record in self._candidates(worker, line, held, now):
-            pairing = Pairing(self, worker, record, now)
+            pairing, job = Pairing(self, worker, record, now), job_for_turns(record)
+            if FAILING.forbids(pairing) and not streaks.may_try_again(worker, job, now):
+                held.add(job)
+                if held >= line.lanes.keys():
+                    break
+                continue
             rule = pairing.first_against(FOR_A_GRANT)
             if rule is None:
                 return record
@@ -284,7 +289,7 @@ class Scheduler(Backlog):
                 if worker.kept_for == record.key:
                     break
             if rule.covers_job:
-                held.add(job_for_turns(record))
+                held.add(job)
                 self.end_times.hold(pairing)
             if rule.covers_line(pairing) or held >= line.lanes.keys():
                 break
@@ -357,13 +362,17 @@ class Scheduler(Backlog):
             or was_returned(run, CauseKind.CROWDED)
         }
 
-    def is_failing(self, worker: Worker) -> bool:
-        """Return whether a worker's last runs all failed while another's succeed."""
-        if worker.failed < STREAK:
-            return False
-        # A newcomer that is running something has the benefit of the doubt.
-        others = self.workers.values()
-        return any(not w.failed or (w.failed == 1 and w.runs) for w in others)
+    def is_failing(self, worker: Worker, record: Record | None = None) -> bool:
+        """Return whether a worker keeps failing a job that succeeds elsewhere.
+
+        That is a task's job, or else the one of the worker's last run.
+        """
+        job = job_for_turns(record) if record else ["", *worker.outcomes][-1]
+        return streaks.has_streak(worker, job) and any(
+            streaks.does_better(other, worker, job, job in self.queue.labels)
+            and (record is None or self.fits(other, record))
+            for other in self.workers.values()
+        )
 
     def _be_patient(self, worker: Worker, record: Record, now: float) -> None:
         """Keep a worker free for a task that has been overtaken for long enough."""
@@ -465,7 +474,7 @@ class Scheduler(Backlog):
     def _followers(self, head: Pairing) -> list[Record]:
         """Return the tasks that a worker should get in one range with a task."""
         count, record = ranges.length_for(head) - 1, head.record
-        if not count or record.line is None or self.is_failing(head.worker):
+        if not count or record.line is None or self.is_failing(head.worker, record):
             return []
         line = self.lines.by_shape[record.line]
         tasks: Iterable[Record] = line.lanes[job_for_turns(record)].tasks

@@ -12,6 +12,7 @@ from collections import Counter, deque
 from typing import TYPE_CHECKING, Iterator
 
 from commands.following import fetches, reasons, time_left
+from commands.following.held_machines import HeldMachines
 from commands.following.lookup import awaited, is_open, title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
@@ -59,6 +60,7 @@ class Progress:
         self._log_at = core.now + LOG_S
         self._counts = self._logged_counts = ""
         self._has_explained = False
+        self._held = HeldMachines(core)
         self._departure: Departure | None = None
 
     @property
@@ -89,17 +91,20 @@ class Progress:
         if call.caller.is_terminal(2) and left:
             call.progress(self._line(left, is_running=states[State.RUNNING] > 0))
         self._log()
-        self._explain_standstill(left)
+        # The list is in reverse, so this keeps the first task of each line.
+        firsts = {id(r.line): r for r in left if r.state is State.WAITING}
+        waiting = sorted(firsts.values())[:EXPLAINED_MAX]
+        self._explain_standstill(waiting)
+        for message in self._held.news(waiting):
+            call.err(message)
         await self._check_hope(left)
 
-    def _explain_standstill(self, left: list[Record]) -> None:
+    def _explain_standstill(self, waiting: list[Record]) -> None:
         """Say once if a task waits for a machine with its programs or size."""
         if self._has_explained:
             return
         core = self._call.core
-        # The list is in reverse, so this keeps the first task of each line.
-        firsts = {id(r.line): r for r in left if r.state is State.WAITING}
-        for record in sorted(firsts.values())[:EXPLAINED_MAX]:
+        for record in waiting:
             why = reasons.unequipped(core, record) or reasons.too_large(core, record)
             if why:
                 self._has_explained = True

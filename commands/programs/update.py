@@ -82,7 +82,10 @@ def _check_files(folder: str) -> None:
             raise Refused(f"nothing was changed, because {problem}. Move it away")
         sizes[path] = os.path.getsize(path)
     largest = max(sizes, key=sizes.__getitem__)
-    _check_size(sum(sizes.values()), f"The largest is {quoted(os.path.relpath(largest, folder))}")
+    _check_size(
+        sum(sizes.values()),
+        f"The largest is {quoted(os.path.relpath(largest, folder))}",
+    )
 
 
 def _check_size(size: int, hint: str) -> None:

@@ -26,7 +26,7 @@ from unittest import mock
 from cluster.frames import Processor
 from cluster.replication import replication
 from cluster.scheduling.racing import COPIES_MAX
-from cluster.scheduling.scheduler import DOUBT_S
+from cluster.scheduling.streaks import DOUBT_S
 from cluster.working import pausing
 from cluster.working.pausing import SensorReading
 from commands.following.reasons import reason
@@ -590,6 +590,11 @@ def is_running(record):
     return any(run.phase is Phase.STARTED for run in record.runs.values())
 
 
+def holds_back(scheduler):
+    tasks, everyone = scheduler.unfinished, scheduler.workers.values()
+    return any(scheduler.is_failing(w, task) for w in everyone for task in tasks)
+
+
 def finish(world):
     """Wait for all tasks that can finish; none may wait while all workers are idle.
 
@@ -602,7 +607,7 @@ def finish(world):
     left[True] = DOUBT_S * sum(count for _, count in tries)
     while may_finish(world) or not world.is_equal():
         schedulers = [process.node.scheduler for process in world.survivors()]
-        is_slowed = any(s.is_failing(w) for s in schedulers for w in s.workers.values())
+        is_slowed = any(map(holds_back, schedulers))
         is_busy = is_slowed or world.judge.alive(workers(world))
         waiting = {r.key for r in may_finish(world) if is_simple(r) and not is_busy}
         since = {key: since.get(key, world.t) for key in waiting}

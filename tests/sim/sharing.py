@@ -117,7 +117,8 @@ class Shared(Faulty):
         if any(run.detail.get("peak") for run in runs):
             alike = [t for t in worker.runs.values() if t.label == record.label]
             self.check(len(alike) < 2, "PEAK", record.key)
-        is_free_to_choose = not (worker.kept_for or scheduler.is_failing(worker))
+        is_held = any(scheduler.is_failing(worker, r) for r in scheduler.unfinished)
+        is_free_to_choose = not (worker.kept_for or is_held)
         if self.has_races or not is_free_to_choose or record.state is not State.WAITING:
             return
         for other in records:

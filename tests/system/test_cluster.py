@@ -358,7 +358,7 @@ def test_a_node_that_fails_every_task_does_not_empty_the_queue():
         assert good.wait(*good.add_all([command] * 60)) == 1
         failed = [row["node"] for row in good.rows() if row["state"] == "failed"]
         assert all(name.endswith("@" + bad.address) for name in failed)
-        # It is suspected after four failures, and may have more tasks by then.
-        assert 4 <= len(failed) <= 14
+        # It is suspected after five failures, and may have more tasks by then.
+        assert 5 <= len(failed) <= 15
         code, out, _ = good.ask("doctor")
         assert code == 1 and b"its recent runs failed while other nodes' succeed" in out

@@ -244,3 +244,13 @@ def test_a_closed_folder_is_read_elsewhere_only_if_the_line_names_a_file_in_it(c
         return
     code, out, err = caller.sh("leoronic_run --retries 0 bash s.sh")
     assert code and "2" not in out and "shut/b" in err, err
+
+
+@in_ways(Way.FULL, Way.PLAIN)
+def test_a_grep_that_mostly_fails_holds_no_machine_back(caller):
+    caller.check(f"leoronic_undrain; leoronic_run --on {caller.node.address} true")
+    caller.check("leoronic_drain; touch {10..21}.txt; echo needle >21.txt")
+    until("it is drained", lambda: caller.worker.ready() == [caller.worker.address])
+    code, out, err = caller.sh("leoronic_map 'grep -l needle {}' -- *.txt")
+    assert code and out == "21.txt\n" and "recent runs failed" not in err, err
+    caller.expect_ways(caller.way, *caller.ways_used())

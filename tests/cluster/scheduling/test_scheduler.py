@@ -6,10 +6,11 @@ from functools import partial
 
 import pytest
 
-from cluster.scheduling import backlog, scheduler
+from cluster.scheduling import backlog
 from cluster.scheduling.eligibility import HISTORY
 from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.scheduler import DOUBT_S, PATIENCE_S
+from cluster.scheduling.scheduler import PATIENCE_S
+from cluster.scheduling.streaks import DOUBT_S, STREAK
 from records.checks import canonical
 from records.encoding import text_of
 from records.needs import File
@@ -354,7 +355,7 @@ def test_a_worker_on_which_every_task_fails_gets_few_tasks():
     bench.now += DOUBT_S
     run_all(bench, bad, 0)
     assert run_all(bench, bad, 0, 60) > 90
-    for _ in range(2 * scheduler.STREAK):  # Deleted tasks do not count against it.
+    for _ in range(2 * STREAK):  # Deleted tasks do not count against it.
         task = bench.take(bad)
         bench.queue.change(task.key, "deleted", True)
         bench.end(task, 143)

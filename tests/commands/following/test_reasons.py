@@ -2,7 +2,6 @@
 
 import pytest
 
-from cluster.scheduling.scheduler import STREAK
 from commands.following.reasons import reason
 from commands.machines.nodes import node_rows
 from records.ended import Ended, Lack, Void
@@ -144,7 +143,6 @@ def test_similar_tasks_share_a_reason_and_others_have_their_own(comrade):
     [
         ("draining", True, "old2: the node is draining"),
         ("stuck", "its disk is full", "old2: its disk is full"),
-        ("failed", STREAK, "old2: all its recent runs failed"),
     ],
 )
 def test_the_reason_why_a_node_does_not_take_a_task_is_shown(
@@ -152,7 +150,6 @@ def test_the_reason_why_a_node_does_not_take_a_task_is_shown(
 ):
     text = comrade.add(CORES="4")
     setattr(add_other_comrade(comrade), name, value)
-    comrade.core.scheduler.workers["a" * 16].failed = 0
     assert expected in why(comrade, text)
 
 
