@@ -25,7 +25,7 @@ from node import become
 if __name__ == "__main__":
     become("ghost")
 
-from typing import Sequence
+from typing import Mapping, Sequence
 
 import net
 from cluster import effects, ghostcore
@@ -47,7 +47,6 @@ from node.store import InUse
 from node.terminal import SPELLING, show
 from node.transfer.cleaning import serve_sweeps
 from node.transfer.serving import RELAY
-from records.ended import Ended
 from records.record import Record
 from records.units import format_size
 from roles.machine import Machine
@@ -243,14 +242,6 @@ class Ghost(Machine[ghostcore.GhostCore]):
 
     # --- other nodes ------------------------------------------------------------------
 
-    def perform_as_ghost(self, effect: effects.Dial | effects.Push) -> None:
-        """Dial a comrade, or send a run's small output ahead of its record."""
-        if isinstance(effect, effects.Dial):
-            self.dial(effect.address)
-        elif effect.digest in self._printed:
-            output = {"digest": effect.digest, "body": self._printed[effect.digest]}
-            self.send(effect.peer, "OUTPUT", output)
-
     def holders(self, node: str) -> list[str]:
         """Return the nodes that may have a content."""
         return [node, RELAY]
@@ -273,12 +264,15 @@ class Ghost(Machine[ghostcore.GhostCore]):
         """Return this ghost's name."""
         return "%s@%s" % (self.config.hostname, self.core.executor.offer["address"])
 
-    def on_run_ended(self, ended: Ended, small: dict[str, bytes]) -> None:
+    def keep_unsent(self, outputs: Mapping[str, bytes]) -> None:
         """Keep a finished run's small contents until the clairvoyant has them."""
         if not self.core.untold:
             self._printed.clear()
-        self._printed.update(small)
-        super().on_run_ended(ended, small)
+        self._printed.update(outputs)
+
+    def unsent(self) -> Mapping[str, bytes]:
+        """Return those contents, by digest."""
+        return self._printed
 
 
 # --- the program ----------------------------------------------------------------------

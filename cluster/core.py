@@ -301,10 +301,22 @@ class Core(Node):
                     if size <= SMALL_BYTES:
                         may_wait = self._is_bystander(self.me.node_id, record)
                         self.emit(Want(digest, size, source, False, may_wait))
+        self._pass_on_outputs(record, old)
         if new in UNFINISHED and old not in UNFINISHED:
             for file in record.needs.files:
                 if file.digest not in self.stock.files and not is_large(file):
                     self.emit(Want(file.digest, file.size, source, True))
+
+    def _pass_on_outputs(self, record: Record, old: State | None) -> None:
+        """Have the outputs travel with an end that this node or its ghost reports."""
+        source = self.replicas.source
+        was_finished = old is record.state and old not in UNFINISHED
+        if was_finished or source in self.members.links or not self.replicas.comrades:
+            return
+        for run_key in sorted(record.runs, key=run_order):
+            run = record.runs[run_key]
+            if run.phase is Phase.ENDED and (source or run.worker == self.me.writer):
+                self.replicas.send_outputs(record.key, run)
 
     def _follow_start_time(
         self, record: Record, old: State | None, new: State | None

@@ -128,10 +128,10 @@ class Dial(NamedTuple):
 
 
 class Push(NamedTuple):
-    """Send a small output from this ghost to its clairvoyant."""
+    """Send small outputs in one frame, ahead of the records that name them."""
 
     peer: str
-    digest: str
+    digests: Sequence[str]
 
 
 class Log(NamedTuple):

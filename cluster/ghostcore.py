@@ -148,9 +148,9 @@ class GhostCore(Node):
         if kind == "RECORDS":
             for key in self.replicas.boxes[peer].flying[parse_number(fields)]:
                 for run in self._ends(self.queue.records[key]):
-                    for size, digest in run.outputs:
-                        if size <= SMALL_BYTES:
-                            self.emit(Push(peer, digest))
+                    small = [d for size, d in run.outputs if size <= SMALL_BYTES]
+                    if small:
+                        self.emit(Push(peer, small))
         super().send(peer, kind, fields)
 
     def persist(self, number: int, rows: Rows, meta: Mapping[str, str]) -> None:

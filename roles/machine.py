@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import signal
 import time
-from typing import Generic, TypeVar
+from typing import Generic, Mapping, TypeVar
 
 import net
 import sandbox
@@ -37,6 +37,7 @@ from node.software import system
 from node.store import Store
 from node.terminal import say
 from node.transfer.fetching import Transfers
+from node.transfer.pushed_outputs import FreshOutputs, output_frame, outputs_in
 from node.version import VERSION
 from node.view import abilities
 from records.ended import Ended
@@ -64,6 +65,7 @@ class Machine(Generic[CoreT]):
         self.log = LogFile(os.path.join(config.home, "log"))
         self.loop = Loop(self.tick, self.log.write)
         self.store = Store(config.home, self.loop, self._on_store_trouble)
+        self._fresh = FreshOutputs(self.loop)
         self.is_detached = False  # True once stderr is the log
         self.stop_by: float | None = None  # the deadline, once it is stopping
         self._stuck = ""  # why this node takes no tasks, as the user was last told
@@ -142,9 +144,18 @@ class Machine(Generic[CoreT]):
         """Return this node's name as users see it."""
         raise NotImplementedError
 
-    def perform_as_ghost(self, effect: effects.Dial | effects.Push) -> None:
-        """Perform an effect that only a ghost's core emits."""
+    def dial(self, address: str) -> None:
+        """Connect to a comrade. Only a ghost's core asks for that."""
         raise NotImplementedError
+
+    def keep_unsent(self, outputs: Mapping[str, bytes]) -> None:
+        """Keep small outputs in memory, to send them ahead of their records."""
+        if self.core.replicas.comrades:
+            self._fresh.keep(outputs)
+
+    def unsent(self) -> Mapping[str, bytes]:
+        """Return those outputs, by digest."""
+        return self._fresh.by_digest
 
     # --- the event loop ---------------------------------------------------------------
 
@@ -182,14 +193,21 @@ class Machine(Generic[CoreT]):
             self._perform_in_sandbox(effect)
         elif isinstance(effect, effects.LookUp):
             spawn(self._look_up(effect))
-        elif isinstance(effect, (effects.Dial, effects.Push)):
-            self.perform_as_ghost(effect)
+        elif isinstance(effect, effects.Push):
+            self._push(effect)
+        elif isinstance(effect, effects.Dial):
+            self.dial(effect.address)
         elif isinstance(effect, effects.Log):
             self.log.write(effect.text)
         elif isinstance(effect, effects.Stopped):
             self._end_loop()
         else:
             self._move_files(effect)
+
+    def _push(self, effect: effects.Push) -> None:
+        outputs = list(filter(None, map(self.unsent().get, effect.digests)))
+        if outputs:
+            self.send(effect.peer, "OUTPUT", output_frame(outputs))
 
     def _perform_in_sandbox(
         self, effect: effects.Start | effects.Kill | effects.Check
@@ -246,6 +264,7 @@ class Machine(Generic[CoreT]):
     def on_run_ended(self, ended: Ended, small: dict[str, bytes]) -> None:
         """Store a finished run's small contents, by digest, and tell the core."""
         self.store.printed.update(small)
+        self.keep_unsent(small)
         self.core.executor.on_ended(ended)
 
     # --- other nodes ------------------------------------------------------------------
@@ -271,7 +290,9 @@ class Machine(Generic[CoreT]):
             elif kind == "COOKIE":
                 self.keyring.on_frame(peer, fields)
             elif kind == "OUTPUT":
-                self.store.keep_output(fields["body"])
+                outputs = {self.store.keep_output(o): o for o in outputs_in(fields)}
+                if peer not in self._links:  # It is a ghost, whose ends are passed on.
+                    self.keep_unsent(outputs)
             else:
                 self.core.on_frame(peer, kind, fields)
         except (AttributeError, KeyError, TypeError, ValueError) as error:

@@ -6,12 +6,16 @@ of changes is sent once, and a slow peer costs only a bounded set.
 
 from __future__ import annotations
 
-from typing import Dict, Union
+from typing import Dict, Sequence, Union
 
 from cluster.frames import Mark
 from records.keys import NUMBER_MAX
+from records.record import Content
 
 COMPARE = Mark(0)  # in an outbox: start comparing hashes here
+# Outputs that may wait for one peer. A link that cannot keep up must still carry ends
+# and facts, so the peer then fetches further outputs itself, until these have gone.
+AHEAD_BYTES_MAX = 4 << 20
 
 Entries = Dict[Union[str, Mark], None]  # an ordered set of tasks' keys, and marks
 
@@ -25,6 +29,8 @@ class Outbox:
         # To be sent.
         self.first: Entries = {}  # these go before membership facts (D2)
         self.rest: Entries = {}
+        self.ahead: dict[str, Sequence[Content]] = {}  # outputs that precede a task
+        self._ahead_bytes = 0  # all that were added since it was last empty
         self.quiet_until = 0.0  # the peer needs none of them before this time
         self.purged = NUMBER_MAX if ghost else 0  # the changes of Queue.purged it has
         self.differing: set[tuple[int, int]] = set()  # leaves of the hash tree
@@ -49,7 +55,17 @@ class Outbox:
         """Return whether a task or a mark is still to be sent."""
         return entry in self.first or entry in self.rest
 
+    def put_ahead(self, key: str, outputs: Sequence[Content]) -> None:
+        """Have small outputs precede a task that is still to be sent."""
+        if not self.ahead:
+            self._ahead_bytes = 0
+        if self.holds(key) and self._ahead_bytes < AHEAD_BYTES_MAX:
+            self.ahead[key] = outputs
+            self._ahead_bytes += sum(output.size for output in outputs)
+
     def drop(self, entry: str | Mark) -> None:
         """Do not send a task or a mark after all."""
         self.first.pop(entry, None)
         self.rest.pop(entry, None)
+        if isinstance(entry, str):
+            self.ahead.pop(entry, None)

@@ -15,6 +15,8 @@ side sends its 256 branch hashes, receives the leaves of those that differ (Merk
 A ghost is a peer that lacks only the tasks that it runs. It uses this class too, with
 its clairvoyant as the only peer.
 
+D1   The small outputs of a run that has ended here precede its end on each link.
+     Otherwise a power cut would leave a finished task whose output no node has.
 D2   A grant by this process to itself or to its ghosts takes effect once another
      comrade knows of it. Otherwise nobody would, if this process died.
 D10  `keep` calls back once tasks are on this disk and on another comrade's, or when no
@@ -30,12 +32,13 @@ from itertools import islice
 from typing import Callable, Iterable
 
 from cluster import frames
+from cluster.effects import Push
 from cluster.frames import Fields, Mark
 from cluster.owner import Owner
 from cluster.replication.outbox import COMPARE, Entries, Outbox
 from cluster.replication.persistence import Persistence
 from records.hashtree import FAN, leaf_of
-from records.record import Record
+from records.record import SMALL_BYTES, Record, Run
 from taskqueue import Queue
 
 WINDOW = 8  # unanswered frames to one peer
@@ -145,6 +148,12 @@ class Replication:
             elif not (self.source and self.hears(box.peer, self.source)):
                 self._send_by(box, self.need_of(box.peer, record))
                 self._put(box, key)
+
+    def send_outputs(self, key: str, run: Run) -> None:
+        """After `on_change`: send the comrades a run's small outputs before its end."""
+        small = [output for output in run.outputs if output.size <= SMALL_BYTES]
+        for box in self.comrades if small else ():
+            box.put_ahead(key, small)
 
     def _send_by(self, box: Outbox, need: Need) -> None:
         pause_s = LATER_S if need is Need.LATER and box.was_equal else SOON_S
@@ -274,6 +283,7 @@ class Replication:
     def _send_records(self, box: Outbox, entries: Entries) -> bool:
         """Send the next tasks; return whether any left the outbox."""
         texts: dict[str, str] = {}
+        outputs: list[str] = []
         size, count_before = 0, len(entries)
         for key in list(islice(entries, FRAME_RECORDS)):
             if isinstance(key, Mark) or size >= FRAME_BYTES:
@@ -284,6 +294,11 @@ class Replication:
             if key in self._queue.records:
                 texts[key] = self._queue.records.text(key)
                 size += len(texts[key])
+            for output in box.ahead.pop(key, ()):
+                outputs.append(output.digest)
+                size += output.size
+        if outputs:
+            self._owner.emit(Push(box.peer, outputs))
         if texts:
             self.send_numbered(box.peer, "RECORDS", {"r": list(texts.values())}, texts)
         return len(entries) < count_before

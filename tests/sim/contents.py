@@ -167,7 +167,7 @@ class Store:
             self.world.after(0, self.take, flow.then, False)
 
     def do_want(self, effect):
-        if effect.is_file:  # The outputs of comrades' tasks are empty here.
+        if effect.is_file:  # Outputs are pushed here, never fetched.
             self.world.after(0.1, self._find, effect.digest, 1e9, bool)
 
     def _find(self, digest, tries, then):

@@ -534,7 +534,11 @@ class Worker(Process, Store, Views):
                 self.tell(self.announce_trace, run, record, grant, traced)
 
     def output_of(self, run):
-        return [0, ""]
+        digest = hashlib.sha256(run.encode("ascii")).hexdigest()
+        return [self.world.output_bytes, digest]
+
+    def do_push(self, effect):
+        self.do_send(Send(effect.peer, "OUTPUT", {"digests": effect.digests}))
 
     def results_of(self, run, words):
         """Store the result that a word `=BYTES` asks for; return `left` and `large`."""
@@ -561,7 +565,7 @@ class Comrade(Worker):
         self.ids = {}  # machine -> the node id that answered there
         self.relay, self.ghosts = None, {}  # ghosts by link
         self.links = 0  # the number of ghost links so far
-        self.outputs = set()  # digests that ghosts have pushed
+        self.outputs = set()  # digests that other nodes have pushed
 
     def place(self):
         return self
@@ -658,6 +662,12 @@ class Comrade(Worker):
                 self.relay.send(*effect)
         super().do_send(effect)
 
+    def on_frame(self, wire, peer, kind, fields):
+        if kind == "OUTPUT":
+            self.outputs.update(fields["digests"])
+        else:
+            super().on_frame(wire, peer, kind, fields)
+
     # --- ghosts -----------------------------------------------------------------------
 
     def adopt(self, ghost):
@@ -673,7 +683,7 @@ class Comrade(Worker):
 
     def on_ghosts_frame(self, peer, kind, fields):
         if kind == "OUTPUT":
-            self.outputs.add(fields["digest"])
+            self.outputs.update(fields["digests"])
         elif peer in self.ghosts:
             self.world.judge.on_said(self, peer, kind, fields)
             self.tell(self.node.on_frame, peer, kind, fields)
@@ -800,9 +810,3 @@ class Ghost(Worker):
         if self.dialled == number:
             self.dialled = 0
             self.tell(self.choice.on_failed, self.host.now())
-
-    def output_of(self, run):
-        return [len(run), hashlib.sha256(run.encode("ascii")).hexdigest()]
-
-    def do_push(self, effect):
-        self.do_send(Send(effect.peer, "OUTPUT", {"digest": effect.digest}))

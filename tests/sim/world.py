@@ -41,6 +41,7 @@ class World:
         self.owed = {}  # frames that arrive late, on the next wire
         self.heals = 0
         self.waits = {}  # by run: how long it waits for files; see homes.py
+        self.output_bytes = 30  # that each run prints
         self._heal_network()
         self.sizes, self.network = {}, Network(self)  # of contents, by digest
         self.judge = Judge(self)
