@@ -28,7 +28,7 @@ from node.config.counted_resources import variables_for
 from node.config.node_settings import Settings
 from node.futures import Event, spawn
 from node.loop import Loop, clock
-from node.running import heap, processes
+from node.running import processes
 from node.running.disks import ANSWER_S, DiskWatch, Evictor, describe
 from node.running.environment import task_environ, which
 from node.running.execution import GRACE_S, LINGER_S, Execution
@@ -52,7 +52,6 @@ CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
 PAGE_BYTES = 4096
 LARGE_SHARE = 0.25  # of the memory; a smaller task is not what has used it up
-TRIM_RUNS, TRIM_S = 1000, 3.0  # after so many runs and such a pause, memory is returned
 
 
 class RunListener(Protocol):
@@ -109,7 +108,6 @@ class Sandbox:
         self.runs: dict[str, RunBatch] = {}  # by the key of each one's current run
         self._ranges: dict[str, LocalRange] = {}
         self._pause_reason = ""
-        self._untrimmed_runs = 0
         self._environ = environ = task_environ(config.home, config.program)
         # Programs are looked up once, because a folder on the PATH may hang later.
         bash, ionice = which("bash", environ) or "/bin/bash", which("ionice", environ)
@@ -312,15 +310,8 @@ class Sandbox:
             self._owner.on_run_ended(ended, small)
         for run in waiting:
             self._executor.on_unstarted(run.key)
-        self._untrimmed_runs += len(held)
-        if self._untrimmed_runs >= TRIM_RUNS:
-            self._loop.timers[self._trim] = clock() + TRIM_S
         if batch is not None and was_open:  # Its last run is to be announced.
             self._loop.timers[batch.changed.set] = 0.0
-
-    def _trim(self) -> None:
-        self._untrimmed_runs = 0
-        self._loop.in_thread(heap.trim)
 
     # --- the life of a run ------------------------------------------------------------
 

@@ -123,6 +123,7 @@ class Node:
         self.next_at = now + IDLE_S
         self.wake(now)
         self.pausing.update()
+        self.inventory.expire(now)
         self._turn()
         if self.executor.is_stopping and not self.executor.mine:
             self._finish_stopping()

@@ -42,6 +42,7 @@ from node.version import VERSION
 from node.view import abilities
 from records.ended import Ended
 from roles.gauges import Gauges, measure_processor
+from roles.idle_memory import IdleMemory
 from roles.machine_sharing import Sharing
 from roles.node_files import TaskFiles
 from roles.node_requests import Requests
@@ -112,6 +113,7 @@ class Machine(Generic[CoreT]):
         )
         self.sandbox.disks.check_room = self.store.check_room
         self._gauges = Gauges(loop, core, self.sandbox, self.streams, links)
+        self._memory = IdleMemory(loop, core.queue, self.task_files.drop_caches)
         serve_pieces(self.streams, self.store)
         self.sharing = Sharing(loop, config, core, self.sandbox, self.tell)
         self.streams.handlers[Service.PAUSE] = self.sharing.on_pause
@@ -177,6 +179,7 @@ class Machine(Generic[CoreT]):
         for effect in self.core.tick(clock())[0]:
             self._perform(effect)
         self.sharing.apply()
+        self._memory.follow()
         self._report_if_stuck()
         self.control.flush()
         net.flush(self._links.values())

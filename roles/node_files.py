@@ -175,6 +175,13 @@ class TaskFiles:
 
         ChunkCache(self._owner.config.home).trim(free_bytes)
 
+    def drop_caches(self) -> None:
+        """Forget what is known about jobs, since no task is running."""
+        if self._views is not None:
+            self._views.forget_jobs()
+            if self._has_queue:  # A ghost's own jobs may be running elsewhere.
+                self._views.service.forget()
+
     def close_views(self) -> None:
         """End this node's views."""
         self._servers.stop()

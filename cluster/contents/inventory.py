@@ -50,7 +50,7 @@ class Inventory:
         self.version += 1
         for listener in self.listeners:
             listener(writer, digest, holding)
-        self._expire(now)
+        self.expire(now)
 
     def _unindex(self, writer: str, digest: str) -> None:
         self.incoming.pop((writer, digest), None)
@@ -59,7 +59,8 @@ class Inventory:
             if not self._by_digest[digest]:
                 del self._by_digest[digest]
 
-    def _expire(self, now: float) -> None:
+    def expire(self, now: float) -> None:
+        """Drop the old reports of contents that are gone."""
         # A node that missed a GONE has forgotten that writer altogether by now.
         while self._gone and self._gone[0][0] < now - 2 * FORGET_S:
             _, writer, digest, holding = self._gone.popleft()

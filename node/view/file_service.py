@@ -196,7 +196,7 @@ class FileService:
 
     async def source(self, digest: str, size: int, is_outer: bool) -> FileSource:
         """Return the answers for an index. Raises OSError or ValueError."""
-        self._loop.timers[self._forget] = self._loop.clock() + IDLE_S
+        self._loop.timers[self.forget] = self._loop.clock() + IDLE_S
         source = self._sources.get((digest, is_outer))
         if source is None:
             await self._find(digest, size)
@@ -214,7 +214,8 @@ class FileService:
             raise ValueError("that job was not added here")
         return FileSource(index, self._site)
 
-    def _forget(self) -> None:
+    def forget(self) -> None:
+        """Free what only running jobs need."""
         self._sources.clear()
         if self._packs is not None:
             self._packs.forget()

@@ -123,6 +123,7 @@ class MountedTrees:
         for key in [key for key in self._numbers if key[0] is mirror]:
             number = self._numbers.pop(key)
             del self._inodes[number]
+            self._opened.discard(number)
             self._tops.pop(str(number), None)
 
     def _number(self, inode: Inode) -> int:

@@ -6,7 +6,6 @@ A node imports this module when it first needs a view, or is asked for a file.
 from __future__ import annotations
 
 import os
-from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, Callable
 
@@ -14,7 +13,7 @@ from node.futures import LoopFuture, spawn
 from node.running import processes
 from node.running.interfaces import Witness
 from node.view import abilities
-from node.view.caller_link import CallerLink, JobClaim
+from node.view.caller_link import NO_ANSWER, CallerLink, JobClaim
 from node.view.directory_index import DirectoryIndex, ParentTask, read_index
 from node.view.file_service import HOME, FileService
 from node.view.known_jobs import KnownJob
@@ -38,6 +37,7 @@ WATCHED_RUNS, WATCH_S = 3, 0.04  # so many of a job's runs at home, after this l
 IDLE_S = 10.0  # after its last run, a view ends
 JOB_S = 600.0  # after the last start of a run, the jobs are forgotten
 JOBS_MAX = 8  # that are remembered besides those with runs
+USAGES_MAX = 32  # whose packs a server is known to have
 
 
 class Admission(NamedTuple):
@@ -68,6 +68,19 @@ class Tenant(Protocol):
         """Return what it hands down to the tasks that it adds on this node."""
 
 
+class ServedJob:
+    """A job of one server. It does not refer to the job's index, which is large."""
+
+    def __init__(self, job: KnownJob) -> None:
+        self.ask = job.ask
+        self.has_packs = False
+        self.watched_runs = 0
+
+    def on_primed(self) -> None:
+        """Learn that the server has its packs."""
+        self.has_packs = True
+
+
 class CallersView:
     """The server for one caller, and its runs.
 
@@ -78,16 +91,24 @@ class CallersView:
     def __init__(
         self, parts: ViewParts, ids: tuple[int, int], on_end: Callable[[], object]
     ) -> None:
-        self.runs: set[Tenant] = set()
-        self.jobs: dict[str, KnownJob] = {}  # by key
+        self.runs: dict[Tenant, str] = {}  # each with the key of its job
+        self.jobs: dict[str, ServedJob] = {}  # by key; the most recently used last
         self.primings: dict[str, Priming] = {}  # by usage
-        self.primed: set[str] = set()  # the keys of the jobs that have their packs
         self.makers: dict[str, TraceMaker] = {}  # by where their jobs are shown
-        self.watched: Counter[str] = Counter()  # runs, by the key of their job
         self._spare: list[Admission] = []
         self._denials = 0
         self._on_end = on_end
         self.process = parts.servers.start(ids, self._on_message)
+
+    def attach(self, run: Tenant, job: KnownJob) -> None:
+        """Add a run, and forget the jobs that the server has long dropped."""
+        self.runs[run] = job.key
+        self.jobs[job.key] = self.jobs.pop(job.key, None) or ServedJob(job)
+        running = set(self.runs.values())
+        for key in [key for key in self.jobs if key not in running][:-JOBS_MAX]:
+            del self.jobs[key]
+        for usage in list(self.primings)[:-USAGES_MAX]:
+            del self.primings[usage]
 
     def admit(self, request: Head) -> Admission:
         """Have the server begin a run."""
@@ -136,11 +157,11 @@ class CallersView:
             run.witness.note(f"it may have lacked {path}", Lack.SERVER)
 
     async def _pass_on(self, head: Head) -> None:
-        job = self.jobs[string(head["job"]).partition(" ")[0]]
+        job = self.jobs.get(string(head["job"]).partition(" ")[0])
         request = mapping(head["request"])
         if request["ask"] == "used":  # The next job will be told more folders.
             self.primings.pop(string(sequence(request["usage"])[0]), None)
-        answer, body = await job.ask(request)
+        answer, body = await job.ask(request) if job else (NO_ANSWER, b"")
         self.process.send({**answer, "do": "answer", "id": head["number"]}, body)
 
 
@@ -188,7 +209,7 @@ class ViewKeeper:
         for old in list(self._jobs)[:-JOBS_MAX]:
             del self._jobs[old]
         job.caller.node = record.runs[run_key].detail.get("caller", submitter.node)
-        self._loop.timers[self._forget_jobs] = self._loop.clock() + JOB_S
+        self._loop.timers[self.forget_jobs] = self._loop.clock() + JOB_S
         return job
 
     def _new_job(
@@ -217,7 +238,8 @@ class ViewKeeper:
                 return run.as_parent(self._parts.lasting_id)
         return None
 
-    def _forget_jobs(self) -> None:
+    def forget_jobs(self) -> None:
+        """Forget all jobs. A run in progress keeps its own."""
         self._jobs.clear()
         self._latest_index = "", None
 
@@ -233,8 +255,7 @@ class ViewKeeper:
             on_end = partial(self._views.pop, key)
             self._views[key] = CallersView(self._parts, ids, on_end)
         view = self._view_of[run] = self._views[key]
-        view.runs.add(run)
-        view.jobs[job.key] = job
+        view.attach(run, job)
         self._loop.timers.pop(view.process.close, None)
         return view.process
 
@@ -254,7 +275,7 @@ class ViewKeeper:
         """Undo `attach` and `admit`."""
         view = self._view_of.pop(run, None)
         if view is not None:
-            view.runs.remove(run)
+            del view.runs[run]
             if admission is not None:
                 view.release(admission)
             self._end_if_idle(view)
@@ -269,21 +290,21 @@ class ViewKeeper:
     def prime(self, run: Tenant, job: KnownJob, usage: Usage) -> Priming | None:
         """Start getting an attached run's packs, unless its job has them."""
         view, parts = self._view_of[run], self._parts
-        if job.key in view.primed:
+        if view.jobs[job.key].has_packs:
             return None
         if usage.key not in view.primings:
             from node.view.packs.priming import Priming
 
             view.primings[usage.key] = Priming(parts)
             spawn(view.primings[usage.key].run(usage, job.caller, view.process))
-        view.primings[usage.key].done.when_done(partial(view.primed.add, job.key))
+        view.primings[usage.key].done.when_done(view.jobs[job.key].on_primed)
         return view.primings[usage.key]
 
     def watch(self, run: Tenant, job: KnownJob, record: Record) -> None:
         """Learn from an attached run at home, if it is one of its job's first."""
-        watched = self._view_of[run].watched
-        if watched[job.key] < WATCHED_RUNS:
-            watched[job.key] += 1
+        served = self._view_of[run].jobs[job.key]
+        if served.watched_runs < WATCHED_RUNS:
+            served.watched_runs += 1
             spawn(self._watch(run, job, record))
 
     async def _watch(self, run: Tenant, job: KnownJob, record: Record) -> None:

@@ -15,6 +15,7 @@ import threading
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Callable, Iterator, Mapping, Sequence
+from weakref import WeakValueDictionary
 
 from node.contents.content_store import ContentStore
 from node.contents.shelf import PACK, Shelf
@@ -61,7 +62,13 @@ class PackLibrary:
     def __init__(self, state: str, contents: ContentStore) -> None:
         self._folder, self._contents = f"{state}/views/footprints", contents
         self._shelf = Shelf(state, contents)
-        self._locks: dict[str, threading.Lock] = {}  # A hanging disk stops one usage.
+        # One for each usage in use, so that a hanging disk stops no other.
+        self._locks: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()
+        self._locking = threading.Lock()
+
+    def _lock_of(self, key: str) -> threading.Lock:
+        with self._locking:
+            return self._locks.setdefault(key, threading.Lock())
 
     def recall(self, key: str) -> tuple[Footprint, list[str]]:
         """Return a usage's footprint, and the digests of its packs that are here."""
@@ -83,7 +90,7 @@ class PackLibrary:
 
     def learn(self, key: str, seen: Footprint) -> bool:
         """Add to a usage's footprint; return whether that has changed."""
-        with self._locks.setdefault(key, threading.Lock()):
+        with self._lock_of(key):
             known, packs = self.recall(key)
             before = known.encode()
             known.update(seen)
@@ -106,7 +113,7 @@ class PackLibrary:
         With `is_idle`, no job is waiting. Packs with much that is unused are then
         replaced too, and the work is given up as soon as the machine has other work.
         """
-        with self._locks.setdefault(usage.key, threading.Lock()):
+        with self._lock_of(usage.key):
             known, packs = self.recall(usage.key)
             judge = lru_cache(maxsize=None)(partial(_judge, source))
             for path, (size, _) in list(known.files.items()):

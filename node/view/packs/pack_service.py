@@ -20,7 +20,7 @@ from node.view.directory_index import Scope
 from node.view.file_source import FileSource
 from node.view.job_outlook import JobOutlook
 from node.view.packs.footprint import Footprint, parse_footprint
-from node.view.packs.library import PackLibrary, PackPlan
+from node.view.packs.library import USAGES_MAX, PackLibrary, PackPlan
 from node.view.packs.sampling import Sampler
 from node.view.packs.usages import Usage
 from node.view.view_frames import Head, join_message
@@ -137,7 +137,7 @@ class PackService:
     async def _watch(self, run: HomeRun) -> None:
         loop, key, sampler = self._loop, run.usage.key, None
         began, samples = loop.clock() - LOOK_S, self._samples.get(key, 0)
-        self._samples[key] = samples + 1
+        self._samples = dict([*self._samples.items(), (key, samples + 1)][-USAGES_MAX:])
         if samples >= SAMPLED_RUNS and not self._backlog(run):
             return
         known, packs = await loop.in_thread(self._library.recall, key)
