@@ -291,12 +291,20 @@ class Link:
                 self.close(End.STOPPING if is_stopping else End.CLOSED)
             elif self.ended is None and not self._is_leaving:
                 self._owner.on_frame(self, kind, fields)
+                self._loop.end_step()
 
     # --- the end ----------------------------------------------------------------------
 
     def _expect_within(self, seconds: float) -> None:
         """Close the link unless the other end sends something within this time."""
-        self._loop.timers[self.close] = self._loop.clock() + seconds
+        self._loop.timers[self._close_if_silent] = self._loop.clock() + seconds
+
+    def _close_if_silent(self) -> None:
+        """A peer is not silent if this process was too busy to read its frames."""
+        if self.node:
+            self.on_readable()
+        if self._close_if_silent not in self._loop.timers:
+            self.close()
 
     def close(self, end: End = End.SILENT) -> None:
         """Close at once, and tell the owner. The first reason is kept."""
@@ -308,7 +316,7 @@ class Link:
     def detach(self) -> socket.socket:
         """End the link without telling the owner, and return its open socket."""
         self.ended = End.CLOSED
-        self._loop.timers.pop(self.close, None)
+        self._loop.timers.pop(self._close_if_silent, None)
         self._loop.unwatch(self._sock.fileno())
         return self._sock
 

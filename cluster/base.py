@@ -28,7 +28,7 @@ from cluster.working.worker import SUSPENDED, Identity, RunKeeper
 from records.record import Record, State
 from taskqueue import Queue
 
-PAUSE_S = 2.5  # a gap this long between turns means that the process was suspended
+PAUSE_S = 2.5  # a gap this long between two steps means the process was suspended
 BYE_WAIT_S = 0.5  # a stopping node waits this long for a slow peer
 IDLE_S = 3600.0  # the longest time between turns
 STALLED = "this node was suspended or overloaded for %.0f s; it is reconnecting"

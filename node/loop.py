@@ -32,6 +32,7 @@ from node.futures import NEVER, LoopFuture
 
 SELECT_S_MAX = 1e6  # select() rejects much longer timeouts
 RETRY_S = 0.1  # after a turn failed halfway, or a thread could not be started
+BUSY_S = 0.5  # in a turn that takes longer, `on_busy` is called this often
 STOP_S = 1.9  # a node exits within 2 s of a signal
 CLOSE_S = 0.5  # a hanging disk delays the exit by no more than this
 CLOCK_BOOTTIME = 7  # Pythons built for old systems, such as conda's, lack the name
@@ -110,6 +111,8 @@ class Loop:
         self.is_over = False
         self.log = log
         self.on_wake: OnReady = lambda: None  # called first after each wait
+        self.on_busy: OnReady = lambda: None  # see `end_step`
+        self._busy_at = NEVER
         self.timers: dict[OnReady, float] = {}
         self._tick = tick
         self._selector = selectors.DefaultSelector()
@@ -146,6 +149,7 @@ class Loop:
     def _select(self, wait_s: float) -> bool:
         """Wait for descriptors, call their functions, and return if any had news."""
         ready, has_news = self._selector.select(wait_s), False
+        self._busy_at = self.clock() + BUSY_S
         self.on_wake()
         for key, events in ready:
             if key.fd not in self._watched:
@@ -175,6 +179,18 @@ class Loop:
             if owner is not None and getattr(owner, "is_expendable", False):
                 owner.close()
             return None
+        finally:
+            self.end_step()
+
+    def end_step(self) -> None:
+        """Mark the end of one step of a turn, and call `on_busy` if the turn is long.
+
+        On an overloaded machine, many short steps can add up to several seconds.
+        """
+        now = self.clock()
+        if now >= self._busy_at:
+            self._busy_at = now + BUSY_S
+            self.call(self.on_busy)
 
     def watch(self, fd: int, on_read: OnReady, on_write: OnReady | None = None) -> None:
         """Call functions when a descriptor is ready. Watching again replaces them."""

@@ -105,6 +105,7 @@ class Machine(Generic[CoreT]):
         core, config, loop = self.core, self.config, self.loop
         self._links = links
         loop.on_wake = lambda: core.wake(clock())
+        loop.on_busy = self._on_busy
         self.streams = Streams(core.me.node_id, loop, links, self)
         self.files = Transfers(loop, self.streams, self.store, self, core)
         self.task_files = TaskFiles(self, core.me.node_id, core.executor.offer)
@@ -178,12 +179,20 @@ class Machine(Generic[CoreT]):
         """Perform what the core decides, and return when it next wants a turn."""
         for effect in self.core.tick(clock())[0]:
             self._perform(effect)
+            self.loop.end_step()
         self.sharing.apply()
         self._memory.follow()
         self._report_if_stuck()
         self.control.flush()
         net.flush(self._links.values())
         return self.core.next_at  # An effect may have been answered at once.
+
+    def _on_busy(self) -> None:
+        """Show the core that this process is awake, and the peers that it is alive."""
+        self.core.wake(clock())
+        for peer in self.peers():
+            self.send(peer, "HEARTBEAT", {"root": ""})
+        net.flush(self._links.values())
 
     def _perform(self, effect: effects.Effect) -> None:
         if isinstance(effect, effects.Send):

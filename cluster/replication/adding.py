@@ -18,6 +18,7 @@ from records.record import NewTask, Record
 from taskqueue import Queue
 
 SLICE = 250  # tasks handled in one turn: a few ms
+ROWS_SLICE = 5000  # the same for listing them for the disk
 RECORD_BYTES_MAX = 900000  # in a frame of 1 MiB, which leaves room for its runs
 ESCAPED_MAX = 14  # the most bytes that one character takes in a frame
 TOO_LONG = "CONDITIONS and names in FILES are too long for one task; split it"
@@ -124,8 +125,12 @@ class Adder:
     def _write(self, new: dict[str, Record], size: int) -> Iterator[bool]:
         """Write new records in one transaction, or raise ValueError."""
         answers: list[str] = []
+        rows: dict[str, LazyText] = {}
+        for key, record in new.items():
+            rows[key] = LazyText(record)
+            if len(rows) % ROWS_SLICE == 0:
+                yield True
         began = self._owner.now
-        rows = {key: LazyText(record) for key, record in new.items()}
         self._disk.write(rows, answers.append, size)
         while not (answers or self._disk.is_late(began)):
             yield False
