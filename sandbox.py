@@ -411,6 +411,8 @@ class Sandbox:
         else:
             run.capture.connect(partial(slot.launch, task, own))
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
+        way, fetched_s = batch.way, batch.way.fetching_s()
+        batch.execution.fetching_s = lambda: way.fetching_s() - fetched_s
         self._set_memory_rules(batch.execution, run.record)
         if self._guard is not None:
             self._guard.look()

@@ -24,6 +24,8 @@ from node.running.processes import Process, send_signal, signal_name
 from node.running.slots import Slot
 from records.ended import OUT_OF_MEMORY, TIMED_OUT
 
+# Waiting for the caller's files extends a timeout by at most this, or its own length.
+FETCHING_S = 300.0
 GRACE_S = 5.0  # between TERM and KILL
 LINGER_S = 2.0  # for what outlives its bash by a moment, such as `cp a b &`
 SETTLE_S = 0.1  # for a process that bash has just forked to connect its standard input
@@ -64,6 +66,7 @@ class Execution:
         self.sampled_s = 0.0  # how long it had run at its latest sample
         self.peak_bytes = self.memory_bytes = 0
         self.timeout_s = 0.0  # 0: none
+        self.fetching_s: Callable[[], float] = lambda: 0.0  # for its caller's files
         self.linger_s = 0.0  # how long processes may go on after bash has succeeded
         self.kill_at: float | None = None  # set once it has been told to stop
         self.paused_at: float | None = None
@@ -158,7 +161,7 @@ class Execution:
         linger_s = max(SETTLE_S, 0.0 if code else self.linger_s)
         self.stop("", linger_s + GRACE_S)  # whatever it left running
         self._terminate_at, self._waiting_since = clock() + linger_s, clock()
-        self._consumers = Consumers(self.slot.pid, self.running_s, self.timeout_s)
+        self._consumers = Consumers(self.slot.pid, self.charged_s, self.timeout_s)
 
     def _is_oom(self, number: int) -> bool:
         return number == signal.SIGKILL and resources.oom_kills() > self.oom_kills
@@ -194,6 +197,12 @@ class Execution:
         self.kill_at, self._terminate_at = min(self.kill_at or kill_at, kill_at), 0.0
         self._consumers, self._spared = None, set()
         self._on_stopping()
+
+    @property
+    def charged_s(self) -> float:
+        """The time that counts towards its timeout."""
+        excused_s = min(self.fetching_s(), max(FETCHING_S, self.timeout_s))
+        return self.running_s - excused_s
 
     def time_out(self) -> None:
         """Stop it because its time is up."""

@@ -187,11 +187,11 @@ class Supervisor:
         waits_s = []
         for execution in self._living():
             if execution.timeout_s and execution.paused_at is None:
-                left_s = execution.timeout_s - execution.running_s
+                left_s = execution.timeout_s - execution.charged_s
                 if left_s <= 0:
                     execution.time_out()
                 elif execution.exit is None:
-                    waits_s.append(left_s)
+                    waits_s.append(max(left_s, PRESS_S))  # It may be fetching.
         if waits_s:
             self._loop.timers[self._enforce_timeouts] = clock() + min(waits_s)
 
