@@ -430,6 +430,20 @@ class Core(Node):
             self.queue.change(key, "deleted", True)
         self.safety.secure_changed(callback or (lambda acked: None), keys)
 
+    def cancel_in_ranges(self, keys: Iterable[str]) -> list[str]:
+        """Have their workers delete those of some tasks that are in ranges.
+
+        A range reports its ends together, so only its worker knows which of them have
+        finished. Returns their keys.
+        """
+        cancelled = []
+        for record in filter(None, map(self.queue.records.live.get, keys)):
+            if any(record.runs[key].is_in_range for key in record.living()):
+                self.queue.change(record.key, "cancelled", True)
+                cancelled.append(record.key)
+        self.turn_by(self.now)
+        return cancelled
+
     def release(self, key: str) -> None:
         """Let a task use other programs than those of its absent submitter."""
         self.queue.change(key, "released", True)

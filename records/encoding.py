@@ -152,6 +152,7 @@ FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of R
     "gu": ("given_up", text_to(GIVEN_UP_BYTES_MAX)),
     "up": ("upheld", flag),
     "free": ("released", flag),
+    "stop": ("cancelled", flag),
     "got": ("brought", _message),
     "fail": ("undelivered", _message),
     "lost": ("lost_attempt", NUMBER),

@@ -5,7 +5,7 @@ may be merged in any order, any number of times:
 
     what was fixed when it was added          that of the older copy
     deleted, given_up, upheld, released       the greater value
-    brought, undelivered                      the greater value
+    cancelled, brought, undelivered           the greater value
     lost_attempt, winner                      the greater value
     runs                                      joined key by key
 
@@ -42,6 +42,7 @@ def absorb(one: Record, other: Record) -> Record:
     older.given_up = max(older.given_up, newer.given_up)
     older.upheld = older.upheld or newer.upheld
     older.released = older.released or newer.released
+    older.cancelled = older.cancelled or newer.cancelled
     older.brought = max(older.brought, newer.brought)
     older.undelivered = max(older.undelivered, newer.undelivered)
     older.lost_attempt = max(older.lost_attempt, newer.lost_attempt)

@@ -291,7 +291,7 @@ class Record:
     __slots__ = (
         "key order adder added name label origin home command needs value "
         "account deleted given_up upheld brought undelivered lost_attempt winner runs "
-        "released state digest text same line"
+        "released cancelled state digest text same line"
     ).split()
 
     def __init__(self, key: str = "", order: int = 0) -> None:
@@ -305,6 +305,7 @@ class Record:
         self.label, self.home, self.needs = NO_LABEL, NO_HOME, NO_NEEDS
         # These only ever grow.
         self.deleted = False
+        self.cancelled = False  # its worker deletes it, unless it has already finished
         self.given_up = ""  # why the leader gave up on it
         self.upheld = False  # its suspect failures count like any others
         self.released = False  # it does not wait for its submitter's programs

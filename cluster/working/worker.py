@@ -19,6 +19,7 @@ D13  RETURNED and ENDED are written when the run is gone, not when it is told to
 
 The runs of a range (scheduling/ranges.py) take the room of one. The sandbox gives each
 its turn. One that was declared LOST is not refuted, since it may never have started.
+A *cancelled* task is deleted here, unless its run turns out to have ended by itself.
 
 A second copy (--race) and its original are *rivals*, and not duplicates. The original
 is stopped when the copy has succeeded, and the copy when the original has ended. A run
@@ -39,7 +40,7 @@ from records.compat import NamedTuple
 from records.ended import DELETED, HANDED_BACK, OUT_OF_MEMORY, TAKEN_BACK, Ended
 from records.keys import run_order
 from records.needs import File
-from records.record import LIVING, Detail, Phase, Record, State
+from records.record import LIVING, UNFINISHED, Detail, Phase, Record, State
 from records.submitter import VARIABLES_NAME
 from taskqueue import Queue
 
@@ -344,6 +345,8 @@ class RunKeeper:
         if self._checked or freed >= MUCH_MEMORY:
             self.check_at = 0.0  # It may have made a condition true, or freed memory.
         why = self.killed.pop(end.run, "")
+        if record and record.cancelled and (end.cause == DELETED or end.void):
+            self._queue.change(key, "deleted", True)
         submitter = record.needs.submitter if record and why != DELETED else None
         run = record.runs.get(end.run) if record else None
         grant = run.detail if run else Detail()
@@ -383,6 +386,8 @@ class RunKeeper:
         record = self._queue.records.get(key)
         if record is not None and run_key in record.runs:
             self._queue.advance(key, run_key, phase, **detail)
+            if record.cancelled and self._queue.records[key].state in UNFINISHED:
+                self._queue.change(key, "deleted", True)
 
 
 def _first_offer(me: Identity, tags: list[str]) -> Offer:
@@ -436,7 +441,7 @@ def _steady(size: int, before: int) -> int:
 
 def unwanted(record: Record, run_key: str) -> str:
     """Return why a run of this task should stop or not start; '' if it is wanted."""
-    if record.state is State.DELETED:
+    if record.deleted or record.cancelled:
         return DELETED
     is_done = record.state is State.DONE and record.telling_run() != run_key
     has_failed = record.state is State.FAILED and not record.given_up

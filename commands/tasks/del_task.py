@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 
 DELETE_BATCH = 2000  # tasks in one transaction, which takes about 0.1 s
+RANGES_S = 5.0  # for workers to say which tasks of their ranges have finished
+LOOK_S = 0.02
 OWNERS_SHOWN, JOBS_SHOWN = 4, 3  # the jobs are those of one owner
 
 
@@ -61,6 +63,41 @@ class Ownership:
         return listed(parts, OWNERS_SHOWN)
 
 
+class _Deletion:
+    """Deletes tasks, except those that turn out to have finished."""
+
+    def __init__(self, call: Call) -> None:
+        self.owners = Ownership(call)
+        self.count = 0
+        self.problems: list[str] = []
+        self._call, self._core = call, call.core
+
+    async def carry_out(self, keys: list[str]) -> None:
+        """Return once the change is durable."""
+        in_ranges: set[str] = set()
+        for start in range(0, len(keys), DELETE_BATCH):
+            # Tasks may have finished while the user or the disk was answering.
+            batch = self._unfinished(keys[start : start + DELETE_BATCH])
+            in_ranges.update(self._core.cancel_in_ranges(batch))
+            await self._delete([key for key in batch if key not in in_ranges])
+        loop = self._call.role.loop
+        until = loop.clock() + RANGES_S
+        while self._unfinished(in_ranges) and loop.clock() < until:
+            await loop.sleep(LOOK_S)
+        records = filter(None, map(self._core.queue.records.get, sorted(in_ranges)))
+        await self._delete([r.key for r in records if r.deleted or r.state in UNFINISHED])
+
+    def _unfinished(self, keys: Iterable[str]) -> list[str]:
+        return [key for key in keys if lookup.is_open(self._core, key)]
+
+    async def _delete(self, keys: list[str]) -> None:
+        if keys:
+            self.count += len(keys)
+            self.owners.add(self._core.queue.records[key] for key in keys)
+            acked: Acked = await from_callback(partial(self._core.delete, keys))
+            self.problems += not_durable(acked)
+
+
 async def del_task(call: Call) -> int:
     """leoronic_del_task [--yes] ID|NAME...|all: delete waiting or running tasks.
 
@@ -87,19 +124,11 @@ async def del_task(call: Call) -> int:
                 problems.append(_already_finished(found))
             if not found.job and len(words) == 1:
                 single = found.records[0]
-    keys = list(dict.fromkeys(keys))
-    deleted, count = Ownership(call), 0
-    for start in range(0, len(keys), DELETE_BATCH):
-        batch = keys[start : start + DELETE_BATCH]
-        # Tasks may have finished while the user or the disk was answering.
-        batch = [key for key in batch if lookup.is_open(call.core, key)]
-        count += len(batch)
-        if batch:
-            deleted.add(call.core.queue.records[key] for key in batch)
-            acked: Acked = await from_callback(partial(call.core.delete, batch))
-            problems += not_durable(acked)
+    deletion = _Deletion(call)
+    await deletion.carry_out(list(dict.fromkeys(keys)))
+    problems += deletion.problems
     if not is_asked:
-        _tell(call, deleted, count)
+        _tell(call, deletion.owners, deletion.count)
     code = reasons.report(call, problems, "all")
     if single and (words == ["last"] or call.caller.is_terminal(2)):
         call.err(lookup.rest_of_job(call.core, single, "del_task"))

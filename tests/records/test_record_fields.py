@@ -14,8 +14,8 @@ from tests.support.updates import Ghost, edit
 # a release, raise PROTOCOL and FORMAT in node/version.py, and here.
 PROTOCOL_AND_FORMAT = 13, 6
 FIELDS = {
-    "Record": "k o by who at id label re home c n del gu up free got fail lost won "
-    "val runs",
+    "Record": "k o by who at id label re home c n del gu up free stop got fail lost "
+    "won val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
     "race most units start",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
