@@ -14,7 +14,7 @@ from commands.adding.options import Options
 from commands.bash.placeholders import SIMPLE, Fields, join_words
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument
-from commands.port.wording import quoted
+from commands.port.wording import counted, quoted
 from commands.submit.braces import KEYED, check_keys, unusual_names
 from node import text
 from records.compat import NamedTuple
@@ -23,6 +23,7 @@ VALUES_BYTES_MAX = 128 << 20
 QUICK_CHARS = 1000  # a command of this length is parsed within a turn of the loop
 LIST_MARKS = (":::", ":::+", "::::", "::::+")
 TABLE_OPTIONS = ("--separator", "--header", "--no-header")
+_IN_WORKSPACE = re.compile(r"(?:^|/)\.leoronic-[0-9a-f]{12}(?:/|$)")
 
 Row = Sequence[str]
 T = TypeVar("T")
@@ -75,10 +76,23 @@ async def read_values(call: Call, options: Options) -> Values:
         values, digest = await from_stdin(call, "-0" in options)
         sources.append(digest)
     check_count(len(values), "these values")
+    values = await _without_copies(call, values)
     command = join_words(words, Fields())
     if re.search(r"(?<!\S)\{[1-9][./]*\}", " ".join(words)):
         call.err("{1} is a placeholder only with ::: or --csv. Here, write {}")
     return Values(command, Fields(), [(value,) for value in values], sources)
+
+
+async def _without_copies(call: Call, values: list[str]) -> list[str]:
+    """Leave out what `find` has found in workspaces, unless a task names its own."""
+    kept = [v for v in values if ".leoronic-" not in v or not _IN_WORKSPACE.search(v)]
+    if len(kept) == len(values) or not call.caller.can_ask:
+        return values
+    if await call.caller.has_variable("LEORONIC_RUN"):
+        return values
+    skipped = counted(len(values) - len(kept), "value")
+    call.err(f"skipping {skipped} in .leoronic-*, the temporary folders of tasks")
+    return kept
 
 
 def _check_words_after_a_line(words: Row) -> None:

@@ -71,6 +71,11 @@ def overlay(lower: str, upper: str, work: str, point: str, *between: str) -> Non
     lowers = *between, lower
     options = OVERLAY + ":".join(["{}"] * len(lowers))
     _mount_overlay(options, (upper, work, *lowers), point)
+    try:  # The kernel's own folders have mode 0, at which a user's `find` would fail.
+        for folder in "work", "work/incompat", "work/incompat/volatile":
+            os.chmod(f"{work}/{folder}", 0o700)
+    except OSError:
+        pass  # Another kernel may have other folders.
 
 
 def _lend(held: list[int], point: str, store: str, *files: str) -> list[str]:

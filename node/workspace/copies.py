@@ -140,7 +140,7 @@ class Copies:
         return [name for name in os.listdir(self._notes) if name.startswith(RUN_PREFIX)]
 
     def _remove(self, path: str, run: str, has_run: bool) -> None:
-        if os.path.basename(path).startswith(run):
+        if os.path.basename(path).startswith((run, "." + run)):
             remove_tree(path)
             return
         owner = ""

@@ -29,7 +29,7 @@ class SharedLayer(LowerLayer):
 
     def __init__(self, files: RunFiles, source: Hashable, name: str) -> None:
         super().__init__(
-            WorkspaceDirectory(f"{files.directory}/{name}", files.contents)
+            WorkspaceDirectory(files.folder_of(name), files.contents)
         )
         self.source, self.name, self.users = source, name, 0
         self.building = threading.Lock()

@@ -50,6 +50,10 @@ class RunFiles:
         """Return the way for the first of some runs, without touching a disk."""
         return self._open_way(runs, witness)
 
+    def folder_of(self, name: str) -> str:
+        """Return the folder for a workspace. It is among a user's files, so hidden."""
+        return os.path.join(self.directory, "." + name)
+
     def has_file(self, name: str) -> bool:
         """In a thread: decide the condition worker:has_file."""
         return self.copies.has_file(name)

@@ -7,7 +7,6 @@ job's next task usually follows at once and needs the same files.
 
 from __future__ import annotations
 
-import os
 import threading
 from functools import lru_cache
 from typing import Hashable, Sequence
@@ -34,7 +33,7 @@ class WorkspaceSlot:
     def __init__(self, slots: WorkspaceSlots, name: str, inner: str) -> None:
         files = slots.files
         self.name, self.job = name, ""
-        self.folder = os.path.join(files.directory, name)
+        self.folder = files.folder_of(name)
         self.workspace = WorkspaceDirectory(self.folder + inner, files.contents)
         self.thread = files.loop.thread()
         self.layout: Layout | None = None  # of the latest run

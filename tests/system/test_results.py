@@ -115,7 +115,7 @@ def test_a_large_workspace_is_removed_too(caller):
     (caller.folder / "big").write_bytes(bytes(40 << 20))
     code, out, err = caller.sh("leoronic_run 'wc -c <big'")
     assert (code, int(out)) == (0, 40 << 20), err
-    until("it is removed", lambda: not any(caller.worker.directory.glob("leoronic-*")))
+    until("it is removed", lambda: not any(caller.worker.directory.glob("*leoronic-*")))
 
 
 def test_a_moved_home_is_reported_and_the_results_can_be_fetched(caller, shell):
