@@ -24,6 +24,7 @@ from commands.bash.scanner import MARKER
 from commands.inputs import local_ties
 from commands.inputs.directory_listing import with_index
 from commands.inputs.outside_paths import OutsidePaths
+from commands.inputs.outside_versions import SpellingCollector, Spellings, note_versions
 from commands.inputs.selection import Selector
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.remote_work import Json, SiteUnreachable, WorkSite
@@ -117,6 +118,7 @@ class ChosenInputs(NamedTuple):
     variables_read: Mapping[str, str]  # by the code that is sent -> a file that does
     chosen_at: float  # by the wall clock of the caller's machine
     outside: Sequence[str]  # directories outside that the command may write to
+    spellings: Spellings = Spellings()  # if the request asked for versions
 
 
 def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
@@ -171,6 +173,7 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         {**code.variables, **plan.read_by_others},
         chosen_at,
         plan.outside,
+        plan.spellings if request.wants_versions else Spellings(),
     )
     yield from batches
 
@@ -217,9 +220,14 @@ def _survey(
         if not (request.can_mount and submitter.serves_views):
             claims = claims._replace(entries_max=VIEWLESS_ENTRIES_MAX)
     claims = claims._replace(keeps_names=stores and site.serves_views)
-    return with_index(
+    survey = with_index(
         survey._replace(submitter=submitter), site, tree, claims, environ, stores
     )
+    if request.is_map or request.other_values:  # A later map may continue it.
+        plan.find_spellings(code, [name for name, _ in submitter.builds], environ)
+        if stores:
+            note_versions(site.state, survey.submitter.listed_us, plan.spellings)
+    return survey
 
 
 def _with_ties(
@@ -252,6 +260,7 @@ def _whole_paths(parts: Sequence[InputPart]) -> set[str]:
 def parse_reply(fields: Json) -> ChosenInputs:
     """Read ChosenInputs from their JSON form."""
     reply = ChosenInputs(*fields)
+    reply = reply._replace(spellings=Spellings(*reply.spellings))
     shared, parts = _parse_part(reply.shared), list(map(_parse_part, reply.parts))
     return reply._replace(shared=shared, parts=parts, inputs=parse_inputs(reply.inputs))
 
@@ -313,6 +322,8 @@ class _Plan:
         privacy = self.privacy if is_guarded else None
         self._selector = Selector(tree, request.commands, privacy, home)
         self._outside = OutsidePaths(tree, home, request.commands)
+        self._spelled = SpellingCollector(tree, home)
+        self.spellings = Spellings()
         self._computes_names = False
         self._shared = FileChoice()
         self._shared_wanted: list[str] | None = []
@@ -371,10 +382,18 @@ class _Plan:
             self._outside.add_mention(mention)
         for path, text in code.texts.items():
             self._outside.add_code(path, text)
-        for name in code.variables.keys() & environ.keys():
-            if not OF_ONE_MACHINE.fullmatch(name) and not name.startswith(OF_THE_RUN):
-                self._outside.add_mention(Mention(environ[name], Extent.ENTRY))
+        for mention in _in_variables(code, environ):
+            self._outside.add_mention(mention)
         return self._outside
+
+    def find_spellings(
+        self, code: code_variables.Code, called: list[str], environ: Mapping[str, str]
+    ) -> None:
+        """Complete `spellings`, given the programs that the line calls."""
+        self._spelled.add_shared(map(Mention, self._request.sends))
+        self._spelled.add_shared(self._selector.listed_outside)
+        self._spelled.add_shared(_in_variables(code, environ))
+        self.spellings = self._spelled.finish(code.texts, called, environ)
 
     def may_use_unsent(self, has_other_code: bool) -> bool:
         """Return whether a task may use files of the directory that it is not sent."""
@@ -432,6 +451,7 @@ class _Plan:
         if len(self._request.rows) >= INDEX_FROM_ROWS:
             self._tree.index()
         for mentions in self._mentions_by_row():
+            self._spelled.add_row(mentions.paths)
             part = self._part_for(mentions)
             self.indexes.append(self.parts.setdefault(part, len(self.parts)))
 
@@ -464,6 +484,7 @@ class _Plan:
         varying = [each for each in mentions.paths if MARKER.search(each.path)]
         fixed = [each for each in mentions.paths if not MARKER.search(each.path)]
         self._note(mentions._replace(paths=fixed))
+        self._spelled.add_shared(fixed)
         self._apply(self._shared, mentions._replace(paths=fixed))
         wanted = None if self._shared.runs_code else self._wanted(fixed)
         if wanted is None or self._shared_wanted is None:
@@ -514,6 +535,15 @@ class _Plan:
             if name != "." and not name.startswith(("-", "../")):
                 names.append(name)
         return names if len(names) <= NAMED_MAX else None
+
+
+def _in_variables(
+    code: code_variables.Code, environ: Mapping[str, str]
+) -> Iterator[Mention]:
+    """Yield the values of the variables that code reads, as paths."""
+    for name in code.variables.keys() & environ.keys():
+        if not OF_ONE_MACHINE.fullmatch(name) and not name.startswith(OF_THE_RUN):
+            yield Mention(environ[name], Extent.ENTRY)
 
 
 def _part_of(choice: FileChoice, wanted: Sequence[str] | None) -> InputPart:

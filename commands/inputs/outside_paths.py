@@ -47,6 +47,9 @@ _ABSOLUTE = re.compile(
     rf"""(?:(?<![\w./$}})*~<\]-])|(?<=\s<)|(?<=:-)|(?<=\s-[A-Z]))/\w{_REST}"""
 )
 _QUOTED_ABSOLUTE = re.compile(r"""(?<=[\s(=,]["'])/\w[^"'\n$%{]{1,200}""")
+_QUOTED_RELATIVE = re.compile(r"""(?<=["'])(?:\.\.|~)/[^"'\n$%{]{1,200}""")
+_HOME_VARIABLE = re.compile(r'\$[{(]?HOME[})]?"?/')
+_IN_HOME = re.compile(rf"(?<!\w)~/{_REST}")
 _CHANGES_DIRECTORY = re.compile(r"\b(?:cd|pushd)\s")
 _WILDCARD = re.compile(r"[*?\[]")
 _GIT = re.compile(
@@ -176,6 +179,20 @@ class OutsidePaths:
             if wanted:
                 neighbours.add(path)
                 self._paths[wanted] = None
+
+
+def spelled_in(code: str) -> list[str]:
+    """Return the paths in some code that may lead out of its directory.
+
+    One that goes on with a computed part, as `../in/page$n` does, becomes a pattern.
+    """
+    code = _HOME_VARIABLE.sub("~/", _COMMENT.sub("", code))
+    paths = {}
+    for pattern in (_UP, _IN_HOME, _QUOTED_RELATIVE, _QUOTED_ABSOLUTE, _ABSOLUTE):
+        for found in pattern.finditer(code):
+            goes_on = code.startswith(tuple("$%{"), found.end()) and found[0][-1] != "/"
+            paths[found[0] + "*" if goes_on else found[0]] = True
+    return list(paths)
 
 
 def project_above(directory: str) -> str:

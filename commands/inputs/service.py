@@ -26,6 +26,7 @@ def install(role: Role) -> None:
             caller_clock,
             choosing,
             directory_listing,
+            outside_versions,
             seven_field_files,
         )
         from commands.port import remote_work
@@ -38,6 +39,7 @@ def install(role: Role) -> None:
             choosing.existing_paths,
             directory_listing.changed_since_fetched,
             directory_listing.project_above,
+            outside_versions.changed_outside,
             replaced.replaced_programs,
             survey.installed_programs,
         ]

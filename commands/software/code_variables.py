@@ -113,7 +113,7 @@ def _is_makefile(path: str) -> bool:
     return os.path.basename(path) in MAKEFILES or path.endswith(".mk")
 
 
-def _code_in(tree: Tree, path: str, most_bytes: int, is_source: bool = False) -> str:
+def code_in(tree: Tree, path: str, most_bytes: int, is_source: bool = False) -> str:
     """Return the start of a file if it is code, otherwise ''."""
     is_source |= known_programs.looks_like_code(path) or _is_makefile(path)
     full = tree.full(path)
@@ -156,7 +156,7 @@ def search(
         path = waiting.popleft()
         if path in texts:
             continue
-        code = _code_in(tree, path, left_bytes, path in scripts)
+        code = code_in(tree, path, left_bytes, path in scripts)
         left_bytes -= len(code)
         if code:
             texts[path] = code
@@ -180,7 +180,7 @@ def other_code(
 ) -> dict[str, str]:
     """Return the scripts of awk and sed, and the exported functions that are called."""
     paths = (each for each in _FILTER_SCRIPT.findall(command) if each[0] != "/")
-    texts = {path: _code_in(tree, path, BYTES_MAX, is_source=True) for path in paths}
+    texts = {path: code_in(tree, path, BYTES_MAX, is_source=True) for path in paths}
     words = [*re.findall(r"[\w.:-]+", command), *code.commands]
     while words:
         name = f"BASH_FUNC_{words.pop()}%%"
@@ -205,6 +205,6 @@ def _by_word(nearby: Sequence[str]) -> dict[str, list[str]]:
 def _all_code(tree: Tree, paths: Sequence[str]) -> dict[str, str]:
     texts, left_bytes = {}, BYTES_MAX
     for path in islice(filter(known_programs.looks_like_code, paths), FILES_MAX):
-        texts[path] = _code_in(tree, path, max(left_bytes, 0))
+        texts[path] = code_in(tree, path, max(left_bytes, 0))
         left_bytes -= len(texts[path])
     return texts

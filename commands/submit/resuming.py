@@ -21,6 +21,7 @@ from commands.inputs.history import ABSENT, History
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.submit.building import Built
+from commands.submit.outside_changes import OutsideChanges
 from commands.submit.values import Values
 from leoronic.task_options import OUTCOME, TASK_OPTIONS
 from records.compat import NamedTuple
@@ -111,7 +112,7 @@ async def continue_from(
         record = earlier[index]
         if _line_of(record) != _line_of(task):  # Only their hashes are equal.
             continue
-        if await comparison.is_same(record, task, built.reply.indexes[row]):
+        if await comparison.is_same(record, task, row):
             reused[row] = index
             paths = await comparison.delivered_paths(record)
             if paths:
@@ -120,6 +121,7 @@ async def continue_from(
             outdated.append(record)
         else:
             replaced[row] = index
+    comparison.outside.report(has_skipped=bool(reused))
     missing = await _missing(call, results)
     if reruns_missing:
         replaced.update((row, reused.pop(row)) for row in missing)
@@ -192,11 +194,13 @@ class _Comparison:
         self._produced: set[tuple[str, str]] = set()  # paths and versions
         self._outdated_jobs: set[str] = set()  # a file that they fetched has changed
         self._jobs: set[str] = set()  # the labels of the earlier tasks
-        self._roots = built.reply.roots
+        self._roots, self._indexes = built.reply.roots, built.reply.indexes
+        self.outside = OutsideChanges(call, built.reply.spellings)
 
     async def note(self, record: Record) -> None:
         """Take in an earlier task."""
         self._jobs.add(record.label)
+        self.outside.note(record)
         self._produced.update((await self._history.results(record) or {}).items())
 
     async def note_fetched(self) -> None:
@@ -206,19 +210,22 @@ class _Comparison:
         )
         own = {f"{root}/{path}" for path, _ in self._produced for root in self._roots}
         self._outdated_jobs = {job for job in jobs if not own.issuperset(changed[job])}
+        await self.outside.look([p for p, _ in self._produced if p.startswith("/")])
 
-    async def is_same(self, record: Record, task: NewTask, index: int) -> bool:
+    async def is_same(self, record: Record, task: NewTask, row: int) -> bool:
         if record.state is State.DONE:
             is_equal = _meaning(record.needs) == _meaning(task.needs)
         else:
             is_equal = _without_inputs(record.needs) == _without_inputs(task.needs)
         if record.state in (State.FAILED, State.DELETED) or not is_equal:
             return False
+        if record.state is State.DONE and self.outside.affects(record, row):
+            return False
         if record.label in self._outdated_jobs:
             return False
         if record.needs.files == task.needs.files:
             return True
-        changes = await self._history.changes(record, index)
+        changes = await self._history.changes(record, self._indexes[row])
         return changes is not None and all(map(self._is_expected, changes))
 
     def _is_expected(self, path: str) -> bool:

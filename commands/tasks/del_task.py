@@ -85,7 +85,9 @@ class _Deletion:
         while self._unfinished(in_ranges) and loop.clock() < until:
             await loop.sleep(LOOK_S)
         records = filter(None, map(self._core.queue.records.get, sorted(in_ranges)))
-        await self._delete([r.key for r in records if r.deleted or r.state in UNFINISHED])
+        await self._delete(
+            [r.key for r in records if r.deleted or r.state in UNFINISHED]
+        )
 
     def _unfinished(self, keys: Iterable[str]) -> list[str]:
         return [key for key in keys if lookup.is_open(self._core, key)]

@@ -92,7 +92,7 @@ class FileSource:
             self._above_withheld.update(places.descent(full))
             if not is_private(row.mode):  # The link that showed it may be unlisted.
                 self._exposure.credentials.note(full)
-        self._noted: set[tuple[str, str]] = set()  # jobs and paths
+        self._noted: set[tuple[str, str, int]] = set()  # jobs, paths and versions
         self._shared: dict[tuple[Asker, str], bytes] = {}  # see `packed_listing`
         self._shared_until, self._turn = 0.0, threading.Lock()
         self._names = AddedNames(site.own[0]).load(index.names) if index.names else {}
@@ -449,8 +449,9 @@ class FileSource:
             os.close(fd)
 
     def _note(self, asker: Asker, files: Mapping[str, FileRow]) -> None:
-        new = [path for path in files if (asker.job, path) not in self._noted]
-        self._noted.update((asker.job, path) for path in new)
+        versions = {p: (asker.job, p, row.changed_ns) for p, row in files.items()}
+        new = [path for path in files if versions[path] not in self._noted]
+        self._noted.update(versions.values())
         own = (
             p for p in new if not (self._scope.is_system(p) or self._scope.is_cache(p))
         )

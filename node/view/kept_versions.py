@@ -14,6 +14,7 @@ import threading
 import time
 from bisect import bisect
 from contextlib import contextmanager, suppress
+from functools import lru_cache
 from itertools import accumulate
 from typing import Iterable, Iterator, Sequence, Tuple
 
@@ -22,7 +23,8 @@ from node.disk import discard, free_bytes
 from node.view.entries import SIGNED_MAX, FileRow, parse_row, short_hash
 
 FREE_BYTES_MIN = 512 << 20  # With less, a task that needs the version fails instead.
-NOTES_S = 90 * 86400.0  # how long a job can be resumed with these notes
+DAY_S = 86400.0
+NOTES_S = 90 * DAY_S  # how long a job can be resumed with these notes
 REPLACING_NS = 10**9  # for which a file may stay in its place after it was kept
 TICK_NS = 10**7  # by which a file's times may lag behind the clock
 
@@ -139,13 +141,20 @@ class FetchNotes:
     def note(self, job: str, files: Iterable[tuple[str, FileRow]]) -> None:
         """Note that a job has been given these versions."""
         lines = "".join(json.dumps([p, r.size, r.modified_ns]) + "\n" for p, r in files)
-        path = f"{self._folder}/{_name_of(job)}"
         if job and lines:
-            if not os.path.exists(path):
-                os.makedirs(self._folder, 0o700, exist_ok=True)
-                self._prune()
-            with open(path, "a") as file:
-                file.write(lines)
+            self.append(job, lines)
+
+    def append(self, name: str, text: str) -> None:
+        """Add to the notes of some name. Raises OSError."""
+        if not os.path.exists(self.path_of(name)):
+            os.makedirs(self._folder, 0o700, exist_ok=True)
+            _prune(self._folder, time.time() // DAY_S)
+        with open(self.path_of(name), "a") as file:
+            file.write(text)
+
+    def path_of(self, name: str) -> str:
+        """Return where the notes of some name are."""
+        return f"{self._folder}/{_name_of(name)}"
 
     def changed(self, job: str) -> list[str]:
         """Return the files that are no longer as a job has fetched them."""
@@ -159,18 +168,20 @@ class FetchNotes:
 
     def _fetched(self, job: str) -> dict[str, list[tuple[int, int]]]:
         fetched: dict[str, list[tuple[int, int]]] = {}
-        with suppress(OSError), open(f"{self._folder}/{_name_of(job)}") as file:
+        with suppress(OSError), open(self.path_of(job)) as file:
             for line in file:
                 with suppress(ValueError):  # A crash may have cut it short.
                     path, size, modified_ns = json.loads(line)
                     fetched.setdefault(path, []).append((size, modified_ns))
         return fetched
 
-    def _prune(self) -> None:
-        with suppress(OSError), os.scandir(self._folder) as notes:
-            for each in notes:
-                if each.stat().st_mtime < time.time() - NOTES_S:
-                    os.unlink(each.path)
+
+@lru_cache(maxsize=1)  # Once a day is enough, and each job would pay for all before it.
+def _prune(folder: str, day: float) -> None:
+    with suppress(OSError), os.scandir(folder) as notes:
+        for each in notes:
+            if each.stat().st_mtime < day * DAY_S - NOTES_S:
+                os.unlink(each.path)
 
 
 def _size_and_time(path: str) -> tuple[int, int] | None:

@@ -1,0 +1,80 @@
+"""--resume notices changes outside the directory, wherever the tasks have run.
+
+Without a full view, another machine gets such a task only for a path that it has too.
+"""
+
+import pytest
+
+from records.ways import Way
+from tests.support.every_way import in_ways
+
+pytestmark = pytest.mark.slow
+SETUP = """
+mkdir ../raw ../bin ../out; export PATH=${PWD%/*}/bin:$PATH
+echo a >../raw/1; echo b >../raw/2; echo p >../p.ini
+printf '#!/bin/sh\\ncat ../p.ini\\n' >../bin/mine; chmod +x ../bin/mine
+echo 'cat ../raw/$1' >s.sh; echo ../p.ini >list
+"""
+# A line, a change, and the last word that it then prints.
+CHANGES = {
+    "value": ("cat -- ../raw/*", "echo c >../raw/2", "c"),
+    "shared": ("'cat ../p.ini; : {}' -- 1", "echo q >../p.ini", "q"),
+    "program": ("mine -- 1", "echo 'echo new' >>../bin/mine", "new"),
+    "read by program": ("mine -- 1", "echo q >../p.ini", "q"),
+    "folder in code": ("sh s.sh -- 1 2", "echo c >../raw/2", "c"),
+    "new match": ("'cat ../raw/*; : {}' -- 1", "echo c >../raw/3", "c"),
+    "removed": ("'cat ../raw/*; : {}' -- 1", "rm ../raw/2", "a"),
+    "listed": ("'xargs cat <list; : {}' -- 1", "echo q >../p.ini", "q"),
+    "older file": ("cat -- ../raw/1", "ln -sf ../bin/mine ../raw/1", "../p.ini"),
+    "home": ("'cat \"$HOME/TOP/raw/{}\"' -- 1", "echo c >../raw/1", "c"),
+    "after cd": ("'cd ../raw && cat {}' -- 1", "echo c >../raw/1", "c"),
+}
+
+
+@in_ways(Way.LOCAL, Way.FULL)
+@pytest.mark.parametrize("case", CHANGES)
+def test_a_changed_input_makes_its_value_run_again(caller, case):
+    line, change, expected = CHANGES[case]
+    resume = f"leoronic_map --resume {line}; echo =\n".replace("TOP", caller.top.name)
+    out = caller.check(f"{SETUP}{resume * 2}{change}\n{resume * 2}")
+    first, second, third, fourth, _ = map(str.split, out.split("="))
+    assert first and (second, third[-1:]) == ([], [expected])
+    # A fetched file that is gone counts as changed for as long as its job is kept.
+    is_gone = caller.way is Way.FULL and case in ("removed", "older file")
+    assert fourth == (third if is_gone else [])
+
+
+def test_a_change_in_a_folder_that_all_machines_share_is_noticed(caller):
+    for name in "12":
+        (caller.shared / name).write_text(name)
+    resume = f"leoronic_map --resume cat -- {caller.shared}/[12]"
+    assert caller.check(f"{resume}; {resume}") == "12"
+    (caller.shared / "2").write_text("new")
+    code, out, err = caller.sh(resume)
+    assert (code, out) == (0, "new") and "/2 changed" in err, err
+
+
+@in_ways(Way.LOCAL)
+@pytest.mark.parametrize(
+    "line, is_doubtful",
+    [
+        ("cp ../raw/{} ../out/{}", False),
+        ("cp -t ../out ../raw/{}", False),
+        ("gzip ../raw/{}", False),
+        ("echo >>../p.ini", False),
+        ("echo | tee -a ../p.ini", True),
+        ("sed -i s/^/x/ ../raw/{}", True),
+    ],
+)
+def test_what_the_job_wrote_itself_is_no_change(caller, line, is_doubtful):
+    resume = f"leoronic_map --resume '{line}; echo {{}}' -- 1 2\n"
+    code, out, err = caller.sh(SETUP + resume * 2)
+    assert (code, out.split()) == (0, ["1", "2"]), err
+    assert ("changed while the earlier tasks ran" in err) == is_doubtful
+
+
+@in_ways(Way.FULL)
+def test_a_map_from_a_ghost_tells_results_from_changes(caller):
+    resume = "leoronic_map --resume 'cp -t ../out ../raw/{}; ls ../raw' -- 1\n"
+    script = SETUP + resume * 2 + "rm ../raw/2 ../out/1\n" + resume
+    assert caller.check(script, from_ghost=True).split() == ["1", "2", "1"]
