@@ -103,7 +103,7 @@ class CallersView:
     def attach(self, run: Tenant, job: KnownJob) -> None:
         """Add a run, and forget the jobs that the server has long dropped."""
         self.runs[run] = job.key
-        self.jobs[job.key] = self.jobs.pop(job.key, None) or ServedJob(job)
+        self.jobs[job.key] = self.jobs.pop(job.key, ServedJob(job))
         running = set(self.runs.values())
         for key in [key for key in self.jobs if key not in running][:-JOBS_MAX]:
             del self.jobs[key]

@@ -28,9 +28,7 @@ class SharedLayer(LowerLayer):
     """One that several slots use. Whoever holds `building` may complete it."""
 
     def __init__(self, files: RunFiles, source: Hashable, name: str) -> None:
-        super().__init__(
-            WorkspaceDirectory(files.folder_of(name), files.contents)
-        )
+        super().__init__(WorkspaceDirectory(files.folder_of(name), files.contents))
         self.source, self.name, self.users = source, name, 0
         self.building = threading.Lock()
         self.is_built = False

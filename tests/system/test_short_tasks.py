@@ -11,6 +11,7 @@ import pytest
 from records.ways import Way
 from tests.support.distant_worker import distant_cluster
 from tests.support.every_way import in_ways
+from tests.support.helpers import until
 
 pytestmark = pytest.mark.slow
 at_home = in_ways(Way.LOCAL)
@@ -110,3 +111,34 @@ def test_a_mount_by_a_task_of_root_ends_with_that_task(tmp_path_factory):
         script = f"leoronic_map '{line}' -- {{1..{COUNT}}}"
         code, out, err = cluster.home.sh(script, cwd=folder)
         assert (code, out) == (0, b"a\n" * (COUNT - 1)), err
+
+
+def test_cancelling_keeps_the_tasks_that_have_finished_in_a_range(caller):
+    """The odd task has the job cancelled, while its range holds the earlier ends."""
+    log, alarm = caller.shared / "log", caller.shared / "alarm"
+    os.mkfifo(str(alarm))
+    alarm.chmod(0o666)
+    line = f"if [ {{}} = {ODD} ]; then echo $PPID odd >>{log}; echo $PPID >{alarm}; "
+    line += f"sleep 60; else echo {{}} >r{{}}; echo $PPID {{}} >>{log}; fi"
+    parent = caller.check(
+        f"leoronic_map --no-wait --name cut '{line}' -- {{1..300}} >/dev/null\n"
+        f"cat {alarm}; leoronic_cancel cut; ! leoronic_wait cut >/dev/null"
+    ).strip()
+    ran = map(str.split, log.read_text().split(f"{parent} odd")[0].splitlines())
+    before = {f"r{number}" for pid, number in ran if pid == parent}
+    results = set(os.listdir(str(caller.folder)))
+    states = [row["state"] for row in caller.node.rows()]
+    assert before <= results and f"r{ODD}" not in results
+    assert set(states) == {"done", "deleted"} and states.count("done") == len(results)
+
+
+def test_find_and_map_pass_over_the_workspaces_of_a_running_job(caller):
+    (caller.folder / "a.jpg").write_text("a")
+    started = caller.shared / "started"
+    caller.check(f"leoronic_add 'cp a.jpg b.jpg; touch {started}; sleep 60'")
+    until("the task runs", started.exists)
+    assert caller.worker.sh("ls") == (0, b"", b"")
+    code, found, err = caller.worker.sh("find \"$PWD\" -name '*.jpg'")
+    assert (code, err) == (0, b"") and b"b.jpg" in found
+    code, out, err = caller.sh("leoronic_map cat", stdin=found + b"a.jpg\n")
+    assert (code, out) == (0, "a") and "skipping" in err
