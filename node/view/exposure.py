@@ -22,14 +22,18 @@ import os
 import stat
 from typing import Sequence
 
-from leoronic.inputs.privacy import Consent, PrivacyFilter, credentials_around
+from leoronic.inputs.privacy import (
+    OPEN_BY_CUSTOM,
+    Consent,
+    PrivacyFilter,
+    credentials_around,
+)
 from leoronic.inputs.tree import as_task_sees, view_root
 from node.view import places
 from node.view.directory_index import Scope
 
 OF_THE_KERNEL = ("/proc", "/sys")
 NOWHERE = "/proc"  # stands for a path on the wrong side of a view's root
-OPEN_BY_CUSTOM = ("", "/.config", "/.local", "/.local/share")  # within ~
 
 
 class Exposure:
@@ -54,6 +58,12 @@ class Exposure:
         self._root = view_root(scope.directory)
         claimed = [*map(self._within, [scope.directory, *scope.named]), *scope.prefixes]
         self._granted = {path for path in claimed if not is_wide(path, scope.home)}
+        for path in scope.named:
+            if not (
+                is_wide(path, scope.home) or places.is_within(path, scope.directory)
+            ):
+                self._privacy.guard(path)
+        self._privacy.open_way_to(*(f"{self._root}{p}/bin" for p in scope.prefixes))
         self._exempt = {scope.home.rstrip("/") + name for name in OPEN_BY_CUSTOM}
         ways = [*claimed, *map(os.path.dirname, scope.written)]
         ways.append(places.child_of(scope.home, ".cache"))  # see is_dispensable

@@ -34,6 +34,7 @@ MACHINE_VARIABLE = re.compile(
 # Python, notebooks and libraries set these for their own process.
 INCIDENTAL_VARIABLE = re.compile(
     r"(JPY|KMP|PYDEVD|PYTEST|QT)_.*|LC_CTYPE|TERM|(GIT_)?PAGER|.*COLOR.*|MPLBACKEND|_.*"
+    r"|DIRENV_DIFF"  # a copy of the whole environment, with its secrets
 )
 
 

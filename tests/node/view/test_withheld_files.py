@@ -436,3 +436,18 @@ def test_a_file_in_a_closed_folder_is_missed_elsewhere_and_read_at_home(closed):
 def test_a_pool_keeps_a_closed_folder_too(closed, send, strings, released):
     job = job_of_pool(closed, send, strings)
     assert job.stored(ENCLOSED) == job.served(ENCLOSED) == released
+
+
+@pytest.mark.parametrize("line", ["ls linked/", "ls ../far", "cat ../far/shut/a"])
+def test_a_closed_folder_below_a_link_or_an_outside_path_counts_too(home, line):
+    (home / "far/shut").mkdir(0o700, parents=True)
+    (home / "far/shut/a").write_text("<far/shut/a>")
+    (home / "work/linked").symlink_to("../far")
+    job = Job(home, line)
+    assert not job.stored(["far/shut/a"])
+    assert bool(job.served(["far/shut/a"])) == line.startswith("cat")
+
+
+def test_programs_on_the_path_are_served_from_a_closed_folder(closed):
+    job = Job(closed, "true", variables={"PATH": f"{closed}/work/shut:{os.defpath}"})
+    assert job.served(ENCLOSED) == IN_CLOSED
