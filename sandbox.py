@@ -291,6 +291,7 @@ class Sandbox:
             while runs.waiting:
                 batch = runs.batch = RunBatch(runs, self._workspaces, self._loop)
                 await self._carry_out(batch)
+                del batch.way  # It is large, and a batch is freed only as a cycle.
                 if batch.watch.void is not None or not runs.is_open:
                     break
         finally:
@@ -411,8 +412,8 @@ class Sandbox:
         else:
             run.capture.connect(partial(slot.launch, task, own))
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
-        way, fetched_s = batch.way, batch.way.fetching_s()
-        batch.execution.fetching_s = lambda: way.fetching_s() - fetched_s
+        fetched_s = batch.way.fetching_s()
+        batch.execution.fetching_s = lambda: batch.way.fetching_s() - fetched_s
         self._set_memory_rules(batch.execution, run.record)
         if self._guard is not None:
             self._guard.look()

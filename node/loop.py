@@ -213,17 +213,17 @@ class Loop:
     def in_thread(self, work: Callable[..., T], *args: object) -> LoopFuture[T]:
         """Call a function in a thread of its own, so that a hang delays no other."""
         future: LoopFuture[T] = LoopFuture()
-
-        def start() -> None:
-            thread = self.thread()
-            try:
-                thread.do(partial(work, *args), future.settle)
-            except RuntimeError:  # Tasks have reached the user's process limit.
-                self.timers[start] = self.clock() + RETRY_S
-            thread.close(0)
-
-        start()
+        self._start_thread(partial(work, *args), future.settle)
         return future
+
+    def _start_thread(self, work: OnReady, then: Then) -> None:
+        thread = self.thread()
+        try:
+            thread.do(work, then)
+        except RuntimeError:  # Tasks have reached the user's process limit.
+            retry = partial(self._start_thread, work, then)
+            self.timers[retry] = self.clock() + RETRY_S
+        thread.close(0)
 
     def sleep(self, seconds: float) -> LoopFuture[None]:
         """Wait for some time: `await loop.sleep(2)`."""

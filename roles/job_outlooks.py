@@ -69,6 +69,10 @@ class ComradeOutlook(_Announcer):
         """Return whether it has tasks left."""
         return self._scheduler.traces.unfinished(record) > 0
 
+    def may_need(self, digest: str) -> bool:
+        """Return whether a content is an input of an unfinished task."""
+        return digest in self._scheduler.inputs.users
+
     def needs_safety(self, record: Record) -> bool:
         """Return whether it is worth a trace by now."""
         return self._scheduler.needs_safety(record, self._node.now)
@@ -98,6 +102,10 @@ class GhostOutlook(_Announcer):
         running = map(self._core.queue.records.get, self._core.executor.mine.values())
         is_here = any(each and each.label == record.label for each in running)
         return is_here or self._core.are_tasks_waiting
+
+    def may_need(self, digest: str) -> bool:
+        """Return True, since a ghost knows only its own runs."""
+        return True
 
     def needs_safety(self, record: Record) -> bool:
         """Return False, since only grants say so."""

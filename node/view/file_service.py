@@ -199,6 +199,8 @@ class FileService:
         self._loop.timers[self.forget] = self._loop.clock() + IDLE_S
         source = self._sources.get((digest, is_outer))
         if source is None:
+            for key in [k for k in self._sources if not self._outlook.may_need(k[0])]:
+                del self._sources[key]
             await self._find(digest, size)
             source = await self._loop.in_thread(self._load, digest, is_outer)
             if len(self._sources) >= SOURCES_MAX:

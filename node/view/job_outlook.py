@@ -24,6 +24,9 @@ class JobOutlook(Protocol):
     def is_unfinished(self, record: Record) -> bool:
         """Return whether it has tasks left."""
 
+    def may_need(self, digest: str) -> bool:
+        """Return whether a content may be an input of an unfinished task."""
+
     def needs_safety(self, record: Record) -> bool:
         """Return whether it is known to be worth a trace, whatever a grant has said."""
 

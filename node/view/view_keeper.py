@@ -197,6 +197,7 @@ class ViewKeeper:
         since_ns = 0 if needs.queue_conditions else submitter.listed_us * 1000
         key = file.digest, record.label, submitter.listed_us, since_ns
         if key not in self._jobs:
+            self._forget_finished()
             digest, index = self._latest_index
             if index is None or digest != file.digest:
                 path = parts.site.contents.path(file.digest)
@@ -211,6 +212,13 @@ class ViewKeeper:
         job.caller.node = record.runs[run_key].detail.get("caller", submitter.node)
         self._loop.timers[self.forget_jobs] = self._loop.clock() + JOB_S
         return job
+
+    def _forget_finished(self) -> None:
+        """Do this early, since Python seldom returns what its peak has needed."""
+        for key in list(self._jobs):
+            digest, label = key[:2]
+            if not (label and self._parts.outlook.may_need(digest)):
+                del self._jobs[key]
 
     def _new_job(
         self, record: Record, index: DirectoryIndex, claim: JobClaim

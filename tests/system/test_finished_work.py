@@ -1,16 +1,23 @@
 """A node keeps nothing for finished work but its records."""
 
+import os
+import re
+import time
 from collections import Counter
+from pathlib import Path
 
 import pytest
 
 from records.ways import Way
+from roles.idle_memory import QUIET_S
 from tests.support.census import counting_program, table_sizes
 from tests.support.every_way import in_ways
-from tests.support.helpers import until
+from tests.support.helpers import stat_of, until
 
 pytestmark = pytest.mark.slow
 FILES, CALLS = 300, 12  # The calls are more than the jobs that a node remembers.
+INDEXES_MAX = 9  # that stay parsed, on both nodes together
+IDLE_MIB, RECORD_MIB = 36, 1 / 1024
 # These have a fixed bound or an expiry that so few calls do not reach.
 BOUNDED = {
     "ContentServer._packed",
@@ -22,6 +29,7 @@ BOUNDED = {
     "PackedCopy.kept",
     "Speeds._jobs",
     "Transfers.recent",
+    "Worker.outcomes",
 }
 
 
@@ -47,10 +55,46 @@ def test_no_table_grows_with_a_series_of_calls(caller):
     caller.check(calls)
 
     def has_not_grown():
-        grown = sizes_at(caller) - before
+        sizes = sizes_at(caller)
+        grown = sizes - before
         tables = {name for name in grown if "." in name and grown[name] >= CALLS}
-        print(grown)
-        return tables <= BOUNDED and grown["FileRow"] < FILES * CALLS / 2
+        return tables <= BOUNDED and sizes["FileRow"] < INDEXES_MAX * FILES
 
     until("no table has an entry for each call", has_not_grown)
     caller.check("leoronic_cancel long; leoronic_run true")
+
+
+def pss_mib(node):
+    rollup = Path(f"/proc/{node.pid}/smaps_rollup").read_text()
+    return int(re.search(r"\nPss:\s+(\d+)", rollup)[1]) / 1024
+
+
+def cpu_ms(node):
+    return sum(map(int, stat_of(node.pid)[11:13])) * 1000 / os.sysconf("SC_CLK_TCK")
+
+
+@pytest.mark.extra
+@pytest.mark.timeout(3000)
+@in_ways(Way.FULL, Way.LOCAL)
+def test_an_idle_node_is_small_again_after_thousands_of_calls_and_tasks(caller):
+    """Each call removes a file too, since its cost depends on the folder's size."""
+    nodes = caller.node, caller.worker
+
+    def check_idle(records):
+        time.sleep(2 * QUIET_S)
+        print(f"MiB with {records} records:", [round(pss_mib(n), 1) for n in nodes])
+        assert max(map(pss_mib, nodes)) < IDLE_MIB + records * RECORD_MIB
+
+    caller.check("touch g{0..2999}")
+    costs = []
+    for first in range(0, 1000, 100):
+        before, call = cpu_ms(caller.node), 'leoronic_run "echo $i >f$i"; rm g$i'
+        caller.check(
+            f"for i in {{{first}..{first + 99}}}; do {call}; done", timeout=600
+        )
+        costs.append(round((cpu_ms(caller.node) - before) / 100))
+    print("processor ms for a call:", costs)
+    assert min(costs[-3:]) < 1.25 * max(costs[:3])
+    check_idle(1000)
+    caller.check("seq 5000 | leoronic_map 'echo {} >o{}'", timeout=900)
+    check_idle(6000)

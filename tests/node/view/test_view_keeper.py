@@ -65,7 +65,7 @@ class Tenant:
         self.witness = Watch(bool)
         if parent_pid:
             self.witness.parent_pid = parent_pid
-        view.runs.add(self)
+        view.runs[self] = "job"
 
     def belongs_to(self, key):
         return True
