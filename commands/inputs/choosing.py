@@ -24,7 +24,11 @@ from commands.bash.scanner import MARKER
 from commands.inputs import local_ties
 from commands.inputs.directory_listing import with_index
 from commands.inputs.outside_paths import OutsidePaths
-from commands.inputs.outside_versions import SpellingCollector, Spellings, note_versions
+from commands.inputs.outside_versions import (
+    SpellingCollector,
+    SpelledPaths,
+    note_versions,
+)
 from commands.inputs.selection import Selector
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.remote_work import Json, SiteUnreachable, WorkSite
@@ -118,7 +122,7 @@ class ChosenInputs(NamedTuple):
     variables_read: Mapping[str, str]  # by the code that is sent -> a file that does
     chosen_at: float  # by the wall clock of the caller's machine
     outside: Sequence[str]  # directories outside that the command may write to
-    spellings: Spellings = Spellings()  # if the request asked for versions
+    spellings: SpelledPaths = SpelledPaths()  # if the request asked for versions
 
 
 def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
@@ -173,7 +177,7 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         {**code.variables, **plan.read_by_others},
         chosen_at,
         plan.outside,
-        plan.spellings if request.wants_versions else Spellings(),
+        plan.spellings if request.wants_versions else SpelledPaths(),
     )
     yield from batches
 
@@ -260,7 +264,7 @@ def _whole_paths(parts: Sequence[InputPart]) -> set[str]:
 def parse_reply(fields: Json) -> ChosenInputs:
     """Read ChosenInputs from their JSON form."""
     reply = ChosenInputs(*fields)
-    reply = reply._replace(spellings=Spellings(*reply.spellings))
+    reply = reply._replace(spellings=SpelledPaths(*reply.spellings))
     shared, parts = _parse_part(reply.shared), list(map(_parse_part, reply.parts))
     return reply._replace(shared=shared, parts=parts, inputs=parse_inputs(reply.inputs))
 
@@ -323,7 +327,7 @@ class _Plan:
         self._selector = Selector(tree, request.commands, privacy, home)
         self._outside = OutsidePaths(tree, home, request.commands)
         self._spelled = SpellingCollector(tree, home)
-        self.spellings = Spellings()
+        self.spellings = SpelledPaths()
         self._computes_names = False
         self._shared = FileChoice()
         self._shared_wanted: list[str] | None = []

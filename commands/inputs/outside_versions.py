@@ -36,7 +36,7 @@ _OF_THE_DISTRIBUTION = re.compile(r"/(?:usr/(?!local/)|s?bin/|lib\w*/)")
 _REDIRECTION = re.compile(r">[>|]?[ \t]*\S+")
 
 
-class Spellings(NamedTuple):
+class SpelledPaths(NamedTuple):
     """Those of one call."""
 
     shared: Sequence[str] = ()  # by the line, for all tasks
@@ -67,7 +67,7 @@ class OutsideChange(NamedTuple):
 
 
 class SpellingCollector:
-    """Makes the Spellings of a call. `home` is what ~ stands for."""
+    """Makes the SpelledPaths of a call. `home` is what ~ stands for."""
 
     def __init__(self, tree: Tree, home: str) -> None:
         self._tree, self._home = tree, home.rstrip("/")
@@ -84,7 +84,7 @@ class SpellingCollector:
 
     def finish(
         self, code: Mapping[str, str], called: Iterable[str], environ: Mapping[str, str]
-    ) -> Spellings:
+    ) -> SpelledPaths:
         """Add the programs, and what the code spells out, also that outside."""
         programs = self._programs(called, environ)
         in_code: dict[str, None] = {}
@@ -102,7 +102,7 @@ class SpellingCollector:
                     in_code[spelling] = None
                     waiting.append(spelling)
         by_row = self._by_row if any(self._by_row) else ()
-        return Spellings(self._shared, list(in_code), programs, by_row)
+        return SpelledPaths(self._shared, list(in_code), programs, by_row)
 
     def _programs(self, names: Iterable[str], environ: Mapping[str, str]) -> list[str]:
         paths = filter(None, (probing.find_program(name, environ) for name in names))
@@ -178,7 +178,7 @@ def _version(status: os.stat_result) -> list[int]:
     return [status.st_size, status.st_mtime_ns]
 
 
-def note_versions(state: str, listed_us: int, spellings: Spellings) -> None:
+def note_versions(state: str, listed_us: int, spellings: SpelledPaths) -> None:
     """Note the versions for the add that has listed its directory at some time."""
     looks = _Looks(state)
     versions = {

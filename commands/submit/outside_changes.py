@@ -16,7 +16,7 @@ from typing import Iterator, Mapping, Sequence
 from commands.inputs.outside_versions import (
     Fate,
     OutsideChange,
-    Spellings,
+    SpelledPaths,
     changed_outside,
 )
 from commands.port import remote_work
@@ -32,7 +32,7 @@ NAMES_SHOWN = 3
 class OutsideChanges:
     """Call `note` for all earlier tasks, `look`, `affects` for each, and `report`."""
 
-    def __init__(self, call: Call, spellings: Spellings) -> None:
+    def __init__(self, call: Call, spellings: SpelledPaths) -> None:
         self._call, self._spellings = call, spellings
         self._distinct = spellings.distinct()
         self._spans: list[tuple[float, float]] = []  # of all runs
@@ -128,7 +128,7 @@ class OutsideChanges:
 
     def report(self, has_skipped: bool) -> None:
         """Tell the user why values run again, and what could not be decided."""
-        err, advice = self._call.err, "map again under a new --name"
+        err, advice = self._call.err, "map again without --resume"
         if self._changed:
             err(
                 f"running values again, because {self._shown([*self._changed])} changed"

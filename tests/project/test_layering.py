@@ -58,7 +58,7 @@ LAYERS = {
         programs
         boot borrow""",
     "roles": """result_locations job_outlooks interims
-        deliveries node_files output_readers gauges machine_sharing shared_inputs
+        deliveries node_files output_readers gauges idle_memory machine_sharing shared_inputs
         starting updating node_requests
         job_watch notices notice_services
         machine
