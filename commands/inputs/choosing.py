@@ -21,7 +21,7 @@ from commands.bash.known_programs import looks_like_code
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
 from commands.bash.placeholders import Fields, Template
 from commands.bash.scanner import MARKER
-from commands.inputs import local_ties
+from commands.inputs import local_ties, unkept_status
 from commands.inputs.directory_listing import with_index
 from commands.inputs.outside_paths import OutsidePaths
 from commands.inputs.outside_versions import (
@@ -145,7 +145,8 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         # Nothing in a listed directory is left out for good.
         if surveys[0].is_listed and not request.is_dry_run:
             shared, *parts = (part.omitting(UNSENDABLE) for part in (shared, *parts))
-        if surveys[0].absent:  # The call may end here. Otherwise one wake-up is enough.
+        # The call may end here. Otherwise one wake-up is enough.
+        if surveys[0].absent or surveys[0].unkept_status:
             yield surveys.pop()
     batches: Iterator[list[Inputs]] = iter(())
     if request.is_dry_run:
@@ -241,7 +242,7 @@ def _with_ties(
     code: code_variables.Code,
     environ: Mapping[str, str],
 ) -> Survey:
-    """Add the server and the locked file of this machine that the tasks refer to."""
+    """Add what the tasks refer to on this machine, and no view can show them."""
     command, rows = request.commands[0], request.rows[:ROWS_TRIED]
     names = {*Shell(*request.shell or ()).referred, *code.variables, *request.variables}
     lines = [*request.commands[:ROWS_TRIED], *(environ.get(n, "") for n in names)]
@@ -251,7 +252,8 @@ def _with_ties(
     texts = code.texts.values()
     submitter = survey.submitter._replace(server=local_ties.server_used(lines, texts))
     locked = local_ties.lock_held([*lines, *texts], tree.top, environ.get("HOME", ""))
-    return survey._replace(submitter=submitter, locked=locked)
+    unkept = unkept_status.first_use([*lines, *texts])
+    return survey._replace(submitter=submitter, locked=locked, unkept_status=unkept)
 
 
 def _whole_paths(parts: Sequence[InputPart]) -> set[str]:

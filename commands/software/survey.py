@@ -81,6 +81,7 @@ class Survey(NamedTuple):
     is_listed: bool = False  # whether the index has the whole directory
     environments: Sequence[str] = ()  # requirements: those that the line may use
     locked: str = ""  # a file that is locked here, and that the tasks may lock too
+    unkept_status: str = ""  # words that ask for what a file's copy lacks, as -atime
 
 
 def parse_survey(fields: Json) -> Survey:

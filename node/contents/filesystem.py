@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import time
 from typing import BinaryIO, Generator
 
 from node.contents.content_store import PIECE_BYTES
@@ -132,9 +133,12 @@ def set_mode(file: str | int, mode: int) -> None:
 
 
 def set_time(file: str | int, time_ns: int, is_link: bool = False) -> None:
-    """Set the modification time where the file system allows it."""
+    """Set the modification time where the file system allows it.
+
+    The file counts as just used, or a program that removes unused files would take it.
+    """
     try:
-        os.utime(file, ns=(time_ns, time_ns), follow_symlinks=not is_link)
+        os.utime(file, ns=(time.time_ns(), time_ns), follow_symlinks=not is_link)
     except (OSError, OverflowError):
         pass
 

@@ -105,7 +105,7 @@ def _make_reference(
     os.truncate(path, int(size))
     os.setxattr(path, "user.overlay.metacopy", b"")
     os.setxattr(path, "user.overlay.redirect", b"/" + digest.encode())
-    os.utime(path, ns=(int(time_ns), int(time_ns)))
+    os.utime(path, ns=(time.time_ns(), int(time_ns)))
     os.chmod(path, int(mode))
     return path
 

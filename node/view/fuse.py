@@ -1,12 +1,14 @@
-"""The FUSE protocol, for a read-only file system that never changes. Pure.
+"""The FUSE protocol, for a read-only file system that never changes. No I/O.
 
 <linux/fuse.h> defines the structures, which are the same on 32 and 64 bits. Every
-answer is valid for ever, so the kernel asks each question once.
+answer is valid for ever, so the kernel asks each question once. The caller's access
+times are unknown, so every file counts as just used.
 """
 
 from __future__ import annotations
 
 import struct
+import time
 from enum import IntEnum
 from typing import Sequence
 
@@ -113,8 +115,8 @@ def disk_status() -> bytes:
 
 
 def _attributes(row: FileRow, owner: tuple[int, int]) -> bytes:
-    times = row.modified_ns, row.modified_ns, row.changed_ns
-    seconds, nanoseconds = zip(*(divmod(time, 10**9) for time in times))
+    times = time.time_ns(), row.modified_ns, row.changed_ns
+    seconds, nanoseconds = zip(*(divmod(each, 10**9) for each in times))
     sectors = 0 if row.target and not row.is_file else -(-row.size // PAGE_BYTES) * 8
     head = row.inode, row.size, sectors, *seconds, *nanoseconds
     return ATTRIBUTES.pack(*head, row.mode, 1, *owner, 0, PAGE_BYTES, 0)

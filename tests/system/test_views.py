@@ -169,3 +169,13 @@ def test_a_name_that_a_closed_folder_lacks_is_absent(caller, work):
     (work / "look").write_text("ln -sf /tmp/socket ~/.config/sound/link")
     code, _, err = caller.sh("leoronic_run --retries 0 sh look")
     assert code == 0 and "dropped" not in err, err
+
+
+def test_no_file_is_removed_for_an_access_time_that_the_task_cannot_know(caller):
+    caller.check("mkdir d; echo a | tee d/a >.b; touch -d @5 d/a .b")
+    code, _, err = caller.sh("leoronic_run --mirror 'find d -atime +30 -delete'")
+    assert code and "--mirror could remove the wrong files" in err, err
+    (caller.folder / "s").write_text("unlink grep { (stat)[8] < 9 } qw(d/a .b)")
+    caller.check("cat d/a .b; leoronic_run --mirror perl s; ls d/a .b")
+    code, _, err = caller.sh("leoronic_run find d -amin +30")
+    assert code == 0 and "their own access times" in err
