@@ -5,8 +5,9 @@ comes from a FUSE server. A network file system would need root on the worker, w
 tasks see each other's writes, and could not tell that a file has changed since the add.
 A view knows what a task has read and written, and what it could not be given.
 
-shared       entries, places, directory_index, view_frames, chunk_cache
-the caller   indexing, exposure, file_source, file_service, kept_versions
+shared       entries, places, directory_index, view_frames, chunk_cache, served_bytes
+the caller   indexing, exposure, file_source, file_service, kept_versions,
+             added_names, added_inodes
 the server   view_server, mounted_trees, fuse, mirror, tracing, trace_file, mount_plan
 the slot     entering, undoing
 the worker   view_keeper, view_process, known_jobs, caller_link, lending, upper_layers,

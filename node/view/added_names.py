@@ -11,21 +11,23 @@ import heapq
 import os
 import time
 from contextlib import suppress
-from typing import Collection, Container, Dict, Iterable, Sequence
+from typing import Collection, Container, Dict, Iterable, Mapping
 
 from leoronic.inputs.small_files import CACHES
 from leoronic.inputs.tree import TRANSIENT, Tree, directories_above, join
 from node.contents.protected import BOOKKEEPING
 from node.disk import discard
 from node.view import entries
-from records.checks import mapping, sequence, string
+from records.checks import mapping, string
 
 NAMES_MAX = 200_000
 FOLDERS_MAX = 1000  # besides those with files that are sent
 KEPT_BYTES_MAX = 64 << 20  # of all stored ones; a name takes a few bytes
 
-# By the path of a folder in the directory. The name of a folder ends with a slash.
-NamesByFolder = Dict[str, Sequence[str]]
+# Inode numbers, by the path of a folder in the directory and then by name. The name of
+# a folder ends with a slash.
+NamesByFolder = Dict[str, Mapping[str, int]]
+TOP = "/"  # the folder and the name under which the directory itself is entered
 
 
 def is_ours(name: str) -> bool:
@@ -48,7 +50,7 @@ def read_names(
     """
     top, paths = tree.top, set(sent)
     wanted = paths.union(*map(directories_above, paths))
-    found: NamesByFolder = {}
+    found: NamesByFolder = {TOP: {TOP: os.stat(top).st_ino}}
     pending, room, spare = [(0, 0, "")], NAMES_MAX, FOLDERS_MAX
     while pending and spare:
         rank, depth, path = heapq.heappop(pending)
@@ -69,8 +71,8 @@ def read_names(
     return found
 
 
-def _names_in(folder: str, most: int) -> list[str] | None:
-    names: list[str] = []
+def _names_in(folder: str, most: int) -> dict[str, int] | None:
+    names: dict[str, int] = {}
     with suppress(OSError), os.scandir(folder) as listing:
         for each in listing:
             if len(names) == most:
@@ -78,9 +80,16 @@ def _names_in(folder: str, most: int) -> list[str] | None:
             is_folder = each.is_dir(follow_symlinks=False)
             is_shown = is_folder or each.is_symlink() or each.is_file()
             if is_shown and not is_ours(each.name):
-                names.append(each.name + "/" * is_folder)
+                names[each.name + "/" * is_folder] = each.inode()
         return names
     return None
+
+
+def _parse_names(value: object) -> dict[str, int]:
+    if isinstance(value, list):  # Format 5 has no inode numbers.
+        return dict.fromkeys(map(string, value), 0)
+    names = mapping(value).items()
+    return {name: entries.whole(n, 0, entries.UNSIGNED_MAX) for name, n in names}
 
 
 class AddedNames:
@@ -114,7 +123,7 @@ class AddedNames:
             os.utime(path)
             with open(path, "rb") as file:
                 folders = mapping(entries.unpack(file.read())).items()
-            return {p: list(map(string, sequence(names))) for p, names in folders}
+            return {path: _parse_names(names) for path, names in folders}
         return None
 
     def _prune(self) -> None:

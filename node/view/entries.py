@@ -62,6 +62,10 @@ class FileRow(NamedTuple):
         """How many chunks a file has."""
         return -(-self.size // CHUNK_BYTES)
 
+    def has_contents_of(self, other: FileRow) -> bool:
+        """Return whether both describe one file, and show no write to it."""
+        return self.is_file and (self[1:3], self.inode) == (other[1:3], other.inode)
+
     def as_link(self) -> FileRow:
         """Return the link that leads here."""
         size = len(self.target.encode("utf-8", "surrogateescape"))

@@ -23,6 +23,7 @@ from node.view.directory_index import read_index
 from node.view.entries import Denied, parse_absolute, parse_row
 from node.view.file_source import Asker, FileSource, SourceSite
 from node.view.job_outlook import JobOutlook
+from node.view.served_bytes import parse_spans
 from node.view.view_frames import join_message, with_length
 from records.checks import DIGEST, flag, mapping, sequence, string
 
@@ -64,6 +65,10 @@ def answer(
             return _list(source, asker, request)
         if kind == "read":
             return _read(source, asker, request, node, holders)
+        if kind == "sum":
+            version = parse_absolute(request["path"]), parse_row(request["row"])
+            spans = parse_spans(request["spans"])
+            return join_message({"sum": source.checksum(asker, *version, spans)})
         if kind == "check":
             looked_up, listed = (
                 list(map(parse_absolute, sequence(request[name])))
@@ -126,7 +131,13 @@ def _read(
 
     if request.get("is_small"):  # a guess, which --resume must not count
         asker = asker._replace(job="")
-    chunks = source.read(asker, path, row, wanted, claim)
+    try:
+        chunks = source.read(asker, path, row, wanted, claim)
+    except Denied as denial:
+        now = source.successor(path, row) if denial.why == entries.CHANGED else row
+        if now == row:
+            raise
+        return join_message({"denied": denial.why, "path": path, "now": now})
     sizes = [(number, len(data)) for number, data in chunks.items()]
     stays = asker.is_at_home and bool(chunks) and source.is_withheld(asker, path, row)
     fields = {"sizes": sizes, "referred": list(referred.items()), "stays": stays}

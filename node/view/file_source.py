@@ -5,6 +5,7 @@
     examine the real rows for some of them, which a listing has left unexamined
     check   whether all that an earlier job has looked at is unchanged
     read    chunks of one version of a file
+    sum     the checksum of some bytes of one; see served_bytes.py
     take    whole files of the directory, stored like inputs, to replace dummies
 
 Every path is resolved here and then judged by exposure.py, whatever a request claims.
@@ -18,7 +19,7 @@ import threading
 import time
 import zlib
 from contextlib import contextmanager, suppress
-from typing import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from leoronic.inputs.ignore import IgnoreRules
 from leoronic.inputs.privacy import is_private
@@ -28,6 +29,7 @@ from leoronic.inputs.tree import Tree, real_path, view_root
 from node.contents.content_store import ContentStore
 from node.errors import InputError
 from node.view import entries, indexing, places
+from node.view.added_inodes import AddedInodes
 from node.view.added_names import AddedNames, is_ours
 from node.view.directory_index import DirectoryIndex, Scope
 from node.view.entries import (
@@ -45,6 +47,7 @@ from node.view.entries import (
 from node.view.exposure import Exposure, is_wide
 from node.view.kept_versions import FetchNotes, KeptVersions
 from node.view.privileged import has_capabilities
+from node.view.served_bytes import Span, checksum_of
 from node.workspace.snapshot import Snapshot
 from records.compat import NamedTuple
 from records.needs import File
@@ -96,6 +99,7 @@ class FileSource:
         self._shared: dict[tuple[Asker, str], bytes] = {}  # see `packed_listing`
         self._shared_until, self._turn = 0.0, threading.Lock()
         self._names = AddedNames(site.own[0]).load(index.names) if index.names else {}
+        self._inodes = AddedInodes(index, self._names or {})
         self._rules = IgnoreRules()
         with suppress(OSError):
             self._rules = ignore_rules(Tree(index.scope.directory, lambda path: False))
@@ -129,7 +133,9 @@ class FileSource:
     def listing(self, asker: Asker, path: str) -> Folder:
         """Return a directory's entries, as far as possible those of the add."""
         then = self._names_at_add(asker, path)
-        is_gone = then is not None and not os.path.isdir(path)
+        is_gone = then is not None and (
+            not os.path.isdir(path) or self._inodes.is_replaced(path, asker.since_ns)
+        )
         real = "" if is_gone else self._open_folder(asker, path)
         if (
             is_gone
@@ -202,7 +208,7 @@ class FileSource:
                 folder[name] = row
         return folder
 
-    def _names_at_add(self, asker: Asker, path: str) -> Sequence[str] | None:
+    def _names_at_add(self, asker: Asker, path: str) -> Collection[str] | None:
         top = self._scope.directory
         if not (asker.since_ns and places.is_within(path, top)):
             return None
@@ -232,6 +238,8 @@ class FileSource:
 
     def _open_folder(self, asker: Asker, path: str) -> str:
         """Return where a directory is, or '' if it is to seem empty."""
+        if self._inodes.is_replaced(path, asker.since_ns):
+            raise Denied(CHANGED, path)
         real = real_path(path)
         try:
             status = os.lstat(real)
@@ -277,6 +285,10 @@ class FileSource:
         if row.is_directory or not 0 < asker.since_ns < row.changed_ns:
             return row
         if self._site.delivered_at(path) <= asker.since_ns:
+            # Nobody asks to read a link or an empty file, so they are judged here.
+            is_unread = row.target or not row.size
+            if is_unread and self._names_at_add(asker, folder) is not None:
+                return GONE if self._has_changed(asker, path, row) else row
             return row
         was_there = self._names_at_add(asker, folder) is not None
         return self._kept_version(asker, path) or (row if was_there else None)
@@ -338,6 +350,29 @@ class FileSource:
         self._note(asker, {path: row})
         return chunks
 
+    def checksum(
+        self, asker: Asker, path: str, row: FileRow, spans: Sequence[Span]
+    ) -> int:
+        """Return the checksum of parts of one version of a file."""
+        with self._opened(asker, path, row) as fd:
+            return checksum_of(fd, spans)
+
+    def successor(self, path: str, row: FileRow) -> FileRow:
+        """Return the version that may stand for one that is gone; or else that one.
+
+        For data, only its status may differ.
+        """
+        self._shared_until = 0.0  # Those listings have the old version.
+        real = real_path(path)
+        now = indexing.row_at(real)
+        kept = sorted(self._site.kept.versions(real), key=lambda each: each.changed_ns)
+        for each in filter(None, [*kept, now]):
+            if each.has_contents_of(row) and each.changed_ns >= row.changed_ns:
+                return row._replace(changed_ns=each.changed_ns)
+        if now is not None and self._scope.is_system(real):
+            return self.public_file(real) or row
+        return row
+
     def public_file(self, path: str) -> FileRow | None:
         """Return the entry for a file that may be sent before a task has opened it."""
         row = self._public(path)
@@ -377,6 +412,8 @@ class FileSource:
             full = places.child_of(top, path)
             if row is None or not row.is_file:
                 continue
+            later = self.successor(full, row)
+            row = later if later.has_contents_of(row) else row
             try:
                 if not self.is_withheld(asker, full, row):
                     sources[path], rows[full] = self._locate(asker, full, row), row
@@ -425,10 +462,14 @@ class FileSource:
             raise Denied(SET_ID, path)
         if not (asker.is_at_home or self._exposure.may_read(path, real, status)):
             raise Denied(WITHHELD, path)
-        is_recent = 0 < asker.since_ns < row.changed_ns < time.time_ns() + FUTURE_NS
-        if is_recent and self._scope.is_data(real):
+        if self._has_changed(asker, path, row) and self._scope.is_data(real):
             raise Denied(CHANGED, path)
         return source
+
+    def _has_changed(self, asker: Asker, path: str, row: FileRow) -> bool:
+        since_ns = asker.since_ns
+        is_recent = 0 < since_ns < row.changed_ns < time.time_ns() + FUTURE_NS
+        return is_recent and not self._inodes.has_old_contents(path, row, since_ns)
 
     @contextmanager
     def _opened(self, asker: Asker, path: str, row: FileRow) -> Iterator[int]:

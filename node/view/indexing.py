@@ -25,7 +25,7 @@ from node.contents.filesystem import write_all
 from node.software.likeness import place_of
 from node.software.mounts import forgets_inodes, mount_sources
 from node.view import places
-from node.view.added_names import AddedNames, is_ours, read_names
+from node.view.added_names import TOP, AddedNames, is_ours, read_names
 from node.view.directory_index import DirectoryIndex, Outer, Scope
 from node.view.entries import (
     SIGNED_MAX,
@@ -222,7 +222,7 @@ def make_index(
     if claims.keeps_names and not is_complete:
         found = read_names(tree, claims.sent, claims.words, sources)
         found = {path: each for path, each in found.items() if path not in walk.folders}
-        names = AddedNames(state).store(found) if found else ""
+        names = AddedNames(state).store(found) if found.keys() - {TOP} else ""
     signature = scope.signature(signing_key(state))
     followed = sorted(tree.followed.intersection(claims.sent))
     mode = os.stat(tree.top).st_mode & 0o777

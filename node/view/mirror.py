@@ -2,14 +2,15 @@
 
 Nothing in a mirror waits. What it does not know, it asks for and raises Unanswered, and
 the server tries again after the next answer. Whatever the kernel has been told stays
-true for as long as the mirror exists.
+true for as long as the mirror exists. A file such as /etc/passwd may be rewritten at
+any time, so it is *pinned*: it is read whole before the kernel learns its size.
 """
 
 from __future__ import annotations
 
 import os
 import stat
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, defaultdict
 from contextlib import suppress
 from functools import partial
 from itertools import count, islice, takewhile
@@ -39,6 +40,7 @@ from node.view.packs.footprint import (
     span,
 )
 from node.view.packs.pack_file import PackedPages, split
+from node.view.served_bytes import ServedBytes
 from node.view.trace_file import TraceFile
 from node.view.view_frames import Head
 from records.checks import sequence, string
@@ -56,6 +58,7 @@ NAMES_MAX = 400  # in a folder whose subfolders probably belong together
 PACKAGE_DEPTH = 4  # Folders above this, as in /usr/share, are large and unrelated.
 LOOKUPS_MAX = 200  # in a huge folder; more round trips would cost more than its names
 EXAMINED_STEP, EXAMINED_MAX = 16, 4096  # names; 200,000 take 160 requests
+PINNED_BYTES_MAX = 8 << 20  # in memory; it also bounds what `du /var` fetches
 REPORTED_MAX = 1000  # files in one request
 
 OnAnswer = Callable[[Head, bytes], None]
@@ -112,6 +115,10 @@ class Mirror:
         self._misses: Counter[tuple[str, str]] = Counter()  # by folder and extension
         self._used_files: set[str] = set()  # since `add_use_to`
         self._used_folders: set[str] = set()
+        self._pinned: dict[str, bytes] = {}
+        self._pinning_room = PINNED_BYTES_MAX
+        self._served: dict[str, ServedBytes] = defaultdict(ServedBytes)  # of data files
+        self._successors: dict[str, FileRow] = {}  # read in place of the listed version
 
     def forget_denials(self) -> None:
         """Ask again next time: all that waited for the latest answer has seen it."""
@@ -138,9 +145,20 @@ class Mirror:
         if row is None and path in self.points:
             self._invented.add(path)
             return FOLDER
+        row = self._successors.get(path, row)
+        if row and row.is_file and places.is_within_any(path, places.SYSTEM_STATE):
+            self._pin(path, row)
         if os.path.dirname(path) not in self._invented:
             self.seen[path] = row
         return row
+
+    def _pin(self, path: str, row: FileRow) -> None:
+        scope, cost = self.supply.scope, row.size + FILE_BYTES
+        if scope.is_system(path) and not (scope.is_data(path) or places.is_nodes(path)):
+            if row.mode & stat.S_IROTH and 2 * cost <= self._pinning_room:
+                with suppress(Denied):  # That counts only if a task reads it.
+                    self._pinned[path] = self.read(path, row, 0, row.size)
+                self._pinning_room -= cost
 
     def _look_up(self, path: str) -> FileRow | None:
         parent, name = os.path.split(path)
@@ -305,6 +323,8 @@ class Mirror:
         end = min(offset + size, row.size)
         if path in self.own_files or offset >= end:
             return self.own_files.get(path, b"")[offset:end]
+        if path in self._pinned:
+            return self._pinned[path][offset:end]
         if path in self.lent:
             # It may have been evicted since, if this task is not one that was sent it.
             stored, start = self.lent[path]
@@ -312,12 +332,15 @@ class Mirror:
                 data = os.pread(file.fileno(), end - offset, start + offset)
                 if len(data) == end - offset:
                     return data
+        row = self._successors.get(path, row)
         data = (
             self._read_directly(path, row, offset, end) if self.supply.is_local else b""
         )
         if not data:
             data = self._read_pages(path, row, offset, end)
         self._note_read(path, row)
+        if self.supply.scope.is_data(path):
+            self._served[path].add(offset, data)
         return data
 
     def _note_read(self, path: str, row: FileRow) -> None:
@@ -334,6 +357,7 @@ class Mirror:
             pages = self._from_packs(f"{key}.{number}", path, row, number)
             if pages:
                 self._note_read(path, row)
+                self._served[path].is_known = False
             for first in pages.keys() - {page + 1 for page in pages}:
                 following = takewhile(pages.__contains__, count(first))
                 offset = number * CHUNK_BYTES + first * PAGE_BYTES
@@ -526,7 +550,53 @@ class Mirror:
             "chunks": list(own.items()),
             "is_small": is_guess,
         }
-        self.supply.ask(request, partial(self._on_chunks, path, key, own, names))
+        finish = partial(self._on_chunks, path, key, own, names)
+
+        def on_answer(head: Head, body: bytes) -> None:
+            if "now" not in head:
+                return finish(head, body)
+            retry = partial(self._asked.difference_update, names)
+            now = entries.parse_row(head["now"])
+            self._adopt(path, row, now, retry, refuse=partial(finish, head, body))
+
+        self.supply.ask(request, on_answer)
+
+    def _adopt(
+        self,
+        path: str,
+        old: FileRow,
+        new: FileRow,
+        retry: Callable[[], None],
+        refuse: Callable[[], None],
+    ) -> None:
+        """Go on with a later version, if it agrees with all that the kernel knows."""
+        served = self._served.get(path)
+        size = served.size if served else 0
+
+        def accept() -> None:
+            self._successors[path] = new
+            self._opened = {k: v for k, v in self._opened.items() if k[0] != path}
+            retry()
+
+        def on_sum(head: Head, body: bytes) -> None:
+            if served is None or served.size != size:  # More was read meanwhile.
+                retry()
+            elif served.is_known and head.get("sum") == served.checksum:
+                accept()
+            else:
+                refuse()
+
+        if self._successors.get(path, old) != old:  # An earlier answer has done it.
+            retry()
+        elif path in self.lent or (path in self.seen and not new.has_contents_of(old)):
+            refuse()
+        elif path not in self.read_files:
+            accept()
+        elif served is not None and served.is_known:
+            request = {"ask": "sum", "path": path, "row": new, "spans": served.spans}
+            self.supply.ask(request, on_sum)
+        else:
+            refuse()
 
     def _on_chunks(
         self,

@@ -83,6 +83,7 @@ class ViewJob:
         self.runs = self.successes = 0
         self.is_cold = True  # The kernel has cached nothing for an earlier job.
         self.is_stale = False  # A file has changed, so a next run starts anew.
+        self.outdated: set[Mirror] = set()  # in which a program has changed
         self.waiting: list[Callable[[], None]] | None = []  # None once it is ready
 
     @property
@@ -245,6 +246,8 @@ class ViewServer:
         for key, job in self._jobs.items():
             if mirror in job.trees:
                 job.is_stale |= denial.why == CHANGED
+                if denial.why == CHANGED and not job.index.scope.is_data(denial.path):
+                    job.outdated.add(mirror)
                 event = {"denied": denial.why, "path": denial.path, "job": key}
                 self._send({**event, "pids": _ancestry(thread)})
         return True
@@ -257,6 +260,8 @@ class ViewServer:
             self._drop(*job.trees)
             job = None
         job = self._jobs[key] = job or self._new_job(key, head)
+        if job.machine is not None and job.machine.mirror in job.outdated:
+            self._equip(job, None, is_full=True)  # The runs in progress keep theirs.
         job.runs += 1
         if head["trace"]:
             with suppress(OSError, ValueError):
