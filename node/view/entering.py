@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import sys
 import threading
 import time
 
@@ -27,6 +28,9 @@ O_PATH = 0o10000000
 LEAVING_S = 0.0001  # between two looks at a thread that is ending
 # Without `volatile`, each unmount would sync the worker's whole disk.
 OVERLAY = "userxattr,volatile,upperdir={},workdir={},lowerdir="
+# Otherwise files have their layer's device, and `du -x` takes each for a mount point.
+# The layer goes into the high bits of inode numbers, which 32-bit programs may reject.
+ONE_DEVICE = "xino=on," if sys.maxsize > 2**32 else ""
 REFERENCES = "userxattr,lowerdir={}::{}"  # The second layer supplies only data.
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -69,7 +73,7 @@ def _mount_overlay(options: str, paths: tuple[str, ...], point: str) -> None:
 def overlay(lower: str, upper: str, work: str, point: str, *between: str) -> None:
     """Mount an overlay, perhaps with further layers between the lower and the upper."""
     lowers = *between, lower
-    options = OVERLAY + ":".join(["{}"] * len(lowers))
+    options = ONE_DEVICE + OVERLAY + ":".join(["{}"] * len(lowers))
     _mount_overlay(options, (upper, work, *lowers), point)
     try:  # The kernel's own folders have mode 0, at which a user's `find` would fail.
         for folder in "work", "work/incompat", "work/incompat/volatile":

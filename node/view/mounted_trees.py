@@ -39,6 +39,7 @@ from records.compat import NamedTuple
 
 NOBODY = 65534
 NUMBER_STEP = 2**31 - 1  # odd, so that repeated steps reach every number
+NUMBERS = 2**56  # An overlay needs the higher bits; see ONE_DEVICE in entering.py.
 ERROR_DELAY_S = 1.0
 NAMES_MAX = 128  # in one answer; a page holds no more
 OPENS_MAX = 1500  # that are heard of; each costs two requests
@@ -74,7 +75,7 @@ class InodeNumbers:
 
     def distinct(self, row: FileRow) -> FileRow:
         """Return a row with a number that no other file has."""
-        number, real = row.inode, (row.device, row.inode)
+        number, real = row.inode % NUMBERS, (row.device, row.inode)
         while self._owners.setdefault(number, real) != real:
             number = (number + NUMBER_STEP) % 2**32  # for programs of 32 bits
         return row if number == row.inode else row._replace(inode=number)
@@ -288,7 +289,7 @@ class MountedTrees:
 
     def _shown(self, tree: ShownTree, path: str, row: FileRow) -> FileRow:
         if row in UNEXAMINED:  # In a listing, the number 0 would hide the name.
-            return FileRow(row.mode, inode=abs(hash(path)) or 1)
+            return FileRow(row.mode, inode=hash(path) % NUMBERS or 1)
         row = self._inode_numbers[tree.mirror].distinct(row)
         return row.as_link() if row.target and not tree.follows(path) else row
 

@@ -179,3 +179,15 @@ def test_no_file_is_removed_for_an_access_time_that_the_task_cannot_know(caller)
     caller.check("cat d/a .b; leoronic_run --mirror perl s; ls d/a .b")
     code, _, err = caller.sh("leoronic_run find d -amin +30")
     assert code == 0 and "their own access times" in err
+
+
+def test_the_directory_is_one_file_system(caller):
+    folders = "d .e ../f" if caller.way.has_callers_programs else "d .e"
+    (caller.folder / "s").write_text(f"""
+        echo new >d/new; du -sxbm {folders}; cp -ax {folders} d2; find d2 | sort
+        tar -c --one-file-system {folders} | tar -t | sort
+        for d in {folders}; do find $d -printf '%D\\n' | uniq | wc -l; done
+    """)
+    caller.check(f"for d in {folders}; do mkdir -p $d/s; seq 200000 >$d/s/a; done")
+    local = caller.check("seq 9 >d/b; mkdir d2; sh s; rm -r d/new d2/* d2/.e")
+    assert caller.check("leoronic_run sh s d") == local
