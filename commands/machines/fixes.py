@@ -128,5 +128,8 @@ _ON_ANY_SYSTEM = {
     abilities.NO_OVERLAY: Fix(
         advice="start it on a local disk with ext4, XFS or Btrfs"
     ),
+    abilities.NO_LISTENER: Fix(
+        advice="leave its sandbox, or WSL2's mirrored networking mode"
+    ),
     abilities.NO_CTYPES: Fix(advice="install a Python that has ctypes"),
 }

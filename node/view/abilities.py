@@ -19,6 +19,7 @@ NO_DEVICE = "it may not open /dev/fuse"
 NO_NAMESPACES = "it may not create user namespaces"
 APPARMOR = "AppArmor restricts user namespaces"
 NO_OVERLAY = "its working directory cannot hold an overlay"
+NO_LISTENER = "it may not create a seccomp listener"
 NO_CTYPES = "its Python lacks ctypes"
 
 

@@ -74,8 +74,11 @@ def _filter() -> bytes:
     return b"".join(struct.pack("HBBI", *rule) for rule in rules)
 
 
-def _listen() -> int:
-    """Filter this thread and all that it starts; return the listener, or -1."""
+def listen() -> int:
+    """Filter this thread and all that it starts, and return the listener.
+
+    Raises OSError. A process can have only one, which WSL2 or a container may own.
+    """
     machine, is_wide = os.uname().machine, struct.calcsize("P") == 8
     rules = ctypes.create_string_buffer(_filter())
     program = struct.pack("HP", len(rules) // 8, ctypes.addressof(rules))
@@ -88,7 +91,7 @@ def _listen() -> int:
             )
             if fd >= 0:
                 return fd
-    return -1
+    raise OSError("no seccomp listener can be created")
 
 
 def _give_up_privileges() -> None:
@@ -207,7 +210,7 @@ def _remove(path: str) -> None:
 class Renamer:
     """Serves all processes that the creating thread starts from now on.
 
-    That needs privileges, as in a view's user namespace. Without seccomp it is idle.
+    That needs privileges, as in a view's user namespace. Raises OSError.
     """
 
     def __init__(self) -> None:
@@ -215,13 +218,14 @@ class Renamer:
         self._since_ns = 0
         self._refused: list[tuple[Name, int]] = []  # sources, with their inodes
         self._was_interrupted = False
+        self._fd = -1  # the listener
         self._busy = threading.Lock()
         with self._busy:  # The thread itself must stay unfiltered.
             try:
                 threading.Thread(target=self._serve, daemon=True).start()
             except RuntimeError:
                 raise BlockingIOError("no thread can be started") from None
-            self._fd = _listen()
+            self._fd = listen()
 
     def begin(self, overlays: list[str]) -> None:
         """In a view: learn which mounts belong to it."""

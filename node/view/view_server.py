@@ -464,6 +464,13 @@ def _try_overlay(own: NodeFolders, scratch: str) -> None:
         remove_tree(scratch)
 
 
+def _try_listening() -> None:
+    """Without a listener, nobody would notice the renames that a view refuses."""
+    from node.view.renaming import listen  # It would slow the start of every view.
+
+    os.close(listen())
+
+
 def main(arguments: list[str]) -> int:
     """Serve: VERSION STATE PROGRAM TEMPORARY UID GID TRIAL. With a TRIAL, only try."""
     version, state, program, temporary, uid, gid, trial = arguments
@@ -484,6 +491,8 @@ def main(arguments: list[str]) -> int:
         if trial:
             obstacle = abilities.NO_OVERLAY
             _try_overlay(own, trial)
+            obstacle = abilities.NO_LISTENER
+            _try_listening()
     except OSError:
         node.sendall(framed({"ready": obstacle}))
         return 0

@@ -8,7 +8,7 @@ import json
 
 import pytest
 
-from tests.support import as_local, requires
+from tests.support import as_local, git_cases, requires
 from tests.support.bare_lan import BARE_I386, CALLER, HOST, Setup, bare_lan
 from tests.support.figures import note
 from tests.support.helpers import until
@@ -70,6 +70,14 @@ def lan(request):
 
 class TestRealJobs:
     OTHERS = Setup(), Setup(is_ghost=True)
+
+    def test_git_sees_a_linked_worktree_in_tmp(self, lan):
+        script = f"""{git_cases.SETUP}
+            tree=$(mktemp -u); trap 'rm -rf $tree' EXIT; git worktree add -q $tree
+            touch -d '1 year ago' .git/worktrees/*/*
+            leoronic_run --retries 0 git gc -q; git -C $tree log --format=%s
+        """
+        assert lan.first.check(script, lan.first.folder("linked")) == "one\n"
 
     @pytest.mark.parametrize("name", CASES)
     def test_a_job_on_bare_machines_has_the_results_of_a_local_loop(self, lan, name):

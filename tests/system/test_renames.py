@@ -1,10 +1,17 @@
 """A rename in a view does what it does on a local disk, or the run does not count."""
 
+import os
+import sys
+
 import pytest
 
+from node.view import abilities, renaming
 from records.ways import Way
+from tests.support import requires
 from tests.support.as_local import tree
 from tests.support.every_way import VIEWS, in_ways
+from tests.support.helpers import until
+from tests.support.nodes import Member
 
 pytestmark = pytest.mark.slow
 with_outside_paths = in_ways(Way.FULL, Way.LOCAL)
@@ -13,6 +20,14 @@ with_outside_paths = in_ways(Way.FULL, Way.LOCAL)
 FILES = "mkdir -p .d/e/ro .full/x .none ../done; echo a >.d/a; echo b >.d/e/ro/b; "
 FILES += "ln -s a .d/l; chmod 750 .d; touch -d @5 .d/a .file\n"
 PERL = """perl -e '%s'"""
+# Runs a command under a seccomp listener that hears of no call.
+UNDER_LISTENER = f"""
+import os, sys
+exec(open({renaming.__file__!r}).read())
+CALLS.clear()
+os.set_inheritable(listen(), True)
+os.execvp(sys.argv[1], sys.argv[1:])
+"""
 
 
 def local_and_remote(caller, line):
@@ -111,3 +126,16 @@ def test_no_rename_is_lost_to_a_signal_in_silence(caller):
     )
     code, out, err = caller.sh("leoronic_run perl s.pl")
     assert code == 0 and (out == "2000" or "a signal interrupted a rename" in err), err
+
+
+def test_a_node_under_another_seccomp_listener_renames_without_a_view(tmp_path):
+    requires.as_root(os.geteuid() == 0 and os.path.exists("/dev/fuse"), "needs FUSE")
+    folder = tmp_path / "work"
+    folder.mkdir()
+    (folder / "s.pl").write_text('rename ".d", "new"; rename ".full/x", ".none"')
+    with Member(prefix=[sys.executable, "-c", UNDER_LISTENER]) as node:
+        obstacle = abilities.NO_LISTENER.encode()
+        until("doctor names it", lambda: obstacle in node.sh("leoronic_doctor")[1])
+        code, _, err = node.sh(FILES + "leoronic_run --mirror perl s.pl", cwd=folder)
+    assert (code, (folder / "new/e/ro/b").read_text()) == (0, "b\n"), err
+    assert not (folder / ".d").exists() and not (folder / ".full/x").exists()

@@ -20,6 +20,7 @@ SYSTEM = "Debian 12 on x86_64"
 OBSTACLES = [
     *(abilities.OLD_KERNEL, abilities.NO_DEVICE, abilities.NO_NAMESPACES),
     *(abilities.APPARMOR, abilities.NO_OVERLAY, abilities.NO_CTYPES),
+    abilities.NO_LISTENER,
 ]
 UNKNOWN = "the trial mount failed: \033[2J" + "very " * 20 + "oddly"
 
