@@ -25,8 +25,8 @@ from commands.inputs import local_ties, unkept_status
 from commands.inputs.directory_listing import with_index
 from commands.inputs.outside_paths import OutsidePaths
 from commands.inputs.outside_versions import (
-    SpellingCollector,
     SpelledPaths,
+    SpellingCollector,
     note_versions,
 )
 from commands.inputs.selection import Selector

@@ -57,8 +57,8 @@ LAYERS = {
         verbs old_shells attaching completion control
         programs
         boot borrow""",
-    "roles": """result_locations job_outlooks interims
-        deliveries node_files output_readers gauges idle_memory machine_sharing shared_inputs
+    "roles": """result_locations job_outlooks interims idle_memory
+        deliveries node_files output_readers gauges machine_sharing shared_inputs
         starting updating node_requests
         job_watch notices notice_services
         machine
