@@ -18,7 +18,7 @@ from tests.support import released_sessions
 from tests.support.helpers import CHECKOUT, PATIENCE_S
 from tests.support.manual_examples import examples, normal
 from tests.support.nodes import Member, at_once
-from tests.support.releases import RELEASES, checkout
+from tests.support.releases import RELEASES, checkout, newest_in_ci
 
 pytestmark = pytest.mark.slow
 node_of = released_sessions.node_of
@@ -70,7 +70,7 @@ def options_of(node, function):
 # --- functions and their options ------------------------------------------------------
 
 
-@each_release
+@pytest.mark.parametrize("commit", newest_in_ci(released_sessions.COMMITS))
 def test_functions_and_their_options_are_still_in_the_help(old, new):
     assert len(helps(old)) > 20
     for function, text in helps(old).items():
@@ -116,7 +116,7 @@ def abbreviations(node):
     return spelled_out(node, sorted(pairs))
 
 
-@since_the_short_way
+@pytest.mark.parametrize("commit", newest_in_ci(released_sessions.COMMITS[1:]))
 def test_abbreviated_options_keep_their_meaning(old, new):
     accepted = abbreviations(old)
     assert ("leoronic_map", "--p") in accepted
@@ -374,8 +374,11 @@ def test_the_examples_of_the_manual_print_the_same_data(commit, tmp_path):
         return {line: (code, normal(text)) for line, (code, text) in found.items()}
 
     release = checkout(commit)
-    pages = [release / "README.md", *release.glob("docs/*.md")]
-    sessions = {page.stem: examples(page.read_text("utf-8")) for page in pages}
+    pages = [release / "README.md", *release.glob("docs/**/*.md")]
+    sessions = {
+        f"{page.parent.name} {page.stem}": examples(page.read_text("utf-8"))
+        for page in pages
+    }
     assert sum(map(len, sessions.values())) > 30
     for name, steps in sessions.items():
         if steps:

@@ -275,7 +275,7 @@ def test_a_named_pool_with_settings_an_initializer_and_classes_reuses_its_result
         names = {"program": program, "LEDGER": str(ledger)}
         return finish(pool_scripts.begin(node, node.here, RECIPROCALS, **names))
 
-    assert run(node.program) == (printed, "")
+    assert run(node.program)[0] == printed  # It may warn that the initializer repeats.
     assert sorted(ledger.read_text().split()) == ["0", "3", "6"]
     ledger.unlink()
     upgrade(node)

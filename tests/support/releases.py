@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from tests.support import requires
 from tests.support.helpers import CHECKOUT
+from tests.support.tiers import extra
 
 
 class Release(NamedTuple):
@@ -26,9 +27,18 @@ class Release(NamedTuple):
 
 
 V1_2, V1_3 = Release("8dca517", 3), Release("8d4505f", 4)
-RELEASES = (Release("aaea8d9", 1), Release("da2bdfe", 2), V1_2, V1_3)
+V1_4 = Release("9641c83", 5)
+RELEASES = (Release("aaea8d9", 1), Release("da2bdfe", 2), V1_2, V1_3, V1_4)
 SINCE_1_2 = RELEASES[RELEASES.index(V1_2) :]  # They have jobs and `update`.
 SINCE_1_3 = RELEASES[RELEASES.index(V1_3) :]  # They have views.
+
+
+def newest_in_ci(cases):
+    """Mark all cases but the last as extra, for a test that only compares names.
+
+    Each release has passed such a test against all earlier ones.
+    """
+    return [*map(extra, cases[:-1]), cases[-1]]
 
 
 @functools.lru_cache(maxsize=None)

@@ -14,7 +14,7 @@ from node.update.sources import Sources
 from node.version import VERSION
 from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.nodes import Cluster, Member
-from tests.support.releases import SINCE_1_2, SINCE_1_3, V1_2
+from tests.support.releases import SINCE_1_2, SINCE_1_3, V1_2, V1_3
 from tests.support.updates import (
     Ghost,
     adding,
@@ -119,7 +119,8 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release):
             )
             own = {"commands/mine.py"} if node is first else set()
             assert set(program.list_files(str(node.program))) == expected | own
-            assert (node.home / "update/previous/docs/files.md").exists()
+            if release in (V1_2, V1_3):  # Their manuals had another layout.
+                assert (node.home / "update/previous/docs/files.md").exists()
 
         (first.directory / "script.py").write_text(POOL_SCRIPT)
         client = {"PYTHONPATH": str(first.program / "python")}
