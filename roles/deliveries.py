@@ -174,6 +174,7 @@ class ResultDeliveries:
         origin = Origin(
             run=run_key,
             task=record.root,
+            key=record.key,
             task_order=record.order,
             # A pool's later call may replace what an earlier one has delivered.
             job="" if submitter and submitter.is_pool else record.label,

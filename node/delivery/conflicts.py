@@ -44,6 +44,7 @@ class Origin(NamedTuple):
     is_borrowed: bool = False  # the worker is not one of the user's machines
     has_others: bool = False  # unfinished tasks that may need a replaced version
     may_write_outside: bool = False  # It ran in a full view.
+    key: str = ""  # of this try, after which release 1.0 named its temporary file
 
 
 class Occupant(NamedTuple):

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import os
 import time
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from enum import Enum
 from functools import partial
 from typing import Callable, Iterator, Sequence
@@ -33,7 +33,8 @@ from node.delivery.destination import DeliverySite
 from node.delivery.directory_thread import DirectoryThread, Steps
 from node.delivery.outside import gathered, outside_notes, permitted_part
 from node.delivery.placing import ResultPlacement
-from node.delivery.staging import ContentUnavailable, Pieces, Staging
+from node.delivery.staging import ContentUnavailable, Pieces, Staging, prefix_of
+from node.delivery.stale_temporaries import StaleTemporaries
 from node.delivery.syncing import sync_all
 from node.disk import free_bytes
 from node.errors import words
@@ -95,6 +96,7 @@ class Deliveries:
     ) -> None:
         self._node, self._loop, self._streams = node, loop, streams
         self._transfers, self._contents, self._home = transfers, contents, home
+        self._stale = StaleTemporaries(home.journal)
         self._threads: dict[str, DirectoryThread[DeliveryOutcome]] = {}  # by directory
         self._latest_rules: tuple[str, OutsideWrites | None] = ("", None)  # by index
 
@@ -187,6 +189,7 @@ class Deliveries:
         """In the directory's thread: place a result."""
         try:
             top = _destination(request)
+            self._stale.remove_listed(request.directory)
             with self._staging(request, "" if request.overwrite else "get") as staging:
                 manifest = load_manifest(
                     source or self._manifest(request, staging, top)
@@ -195,6 +198,7 @@ class Deliveries:
                     manifest = result_of_full_view(manifest)
                 if not request.overwrite:
                     manifest = gathered(manifest)
+                self._stale.remove_of_result(top, manifest, request.origin, staging)
                 placement = ResultPlacement(
                     self._home, top, manifest, request.origin, request.overwrite
                 )
@@ -230,6 +234,7 @@ class Deliveries:
             self._home, root, part, origin, True, is_outside=True
         )
         with self._staging(request, "outside") as staging:
+            self._stale.remove_of_result(root, part, origin, staging)
             yield from placement.steps(staging)
         inside.notes[:0] = [*outside_notes(part), *placement.notes]
         inside.problems += placement.problems
@@ -248,10 +253,17 @@ class Deliveries:
                     return rules
         return None
 
-    def _staging(self, request: DeliveryRequest, purpose: str) -> Staging:
+    @contextmanager
+    def _staging(self, request: DeliveryRequest, purpose: str) -> Iterator[Staging]:
         # No result can contain a name that follows from its own digest.
         name = f"{purpose} {request.origin.run} {request.manifest[1]}"
-        return Staging(name, partial(self._copies, request.holders))
+        journal, prefix = self._home.journal, prefix_of(name)
+        note = partial(journal.note_staging, request.directory, prefix)
+        try:
+            with Staging(name, partial(self._copies, request.holders), note) as staging:
+                yield staging
+        finally:
+            journal.end_staging(request.directory, prefix)
 
     def _manifest(self, request: DeliveryRequest, staging: Staging, top: str) -> str:
         """Return the path of a large manifest: in the store, or else staged."""

@@ -32,6 +32,9 @@ SETUP = """
         version, size, provenance, run, task, task_order, job, time_ns);
     CREATE INDEX IF NOT EXISTS by_run ON delivered (run);
     CREATE TABLE IF NOT EXISTS withheld (root BLOB, task, UNIQUE (root, task));
+    CREATE TABLE IF NOT EXISTS staging (
+        directory BLOB, prefix, folder BLOB, process,
+        PRIMARY KEY (directory, prefix, folder)) WITHOUT ROWID;
 """
 INSERT = "REPLACE INTO delivered VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 PRUNE = "DELETE FROM delivered WHERE number <= (SELECT max(number) FROM delivered) - ?"
@@ -73,6 +76,7 @@ class Journal:
         self._lock = threading.Lock()
         self._database: sqlite3.Connection | None = None
         self._added = 0
+        self._process = os.urandom(8)
 
     def at(self, path: str) -> Delivered | None:
         """Return the last delivery to a path."""
@@ -107,6 +111,24 @@ class Journal:
         """Record the fate of a task's changes to a repository."""
         statement = WITHHOLD if is_withheld else ADMIT
         self._query(statement, [os.fsencode(root), task], tuple)
+
+    def note_staging(self, directory: str, prefix: str, folder: str) -> None:
+        """Record that a delivery to a directory has temporary files in a folder."""
+        values = [os.fsencode(directory), prefix, os.fsencode(folder), self._process]
+        self._query("REPLACE INTO staging VALUES (?, ?, ?, ?)", values, tuple)
+
+    def end_staging(self, directory: str, prefix: str) -> None:
+        """Record that it has none left."""
+        statement = "DELETE FROM staging WHERE directory = ? AND prefix = ?"
+        self._query(statement, [os.fsencode(directory), prefix], tuple)
+
+    def abandoned_staging(self, directory: str) -> list[tuple[str, str]]:
+        """Return the prefixes and folders that earlier processes have recorded."""
+        return self._query(
+            "SELECT prefix, folder FROM staging WHERE directory = ? AND process != ?",
+            [os.fsencode(directory), self._process],
+            lambda row: (str(row[0]), os.fsdecode(cast(bytes, row[1]))),
+        )
 
     def close(self) -> None:
         """Close the database. It is opened again when it is needed."""

@@ -1,7 +1,7 @@
 """Writing the files of a result under temporary names, beside their destinations.
 
-The names follow from the result, so a delivery that is repeated after a crash reuses
-and removes what the first one left. Everything here may block.
+The names follow from the result, so a delivery that is repeated after a crash finds
+what the first one left (stale_temporaries.py). Everything here may block.
 """
 
 from __future__ import annotations
@@ -35,12 +35,26 @@ class Staged(NamedTuple):
     is_behind_link: bool  # a link at home leads there
 
 
-class Staging:
-    """The temporary files of one delivery. Use it in a `with` statement."""
+def prefix_of(name: str) -> str:
+    """Return how the temporary files of the delivery with this name begin."""
+    return PART_PREFIX + sha256(name.encode()).hexdigest()[:12]
 
-    def __init__(self, run: str, copies: Copies) -> None:
-        self._prefix = PART_PREFIX + sha256(run.encode()).hexdigest()[:12]
-        self._copies = copies
+
+class Staging:
+    """The temporary files of one delivery. Use it in a `with` statement.
+
+    `on_folder` is told of each folder before it gets such a file.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        copies: Copies,
+        on_folder: Callable[[str], None] = lambda folder: None,
+    ) -> None:
+        self.prefix = prefix_of(name)
+        self._copies, self._on_folder = copies, on_folder
+        self._folders: set[str] = set()
         self._pending: dict[str, None] = {}  # an ordered set of paths
 
     def __enter__(self) -> Staging:
@@ -53,7 +67,10 @@ class Staging:
 
     def path(self, directory: str, number: int) -> str:
         """Return the temporary path for an entry's number in its manifest."""
-        return f"{directory}/{self._prefix}_{number}"
+        if directory not in self._folders:
+            self._folders.add(directory)
+            self._on_folder(directory)
+        return f"{directory}/{self.prefix}_{number}"
 
     def stage(self, entry: Entry, manifest: Manifest, path: str) -> None:
         """Write a file or link. Raises ContentUnavailable, or the disk's OSError."""

@@ -1,0 +1,93 @@
+"""Removing the temporary files of deliveries that a crash or an update cut off.
+
+The journal lists the folders in which a delivery has such files, so the next delivery
+to that directory finds them. Releases up to 1.4 kept no list, and a power cut may lose
+it. So a result that is older than this process is also searched for in its own folders.
+
+A file goes only if its name belongs to a known delivery: a similar one may be the
+user's, or that of another node. The marks of in_place.py stay for the repeat.
+
+Everything here may block, and runs in the thread of the destination directory.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from functools import lru_cache
+from typing import Iterable
+
+from leoronic.inputs.tree import real_path
+from node.contents.filesystem import PART_PREFIX
+from node.contents.manifest import Manifest, parents
+from node.delivery.conflicts import Origin
+from node.delivery.in_place import MARK
+from node.delivery.journal import Journal
+from node.delivery.staging import Staging, prefix_of
+
+LISTINGS_MAX = 64  # are remembered, since the results of a job share their folders
+
+
+class StaleTemporaries:
+    """What earlier processes of this node have left."""
+
+    def __init__(self, journal: Journal) -> None:
+        self._journal, self._started_ns = journal, time.time_ns()
+        self._temporaries_in = lru_cache(LISTINGS_MAX)(_temporaries_in)
+
+    def remove_listed(self, directory: str) -> None:
+        """Clear up after all deliveries to a directory that the journal knows."""
+        abandoned = self._journal.abandoned_staging(directory)
+        for prefix, folder in abandoned:
+            names = self._temporaries_in(folder)
+            _remove(f"{folder}/{name}" for name in names if name.startswith(prefix))
+        for prefix in {prefix for prefix, _ in abandoned}:
+            self._journal.end_staging(directory, prefix)
+
+    def remove_of_result(
+        self, top: str, manifest: Manifest, origin: Origin, staging: Staging
+    ) -> None:
+        """Clear up after any version's delivery of a result that is to be staged."""
+        if origin.added_ns > self._started_ns:
+            return
+        former = prefix_of(origin.run)  # in 1.2 and 1.3
+        prefixes = staging.prefix, former, prefix_of("get " + origin.run)
+        found = set()
+        for folder in _folders_of(top, manifest):
+            for name in self._temporaries_in(folder):
+                path = f"{folder}/{name}"
+                if name.startswith(former) and name.endswith(MARK):
+                    renamed = f"{folder}/{name.replace(former, staging.prefix)}"
+                    with suppress(OSError):
+                        os.rename(path, renamed)
+                elif name.startswith(prefixes) or name == PART_PREFIX + origin.key:
+                    found.add(path)
+        _remove(found.difference(staging.files()))
+
+
+def _folders_of(top: str, manifest: Manifest) -> set[str]:
+    """Return where a result's files may have been staged, also behind links."""
+    above = {parent for path in manifest.entries for parent in parents(path)}
+    paths = (os.path.join(top, path) for path in manifest.entries)
+    folders = {top}
+    with suppress(OSError, RecursionError):  # The delivery will report it.
+        folders.update(real_path(os.path.join(top, parent)) for parent in above)
+        folders.update(
+            map(os.path.dirname, map(real_path, filter(os.path.islink, paths)))
+        )
+    return folders
+
+
+def _temporaries_in(folder: str) -> list[str]:
+    try:
+        return [name for name in os.listdir(folder) if name.startswith(PART_PREFIX)]
+    except OSError:
+        return []
+
+
+def _remove(paths: Iterable[str]) -> None:
+    for path in paths:
+        if not path.endswith(MARK):
+            with suppress(OSError):
+                os.unlink(path)
