@@ -287,8 +287,11 @@ with Cluster(on=FAR) as pool:
 
 @pytest.mark.parametrize("name", ["", pytest.param("venv", marks=pytest.mark.slow)])
 def test_calls_run_where_their_packages_are(near, folder, name):
-    subprocess.check_call([HERE, "-m", "venv", "--without-pip", str(folder / "venv")])
-    (packages,) = folder.glob("venv/lib/*/site-packages")
+    # In the script's directory, any node with this Python could import from it.
+    venv, folder = folder / "venv", folder / "work"
+    folder.mkdir()
+    subprocess.check_call([HERE, "-m", "venv", "--without-pip", str(venv)])
+    (packages,) = venv.glob("lib/*/site-packages")
     (packages / "rare.py").write_text("VALUE = 5")
     text = """
 import os, time, rare
@@ -303,7 +306,7 @@ with Cluster(NAME, programs="node") as pool:
 error = Cluster(NAME, on=FAR, programs="node").submit(where, None).exception()
 print(isinstance(error, ImportError), error)
 """
-    python = str(folder / "venv" / "bin" / "python")
+    python = str(venv / "bin" / "python")
     printed = run(near, folder, text, python=python, NAME=name, FAR=FAR)
     found, error = printed.splitlines()
     assert found == "{('127.0.0.101', 5)}"
