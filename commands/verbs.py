@@ -200,6 +200,7 @@ _ENTRIES = (
     VerbEntry("pool_follow", "commands.pool.pool_add", is_late=True),
     VerbEntry("pool_seconds", "commands.pool.pool_add", is_late=True),
     VerbEntry("pool_move", "commands.pool.pool_add", is_late=True),
+    VerbEntry("pool_drop", "commands.pool.pool_drop", is_late=True),
     VerbEntry("pool_verdict", "commands.pool.pool_verdict", is_late=True),
     VerbEntry("pool_collect", "commands.pool.pool_files", is_late=True),
     VerbEntry("pool_given", "commands.pool.pool_files", local=_always, is_late=True),

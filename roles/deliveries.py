@@ -130,8 +130,9 @@ class ResultDeliveries:
             self._sweeps.on_delivery(node)
         is_home = outcome.status is DeliveryStatus.DELIVERED
         digests = [content.digest for content in results]
-        answer = await ask(step="accept" if is_home else "drop", words=digests)
-        return (captured["paths"], outcome.text) if answer and is_home else None
+        # The files are home even if the worker is lost before it hears so.
+        await ask(step="accept" if is_home else "drop", words=digests)
+        return (captured["paths"], outcome.text) if is_home else None
 
     async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
         """Put a task's result into a directory of a node, and overwrite nothing.

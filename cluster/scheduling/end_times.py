@@ -20,10 +20,20 @@ from cluster.frames import Presence
 from cluster.owner import NEVER
 from cluster.scheduling import journeys
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.eligibility import FAVOUR, FIT, HISTORY, INPUTS, OPEN, ROOM
+from cluster.scheduling.eligibility import (
+    CONDITIONS,
+    FAVOUR,
+    FIT,
+    HISTORY,
+    INPUTS,
+    LOOKUP,
+    OPEN,
+    ROOM,
+)
 from cluster.scheduling.outlook import FASTER, Course, LiveRun, Outlook
 from cluster.scheduling.pairing import Board, Pairing, likeness_of
 from cluster.scheduling.speeds import job_of
+from conditions import ConditionKind
 from records.ended import CauseKind, was_returned
 from records.record import LIVING, UNFINISHED, Phase, Record, Run, State
 
@@ -37,9 +47,12 @@ REVIEW_S, REVIEW_SHARE = 0.05, 0.1  # the next look: after this, or of the job's
 HOLD_S = 0.25  # the longest for which a comparison is not repeated
 TIE_S = 1e-6
 YIELD_S, JOBS_MAX = 1.5, 1000  # for idle warm workers to end; jobs that wait for that
+ANSWER_S = 5.0  # for a pool's caller to report that it has Python and the inputs
+HAS_PYTHON = ConditionKind.HAS_COMMAND.of("python3")
 
 WILLING = (*OPEN, *FAVOUR, *FIT, *HISTORY)  # It may be busy.
 FOR_A_RIVAL = (INPUTS, *WILLING)
+KNOWN_AT_ONCE = tuple(rule for rule in WILLING if rule not in (CONDITIONS, LOOKUP))
 
 
 def is_movable(record: Record) -> bool:
@@ -140,7 +153,7 @@ class EndTimes:
         if self._awaits_idle_workers(pairing):
             return True
         if is_warm_worker(pairing.record):
-            return self._has_better_place(pairing)
+            return self._has_better_place(pairing) or self._awaits_answer(pairing)
         outlook = self._with_caller(pairing.record, pairing.now)
         if outlook is None:
             return self._is_too_slow(pairing)
@@ -161,14 +174,28 @@ class EndTimes:
             return False
         if not Pairing(self._board, caller, record, pairing.now).passes(WILLING):
             return False
+        return self._waits(record.label or record.key, YIELD_S, pairing.now)
+
+    def _awaits_answer(self, pairing: Pairing) -> bool:
+        """An idle caller must not lose a pool's worker by being slower to report."""
+        record, caller = pairing.record, self._board.caller_of(pairing.record)
+        if caller is None or caller is pairing.worker:
+            return False
+        if set(record.needs.worker_conditions) - caller.holds - {HAS_PYTHON}:
+            return False
+        at_home = Pairing(self._board, caller, record, pairing.now)
+        if not (at_home.passes(KNOWN_AT_ONCE) and idle_slots(at_home)):
+            return False
+        return self._waits(record.label or record.key, ANSWER_S, pairing.now)
+
+    def _waits(self, job: str, seconds: float, now: float) -> bool:
+        """Return whether a job's one wait for its caller is still going on."""
         if len(self._yield_by) > JOBS_MAX:
             self._yield_by.clear()
-        by = self._yield_by.setdefault(
-            record.label or record.key, pairing.now + YIELD_S
-        )
-        if pairing.now < by:
+        by = self._yield_by.setdefault(job, now + seconds)
+        if now < by:
             self.review_at = min(self.review_at, by)
-        return pairing.now < by
+        return now < by
 
     def _has_better_place(self, pairing: Pairing) -> bool:
         board, record, now = self._board, pairing.record, pairing.now

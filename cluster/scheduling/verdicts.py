@@ -220,6 +220,9 @@ def _blames_of(case: CallCase) -> list[str]:
         return [CALLERS_PROGRAMS]
     if case.lack is Lack.RIGHTS:
         return [MONITOR, ANY_VIEW, *in_place, *at_home]
+    if case.lack is Lack.ROOM:
+        is_in_copy = case.machine == case.home and in_place
+        return [ANY_VIEW, *in_place, *at_home] if is_in_copy else [case.machine]
     if case.lack is Lack.SHARING:
         return [ANY_VIEW, *in_place, *at_home] if at_home and in_place else []
     if case.lack is Lack.PATH and case.is_at_home and in_place:

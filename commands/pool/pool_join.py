@@ -5,6 +5,9 @@
 Each node answers with the line J, takes over its client's socket, and from then on
 passes bytes between the socket and the stream without looking at them. When either
 end closes or is lost, so is the other.
+
+If the stream breaks, the script repeats the worker's calls elsewhere. That makes the
+worker's run void, so that its files do not come home beside those of the repeat.
 """
 
 from __future__ import annotations
@@ -16,12 +19,15 @@ from commands.port.call import Call
 from commands.port.errors import Refused
 from node.futures import NEVER, LoopFuture
 from node.links.services import pool_service
+from records.ended import Lack
 
 if TYPE_CHECKING:
     from node.links.streams import Stream
     from node.loop import Loop
 
 JOINED = b"J\n"
+HUNG_UP = "its client has closed the connection"
+CUT_OFF = "its connection to the script broke"
 READ_BYTES = 1 << 20
 RETRY_WRITE_S = 0.01  # the loop cannot watch a socket for writing alone
 
@@ -58,9 +64,14 @@ async def pool_join(call: Call) -> None:
         is_void = call.role.sandbox.void_test(run[0]) if run else bool
     except KeyError:
         raise Refused(f"{task} is not running here") from None
+
+    def on_break() -> None:
+        for batch in filter(None, map(call.role.sandbox.runs.get, run)):
+            batch.watch.note(CUT_OFF, Lack.SERVER)
+
     sock = call.take_socket()
     stream = call.role.streams.open(node, pool_service(task), NEVER)
-    Splice(call.role.loop, sock, stream, is_void)
+    Splice(call.role.loop, sock, stream, is_void, on_break)
 
 
 class Splice:
@@ -74,9 +85,11 @@ class Splice:
         sock: socket.socket,
         stream: Stream,
         is_void: Callable[[], bool] = bool,
+        on_break: Callable[[], None] = lambda: None,
     ) -> None:
         self._loop, self._socket, self._stream = loop, sock, stream
-        self._is_void = is_void
+        self._is_void, self._on_break = is_void, on_break
+        self._has_received = False
         self._unsent = memoryview(JOINED)  # to the socket
         self._may_read = True  # the stream has taken all that was read from the socket
         self._is_open = True
@@ -116,9 +129,12 @@ class Splice:
     def _on_data(self, data: bytes) -> None:
         self._unsent = memoryview(data)
         if data:
+            self._has_received = True
             self._write()
-        else:
-            self.close()
+            return
+        if self._has_received and self._stream.error != HUNG_UP:
+            self._on_break()
+        self.close()
 
     def _write(self) -> None:
         if not (self._is_open and self._unsent):
@@ -141,4 +157,4 @@ class Splice:
             self._loop.unwatch(self._socket.fileno())
             self._loop.timers.pop(self._write, None)
             self._socket.close()
-            self._stream.close()
+            self._stream.close(HUNG_UP)

@@ -22,7 +22,12 @@ INTERVAL_S = 0.05  # between two looks; changes come in bursts
 LOOKS_PER_S = 20000  # at a pool's tasks; a large pool looks at them less often
 RECHECK_S = 1.0  # a waiting task's prospects can change without any event
 EXPLAINED_MAX = 20  # of the waiting tasks, how many are checked for being impossible
-LATER_FIELDS = {"voids": "void", "blames": "blame", "resting": "is_resting"}
+LATER_FIELDS = {
+    "voids": "void",
+    "blames": "blame",
+    "resting": "is_resting",
+    "places": "node",
+}
 
 
 class TaskStatusRow(NamedTuple):
@@ -39,6 +44,7 @@ class TaskStatusRow(NamedTuple):
     void: tuple[str, str] | None  # why a run was, and the dummy that it opened
     blame: str  # of that run
     is_resting: bool  # It runs at home, and hardly uses the processor.
+    node: str  # the name of the node that it has been given to
 
 
 async def pool_status(call: Call) -> None:
@@ -141,9 +147,9 @@ def _status(
     is_resting = worker is not None and not record.runs.keys().isdisjoint(
         worker.resting
     )
-    place = rival, must_leave, is_paused
+    later = void, evidence.blame, is_resting, worker.name if worker else ""
     return TaskStatusRow(
-        name, state, "", is_lost, obstacle, *place, void, evidence.blame, is_resting
+        name, state, "", is_lost, obstacle, rival, must_leave, is_paused, *later
     )
 
 

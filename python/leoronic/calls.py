@@ -49,6 +49,8 @@ class Future(BaseFuture):
         self.needs, self.files = captured.needs, captured.files
         self.request, self.blobs = captured.request, captured.blobs
         self.submitted_at = time.monotonic()
+        # Older copies of files must be checked. An earlier run may have left some here.
+        self.files_since = self.submitted_at
         self.task = ""  # that has been given the call
         self.is_open = True  # False once its outcome has been decided
         self.runs_alone = False  # it was in a batch whose process died

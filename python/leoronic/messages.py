@@ -190,6 +190,7 @@ class Use(Enum):
     AMEND = "amend"  # A change has built on this state, or on the file's being new.
     AWAIT = "await"  # Calls keep looking whether it exists.
     CONNECT = "connect"  # The state is the port, if the address is localhost.
+    NO_ROOM = "no room"  # A write may have failed, because a disk of the node was full.
 
 
 class Whose(Enum):
@@ -305,6 +306,7 @@ class NewFile(NamedTuple):
     mode: int = 0
     modified_ns: int = 0
     version: str = ""
+    is_same_file: bool | None = None  # It was rewritten, not replaced; None if unknown.
 
 
 class Batch(NamedTuple):

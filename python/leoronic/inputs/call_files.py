@@ -12,9 +12,11 @@ A running worker is sent what a later call's view has more (pool/worker_record.p
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import re
 import stat
+import struct
 import sys
 import time
 from contextlib import suppress
@@ -38,6 +40,9 @@ from .tree import Tree
 HELD_BYTES = 128 << 20  # of a view are copied at submit; the rest must not change
 TICK_S = 0.05  # a file changed this recently may change again without a new time stamp
 RESCAN_FACTOR = 10  # in a burst of submits, scanning takes a tenth of the time
+CHEAP_BYTES = 64 << 10  # A mapped file of this size is read again even in a burst.
+LONG_BYTES = struct.calcsize("l")
+FS_IOC_GETVERSION = 0x80007601 | LONG_BYTES << 16
 GLOBS = frozenset(["glob", "iglob", "rglob"])
 LISTS_FILES = GLOBS | {"listdir", "scandir", "walk", "iterdir"}
 USES_FILES = re.compile(
@@ -74,6 +79,8 @@ class FileAtSubmit(NamedTuple):
     mode: int
     modified_ns: int
     signature: tuple[int, ...]  # empty if it cannot be relied on
+    inode: tuple[int, bytes] | None = None  # its number and generation, if it has data
+    is_mapped: bool = False  # The script can change it and leave its times alone.
 
     @property
     def version(self) -> str:
@@ -89,6 +96,21 @@ class FileAtSubmit(NamedTuple):
 
 def _signature(status: os.stat_result) -> tuple[int, ...]:
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+def _inode_of(descriptor: int) -> tuple[int, bytes]:
+    """A new file may get the number of a removed one, but not its generation."""
+    generation = b""
+    with suppress(OSError):
+        generation = fcntl.ioctl(descriptor, FS_IOC_GETVERSION, bytes(LONG_BYTES))
+    return os.fstat(descriptor).st_ino, generation
+
+
+def _mapped_inodes() -> set[int]:
+    """Return the numbers of the files that this process has mapped for writing."""
+    with suppress(OSError), open("/proc/self/maps", "rb") as file:
+        return set(map(int, re.findall(rb" .w.s \S+ \S+ (\d+) ", file.read())))
+    return set()
 
 
 class View:
@@ -219,6 +241,7 @@ class FileReader:
         self._withholds = withholds
         self._credentials: dict[str, Credentials] = {}  # of the current directory
         self._contents: dict[str, FileAtSubmit] = {}
+        self._mapped_inodes = lru_cache(maxsize=1)(_mapped_inodes)  # for one view
         self._trees: dict[str, tuple[list[str], float]] = {}  # with when it expires
         self._latest: dict[bool, tuple[object, View]] = {}  # by whether it has a tree
 
@@ -257,6 +280,7 @@ class FileReader:
             view = latest[1]
         else:
             withheld = _withheld(asked_for, privacy) if privacy else set()
+            self._forget_mapped(is_burst)
             view = self._read_view(
                 *([p for p in paths if p not in withheld] for paths in (sent, others))
             )
@@ -306,6 +330,12 @@ class FileReader:
         self._trees[top] = found, 0.0 if is_cheap else began + pause
         return True
 
+    def _forget_mapped(self, is_burst: bool) -> None:
+        self._mapped_inodes.cache_clear()
+        for file in [file for file in self._contents.values() if file.is_mapped]:
+            if not is_burst or len(file.data or b"") <= CHEAP_BYTES:
+                del self._contents[file.path]
+
     def _read_view(self, sent: list[str], others: list[str]) -> View:
         files: dict[str, FileAtSubmit] = {}
         directories: set[str] = set()
@@ -341,16 +371,15 @@ class FileReader:
             return FileAtSubmit(digest, None, path, mode, status.st_mtime_ns, ())
         if known is not None and known.signature == signature:
             return known
-        data: bytes | None = None
+        facts = path, mode, status.st_mtime_ns
         if status.st_size > room:
-            digest = digest_of(repr(signature))
-        else:
-            if time.time() < status.st_ctime + TICK_S:
-                signature = ()
-            with open(path, "rb") as file:
-                data = file.read()
-            digest = digest_of(data)
-        return FileAtSubmit(digest, data, path, mode, status.st_mtime_ns, signature)
+            return FileAtSubmit(digest_of(repr(signature)), None, *facts, signature)
+        if time.time() < status.st_ctime + TICK_S:
+            signature = ()
+        with open(path, "rb") as file:
+            data, inode = file.read(), _inode_of(file.fileno())
+        is_mapped = status.st_ino in self._mapped_inodes()
+        return FileAtSubmit(digest_of(data), data, *facts, signature, inode, is_mapped)
 
 
 def _withheld(paths: Sequence[str], privacy: PrivacyFilter) -> set[str]:

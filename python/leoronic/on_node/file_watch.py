@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import pickle
-import stat
 from contextlib import suppress
 from typing import Sequence
 
 from ..inputs import states
 from ..messages import LENGTH, Look, NewFile, Plan, Sight, Use, Whose
 from . import own_reading
-from .look_log import FORGET, LookLog, Touch, shape_of
+from .held_files import held_files, put
+from .look_log import FORGET, LookLog, Touch, is_cut_short, shape_of
 from .own_reading import unobserved
 from .surroundings import Surroundings
 
-WATCHED_MAX = 200  # files that may still be open; then only this process's are kept
+WATCHED_MAX = 200  # files that may still be open; then only the open ones are kept
+NO_ROOM, FULL = (errno.ENOSPC, errno.EDQUOT), "a disk was full"
+FULL_BYTES = 1 << 20  # Some file systems refuse a write with this much left.
 
 
 class FileWatch:
@@ -30,9 +33,11 @@ class FileWatch:
         self._looks: list[Look] = []
         self._touched: dict[str, Touch] = {}  # since a call last returned
         self._watched: dict[str, Touch] = {}  # earlier ones, which may still be open
+        self._opened: set[str] = set()  # the copies that may be open for reading
         self._written: set[str] = set()  # since the files last went home
         self._forgiven: dict[str, tuple[int, ...]] = {}  # their shapes at home
         self._latest: list[Touch] = []  # what has changed for the latest results
+        self._was_refused_room = False
         obstacle = self._start_monitor(plan)
         self._is_blind = bool(obstacle) and here.sight is not Sight.IN_PLACE
         if obstacle:
@@ -61,6 +66,8 @@ class FileWatch:
             self._offset = start + length
             if isinstance(message, Look):
                 self._looks.append(message)
+                if message[:2] == (Use.READ, Whose.COPY):
+                    self._opened.add(os.path.join(self._here.top, message.path))
                 continue
             first = self._touched.get(message.path, message)
             before = self._watched.get(message.path, first).before
@@ -81,13 +88,25 @@ class FileWatch:
                     state = "%d %d" % before[1:] if before[1:] else states.ABSENT
                     looks.append(Look(Use.AMEND, Whose.COPY, kept_as, state))
                 self._written.add(path)
+            looks += self._looks_at_room()
         return looks
+
+    def note_error(self, error: BaseException) -> None:
+        """Learn what a call has raised."""
+        self._was_refused_room |= isinstance(error, OSError) and error.errno in NO_ROOM
+
+    def _looks_at_room(self) -> list[Look]:
+        is_cut = is_cut_short(self._log)
+        if self._here.sight is Sight.IN_PLACE:  # Its calls fare as in a process pool.
+            return [Look(Use.UNKNOWN, Whose.SCRIPT, "", FULL)] if is_cut else []
+        is_full = is_cut or self._was_refused_room or self._lacks_room()
+        return [Look(Use.NO_ROOM, Whose.COPY, "", FULL)] if is_full else []
 
     def _take_changes(self) -> list[Touch]:
         """Return the changes that are to go home, and count them as known."""
         touches = [t for t in {**self._watched, **self._touched}.values() if t.kept_as]
         now = [t._replace(before=shape_of(t.path), amends=True) for t in touches]
-        held = _open_files() if len(now) > WATCHED_MAX else None
+        held = held_files() if len(now) > WATCHED_MAX else None
         self._watched = {
             t.path: t for t in now if t.before[1:] and (held is None or t.path in held)
         }
@@ -109,31 +128,29 @@ class FileWatch:
         """Return whether anything that goes home was created, changed or removed."""
         return bool(self._written) or self._is_blind
 
-    @unobserved()
     def start_anew(self, updates: Sequence[NewFile]) -> None:
         """Put the script's files in place. All that calls have written is home."""
-        for update in sorted(updates, key=lambda u: u.path, reverse=True):
-            path = os.path.join(self._here.top, update.path)
-            if os.path.realpath(path) != path:
-                raise OSError(f"{update.path} lies behind a link")
-            _put(path, update, is_open=path in self._watched)
-        self._read()
-        self._take_changes()
-        self._forgiven, self._written = {} if self._written else self._forgiven, set()
-        os.access(FORGET, os.F_OK)
+        with unobserved():
+            self._read()
+            self._opened &= held_files() if self._opened else set()
+            for update in sorted(updates, key=lambda u: u.path, reverse=True):
+                path = os.path.join(self._here.top, update.path)
+                put(path, update, path in self._opened, path in self._watched)
+            self._take_changes()
+            self._forgiven = {} if self._written else self._forgiven
+            self._written = set()
+            os.access(FORGET, os.F_OK)
+        # Calls can read these without naming them again, so show them to the monitor.
+        for path in self._opened.difference(self._forgiven):
+            states.status_at(path)
 
-
-def _put(path: str, update: NewFile, is_open: bool) -> None:
-    if stat.S_ISDIR(update.mode):
-        os.makedirs(path, exist_ok=True)
-    elif os.path.lexists(path) and not (is_open and update.data is not None):
-        (os.rmdir if os.path.isdir(path) else os.unlink)(path)
-    if update.data is not None:
-        os.makedirs(os.path.dirname(path), exist_ok=True)
-        with open(path, "wb") as file:
-            file.write(update.data)
-        os.chmod(path, update.mode)
-        os.utime(path, ns=(update.modified_ns, update.modified_ns))
+    def _lacks_room(self) -> bool:
+        """Return whether the disk is full after a write, whose error may be ignored."""
+        if not (self._latest or self._is_blind):
+            return False
+        disk = os.fstatvfs(self._log)
+        is_full = disk.f_bavail * disk.f_frsize < FULL_BYTES
+        return bool((disk.f_blocks and is_full) or (disk.f_files and not disk.f_favail))
 
 
 @unobserved()
@@ -141,13 +158,3 @@ def _left_by(touch: Touch) -> list[Look]:
     status, state = states.status_at(touch.path), states.contents_at(touch.path)
     inode = status.st_ino if status else 0
     return [x._replace(use=Use.LEFT, state=state, inode=inode) for x in touch.looks]
-
-
-def _open_files() -> set[str]:
-    """Return the files that this process has open or mapped."""
-    with open("/proc/self/maps", errors="surrogateescape") as file:
-        paths = {line[line.find("/") : -1] for line in file}
-    for name in os.listdir("/proc/self/fd"):
-        with suppress(OSError):
-            paths.add(os.readlink("/proc/self/fd/" + name))
-    return paths

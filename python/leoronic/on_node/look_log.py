@@ -60,6 +60,11 @@ def shape_of(path: str) -> tuple[int, ...]:
     return status.st_mode, status.st_size, status.st_mtime_ns
 
 
+def is_cut_short(file: int) -> bool:
+    """Return whether a LookLog has had to stop writing."""
+    return not os.fstat(file).st_mode & stat.S_IWUSR
+
+
 class LookLog:
     """Writes to the descriptor `file`."""
 
@@ -69,6 +74,7 @@ class LookLog:
             plan.script_node
         )  # Only then can the script act on polling.
         self._pauses: dict[int, int] = {}  # by thread: how many are open
+        self._is_cut_short = False
         self._forget()
 
     def _forget(self) -> None:
@@ -222,8 +228,12 @@ class LookLog:
 
     def _write(self, *messages: object) -> None:
         data = b"".join(map(encode, messages))
-        while data:
-            data = data[os.write(self._file, data) :]
+        try:
+            while data and not self._is_cut_short:
+                data = data[os.write(self._file, data) :]
+        except OSError:  # The disk is full, but a change of mode takes no room.
+            self._is_cut_short = True
+            os.fchmod(self._file, stat.S_IRUSR)
 
 
 def _interpreter_of(program: str) -> str:

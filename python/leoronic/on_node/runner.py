@@ -25,6 +25,7 @@ from ..messages import (
     Root,
     Seen,
     Source,
+    Use,
     Whose,
     identity_of,
 )
@@ -214,6 +215,7 @@ class Runner:
             if isinstance(problem, (ImportError, SyntaxError)) and not is_loaded:
                 raise UnfitError(str(problem)) from problem
             stack = _traceback()
+            self.watch.note_error(problem)
             if not is_loaded:
                 from ..calls import TaskDied
 
@@ -271,13 +273,16 @@ class Runner:
             seen=seen,
         )
 
-    def refuse_if_misplaced(self, report: Report) -> None:
-        """Raise UnfitError if a call has missed a path above its workspace.
+    def refuse_if_spoiled(self, report: Report) -> None:
+        """Raise UnfitError if a call has lacked room, or a path above its workspace.
 
         The files that it has written are removed first. Those of a task go home before
         the script can object, and the script may be gone.
         """
         for look in report.seen.looks if report.seen else ():
+            if look.use is Use.NO_ROOM:
+                self.watch.drop_latest_writes()
+                raise UnfitError(look.state)
             if (
                 look.whose is Whose.MISPLACED
                 and not look.state

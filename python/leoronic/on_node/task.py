@@ -67,7 +67,7 @@ class ReportWriter:
         with self._lock:
             report = _without_waits(self._runner.report([result], is_quiet=True))
             try:
-                self._runner.refuse_if_misplaced(report)
+                self._runner.refuse_if_spoiled(report)
             except UnfitError:
                 self._write(report._replace(results=[], stdout=b"", stderr=b""), b"")
                 raise

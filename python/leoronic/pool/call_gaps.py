@@ -33,6 +33,8 @@ def gap_in(look: Look, view: View, seen: Seen, report: Report) -> Gap | None:
     """Return what one look of a report shows."""
     if look.use is Use.HINDERED:
         return Gap("RIGHTS", f"starts {look.state}")
+    if look.use is Use.NO_ROOM:
+        return Gap("ROOM", "has run out of disk space", is_certain=True)
     if look.use is Use.SPLIT:
         return Gap("PATH", f"uses both {look.state} and its copy")
     if look.use is Use.CONNECT:

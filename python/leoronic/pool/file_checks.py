@@ -19,7 +19,7 @@ from ..inputs.states import ABSENT, status_at
 from ..messages import Look, Use, Whose
 
 COPIES = Whose.COPY, Whose.MISPLACED
-REMARKS = Use.UNKNOWN, Use.HINDERED, Use.SPLIT  # They have no path.
+REMARKS = Use.UNKNOWN, Use.HINDERED, Use.SPLIT, Use.NO_ROOM  # They have no path.
 CHECKED_MAX = 2000  # looks of a worker that are compared before each later call
 PASSING = Use.AMEND, Use.AWAIT, Use.CONNECT  # No later result rests on these.
 
@@ -169,6 +169,10 @@ class Basis:
         """Return whether the worker has made a file's state at a submit, or since."""
         at, own = self._delivered.get(path, (-math.inf, "never"))
         return at > submitted_at or (state == own and not self._synced[path][1])
+
+    def has_delivered(self, path: str) -> bool:
+        """Return whether the worker has ever sent a version of a file home."""
+        return path in self._delivered
 
     def _others(self, paths: Collection[str]) -> dict[tuple[Use, str], Look]:
         """Return the looks at copies that a change of some paths does not concern."""

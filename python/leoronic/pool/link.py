@@ -166,6 +166,20 @@ class NodeLink:
         finally:
             self.deletions -= 1
 
+    def drop(self, task: str) -> None:
+        """Like `delete`, for a worker; the node forgets it once it has stopped."""
+        self.deletions += 1
+        self.spawn(self._drop(task))
+
+    async def _drop(self, task: str) -> None:
+        try:
+            async with self._adding:
+                await self.ask("pool_drop", task)
+        except ValueError:  # The node may be older than that verb.
+            self.delete(task)
+        finally:
+            self.deletions -= 1
+
     async def flush(self) -> None:
         """Wait for the additions and deletions that have been asked for."""
         async with self._adding:

@@ -78,6 +78,13 @@ class OpenCalls:
             call.task = ""
             self.pending.appendleft(call)
 
+    def repeat(self, calls: Sequence[Future]) -> None:
+        """Put back calls whose files may have come home, and are to be replaced."""
+        now = time.monotonic()
+        for call in calls:
+            call.files_since = now
+        self.requeue(calls)
+
     def requeue_lost(self, calls: Sequence[Future], why: str = "") -> None:
         """Put back calls whose node or connection was lost, or whose run was void."""
         for call in calls:
@@ -86,7 +93,7 @@ class OpenCalls:
                 lost = f"the call lost its node {LOSSES_MAX} times"
                 void = f"{call.name} was started {VOIDS_MAX} times in vain: {why}"
                 self.fail([call], TaskDied(void if why else lost))
-        self.requeue(calls)
+        self.repeat(calls)
 
     def _needed_by(self, call: Future) -> Manners:
         return call.files.manners.union(call.manners, self.manners.get(call.name, ()))

@@ -7,7 +7,9 @@ for dummies, missing programs and withheld files.
 
 from __future__ import annotations
 
+import errno
 import json
+import os
 from functools import lru_cache
 from typing import NamedTuple, Sequence
 
@@ -53,7 +55,7 @@ class Rulings:
             return ""
         for look in seen.looks if calls else ():
             gap = call_gaps.gap_in(look, calls[0].files.view, seen, report)
-            if gap is None or not (is_sent or gap.lack == "RIGHTS"):
+            if gap is None or not (is_sent or gap.lack in ("RIGHTS", "ROOM")):
                 if is_sent:
                     self._remark_on(look, seen, calls, report)
                 continue
@@ -74,6 +76,12 @@ class Rulings:
         """Have a gap judged; return why calls run again or have failed, or ''."""
         backlog, why = self._backlog, f"on {seen.node} it {gap.what}"
         ruling = self._ruling(gap, calls[0], seen.node, seen.sight.is_at_home, had)
+        if gap.lack == "ROOM":
+            if ruling.is_failure:
+                text = f"{os.strerror(errno.ENOSPC)} on {seen.node}"
+                backlog.fail(calls, OSError(errno.ENOSPC, text))
+                return why
+            backlog.tell_of_repeat(calls, why)
         if (
             self._status.name_of(seen.node) not in ruling.blames
             and not ruling.is_failure

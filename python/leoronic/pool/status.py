@@ -55,6 +55,7 @@ class PoolStatus:
         self.tasks: dict[str, TaskStatus] = {}
         self.voids: dict[str, list[str]] = {}  # by task: why, and a missed dummy
         self.blames: dict[str, str] = {}  # likewise: what its next run avoids
+        self._places: dict[str, str] = {}  # by task: the node that has got it
         self.home_slots = 0  # how many calls the script's node can run at once
         self._paces: dict[str, float] = {}  # by node; a greater one is slower
         self.resting: set[str] = set()  # the tasks at home that hardly compute
@@ -83,6 +84,7 @@ class PoolStatus:
         self.own_slots = self.slots if has_own_only else self._count_slots(own)
         self.voids.update(news.get("voids", {}))
         self.blames.update(news.get("blames", {}))
+        self._places.update(news.get("places", {}))
         self.home_slots = self._count_slots([n for n in own if n.name == self.home])
         self._paces = news.get("paces", {})
         self.resting.difference_update(task["id"] for task in news["tasks"])
@@ -116,6 +118,10 @@ class PoolStatus:
         if not self.calls_compute or node not in self._paces:
             return 1.0
         return self._paces[node] / self._paces.get(self.home, min(self._paces.values()))
+
+    def is_away(self, task: str) -> bool:
+        """Return whether a task has been given to another node than the script's."""
+        return self.name_of(self._places.get(task, self.home)) != self.home
 
     def is_paused(self, task: str) -> bool:
         """Return whether a task is frozen, because its node's owner needs it."""

@@ -43,6 +43,7 @@ class Warm:
     def __init__(self, link: NodeLink, backlog: OpenCalls, crew: Crew) -> None:
         self._link, self._backlog, self._crew = link, backlog, crew
         self._pacing = Pacing(link.status, backlog)
+        self._has_had_standin = False
         self._numbers = itertools.count(1)
         self._wanted_at = time.monotonic()  # when calls were last pending
         self._tended_at = time.monotonic()
@@ -71,6 +72,7 @@ class Warm:
             self._start_locally()
         most = status.own_slots if lends_core else self._pacing.most_workers(workers)
         self._start_workers(most + lends_core)
+        self._start_standin()
 
     def tend(self, has_cancelled: bool, why_all_go: str) -> None:
         """Collect the files of idle workers, and end the unwanted ones."""
@@ -82,11 +84,7 @@ class Warm:
             if worker.is_leaving or worker.is_collected:
                 continue
             if worker.writer is None or worker.rehearsed:
-                is_queued = status.state(worker.task) == "waiting"
-                if why_all_go or (is_queued and now > self._wanted_at + SURPLUS_S):
-                    self._crew.stop(worker)
-                elif worker.task in stuck:
-                    self._on_stuck(worker, stuck[worker.task])
+                self._tend_starting(worker, why_all_go, stuck.get(worker.task, ""))
             elif worker.is_idle:
                 self._tend_idle(worker, why_all_go)
             elif has_cancelled and not any(c.is_open for c in worker.calls.values()):
@@ -94,6 +92,18 @@ class Warm:
                 self._crew.stop(worker)
             elif self._link.options.timeout_s:
                 self._run_clock(worker, min(elapsed, now - worker.busy_at))
+
+    def _tend_starting(
+        self, worker: WorkerRecord, why_all_go: str, obstacle: str
+    ) -> None:
+        is_queued = self._link.status.state(worker.task) == "waiting"
+        is_surplus = time.monotonic() > self._wanted_at + SURPLUS_S
+        if worker.is_standin and (obstacle or not self._all_are_cold()):
+            is_surplus = True
+        if why_all_go or (is_queued and is_surplus):
+            self._crew.stop(worker)
+        elif obstacle:
+            self._on_stuck(worker, obstacle)
 
     def _tend_idle(self, worker: WorkerRecord, why_all_go: str) -> None:
         why = why_all_go or self._reason_to_go(worker)
@@ -234,13 +244,34 @@ class Warm:
             elif room > 0 and call.is_open:
                 room -= 1
                 model = next((m for m in parcels if self._is_like(m, call)), call)
-                task = f"{self._link.transient_name}-{next(self._numbers)}"
-                manners = self._backlog.manners_of(model)
-                worker = WorkerRecord(task, model.files.view, model.needs, manners)
-                parcels.setdefault(model, []).append(worker)
+                parcels.setdefault(model, []).append(self._worker_for(model))
         for model, workers in parcels.items():
             self._crew.workers += workers
             self._link.spawn(self._add(model, workers))
+
+    def _worker_for(self, call: Future) -> WorkerRecord:
+        task = f"{self._link.transient_name}-{next(self._numbers)}"
+        manners = self._backlog.manners_of(call)
+        return WorkerRecord(task, call.files.view, call.needs, manners)
+
+    def _all_are_cold(self) -> bool:
+        """Return whether the ordinary workers are all starting on other machines."""
+        workers = [w for w in self._crew.workers if not (w.is_leaving or w.is_standin)]
+        return bool(workers) and all(
+            self._link.status.is_away(w.task) and (w.writer is None or w.rehearsed)
+            for w in workers
+        )
+
+    def _start_standin(self) -> None:
+        """The script's machine was busy, but may be free before the others are warm."""
+        call, status = self._backlog.head(), self._link.status
+        if call is None or self._has_had_standin or not status.home:
+            return
+        if len(self._crew.workers) < status.own_slots and self._all_are_cold():
+            worker = self._worker_for(call)
+            worker.is_standin = self._has_had_standin = True
+            self._crew.workers.append(worker)
+            self._link.spawn(self._add(call, [worker]))
 
     def _is_like(self, model: Future, call: Future) -> bool:
         has_same_nodes = (call.needs, call.avoids) == (model.needs, model.avoids)
@@ -255,6 +286,8 @@ class Warm:
             link.spawn(self._crew.attend(worker, channel, link.ending_of(worker.task)))
         borrowed = [one.name for one in link.status.nodes if one.is_borrowed]
         excluded = [*self._backlog.unfit.get(model.needs, ()), *model.avoids, *borrowed]
+        if workers[0].is_standin:
+            excluded += {one.name for one in link.status.nodes} - {link.status.home}
         missed = list(self._backlog.missed)
         errand = Errand(
             model.files, workers[0].manners, model.needs, excluded, True, missed

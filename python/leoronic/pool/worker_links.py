@@ -100,7 +100,7 @@ class Crew:
             self._dismiss(worker, writer.close)
         else:
             self._leave(worker)
-            self._link.delete(worker.task)
+            (self._link.delete if worker.calls else self._link.drop)(worker.task)
 
     def _discard(self, worker: WorkerRecord, why: str) -> None:
         """End a worker without its files, and run its unfinished calls again."""
@@ -115,7 +115,7 @@ class Crew:
         calls, worker.calls = list(worker.calls.values()), {}
         limit, node = self._link.options.timeout_s, worker.hello.node
         text = f"{calls[0].name} failed on {node}: timeout after {limit:g} s"
-        self._blame(worker, calls, TaskDied(text))
+        worker.interrupted = self._blame(worker, calls, TaskDied(text))
         worker.why_ended = "a call ran out of time"
         self.stop(worker, keeps_files=True)
 
@@ -154,7 +154,7 @@ class Crew:
                 self._link.delete(worker.task)  # Its call never releases the GIL.
                 deadline = math.inf
             elif known is not None and known.is_lost:
-                self._link.delete(worker.task)  # The queue would start it again.
+                self._link.drop(worker.task)  # The queue would start it again.
                 self._link.end(worker.task, Ending("gone", "its node was lost"))
             await (
                 asyncio.sleep(STATUS_S)
@@ -339,6 +339,8 @@ class Crew:
         if calls and report.has_written:
             worker.held_at = worker.held_at if worker.held else time.monotonic()
             worker.held.append((report, calls))
+            for other in self.workers:
+                other.has_writing_peers |= other is not worker
         elif calls:
             self._deliver(worker, report, calls)
 
@@ -416,7 +418,7 @@ class Crew:
             else:
                 self._backlog.finish(call, result)
                 good += [] if result.traceback else [result]
-        self._backlog.requeue(again)
+        self._backlog.repeat(again)
         if good and self._link.options.name:
             seen = Seen(worker.hello.node, worker.seen.sight, worker.basis.looks, {})
             saved = report._replace(results=good, seen=seen)
@@ -440,13 +442,13 @@ class Crew:
                 backlog.pending.remove(call)
                 running.append(call)
         if worker.is_stopped:
-            backlog.requeue(running)
+            backlog.repeat([*worker.interrupted, *running])
         elif ending.state == "gone" or LINK_LOST in ending.output:
             backlog.requeue_lost(running, why)
         elif ending.state == "deleted":
             backlog.fail(running, error)
         else:
-            self._blame(worker, running, error)
+            backlog.repeat(self._blame(worker, running, error))
         is_blameless = (
             ending.state == "gone" and not why
         ) or ON_BORROWED in ending.output
@@ -465,18 +467,18 @@ class Crew:
         elif void:
             self._backlog.requeue_lost(held, void)
         else:
-            self._backlog.requeue(held)
+            self._backlog.repeat(held)
 
     def _blame(
         self, worker: WorkerRecord, calls: list[Future], error: TaskDied
-    ) -> None:
-        """Deal with calls of which one has ended its process, or has hung it."""
+    ) -> list[Future]:
+        """One of some calls has ended or hung its process. Return those to repeat."""
         if len(calls) == 1 and not self._takes_retry(worker, calls[0]):
             self._backlog.fail(calls, error)
-            return
+            return []
         for call in calls:
             call.runs_alone = True  # Running them singly shows which it was.
-        self._backlog.requeue(calls)
+        return calls
 
     def _takes_retry(self, worker: WorkerRecord, call: Future) -> bool:
         """Count a failure of a call, and return whether it is to run again."""

@@ -30,6 +30,8 @@ class WorkerRecord:
         # None: it is a child of the script, in the same directory.
         self.view = view
         self.is_updated = False  # It has had another view.
+        self.has_writing_peers = False  # Other workers have written files in its life.
+        self.is_standin = False  # It is to run at home while the others are starting.
         self.hello = Hello("", "")
         self.writer: asyncio.StreamWriter | None = None  # None until it has connected
         self.is_leaving = False  # it gets no more calls
@@ -37,6 +39,7 @@ class WorkerRecord:
         self.is_stopped = False  # the pool has ended it in the middle of a call
         self.calls: dict[str, Future] = {}  # that it is running
         self.rehearsed: list[Future] = []  # a copy of the one that it gets ready for
+        self.interrupted: list[Future] = []  # run again once its files are home
         self.is_ready = False  # it has done that
         self.calls_given = 0  # in its whole life
         self.blobs: dict[str, Blob] = {}  # that those may ask for
@@ -74,7 +77,7 @@ class WorkerRecord:
             and not self.is_updated
             and call.files.accepts(self.view)
         ):
-            return call.submitted_at > self.added_at
+            return call.files_since > self.added_at
         return True
 
     def updates_for(self, call: Future) -> list[NewFile] | None:
@@ -101,7 +104,7 @@ class WorkerRecord:
                     return None
         if sum(len(update.data or b"") for update in updates) > UPDATE_BYTES:
             return None
-        is_current = self.basis.suits(new, call.submitted_at, {u.path for u in updates})
+        is_current = self.basis.suits(new, call.files_since, {u.path for u in updates})
         return updates if is_current else None
 
     def _update(self, place: str, view: View, call: Future) -> NewFile | None:
@@ -113,7 +116,8 @@ class WorkerRecord:
         if file is not None:
             if file.data is None or self._has_dummy(place, file):
                 return None
-            return NewFile(place, file.data, file.mode, file.modified_ns, file.version)
+            facts = file.mode, file.modified_ns, file.version
+            return NewFile(place, file.data, *facts, self._is_same_file(place, file))
         if place in view.directories:
             return (
                 NewFile(place, None, os.stat(path).st_mode)
@@ -121,6 +125,18 @@ class WorkerRecord:
                 else None
             )
         return None if os.path.lexists(path) else NewFile(place, None)
+
+    def _is_same_file(self, place: str, file: FileAtSubmit) -> bool | None:
+        """A delivery replaces a file even if the call has only written into it."""
+        assert self.view is not None
+        old = self.view.files.get(place)
+        if self.basis.has_delivered(place):
+            return True
+        if old is None or old.inode is None:
+            return None
+        if old.inode == file.inode:
+            return True
+        return None if self.has_writing_peers else False
 
     def _has_dummy(self, place: str, file: FileAtSubmit) -> bool:
         assert self.view is not None
