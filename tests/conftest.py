@@ -8,6 +8,7 @@ import gc
 import os
 import signal
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -34,6 +35,30 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)  # Handlers are not inherited.
+
+
+def pytest_addoption(parser):
+    """Let .ci/run divide the tests between two accounts."""
+    parser.addoption("--list-passed", type=Path, help="list the passed tests in a file")
+    parser.addoption(
+        "--omit-passed", type=Path, help="omit those, unless they are marked `varies`"
+    )
+
+
+def pytest_collection_modifyitems(config, items):
+    if config.option.omit_passed:
+        passed = set(config.option.omit_passed.read_text().split("\n"))
+        items[:] = [
+            item
+            for item in items
+            if item.nodeid not in passed or item.get_closest_marker("varies")
+        ]
+
+
+def pytest_terminal_summary(config, terminalreporter):
+    if config.option.list_passed and not hasattr(config, "workerinput"):
+        reports = terminalreporter.stats.get("passed", [])
+        config.option.list_passed.write_text("".join(r.nodeid + "\n" for r in reports))
 
 
 def pytest_configure(config):

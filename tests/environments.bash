@@ -78,6 +78,10 @@ environment() { # PYTHON NAME REQUIREMENT...: prints the python of an environmen
 	printf '%s\n' "$key/bin/python"
 }
 
+tests_environment() { # PYTHON PSUTIL: the same for the tests; PSUTIL is psutil, or empty
+	environment "$1" "tests${2:+-psutil}" 'pytest>=7' 'pytest-timeout>=2' ${2:+psutil} pytest-xdist
+}
+
 make_environment() { # PYTHON FOLDER REQUIREMENT...
 	local python=$1 folder=$2 log
 	shift 2

@@ -37,6 +37,7 @@ PACKAGES = (
     *("pydantic", "matplotlib", "attrs"),
 )
 FAR = "127.0.0.102"
+pytestmark = pytest.mark.varies
 
 
 @pytest.fixture(scope="module")

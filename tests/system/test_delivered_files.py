@@ -49,7 +49,8 @@ def test_no_name_in_an_archive_leads_out_of_the_directory(caller):
     assert targets[0].read_text() == "mine" and not any(
         map(os.path.exists, targets[1:])
     )
-    caller.check('rm -r .leo*"$HOME"/.ssh')  # A task with credentials stays at home.
+    # A task with credentials stays at home.
+    caller.check(f"rm -r .leo*'{caller.home}/.ssh'")
     caller.check("leoronic_run --mirror rm -r .leoronic_outside .leoronic-outside")
     assert os.listdir(caller.folder) == ["a.tar"]
 

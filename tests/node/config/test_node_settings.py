@@ -260,6 +260,7 @@ def test_the_cookie_beside_the_scripts_comes_first_and_is_made_private(read, tmp
     assert cookie.find_cookie(read(COOKIE_FILE="c"), print) == b""  # no fallback
 
 
+@pytest.mark.varies
 def test_an_invalid_cookie_file_is_refused_and_left_unchanged(read, tmp_path):
     path = tmp_path / "program" / NAME
     no_line = "not one line .*copy it again from another"
