@@ -125,3 +125,21 @@ def test_a_machine_is_cut_off_and_returns(cluster, outcome, tmp_path):
 )
 def test_a_call_fails_after_it_has_written(outcome, mishap, options):
     assert outcome(mishap, **options) == CLEAN
+
+
+FILLING = """
+import errno, os
+from leoronic import Cluster
+
+def fill():
+    os.system("head -c 400M /dev/zero >filler")
+
+with Cluster(on=FAR) as pool:
+    print(errno.errorcode[pool.submit(fill).exception().errno], os.listdir())
+"""
+
+
+def test_a_call_that_has_room_nowhere_raises_an_error_and_leaves_no_file(cluster, top):
+    folder = top / f"no room {cluster.nodes[0].port}"
+    folder.mkdir()
+    assert run(cluster.nodes[0], folder, FILLING, FAR=FAR) == "ENOSPC ['script.py']\n"

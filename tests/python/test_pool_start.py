@@ -20,9 +20,12 @@ with Cluster(**OPTIONS) as pool:
 """
 # Appended to sandbox.py of the script's node, which is then the last to answer.
 LOADED = """
-import time
-has_command = Sandbox.has_command
-Sandbox.has_command = lambda *words: time.sleep(0.3) or has_command(*words)
+async def check_slowly(self, wanted, check=Sandbox.check):
+    if any("python3" in condition for condition in wanted):
+        await self._loop.sleep(1.5)
+    await check(self, wanted)
+
+Sandbox.check = check_slowly
 """
 # The cold machine's sh, under which a pool's task never gets to its Python.
 COLD = """#!/bin/bash
