@@ -82,6 +82,7 @@ class InputRequest(NamedTuple):
     staged: str = ""  # the folder in which a pool has put its own choice
     umask: int | None = None  # the caller's, if it is known
     can_mount: bool = True  # whether the caller's own machine has views
+    mirrors: bool = False  # --mirror
 
     def known_variables(self) -> dict[str, str]:
         """Return the variables with which the command's words are expanded."""
@@ -142,11 +143,14 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     surveys = []
     if request.shell is not None:
         surveys.append(_survey(site, tree, request, plan, code))
+        if request.mirrors and surveys[0].unkept_status:
+            yield surveys[0]  # The call is refused. Reading would change access times.
+            return
         # Nothing in a listed directory is left out for good.
         if surveys[0].is_listed and not request.is_dry_run:
             shared, *parts = (part.omitting(UNSENDABLE) for part in (shared, *parts))
         # The call may end here. Otherwise one wake-up is enough.
-        if surveys[0].absent or surveys[0].unkept_status:
+        if surveys[0].absent:
             yield surveys.pop()
     batches: Iterator[list[Inputs]] = iter(())
     if request.is_dry_run:
