@@ -10,6 +10,9 @@ from enum import Enum
 
 from records.record import Detail, Run
 
+# Why a node offers no views, although it can mount one as its own tasks' last resort.
+NO_LISTENER = "it may not create a seccomp listener"
+
 
 class Way(str, Enum):
     """Whose files and programs a run sees. The value is stored in its grant."""

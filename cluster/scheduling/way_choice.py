@@ -13,7 +13,7 @@ from records.compat import NamedTuple
 from records.needs import Needs
 from records.record import UNRESTRICTED, Checking, Standing
 from records.submitter import NODE, Submitter
-from records.ways import Way
+from records.ways import NO_LISTENER, Way
 
 
 class WayChoice(NamedTuple):
@@ -38,7 +38,7 @@ def choose_way(
     submitter = needs.submitter
     if submitter is None or not submitter.serves_views:
         return NO_VIEWS
-    if worker.lease or worker.viewless:
+    if worker.lease or (worker.viewless and not has_unguarded_view(worker, submitter)):
         return WayChoice(Way.PLAIN, worker.viewless or "it is borrowed")
     is_checking_view = standing.check is Checking.DUE and ELSEWHERE in standing.doubted
     blames = ANY_VIEW, views_on(worker.lasting_id)
@@ -47,6 +47,16 @@ def choose_way(
     if not is_served:
         return CALLER_IS_AWAY
     return _choose_view(worker, needs, submitter, standing)
+
+
+def has_unguarded_view(worker: Worker, submitter: Submitter) -> bool:
+    """Return whether a task gets a view in which no refused rename is noticed.
+
+    That is done only on its own machine, where a plain workspace would lack files.
+    """
+    is_at_home = worker.lasting_id == submitter.node
+    lacks_files = bool(submitter.above) or submitter.is_unlisted
+    return worker.viewless == NO_LISTENER and is_at_home and lacks_files
 
 
 def asks_for_nodes_programs(needs: Needs, submitter: Submitter) -> bool:

@@ -12,7 +12,11 @@ from typing import TYPE_CHECKING, Mapping, Sequence
 import conditions
 from cluster.scheduling.fallbacks import unseen_files
 from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.way_choice import asks_for_nodes_programs, choose_way
+from cluster.scheduling.way_choice import (
+    asks_for_nodes_programs,
+    choose_way,
+    has_unguarded_view,
+)
 from commands.inputs import hints
 from commands.machines import live
 from commands.port.call import Call
@@ -131,6 +135,13 @@ async def settle(
         may_repeat=wishes.may_repeat,
     )
     workers = _permitted(call.core, needs, submitter)
+    if any(has_unguarded_view(each, submitter) for each in workers):
+        if not submitter.is_tools_only:  # `mv` copies where it cannot rename.
+            call.err(
+                "on this machine, a program in this task cannot rename your folders, "
+                "or move files out of the directory, except with mv. "
+                "See: leoronic_doctor"
+            )
     if submitter.is_for_one_machine:
         others = [w for w in workers if not _has_callers_programs(w, needs, submitter)]
         await _warn_of_environments(call, others, list(survey.environments))

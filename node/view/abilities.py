@@ -11,6 +11,7 @@ from hashlib import sha256
 
 from node.running.resources import read_kernel_file
 from node.software.mounts import boot_id
+from records import ways
 
 KERNEL_MIN = (5, 11)  # for overlayfs in a user namespace
 IS_OFF = "LEORONIC_VIEW is off"
@@ -19,7 +20,7 @@ NO_DEVICE = "it may not open /dev/fuse"
 NO_NAMESPACES = "it may not create user namespaces"
 APPARMOR = "AppArmor restricts user namespaces"
 NO_OVERLAY = "its working directory cannot hold an overlay"
-NO_LISTENER = "it may not create a seccomp listener"
+NO_LISTENER = ways.NO_LISTENER
 NO_CTYPES = "its Python lacks ctypes"
 
 

@@ -48,6 +48,8 @@ SET_FILTER, ALLOW, NOTIFY = 1, 0x7FFF0000, 0x7FC00000
 FILTER_FLAGS = 8 | 4
 UNINTERRUPTED = 32  # since Linux 5.19: no signal ends a call that has been received
 RECEIVE, SEND, IS_VALID = 0xC0502100, 0xC0182101, 0x80082102
+# A node learns of these errors at its start, and warns whoever still gets a view there.
+NEVER_LISTENS = errno.EBUSY, errno.ENOSYS, errno.EINVAL, errno.EPERM
 NOTICE, ANSWER = struct.Struct("=QI4xiI8x6Q"), struct.Struct("=QqiI")
 BY_KERNEL = -1  # in place of an error number
 AT_FDCWD, NO_REPLACE, O_PATH, CLONE_FS = -100, 1, 0o10000000, 0x200
@@ -82,6 +84,7 @@ def listen() -> int:
     machine, is_wide = os.uname().machine, struct.calcsize("P") == 8
     rules = ctypes.create_string_buffer(_filter())
     program = struct.pack("HP", len(rules) // 8, ctypes.addressof(rules))
+    number = errno.ENOSYS
     for call in (
         n[is_wide] for names, n in SECCOMP.items() if machine.startswith(names)
     ):
@@ -91,7 +94,8 @@ def listen() -> int:
             )
             if fd >= 0:
                 return fd
-    raise OSError("no seccomp listener can be created")
+            number = ctypes.get_errno()
+    raise OSError(number, "no seccomp listener can be created")
 
 
 def _give_up_privileges() -> None:
@@ -225,7 +229,11 @@ class Renamer:
                 threading.Thread(target=self._serve, daemon=True).start()
             except RuntimeError:
                 raise BlockingIOError("no thread can be started") from None
-            self._fd = listen()
+            try:
+                self._fd = listen()
+            except OSError as error:
+                if error.errno not in NEVER_LISTENS:
+                    raise
 
     def begin(self, overlays: list[str]) -> None:
         """In a view: learn which mounts belong to it."""

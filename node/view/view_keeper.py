@@ -255,7 +255,7 @@ class ViewKeeper:
         """Return the server for a job, and pass its denials on. Raises OSError."""
         scope, ids = job.index.scope, (os.geteuid(), os.getegid())
         obstacle = await self._parts.servers.obstacle
-        if obstacle:
+        if obstacle and not (obstacle == abilities.NO_LISTENER and way is Way.LOCAL):
             raise OSError(f"it cannot mount a view: {obstacle}")
         ids = (scope.uid, scope.gid) if way is Way.FULL else ids
         key = run.caller, ids

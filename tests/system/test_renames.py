@@ -137,5 +137,8 @@ def test_a_node_under_another_seccomp_listener_renames_without_a_view(tmp_path):
         obstacle = abilities.NO_LISTENER.encode()
         until("doctor names it", lambda: obstacle in node.sh("leoronic_doctor")[1])
         code, _, err = node.sh(FILES + "leoronic_run --mirror perl s.pl", cwd=folder)
+        (tmp_path / "above").write_text("seen")
+        needs_view = node.sh("leoronic_run perl -pe1 ../above", cwd=folder)
+    assert needs_view[:2] == (0, b"seen") and b"cannot rename" in needs_view[2]
     assert (code, (folder / "new/e/ro/b").read_text()) == (0, "b\n"), err
     assert not (folder / ".d").exists() and not (folder / ".full/x").exists()
