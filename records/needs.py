@@ -193,6 +193,7 @@ _file_name = text_to(PATH_BYTES_MAX, 1)
 _condition_text = text_to(CONDITION_BYTES_MAX)
 _long_texts = many(text_to(COMMAND_BYTES_MAX), 10000)
 shared = lru_cache(maxsize=256)  # makes many equal values share one object
+NEEDS_CACHED = 64  # Each call has its own, which take a few KiB.
 
 
 def parse_optional_digest(value: object) -> str:
@@ -277,7 +278,7 @@ def _condition(value: object) -> Condition:
     return condition
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=NEEDS_CACHED)
 def encode_needs(needs: Needs) -> str:
     """Return the JSON text of needs, or raise ValueError if they exceed a limit."""
     fields = _unusual(_NEEDS_IN_ORDER, needs._replace(submitter=None), NO_NEEDS)
@@ -286,7 +287,7 @@ def encode_needs(needs: Needs) -> str:
     return canonical(fields)
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=NEEDS_CACHED)
 def text_of_needs(needs: Needs) -> str:
     """Return the JSON text of a record's needs, which have been checked already."""
     values = zip(_NEEDS_IN_ORDER, needs, NO_NEEDS)
@@ -308,7 +309,7 @@ def _unusual(
     return {name: parse(each) for (name, parse), each, usual in fields if each != usual}
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=NEEDS_CACHED)
 def decode_needs(text: object) -> Needs:
     """Read what `encode_needs` wrote; equal texts give the same object."""
     values: dict[str, object] = dict(zip(_NEEDS_IN_ORDER, NO_NEEDS))

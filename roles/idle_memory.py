@@ -17,6 +17,9 @@ from taskqueue import Queue
 
 QUIET_S = 5.0  # without a change of the queue
 WORK_S = 2.0  # of processor time; less leaves too little garbage to be worth a search
+# Python searches old objects for garbage only after hundreds of calls, and keeps the
+# memory of that peak. With few unfinished tasks, a search is cheap enough to do sooner.
+COLLECT_S, FEW_TASKS = 4.0, 100
 
 
 class IdleMemory:
@@ -27,17 +30,27 @@ class IdleMemory:
     ) -> None:
         self._loop, self._queue, self._drop_caches = loop, queue, drop_caches
         self._version, self._cpu_s = queue.version, time.process_time()
+        self._collected_cpu_s = self._cpu_s
 
     def follow(self) -> None:
         """Notice work. This is called in each turn of the loop."""
-        if self._version != self._queue.version:
-            self._version = self._queue.version
-            if time.process_time() > self._cpu_s + WORK_S:
-                self._loop.timers[self._release] = self._loop.clock() + QUIET_S
+        if self._version == self._queue.version:
+            return
+        self._version = self._queue.version
+        cpu_s = time.process_time()
+        if cpu_s > self._cpu_s + WORK_S:
+            self._loop.timers[self._release] = self._loop.clock() + QUIET_S
+        if cpu_s > self._collected_cpu_s + COLLECT_S:
+            self._collect()
+
+    def _collect(self) -> None:
+        if self._queue.counts[State.WAITING] <= FEW_TASKS:
+            gc.collect()
+            self._collected_cpu_s = time.process_time()
 
     def _release(self) -> None:
         if not self._queue.counts[State.RUNNING]:
             self._drop_caches()
-            gc.collect()  # This also empties the interpreter's lists of free objects.
+            self._collect()
             self._cpu_s = time.process_time()
         self._loop.in_thread(heap.trim)
