@@ -163,6 +163,8 @@ class OutsidePaths:
 
     def _add_absolute(self, given: str, home_as: str) -> None:
         path = os.path.normpath(given)
+        if self._tree.top.startswith(path + " ") and not os.path.lexists(path):
+            return  # It is the directory's own path, cut off at a space.
         if (
             not self.is_reading_line
             and len(self.in_code) < IN_CODE_MAX
