@@ -140,7 +140,7 @@ class Judge:
         )
 
     def _has_lacked_room(self, batch: RunBatch, case: Case) -> bool:
-        """A pool's call gets the OSError instead, since its worker lives on."""
+        """A pool judges each call by itself, since its worker lives on."""
         submitter = case.run.record.needs.submitter
         if not (self._guard and submitter) or submitter.is_pool or case.ended.void:
             return False
