@@ -71,11 +71,18 @@ class InodeNumbers:
     """
 
     def __init__(self) -> None:
-        self._owners: dict[int, tuple[int, int]] = {}  # the device and the real number
+        self._owners: dict[int, tuple[int, int] | str] = {}  # see `distinct`
 
-    def distinct(self, row: FileRow) -> FileRow:
-        """Return a row with a number that no other file has."""
-        number, real = row.inode % NUMBERS, (row.device, row.inode)
+    def distinct(self, path: str, row: FileRow) -> FileRow:
+        """Return a row with a number that only hard links to its file share.
+
+        Programs take two folders with one number for a loop. Mount points and the
+        results of earlier tasks have no number of their own.
+        """
+        identity = row.device, row.inode
+        is_invented = identity == (FOLDER.device, FOLDER.inode)
+        number = hash(path) % 2**31 + 2 if is_invented else row.inode % NUMBERS
+        real = path if is_invented or row.is_directory else identity
         while self._owners.setdefault(number, real) != real:
             number = (number + NUMBER_STEP) % 2**32  # for programs of 32 bits
         return row if number == row.inode else row._replace(inode=number)
@@ -290,7 +297,7 @@ class MountedTrees:
     def _shown(self, tree: ShownTree, path: str, row: FileRow) -> FileRow:
         if row in UNEXAMINED:  # In a listing, the number 0 would hide the name.
             return FileRow(row.mode, inode=hash(path) % NUMBERS or 1)
-        row = self._inode_numbers[tree.mirror].distinct(row)
+        row = self._inode_numbers[tree.mirror].distinct(path, row)
         return row.as_link() if row.target and not tree.follows(path) else row
 
 

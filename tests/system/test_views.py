@@ -189,5 +189,11 @@ def test_the_directory_is_one_file_system(caller):
         for d in {folders}; do find $d -printf '%D\\n' | uniq | wc -l; done
     """)
     caller.check(f"for d in {folders}; do mkdir -p $d/s; seq 200000 >$d/s/a; done")
-    local = caller.check("seq 9 >d/b; mkdir d2; sh s; rm -r d/new d2/* d2/.e")
+    local = caller.check("seq 900000 >d/b; mkdir d2; sh s; rm -r d/new d2/* d2/.e")
     assert caller.check("leoronic_run sh s d") == local
+
+
+def test_the_results_of_an_earlier_task_are_distinct_files(caller):
+    script = """id=$(leoronic_add 'mkdir -p a/b/c; echo 1 >a/b/x; echo 2 >a/b/y; : >z')
+    leoronic_run --after $id 'cat z; find $(echo A | tr A a) -printf "%i\\n"'"""
+    assert len(set(caller.check(script).split())) == 5
