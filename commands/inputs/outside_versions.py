@@ -11,7 +11,6 @@ and for those in the folders that it matches.
 from __future__ import annotations
 
 import glob
-import json
 import os
 import re
 import stat
@@ -25,13 +24,16 @@ from commands.port.remote_work import Json, WorkSite
 from commands.software import code_variables
 from leoronic.inputs.tree import TRANSIENT, Tree
 from node.software import probing
-from node.view import places
+from node.view import entries, places
+from node.view.added_names import AddedNames, NamesByFolder
 from node.view.exposure import is_wide
 from node.view.kept_versions import FetchNotes
 from records.compat import NamedTuple
 
 WALKED_MAX = 20_000  # entries of folders, for one call
 IN_CODE_MAX = 200  # spellings; see code_variables.py for the bytes that are searched
+KIND = "outside"  # The versions are stored like names, with hashes for inode numbers.
+VERSION_DIGITS = 12
 _OF_THE_DISTRIBUTION = re.compile(r"/(?:usr/(?!local/)|s?bin/|lib\w*/)")
 _REDIRECTION = re.compile(r">[>|]?[ \t]*\S+")
 
@@ -97,7 +99,7 @@ class SpellingCollector:
                 relative = os.path.relpath(file, self._tree.top)
                 text = code_variables.code_in(self._tree, relative, left_bytes)
                 left_bytes -= len(text)
-            for spelling in self._spellings(_mentions_in(file, text)):
+            for spelling in self._spellings(_mentions_in(file, text, self._home)):
                 if spelling not in in_code and len(in_code) < IN_CODE_MAX:
                     in_code[spelling] = None
                     waiting.append(spelling)
@@ -134,11 +136,17 @@ class SpellingCollector:
         return not (is_general or places.is_within(self._tree.top, path))
 
 
-def _mentions_in(file: str, code: str) -> Iterator[Mention]:
+def _mentions_in(file: str, code: str, home: str) -> Iterator[Mention]:
+    """A wrapper script names the folder of a whole installation, which is no input."""
     if code_variables.is_shell_code(file, code):
         code = _REDIRECTION.sub("", code)
     for path in outside_paths.spelled_in(code):
-        yield Mention(path, is_pattern="*" in path)
+        is_hidden = path.startswith("~/.") or places.is_hidden_in(path, home)
+        is_around = places.is_within(file, path)
+        if is_hidden or is_around or places.is_system(path):
+            yield Mention(path, Extent.ENTRY)
+        else:
+            yield Mention(path, is_pattern="*" in path)
         if path.startswith("../"):  # as for an include
             yield Mention(os.path.join(os.path.dirname(file), path), Extent.ENTRY)
 
@@ -174,20 +182,22 @@ class _Looks:
         return [f"{folder}/{name}" for name in names if not TRANSIENT.match(name)]
 
 
-def _version(status: os.stat_result) -> list[int]:
-    return [status.st_size, status.st_mtime_ns]
+def _version(status: os.stat_result) -> int:
+    text = f"{status.st_size} {status.st_mtime_ns}"
+    return int(entries.short_hash(text.encode())[:VERSION_DIGITS], 16)
 
 
 def note_versions(state: str, listed_us: int, spellings: SpelledPaths) -> None:
     """Note the versions for the add that has listed its directory at some time."""
     looks = _Looks(state)
-    versions = {
+    versions: NamesByFolder = {
         spelling: {path: _version(each) for path, each in looks.at(spelling).items()}
         for spelling in spellings.distinct()
     }
     if versions:
         with suppress(OSError):  # The times of the files then have to do.
-            FetchNotes(state).append(_notes_of(listed_us), json.dumps(versions))
+            key = AddedNames(state, KIND).store(versions)
+            FetchNotes(state).append(_notes_of(listed_us), key)
 
 
 def _notes_of(listed_us: int) -> str:
@@ -204,10 +214,10 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
     looks, changes = _Looks(site.state), []
     now = {spelling: looks.at(spelling) for spelling in spellings}
     for listed_us in adds:
-        noted = {}
+        noted: NamesByFolder = {}
         path = FetchNotes(site.state).path_of(_notes_of(listed_us))
         with suppress(OSError, ValueError), open(path) as file:
-            noted = json.load(file)
+            noted = AddedNames(site.state, KIND).load(file.read()) or {}
         found: dict[str, list[OutsideChange]] = {}
         for spelling, files in now.items():
             for change in _changes(noted.get(spelling), files, listed_us):
@@ -218,9 +228,7 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
 
 
 def _changes(
-    before: Mapping[str, list[int]] | None,
-    now: Mapping[str, os.stat_result],
-    listed_us: int,
+    before: Mapping[str, int] | None, now: Mapping[str, os.stat_result], listed_us: int
 ) -> Iterator[OutsideChange]:
     """Without notes, as for a job of version 1.4, go by the times alone."""
     for path, status in now.items():

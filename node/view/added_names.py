@@ -95,8 +95,8 @@ def _parse_names(value: object) -> dict[str, int]:
 class AddedNames:
     """Those in one state directory, by a hash, so that equal ones are stored once."""
 
-    def __init__(self, state: str) -> None:
-        self._folder = f"{state}/views/names"
+    def __init__(self, state: str, kind: str = "names") -> None:
+        self._folder = f"{state}/views/{kind}"
 
     def store(self, names: NamesByFolder) -> str:
         """Store some, and return their key. Raises OSError."""
