@@ -157,6 +157,15 @@ LARGE = {
         seconds=600,
         step=8192,
     ),
+    "exported variables": Case(
+        "the exported variables",
+        8 * MIB,
+        "repeat x $((N - 8192)) >value",
+        "(export X=$(<value); leoronic_add $NEVER true)",
+        "8M",
+        shell_mib=400,
+        step=8192,
+    ),
     "files": Case(
         "FILES",
         6000,
