@@ -28,6 +28,7 @@ from commands.inputs.outside_versions import (
     SpelledPaths,
     SpellingCollector,
     note_versions,
+    without_outputs,
 )
 from commands.inputs.selection import Selector
 from commands.port.errors import UsageError, invalid_argument
@@ -392,7 +393,7 @@ class _Plan:
             self._outside.add_mention(mention)
         for path, text in code.texts.items():
             self._outside.add_code(path, text)
-        for mention in _in_variables(code, environ):
+        for mention in _in_variables(code.variables, environ):
             self._outside.add_mention(mention)
         return self._outside
 
@@ -402,7 +403,9 @@ class _Plan:
         """Complete `spellings`, given the programs that the line calls."""
         self._spelled.add_shared(map(Mention, self._request.sends))
         self._spelled.add_shared(self._selector.listed_outside)
-        self._spelled.add_shared(_in_variables(code, environ))
+        texts = [without_outputs(*each) for each in code.texts.items()]
+        read = [name for name in code.variables if any(name in text for text in texts)]
+        self._spelled.add_shared(_in_variables(read, environ))
         self.spellings = self._spelled.finish(code.texts, called, environ)
 
     def may_use_unsent(self, has_other_code: bool) -> bool:
@@ -548,10 +551,10 @@ class _Plan:
 
 
 def _in_variables(
-    code: code_variables.Code, environ: Mapping[str, str]
+    names: Iterable[str], environ: Mapping[str, str]
 ) -> Iterator[Mention]:
     """Yield the values of the variables that code reads, as paths."""
-    for name in code.variables.keys() & environ.keys():
+    for name in environ.keys() & names:
         if not OF_ONE_MACHINE.fullmatch(name) and not name.startswith(OF_THE_RUN):
             yield Mention(environ[name], Extent.ENTRY)
 

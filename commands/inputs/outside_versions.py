@@ -35,7 +35,7 @@ IN_CODE_MAX = 200  # spellings; see code_variables.py for the bytes that are sea
 KIND = "outside"  # The versions are stored like names, with hashes for inode numbers.
 VERSION_DIGITS = 12
 _OF_THE_DISTRIBUTION = re.compile(r"/(?:usr/(?!local/)|s?bin/|lib\w*/)")
-_REDIRECTION = re.compile(r">[>|]?[ \t]*\S+")
+_REDIRECTION = re.compile(r""">[>|]?[ \t]*(?:"[^"\n]*"|'[^'\n]*'|[^\s;|&<>"'])+""")
 
 
 class SpelledPaths(NamedTuple):
@@ -136,11 +136,15 @@ class SpellingCollector:
         return not (is_general or places.is_within(self._tree.top, path))
 
 
+def without_outputs(file: str, code: str) -> str:
+    """Return some code without the words to which it redirects."""
+    is_shell = code_variables.is_shell_code(file, code)
+    return _REDIRECTION.sub("", code) if is_shell else code
+
+
 def _mentions_in(file: str, code: str, home: str) -> Iterator[Mention]:
     """A wrapper script names the folder of a whole installation, which is no input."""
-    if code_variables.is_shell_code(file, code):
-        code = _REDIRECTION.sub("", code)
-    for path in outside_paths.spelled_in(code):
+    for path in outside_paths.spelled_in(without_outputs(file, code)):
         is_hidden = path.startswith("~/.") or places.is_hidden_in(path, home)
         is_around = places.is_within(file, path)
         if is_hidden or is_around or places.is_system(path):

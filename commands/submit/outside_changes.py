@@ -145,7 +145,8 @@ class OutsideChanges:
             )
 
     def _shown(self, paths: Sequence[str]) -> str:
-        names = [min(p, os.path.relpath(p, self._call.cwd), key=len) for p in paths]
+        pairs = ((path, os.path.relpath(path, self._call.cwd)) for path in paths)
+        names = [full if near.startswith("../../../") else near for full, near in pairs]
         return listed(names, NAMES_SHOWN)
 
 
