@@ -447,13 +447,17 @@ class Lan:
 
 
 def kill_all(space):
-    """Kill all processes in a namespace of a Lan."""
+    """Kill all processes in a namespace of a Lan, also those that start meanwhile."""
     assert space.startswith(PREFIX + "-")
-    for pid in run("ip", "netns", "pids", space).split():
-        try:
-            os.kill(int(pid), signal.SIGKILL)
-        except ProcessLookupError:
-            pass
+    killed = set()
+    while True:
+        pids = [p for p in run("ip", "netns", "pids", space).split() if p not in killed]
+        if not pids:
+            return
+        for pid in pids:
+            with suppress(ProcessLookupError):
+                os.kill(int(pid), signal.SIGKILL)
+        killed.update(pids)
 
 
 def remove(space):
