@@ -34,6 +34,7 @@ WALKED_MAX = 20_000  # entries of folders, for one call
 IN_CODE_MAX = 200  # spellings; see code_variables.py for the bytes that are searched
 KIND = "outside"  # The versions are stored like names, with hashes for inode numbers.
 VERSION_DIGITS = 12
+CUT_SHORT = ""  # in place of a path: not all files of a spelling were noted
 _OF_THE_DISTRIBUTION = re.compile(r"/(?:usr/(?!local/)|s?bin/|lib\w*/)")
 _REDIRECTION = re.compile(r""">[>|]?[ \t]*(?:"[^"\n]*"|'[^'\n]*'|[^\s;|&<>"'])+""")
 
@@ -65,7 +66,7 @@ class OutsideChange(NamedTuple):
 
     path: str
     fate: Fate
-    at: float  # when its status, or after a removal that of its folder, last changed
+    at: float  # when its status, or else that of a folder above it, last changed
 
 
 class SpellingCollector:
@@ -198,6 +199,8 @@ def note_versions(state: str, listed_us: int, spellings: SpelledPaths) -> None:
         spelling: {path: _version(each) for path, each in looks.at(spelling).items()}
         for spelling in spellings.distinct()
     }
+    for spelling in set(looks.cut_short):
+        versions[spelling] = {**versions[spelling], CUT_SHORT: 0}
     if versions:
         with suppress(OSError):  # The times of the files then have to do.
             key = AddedNames(state, KIND).store(versions)
@@ -242,7 +245,18 @@ def _changes(
         elif status.st_ctime_ns > listed_us * 1000:
             fate = Fate.REWRITTEN if before is None else Fate.NEW
             yield OutsideChange(path, fate, status.st_ctime)
+        elif before is not None and CUT_SHORT not in before:  # Its folder was moved in.
+            yield OutsideChange(path, Fate.NEW, _folder_change(path, listed_us))
     for path in before or ():
-        if path not in now and not os.path.isfile(path):
-            folders = filter(os.path.isdir, ["/", *places.descent(path)])
-            yield OutsideChange(path, Fate.REMOVED, os.path.getctime([*folders][-1]))
+        if path != CUT_SHORT and path not in now and not os.path.isfile(path):
+            yield OutsideChange(path, Fate.REMOVED, _folder_change(path, listed_us))
+
+
+def _folder_change(path: str, listed_us: int) -> float:
+    """Return the time of the nearest change above a path since an add, or else 0."""
+    for folder in reversed(list(places.descent(os.path.dirname(path)))):
+        with suppress(OSError):
+            status = os.lstat(folder)
+            if status.st_ctime_ns > listed_us * 1000:
+                return status.st_ctime
+    return 0.0

@@ -17,6 +17,7 @@ from commands.port.wording import counted, listed
 from commands.submit import building, growing, resuming, values
 from commands.submit.building import Built
 from commands.submit.notifying import Notification
+from commands.submit.outside_changes import outlast_tick
 from commands.submit.resuming import Continuation
 from commands.submit.steps import announce, give_hint, print_dry_run
 from commands.tasks import wait
@@ -128,8 +129,11 @@ async def _run_job(
     keys = [record.key for record in added]
     keys += [earlier.keys[index] for index in (*reused.values(), *replaced.values())]
     job = added[0].label if added else Label(label)
+    sample = added[0] if added else None
     del added
     code = await _finish_map(call, records, job, count, keys, built)
+    if sample is not None:
+        await outlast_tick(call, sample)
     await notification.report()
     return code
 

@@ -25,7 +25,7 @@ from commands.port.wording import listed
 from records.record import Phase, Record
 from records.ways import Way, way_of
 
-TICK_S = 0.02  # by which the times of files and of runs may differ
+TICK_S = 0.02  # by which the times of files may lag behind the clock
 NAMES_SHOWN = 3
 
 
@@ -54,9 +54,10 @@ class OutsideChanges:
             is_living = run.phase in (Phase.GRANTED, Phase.STARTED)
             start = run.detail.get("at", record.added if is_living else 0.0)
             end = run.detail.get("end", float("inf") if is_living else start)
-            self._spans.append((start - TICK_S, end + TICK_S))
+            start = max(start - TICK_S, _listed_us(record) / 1e6)
+            self._spans.append((start, end))
             if run.is_good:
-                self._last_start = max(self._last_start, start - TICK_S)
+                self._last_start = max(self._last_start, start)
 
     async def look(self, delivered: Sequence[str]) -> None:
         """Ask the caller's machine. The `delivered` paths are the job's own results."""
@@ -91,7 +92,7 @@ class OutsideChanges:
             )
         detail = record.runs[record.telling_run() or ""].detail
         start = detail.get("at", 0.0) - TICK_S
-        end = detail.get("end", 0.0) + TICK_S
+        end = detail.get("end", 0.0)
         edits = [*filter(None, [self._shared[add]])]
         for spelling in self._spellings.by_row[row] if self._spellings.by_row else ():
             for change in changes.get(spelling, ()):
@@ -120,7 +121,7 @@ class OutsideChanges:
 
     def _is_edit(self, change: OutsideChange, may_be_output: bool) -> bool:
         """Return whether a change is the user's, and not the job's own."""
-        if change.at > self._ends[bisect(self._spans, (change.at, 0.0))]:
+        if change.at >= self._ends[bisect(self._spans, (change.at, 0.0))]:
             return True
         if change.fate is Fate.REWRITTEN and may_be_output:
             self._doubtful[change.path] = None
@@ -148,6 +149,13 @@ class OutsideChanges:
         pairs = ((path, os.path.relpath(path, self._call.cwd)) for path in paths)
         names = [full if near.startswith("../../../") else near for full, near in pairs]
         return listed(names, NAMES_SHOWN)
+
+
+async def outlast_tick(call: Call, record: Record) -> None:
+    """After a map: wait until an edit would get a later time than its last run."""
+    submitter = record.needs.submitter
+    if submitter and (submitter.above or submitter.home or submitter.paths):
+        await call.role.loop.sleep(TICK_S)
 
 
 def _listed_us(record: Record) -> int:

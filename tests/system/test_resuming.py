@@ -54,6 +54,14 @@ def test_a_change_in_a_folder_that_all_machines_share_is_noticed(caller):
     assert (code, out) == (0, "new") and "/2 changed" in err, err
 
 
+def test_old_files_that_arrive_in_a_moved_folder_are_noticed(caller):
+    resume = 'leoronic_map --resume "cat $S/in/*/f; : {}" -- 1\n'
+    script = f"S={caller.shared}; mkdir -p $S/in/a $S/b\n"
+    script += "echo a >$S/in/a/f; echo b >$S/b/f\n"
+    script += resume * 2 + "mv $S/b $S/in\n" + resume * 2
+    assert caller.check(script).split() == ["a", "a", "b"]
+
+
 @in_ways(Way.LOCAL)
 @pytest.mark.parametrize(
     "line, is_doubtful",
@@ -71,6 +79,20 @@ def test_what_the_job_wrote_itself_is_no_change(caller, line, is_doubtful):
     code, out, err = caller.sh(SETUP + resume * 2)
     assert (code, out.split()) == (0, ["1", "2"]), err
     assert ("changed while the earlier tasks ran" in err) == is_doubtful
+
+
+@in_ways(Way.LOCAL)
+def test_an_edit_straight_after_a_map_is_not_taken_for_its_output(caller):
+    script = "for i in {1..10}; do echo $i >../p; "
+    script += "leoronic_map --resume cat -- ../p; done"
+    assert caller.check(script).split() == list(map(str, range(1, 11)))
+
+
+@in_ways(Way.LOCAL)
+def test_the_last_write_of_a_short_task_lies_within_its_run(caller):
+    resume = "leoronic_map --resume 'cp -vt ../out' -- {1..100} | wc -l\n"
+    script = "mkdir ../out; touch {1..100}\n" + resume * 2
+    assert caller.check(script).split() == ["100", "0"]
 
 
 @in_ways(Way.FULL)
