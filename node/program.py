@@ -12,6 +12,7 @@ FOLDER = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
 INSTALLED_MARKER = "installed"  # this file exists in a copy that a package installed
 LAUNCHER = "leoronic"
 BYTES_MAX = 32 << 20  # of a version that is distributed; each node holds it in memory
+GZIP_LEVEL = 6  # The default of tarfile, 9, takes twice as long and saves under 1%.
 TOP_FILES = (
     *("README.md", "leoronic", "leoronic_utilities", "pyproject.toml"),
     *("comrade.py", "conditions.py", "ghost.py", "net.py", "sandbox.py"),
@@ -50,7 +51,7 @@ def archive(folder: str = FOLDER, extra: Mapping[str, bytes] | None = None) -> b
     import tarfile
 
     packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:gz") as tar:
+    with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=GZIP_LEVEL) as tar:
 
         def add(name: str, data: bytes, mode: int) -> None:
             entry = tarfile.TarInfo(name)

@@ -211,7 +211,9 @@ def _archive(credential: bytes) -> bytes:
     files = {f"program/{p}": program.read(f"{program.FOLDER}/{p}") for p in sources}
     files["credential"] = credential + b"\n"
     packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:gz") as archive:
+    with tarfile.open(
+        fileobj=packed, mode="w:gz", compresslevel=program.GZIP_LEVEL
+    ) as archive:
         for name, data in files.items():
             member = tarfile.TarInfo(name)
             member.size = len(data)
