@@ -8,13 +8,15 @@ import gc
 import os
 import signal
 import sys
-from pathlib import Path
 
 import pytest
 
-pytest.register_assert_rewrite("tests.support.as_local", "tests.support.every_way")
-
-from tests.support.every_way import Caller, caller, clusters, program_of_users, way  # noqa: E402, F401
+pytest.register_assert_rewrite("tests.support.as_local")
+pytest_plugins = (
+    "tests.runner.processor_time",
+    "tests.runner.selection",
+    "tests.support.every_way",
+)
 
 # What tests/run tells the tests; everything else is the user's own.
 TOLD = "PYTHON SIM_SEEDS SIM_FIRST SEED LAB_ROUNDS FUZZ_INPUTS".split()
@@ -37,30 +39,6 @@ if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)  # Handlers are not inherited.
 
 
-def pytest_addoption(parser):
-    """Let .ci/run divide the tests between two accounts."""
-    parser.addoption("--list-passed", type=Path, help="list the passed tests in a file")
-    parser.addoption(
-        "--omit-passed", type=Path, help="omit those, unless they are marked `varies`"
-    )
-
-
-def pytest_collection_modifyitems(config, items):
-    if config.option.omit_passed:
-        passed = set(config.option.omit_passed.read_text().split("\n"))
-        items[:] = [
-            item
-            for item in items
-            if item.nodeid not in passed or item.get_closest_marker("varies")
-        ]
-
-
-def pytest_terminal_summary(config, terminalreporter):
-    if config.option.list_passed and not hasattr(config, "workerinput"):
-        reports = terminalreporter.stats.get("passed", [])
-        config.option.list_passed.write_text("".join(r.nodeid + "\n" for r in reports))
-
-
 def pytest_configure(config):
     """Make the collection fast: each worker imports all tests."""
     gc.disable()
@@ -72,15 +50,8 @@ def pytest_configure(config):
 def pytest_collection_finish():
     """Hide the collected tests from the garbage collector, which is slow on them."""
     gc.freeze()
+    gc.set_threshold(20_000)  # The simulator makes many objects, and few cycles.
     gc.enable()
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_runtest_call(item):
-    """After a test has passed, check in which ways its tasks ran."""
-    user = item.funcargs.get("caller")
-    if isinstance(user, Caller):
-        user.check_ways()
 
 
 @pytest.fixture(autouse=True)

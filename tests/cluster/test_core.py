@@ -24,6 +24,7 @@ from tests.support.sample_members import GHOST, A, B, facts, process
 from tests.support.tiers import slow
 
 
+@pytest.mark.medium
 def test_an_idle_comrade_sends_heartbeats_and_does_almost_nothing_else_d5():
     costs = []
     for count in (10, 500):
@@ -92,6 +93,7 @@ def test_of_two_tasks_that_get_one_id_at_once_one_is_refused():
     assert len(lan.rows) == len(lan.states()) == 1
 
 
+@pytest.mark.medium
 def test_an_id_is_taken_as_soon_as_a_list_that_has_it_is_being_added():
     lan = Lan(A)
     tasks = [NewTask("true", Needs(), "id%d" % n) for n in range(600)]
@@ -134,6 +136,7 @@ def test_a_link_that_breaks_for_a_moment_makes_no_task_run_twice():
     assert lan.started == [leader]
 
 
+@pytest.mark.medium
 def test_purged_intervals_are_sent_in_small_frames():
     lan = Lan(A, B)
     purged = lan.cores[A].queue.purged
@@ -275,6 +278,7 @@ def test_the_cost_of_comparing_queues_depends_on_their_difference_not_their_size
 FILES = tuple(File("in-%d" % n, "%064x" % n, 9, 0o644) for n in range(100))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "task",
     [
@@ -329,6 +333,7 @@ def test_a_grant_is_started_or_handed_back_with_a_reason(what, why):
     assert len(lan.started) == (not why)
 
 
+@pytest.mark.medium
 def test_a_task_starts_as_soon_as_its_file_has_arrived_however_long_that_took():
     lan = Lan(A, B)
     lan.cores[A].executor.offer["draining"] = True
@@ -340,6 +345,7 @@ def test_a_task_starts_as_soon_as_its_file_has_arrived_however_long_that_took():
     assert lan.started == [B] * 50 and grants <= 4
 
 
+@pytest.mark.medium
 def test_a_ghost_still_gets_news_when_the_conditions_exceed_a_frame():
     lan = Lan(A)
     lan.cores[A].on_ghost("g", GHOST)

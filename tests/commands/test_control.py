@@ -112,6 +112,7 @@ def test_a_refusal_and_a_bug_cost_one_call_and_one_line():
     assert "ZeroDivisionError" in comrade.logged[0]
 
 
+@pytest.mark.medium
 def test_a_client_that_does_not_read_fills_only_a_bounded_buffer():
     async def verb(call):
         await call.print_all("x" * 999 + "\n" for _ in range(20000))

@@ -73,6 +73,7 @@ def fake(folder, name, *answer, text=FAKE):
     return path
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("options", [[], ["-efu", "-o", "pipefail"]])
 @pytest.mark.parametrize(
     "given",
@@ -102,6 +103,7 @@ def test_the_launcher_becomes_the_comrade_and_keeps_the_environment(
     assert found == dict(given, PATH=found["PATH"])
 
 
+@pytest.mark.medium
 def test_the_launcher_starts_through_links_and_from_a_read_only_folder(
     program, tmp_path
 ):
@@ -128,6 +130,7 @@ def test_a_verb_is_the_utility_of_that_name(program):
     assert launch(program, "say", "a b", "") == (7, b"hB|a b||", b"")
 
 
+@pytest.mark.medium
 def test_a_mistyped_verb_gets_a_suggestion(tmp_path):
     env = {"PATH": os.environ["PATH"], "LEORONIC_HOME": str(tmp_path)}
     for wrong, meant in (("quee", b"get_queue"), ("add-task", b"add_task")):
@@ -180,6 +183,7 @@ def test_without_psutil_nothing_is_printed_or_installed(program, tmp_path):
     assert not (tmp_path / "state dir").exists()
 
 
+@pytest.mark.medium
 def test_a_signal_that_was_ignored_stays_ignored():
     # Under nohup when the terminal closes, and in the background of a script at Ctrl-C.
     for how, number in (("nohup", signal.SIGHUP), ("", signal.SIGINT)):
@@ -204,6 +208,7 @@ def test_files_that_tasks_write_into_the_programs_folder_are_not_imported(tmp_pa
         assert out.startswith(b"usage: python3 ghost.py")
 
 
+@pytest.mark.medium
 def test_a_background_node_keeps_no_descriptor_of_its_caller():
     node = Member()
     ours, theirs = os.pipe()

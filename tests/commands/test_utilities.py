@@ -111,6 +111,7 @@ def test_the_comrade_is_told_the_callers_directory(control, tmp_path):
     assert len(control.requests) == 4
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("locale", ["C", "C.UTF-8", "xx_XX.UTF-8"])
 def test_lines_are_passed_on_byte_by_byte_and_the_code_returned(locale, control):
     lines = [ODD, b"", *(bytes([n]) for n in range(1, 256) if n != 10)]

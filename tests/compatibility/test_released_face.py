@@ -18,13 +18,14 @@ from tests.support.released_sessions import CURRENT, on_releases, play
 from tests.support.releases import checkout
 
 node_of = released_sessions.node_of
-# The quick tier runs every fourth session.
+# The medium tier runs every fourth session.
 SESSIONS = [
     pytest.param(session, id=session.title, marks=[pytest.mark.slow] if n % 4 else [])
     for n, session in enumerate(CURRENT)
 ]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("session", SESSIONS)
 def test_a_session_works_with_the_current_version(session, node_of, tmp_path):
     play(session, node_of(CHECKOUT), CHECKOUT, tmp_path)
@@ -38,6 +39,7 @@ def test_a_session_works_with_a_releases_functions_and_the_current_node(
     play(session, node_of(CHECKOUT, release), checkout(release), tmp_path)
 
 
+@pytest.mark.medium
 def test_a_message_says_that_a_shared_disk_gets_nothing_without_results(
     node_of, tmp_path
 ):

@@ -25,7 +25,9 @@ node_of = released_sessions.node_of
 OPTION = re.compile(r"(?<![\w-])--?[a-z0-9][a-z-]*")
 # da2bdfe added the short way, the page and the Python package; 8dca517 a manual.
 each_release, since_the_short_way, since_the_manual = (
-    pytest.mark.parametrize("commit", [r.commit for r in RELEASES[first:]])
+    pytest.mark.parametrize(
+        "commit", newest_in_ci([r.commit for r in RELEASES[first:]])
+    )
     for first in range(3)
 )
 
@@ -70,7 +72,7 @@ def options_of(node, function):
 # --- functions and their options ------------------------------------------------------
 
 
-@pytest.mark.parametrize("commit", newest_in_ci(released_sessions.COMMITS))
+@each_release
 def test_functions_and_their_options_are_still_in_the_help(old, new):
     assert len(helps(old)) > 20
     for function, text in helps(old).items():
@@ -116,7 +118,7 @@ def abbreviations(node):
     return spelled_out(node, sorted(pairs))
 
 
-@pytest.mark.parametrize("commit", newest_in_ci(released_sessions.COMMITS[1:]))
+@since_the_short_way
 def test_abbreviated_options_keep_their_meaning(old, new):
     accepted = abbreviations(old)
     assert ("leoronic_map", "--p") in accepted

@@ -15,6 +15,7 @@ from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import Cluster, Member, await_component, await_equal
 from tests.support.released_state import INPUT, fill, upgrade
 from tests.support.releases import RELEASES, SINCE_1_2, checkout
+from tests.support.tiers import extra
 
 LONG_LIST = 1200  # format 1 wrote a list of over 1,000 tasks in several parts
 DEFAULT_HOME = {"LEORONIC_HOME": ""}
@@ -23,7 +24,15 @@ each_release = pytest.mark.parametrize("release", RELEASES, ids=lambda r: r.comm
 since_the_short_way = pytest.mark.parametrize(
     "commit", [r.commit for r in RELEASES[1:]]
 )
-each_place = pytest.mark.parametrize("env", [{}, DEFAULT_HOME], ids=["set", "default"])
+# Only the first release had another default place, so for the others it is a variant.
+each_release_and_place = pytest.mark.parametrize(
+    "release, env",
+    [
+        *(pytest.param(r, DEFAULT_HOME, id=f"default-{r.commit}") for r in RELEASES),
+        pytest.param(RELEASES[0], {}, id=f"set-{RELEASES[0].commit}"),
+        *(extra(r, {}, id=f"set-{r.commit}") for r in RELEASES[1:]),
+    ],
+)
 
 
 class Ghost(Member):
@@ -69,8 +78,7 @@ def assert_unchanged(node, before):
 
 
 @pytest.mark.slow
-@each_release
-@each_place
+@each_release_and_place
 def test_everything_that_a_release_stored_is_there_after_an_upgrade(release, env):
     with Member(program=checkout(release.commit), env=env) as node:
         copy, kept, last = fill(node)
@@ -177,8 +185,7 @@ def old_cluster(release):
 
 
 @pytest.mark.slow
-@each_release
-@each_place
+@each_release_and_place
 def test_a_result_that_a_ghost_could_not_report_survives_its_upgrade(old_cluster, env):
     cluster, ghost = old_cluster(1, env)
     (comrade,), ledger = cluster.nodes, cluster.ledger
@@ -307,6 +314,7 @@ def test_a_release_that_is_started_on_current_state_changes_nothing(release):
         assert_unchanged(node, before)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "number, message",
     [(FORMAT + 1, "written by a newer Leoronic"), ("x", "should hold a number")],

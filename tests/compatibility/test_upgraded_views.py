@@ -17,7 +17,7 @@ from records.ways import Way
 from tests.support.every_way import Caller
 from tests.support.helpers import copy_program, until
 from tests.support.nodes import at_once, await_component
-from tests.support.releases import SINCE_1_3, checkout
+from tests.support.releases import SINCE_1_3, checkout, newest_in_ci
 from tests.support.round_trips import tree, write
 from tests.support.updates import Ghost
 from tests.support.user_cluster import give_to, machine_for, user_cluster
@@ -175,6 +175,9 @@ def test_a_named_pool_and_resume_still_know_the_files_that_were_fetched(cluster,
     assert run() == ("10\n[10, 20]\n", 4)
 
 
+@pytest.mark.parametrize(
+    "program", newest_in_ci(SINCE_1_3), ids="{0.commit}".format, indirect=True
+)
 def test_a_map_in_views_of_a_comrade_and_a_ghost_outlasts_an_update(
     program, cluster, ann
 ):

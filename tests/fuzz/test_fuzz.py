@@ -82,6 +82,7 @@ def fuzz(reader, numbers):
     return failures, slowest, peak
 
 
+@pytest.mark.medium
 @pytest.mark.filterwarnings("ignore::FutureWarning")  # re warns; nodes ignore it
 @pytest.mark.timeout(max(180, INPUTS // 20))
 @pytest.mark.parametrize("reader", READERS, ids=lambda reader: reader.name)

@@ -106,6 +106,7 @@ def test_after_three_refused_logins_it_stops_and_names_what_is_left_to_remove(sl
         assert "run there: rm -r /home/guest/.leoronic-borrow-" in borrow.said()
 
 
+@pytest.mark.ci
 def test_without_a_host_it_calls_sbatch_here(slurm):
     copy_program(slurm.shared / "program")
     script = """

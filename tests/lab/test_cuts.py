@@ -13,6 +13,7 @@ from tests.support.nodes import at_once, await_component, await_equal, start_at_
 DROP_S = 7.0  # by then a link on which one end receives nothing is closed
 
 
+@pytest.mark.timed
 def test_two_groups_that_start_in_separate_partitions_meet_later(lab):
     lan = lab(5, is_up=False)
     lan.part(lan.nodes[3:])
@@ -27,6 +28,7 @@ def test_two_groups_that_start_in_separate_partitions_meet_later(lab):
     lan.finish(tasks)
 
 
+@pytest.mark.timed
 def test_without_broadcasts_named_peers_are_found(lab):
     lan = lab(3, is_up=False)
     ghost = lan.ghost()
@@ -41,6 +43,7 @@ def test_without_broadcasts_named_peers_are_found(lab):
         ghost.await_attached(lan.nodes[0])
 
 
+@pytest.mark.ci
 @pytest.mark.timed
 def test_an_unplugged_comrade_keeps_working_and_rejoins_without_duplicates(lab):
     lan = lab(3)
@@ -73,6 +76,7 @@ CUTS = {  # among five
 }
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("how", CUTS)
 def test_five_nodes_work_together_although_one_link_is_broken(lab, how):
     lan = lab(5)
@@ -91,6 +95,7 @@ def test_five_nodes_work_together_although_one_link_is_broken(lab, how):
     took(how + ": added to started, 95 %", waits[18], 0.2)
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("times", [12, long(100)])
 def test_a_link_that_damages_bytes_and_breaks_loses_nothing(lab, times):
     lan = lab(2, is_up=False)
@@ -107,6 +112,7 @@ def test_a_link_that_damages_bytes_and_breaks_loses_nothing(lab, times):
     lan.ledger.check(tasks, tasks)
 
 
+@pytest.mark.timed
 def test_a_node_with_a_very_slow_link_slows_no_other_down(lab):
     lan = lab(3)
     quick, _, slow = lan.nodes
@@ -131,6 +137,7 @@ def test_a_node_with_a_very_slow_link_slows_no_other_down(lab):
         until("it has all tasks", lambda: slow.states().keys() >= set(ids), 60)
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("which", [[0], [2], [0, 1, 2]])
 def test_nodes_meet_again_after_the_router_changes_their_addresses(lab, which):
     lan = lab(3)

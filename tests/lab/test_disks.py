@@ -17,6 +17,7 @@ from tests.support.figures import took, within
 from tests.support.helpers import memory_of, processes_of, until
 from tests.support.netlab import NEVER, fill, run, small_disk
 from tests.support.nodes import await_component, await_equal, of_user
+from tests.support.tiers import in_ci
 
 LONG = "x" * 30000  # makes a command that needs disk space
 
@@ -30,7 +31,7 @@ def is_accepted(node, name, words):
     return code == 0
 
 
-@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("count", [in_ci(1), pytest.param(3, marks=pytest.mark.timed)])
 def test_full_disks_refuse_adds_and_end_tasks_and_lose_nothing(lab, count):
     lan = lab(3, is_up=False)
     full, accepted, refused, i = lan.nodes[:count], [], 0, 0
@@ -63,7 +64,7 @@ def test_full_disks_refuse_adds_and_end_tasks_and_lose_nothing(lab, count):
         lan.ledger.check(tasks)
 
 
-@pytest.mark.parametrize("how", ["no inodes", "cleaned away"])
+@pytest.mark.parametrize("how", [in_ci("no inodes"), "cleaned away"])
 def test_a_node_whose_disk_fails_requeues_its_tasks_and_says_why(lab, how):
     lan = lab(2, is_up=False)
     bad, good = lan.nodes
@@ -78,6 +79,7 @@ def test_a_node_whose_disk_fails_requeues_its_tasks_and_says_why(lab, how):
         assert b"old1: it takes no task: " in good.ask("doctor")[1]
 
 
+@pytest.mark.ci
 def test_a_working_directory_that_becomes_read_only_fails_no_task(lab, request):
     lan = lab(2, is_up=False)
     bad, good = lan.nodes
@@ -89,6 +91,7 @@ def test_a_working_directory_that_becomes_read_only_fails_no_task(lab, request):
     assert "has become read-only" in bad.printed()
 
 
+@pytest.mark.timed
 def test_a_healthy_network_starts_each_of_a_thousand_tasks_once(lab):
     lan = lab(4)
     tasks = []
@@ -110,6 +113,7 @@ def is_sleeping(pids):
     return any(words.startswith(b"sleep\x001000") for words in found)
 
 
+@pytest.mark.timed
 def test_a_task_can_be_deleted_in_every_state(lab):
     lan = lab(3)
     first, second, third = lan.nodes
@@ -162,6 +166,7 @@ def test_a_task_that_fills_the_disk_or_prints_more_than_it_holds_harms_no_other(
         await_equal(lan.nodes)
 
 
+@pytest.mark.ci
 def test_old_outputs_are_evicted_for_large_new_ones(lab):
     lan = lab(1, is_up=False)
     (node,) = lan.nodes
@@ -179,7 +184,9 @@ def new_file(folder, name, megabytes):
     return data
 
 
-@pytest.mark.parametrize("command", ["wc -c <in", "(echo; cat in) >out; wc -c <in"])
+@pytest.mark.parametrize(
+    "command", [in_ci("wc -c <in"), "(echo; cat in) >out; wc -c <in"]
+)
 def test_files_of_finished_tasks_are_evicted_for_new_inputs_and_results(lab, command):
     lan = lab(1, is_up=False)
     (node,) = lan.nodes
@@ -191,6 +198,7 @@ def test_files_of_finished_tasks_are_evicted_for_new_inputs_and_results(lab, com
         assert node.ask("doctor")[0] == 0
 
 
+@pytest.mark.ci
 def test_an_add_that_does_not_fit_leaves_the_space_free_for_the_next_one(lab):
     lan = lab(1, is_up=False)
     (node,) = lan.nodes
@@ -226,6 +234,7 @@ def test_a_comrade_with_a_small_disk_keeps_working_through_a_large_job(lab):
         )
 
 
+@pytest.mark.ci
 def test_the_doctor_reports_a_disk_before_it_is_full(lab):
     lan = lab(2, is_up=False)
     first, small = lan.nodes
@@ -237,14 +246,19 @@ def test_the_doctor_reports_a_disk_before_it_is_full(lab):
         assert code == 1 and b"old2" in out and b"is nearly full" in out
 
 
-USER = 61307  # an unused uid, because the limit counts all processes of a user
+# Unused uids, one for each test: the limit and the kill reach all processes of a user.
+FORKER, KILLER = 61307, 61308
 PROCESSES = 320
-PREFIX = ["setpriv", "--reuid=%d" % USER, "--regid=%d" % USER, "--clear-groups"]
-LIMITED = ["bash", "-c", 'ulimit -u %d; exec "$@"' % PROCESSES, "limited", *PREFIX]
+LIMITED = ["bash", "-c", 'ulimit -u %d; exec "$@"' % PROCESSES, "limited"]
 
 
+def as_user(uid):
+    return ["setpriv", f"--reuid={uid}", f"--regid={uid}", "--clear-groups"]
+
+
+@pytest.mark.timed
 def test_a_fork_bomb_ends_with_its_task_and_the_next_one_runs():
-    node = of_user(USER, LIMITED)
+    node = of_user(FORKER, [*LIMITED, *as_user(FORKER)])
     node.env["LEORONIC_NICE"] = "19"  # Other programs share this machine.
     try:
         node.start()
@@ -269,7 +283,7 @@ def test_a_fork_bomb_ends_with_its_task_and_the_next_one_runs():
 
 
 def test_a_task_that_kills_all_of_its_users_processes_fails_after_five_nodes():
-    node = of_user(USER, PREFIX)
+    node = of_user(KILLER, as_user(KILLER))
     # If the node dies during this call, the output is empty.
     has_failed = lambda: node.ask("get_queue", "--csv", "failed")[1].count(b"\n") > 1  # noqa: E731
     try:

@@ -39,6 +39,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("how", list(FAULTS))
 def test_a_ghosts_tasks_continue_when_its_clairvoyant_is_unreachable(lab, how):
     lan, ghost, tasks = start_with_ghost(lab, 3)
@@ -50,6 +51,7 @@ def test_a_ghosts_tasks_continue_when_its_clairvoyant_is_unreachable(lab, how):
     assert {row["attempt"] for row in rows} == {1}  # No run was lost.
 
 
+@pytest.mark.timed
 def test_an_unplugged_ghosts_tasks_run_elsewhere_and_duplicates_end_on_its_return(lab):
     lan, ghost, tasks = start_with_ghost(lab)
     at = time.time()
@@ -103,6 +105,7 @@ def test_a_comrade_and_a_ghost_of_one_machine_share_its_cores(lab):
     lan.finish(tasks)
 
 
+@pytest.mark.timed
 def test_an_idle_ghost_uses_little_memory_processor_time_and_traffic(lab):
     lan = lab(2)
     ghost = lan.ghost()

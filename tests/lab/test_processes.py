@@ -28,6 +28,7 @@ YEAR_S = 365 * 86400
 TAKEOVER_S = {"killed": 2.0, "without power": 7.0, "stopped": 0.5}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", list(TAKEOVER_S))
 @pytest.mark.timed
 def test_another_comrade_grants_soon_after_the_leader_is_gone(lab, how):
@@ -52,6 +53,7 @@ def test_another_comrade_grants_soon_after_the_leader_is_gone(lab, how):
     lan.finish(tasks, interrupted, at=heir)
 
 
+@pytest.mark.timed
 def test_three_of_four_die_in_turn_and_the_last_finishes_the_queue_alone(lab):
     lan = lab(4)
     tasks, first = lan.begin(8), lan.leader()
@@ -65,6 +67,7 @@ def test_three_of_four_die_in_turn_and_the_last_finishes_the_queue_alone(lab):
     lan.finish(tasks, tasks, at=lan.nodes.index(last))
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("disks", ["all", "one"])
 def test_after_all_are_killed_one_continues_from_its_disk(lab, disks):
     lan = lab(3)
@@ -87,6 +90,7 @@ def test_after_all_are_killed_one_continues_from_its_disk(lab, disks):
     assert heir.output(held) == b"kept\n"
 
 
+@pytest.mark.timed
 def test_a_leader_stopped_for_ten_seconds_steps_down(lab):
     lan = lab(3)
     tasks, paused = lan.begin(6), lan.leader()
@@ -103,6 +107,7 @@ def test_a_leader_stopped_for_ten_seconds_steps_down(lab):
     lan.finish(tasks + late, at=other)
 
 
+@pytest.mark.timed
 def test_comrades_that_are_stopped_in_turn_for_a_minute_lose_no_task(lab):
     lan = lab(3)
     tasks, rng = lan.add(150, 1.0), random.Random(12)
@@ -135,6 +140,7 @@ def test_busy_machines_that_pause_for_half_a_second_are_never_lost(lab):
     await_component(lan.nodes)
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("seconds", [60, long(600)])
 def test_comrades_that_are_killed_every_few_seconds_lose_no_task(lab, seconds):
     lan = lab(3)

@@ -20,6 +20,8 @@ pytestmark = [pytest.mark.ci, pytest.mark.timeout(1800)]  # with debootstrap
 HEADING = "## Shrink a folder of photos on three machines"
 COUNT = 200  # The job must outlast the copying of ImageMagick to the others.
 SCENES = 4
+# ImageMagick pauses between rows, so a small photo takes a second and little computing.
+SLOWLY = {"MAGICK_THROTTLE_LIMIT": "40", "MAGICK_THREAD_LIMIT": "1"}
 EXPECTED = (
     r"^\[0\]\$ |^(> )? +'convert |^ann@old[23]: joined$"
     r"|leoronic: (made the cluster's cookie|old1 is ready|pid \d+|sends IMG)"
@@ -30,7 +32,7 @@ EXPECTED = (
 NOTIFY_SEND = '#!/bin/sh\necho "$1; $(ls ~/photos/small | wc -l) here" >>~/notified\n'
 # Each photo is one of a few scenes with its number as the comment, which convert keeps.
 MAKE_SCENES = f"""
-convert -seed 1 -size 600x400 plasma: -resize 400% scene.ppm
+convert -seed 1 -size 600x400 plasma: scene.ppm
 for n in $(seq 0 {SCENES - 1}); do
     convert scene.ppm -roll +$n+0 -set comment 'photo NNN' large$n.jpg
     convert large$n.jpg -resize 50% small$n.jpg
@@ -70,6 +72,7 @@ def lan(tmp_path):
     requires.programs("convert")
     with new_lan(tmp_path) as lan:
         add_photos(lan.first)
+        lan.first.env.update(SLOWLY)
         yield lan
 
 

@@ -1,6 +1,6 @@
 """Real projects are built and tested in views, with the result of a local bash.
 
-    TESTS_PROJECTS=FOLDER bash tests/run --lab -m extra tests/lab/test_real_projects.py
+    TESTS_PROJECTS=FOLDER bash tests/run --lab tests/lab/test_real_projects.py
 
 FOLDER has unpacked projects that build offline with the programs in /usr/bin.
 """
@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.bare_lan import Setup, bare_lan
 
-pytestmark = [pytest.mark.timeout(1800), pytest.mark.extra]
+pytestmark = pytest.mark.timeout(1800)
 FOLDER = os.environ.get("TESTS_PROJECTS")
 PROJECTS = sorted(Path(FOLDER).iterdir()) if FOLDER else []
 LINES = {  # by a file that the project has

@@ -17,6 +17,7 @@ from tests.support.netlab import NEVER, PORT
 from tests.support.nodes import at_once, await_component
 
 
+@pytest.mark.timed
 def test_two_halves_with_a_thousand_waiting_tasks_each_merge_without_a_stall(lab):
     lan = lab(4)
     lan.part(lan.nodes[2:])
@@ -34,6 +35,7 @@ def test_two_halves_with_a_thousand_waiting_tasks_each_merge_without_a_stall(lab
     lan.finish(tasks)
 
 
+@pytest.mark.timed
 def test_a_newcomer_gets_a_hundred_thousand_tasks(lab):
     lan = lab(3, is_up=False)
     count = 100000
@@ -123,6 +125,7 @@ def test_files_are_collected_over_a_slow_link_and_one_that_is_cut(
     assert size > 1e6 or not any("silent" in node.told() for node in lan.nodes)
 
 
+@pytest.mark.timed
 @pytest.mark.timeout(900)
 def test_a_hundred_thousand_files_are_collected_while_the_nodes_answer(lab):
     lan = lab(2)
@@ -158,6 +161,7 @@ print(sent)
 """
 
 
+@pytest.mark.timed
 def test_ten_thousand_forged_beacons_a_second_keep_no_node_out_and_cost_little(lab):
     lan = lab(2)
     stranger, newcomer, node = lan.machine(), lan.machine(), lan.nodes[0]

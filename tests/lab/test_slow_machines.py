@@ -10,12 +10,14 @@ from tests.bench.laptop import OLD, SUM
 from tests.support.bare_lan import CALLER, Setup, bare_lan
 from tests.support.helpers import until
 from tests.support.lan_faults import on_a_terminal
+from tests.support.tiers import in_ci
 
 pytestmark = pytest.mark.timeout(300)
 
 LAPTOP = CALLER._replace(share=1)
 
 
+@pytest.mark.timed
 def test_a_slow_processor_gets_only_the_tasks_that_it_does_not_delay():
     with bare_lan(Setup(share=0.2), first=LAPTOP, is_drained=False) as lan:
         laptop, folder = lan.first, lan.first.folder("work")
@@ -29,7 +31,7 @@ def test_a_slow_processor_gets_only_the_tasks_that_it_does_not_delay():
         until("a task that only waits runs there", is_shared, 60)
 
 
-@pytest.mark.parametrize("is_ghost", [False, True])
+@pytest.mark.parametrize("is_ghost", [in_ci(False), True])
 def test_a_run_that_fetches_is_shown_and_taken_back_by_an_idle_laptop(is_ghost):
     with bare_lan(Setup(is_ghost=is_ghost), first=LAPTOP, rate="5mbit") as lan:
         laptop, folder = lan.first, lan.first.folder("work")
@@ -44,6 +46,7 @@ def test_a_run_that_fetches_is_shown_and_taken_back_by_an_idle_laptop(is_ghost):
         assert [row["node"] for row in laptop.rows()] == ["old1"]
 
 
+@pytest.mark.timed
 def test_the_laptop_may_be_switched_off_early_in_a_job_of_a_minute():
     with bare_lan(OLD, OLD, OLD, first=LAPTOP, is_drained=False) as lan:
         laptop, folder = lan.first, lan.first.folder("work")

@@ -19,6 +19,7 @@ from tests.support.figures import note
 from tests.support.helpers import children_of, environ_of, stat_of, until
 from tests.support.lan_faults import frozen, send
 from tests.support.netlab import long
+from tests.support.tiers import in_ci
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
 SERVER = b"node.view.view_server"
@@ -27,7 +28,7 @@ JOB_S = 3.0  # at least, so a fault within this time meets running tasks
 BRIEF_S = 0.2, 3.0  # a fault that the cluster rides out
 LASTING_S = 22.0, 35.0  # a fault after which a node counts as lost
 IDLE_S = 10.0  # after which a view ends
-SEEDS = [0, 1, *map(long, range(2, 10))]  # Odd seeds have lasting faults.
+SEEDS = range(10)  # Odd seeds have lasting faults.
 
 
 @pytest.fixture
@@ -116,6 +117,13 @@ FAULTS = {
     "the server is killed": lambda lan: server_killed(lan.workers[0]),
     "the server is frozen": lambda lan: frozen(servers(lan.workers[0])),
 }
+IN_CI = "the caller is unplugged", "the worker is killed", "the server is killed"
+
+
+def case(fault, seed):
+    if seed == 0 and fault in IN_CI:
+        return in_ci(fault, seed)
+    return (fault, seed) if seed < 2 else long(fault, seed)
 
 
 def await_finished(machine):
@@ -125,8 +133,7 @@ def await_finished(machine):
     until("all tasks have finished", is_finished, 180)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault, seed", [case(f, s) for f in FAULTS for s in SEEDS])
 def test_a_fault_causes_no_wrong_result_and_leaves_nothing_behind(lan, fault, seed):
     seed += int(os.environ.get("LEORONIC_SEED", "0"))
     rng = random.Random(f"{fault} {seed}")
@@ -190,6 +197,7 @@ def blocked_task(lan, *options, then=":"):
         yield task
 
 
+@pytest.mark.ci
 def test_a_task_is_deleted_while_the_caller_is_frozen(lan):
     worker = lan.workers[0]
     with blocked_task(lan) as task:

@@ -106,6 +106,7 @@ class TestBareGhost:
         check_line(line, ghost if as_local.is_typed_at_a_ghost(line) else comrade)
 
 
+@pytest.mark.ci
 class TestNestedTasks:
     OTHERS = Setup(), Setup(is_ghost=True)
     # The names are computed, so only the views can supply them.

@@ -16,6 +16,7 @@ pytest.importorskip("psutil")
 BURN = "while :; do :; done"
 
 
+@pytest.mark.timed
 def test_a_node_yields_to_other_programs_but_not_to_its_own_tasks(tmp_path):
     with Member(env={"LEORONIC_YIELD": "on", "LEORONIC_CORES": "2"}) as node:
         path = tmp_path / "pid"

@@ -7,6 +7,7 @@ from tests.support.helpers import environ_of
 from tests.support.nodes import Member
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("users", [{}, {"MALLOC_ARENA_MAX": "3"}], ids=["none", "own"])
 def test_tasks_get_only_the_users_settings_of_the_heap(users):
     with Member(env={**users, "LC_ALL": ""}) as node:

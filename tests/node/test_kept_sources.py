@@ -2,10 +2,13 @@
 
 import shutil
 
+import pytest
+
 from tests.support.helpers import copy_program
 from tests.support.nodes import Member
 
 
+@pytest.mark.medium
 def test_a_node_works_on_after_its_folder_was_overwritten_or_thinned_out(tmp_path):
     folder = copy_program(tmp_path / "program")
     with Member(program=folder) as node:

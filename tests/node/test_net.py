@@ -60,6 +60,7 @@ def feed(end, data):
         end.feed(bytes([byte]))
 
 
+@pytest.mark.medium
 def test_frames_arrive_unchanged_however_the_bytes_are_split():
     rng = random.Random(1)
     for _ in range(50):
@@ -103,6 +104,7 @@ def test_a_frame_that_is_too_long_or_not_an_object_is_refused():
             bob.feed(alice.seal("GOT", payload))
 
 
+@pytest.mark.medium
 def test_only_equal_cookies_authenticate_and_both_ends_learn_the_cause():
     flipped = bytes([SECRET[0] ^ 1]) + SECRET[1:]
     for other in (PASSPHRASE, b"1-" + SECRET, flipped):
@@ -378,6 +380,7 @@ def connect(port, own):
     return sock
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("sources", [1, 250], ids=["one source", "250 sources"])
 def test_silent_and_slow_connections_do_not_keep_a_peer_out(pair, sources):
     port, pid = pair[0].port, pair[0].pid
@@ -426,6 +429,7 @@ def test_strangers_learn_nothing_and_are_disconnected_after_a_timeout(pair):
     took("strangers are disconnected", time.monotonic() - began, net.HANDSHAKE_S)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("is_ghost", [False, True])
 @pytest.mark.parametrize("how", ["TLS 1.2", "no certificate", "no TLS"])
 def test_a_peer_that_avoids_tls_1_3_changes_nothing(pair, monkeypatch, how, is_ghost):
@@ -459,6 +463,7 @@ def task(**changed):
     return canonical({**record, **changed})
 
 
+@pytest.mark.medium
 def test_malformed_records_are_set_aside_and_the_rest_of_a_frame_is_accepted(
     pair, faulty
 ):
@@ -477,6 +482,7 @@ def test_malformed_records_are_set_aside_and_the_rest_of_a_frame_is_accepted(
     faulty.until(are_done)
 
 
+@pytest.mark.medium
 def test_control_characters_from_a_peer_never_reach_a_terminal(pair, faulty):
     fields = dict(
         writer=faulty.me.writer, name="n" + ESCAPES, tags=["t" + ESCAPES], address="x"

@@ -13,6 +13,7 @@ from node.view.mirror import Mirror, Supply, Unanswered
 LIMIT = 1 << 20
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("size", [LIMIT // 2, 50 * LIMIT])
 @pytest.mark.parametrize("unit", [b"[],", b"{},", b'"ab",', b'{"a":'])
 def test_too_many_values_are_refused_before_they_are_parsed(unit, size):

@@ -35,6 +35,7 @@ def test_a_regex_that_is_slow_to_compile_is_refused_or_compiled_once(monkeypatch
     assert is_match
 
 
+@pytest.mark.medium
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_a_limit_holds_even_if_a_finalizer_swallows_its_first_alarm():
     def spin(seconds):

@@ -44,6 +44,7 @@ def test_a_task_inherits_the_environment_but_no_shell_option_or_descriptor(
         os.close(write)
 
 
+@pytest.mark.medium
 def test_a_command_that_the_system_cannot_pass_to_bash_is_refused(box):
     assert box.run(": " + "x" * COMMAND_BYTES_MAX).exit == 0
     assert box.out(": " + "x" * (128 << 10) + "; echo $#") == "0\n"  # in parts
@@ -135,6 +136,7 @@ def test_the_cause_of_a_tasks_end_is_described_in_words(box, monkeypatch):
     assert box.run(command).cause == "out of memory"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("command", LEAVE_A_PROCESS)
 def test_background_processes_are_gone_when_their_task_finishes(box, command):
     other = box.start("sleep 1000")
@@ -151,6 +153,7 @@ HARD_TO_KILL = [
 ]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("command", HARD_TO_KILL)
 def test_a_killed_run_is_gone_with_all_that_it_started(box, command):
     run = box.start(command)
@@ -161,6 +164,7 @@ def test_a_killed_run_is_gone_with_all_that_it_started(box, command):
     assert not is_alive(pid)
 
 
+@pytest.mark.medium
 def test_killing_an_unknown_finished_or_unstarted_run_is_harmless(box):
     run = box.run("true").run
     box.sandbox.kill(run, "deleted", 0)
@@ -192,6 +196,7 @@ box.until(lambda: False)
 """ % str(CHECKOUT)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("has_watcher", [True, False])
 def test_a_killed_node_takes_its_tasks_with_it_and_the_next_start_cleans_up(
     tmp_path, has_watcher

@@ -68,6 +68,7 @@ def texts_of_the_program():
     yield (CHECKOUT / "leoronic_utilities").read_text()
 
 
+@pytest.mark.medium
 def test_the_program_has_the_words_of_every_listed_message():
     source = "\n".join(texts_of_the_program())
     cells = re.findall(r"(?m)^\| (`.*?) \|", PAGES["docs/reference/messages.md"])
@@ -188,6 +189,7 @@ def test_nothing_cites_a_document_that_readers_do_not_have():
     assert not [n for n in texts if cited.search((CHECKOUT / n).read_text("utf-8"))]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("page", [page for page in PAGES if examples(PAGES[page])])
 def test_the_examples_print_what_they_show(page, tmp_path):
     steps = examples(PAGES[page])

@@ -81,7 +81,7 @@ def test_a_wheel_works_through_links_like_those_of_pipx_and_keeps_its_cookie(
     assert not list(venv.rglob(".leoronic_cookie"))
 
 
-@pytest.mark.extra
+@pytest.mark.slow
 def test_a_git_url_works(tmp_path):
     requires.programs("git")
     source = copy_program(tmp_path / "leoronic")

@@ -14,7 +14,9 @@ from tests.support.helpers import CHECKOUT, PATIENCE_S, is_alive
 from tests.support.nodes import Cluster, until
 from tests.support.pool_scripts import AS_TASKS, VERSIONS, begin, run
 from tests.support.real_ghosts import GhostCluster
+from tests.support.tiers import extra
 
+pytestmark = pytest.mark.medium
 SQUARES = """
 import time
 from pathlib import Path
@@ -56,9 +58,9 @@ def minor(version):
     return int(version.partition(".")[2])
 
 
-@pytest.mark.extra
-@pytest.mark.timeout(200)
-@pytest.mark.parametrize("version", ["3.7", max([*VERSIONS, "3.13"], key=minor)])
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("version", [extra("3.7"), max([*VERSIONS, "3.13"], key=minor)])
 def test_a_pool_passes_the_executor_tests_of_the_standard_library(version):
     python = VERSIONS.get(version)
     probe = "import pkgutil, test; [m[1] for m in pkgutil.iter_modules(test.__path__)]"
@@ -70,7 +72,7 @@ def test_a_pool_passes_the_executor_tests_of_the_standard_library(version):
         (node,) = cluster.nodes
         env = dict(node.env, PYTHONPATH=str(CHECKOUT / "python"))
         words = [python, str(CHECKOUT / "tests/support/stdlib_executor_cases.py")]
-        done = subprocess.run(words, env=env, stderr=subprocess.PIPE, timeout=190)
+        done = subprocess.run(words, env=env, stderr=subprocess.PIPE, timeout=590)
         assert done.returncode == 0, done.stderr.decode()
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.helpers import CHECKOUT
 from tests.support.nodes import Cluster
-from tests.support.pool_scripts import HERE, NEWEST, VERSIONS, run
+from tests.support.pool_scripts import HERE, NEWEST, VERSIONS, run, scientific_python
 from tests.support.tiers import extra
 
 HELPER = """
@@ -32,12 +32,8 @@ class Box:
     def double(self):
         return 2 * self.size * self.factor
 """
-PACKAGES = (
-    *("cloudpickle", "joblib", "scikit-learn", "scipy", "dask", "ipykernel"),
-    *("pydantic", "matplotlib", "attrs"),
-)
 FAR = "127.0.0.102"
-pytestmark = pytest.mark.varies
+pytestmark = [pytest.mark.medium, pytest.mark.varies]
 
 
 @pytest.fixture(scope="module")
@@ -67,16 +63,6 @@ def folder(hidden):
     path = hidden / str(len(os.listdir(str(hidden))))
     path.mkdir()
     return path
-
-
-@pytest.fixture(scope="module")
-def scientific():
-    """An interpreter with the libraries that the pool's users have."""
-    if "%d.%d" % sys.version_info[:2] != "3.11":
-        pytest.skip("the libraries are installed for one version of Python, 3.11")
-    script = 'source "$0"; environment "$@"'
-    words = [str(CHECKOUT / "tests" / "environments.bash"), HERE, "pool", *PACKAGES]
-    return subprocess.check_output(["bash", "-c", script, *words], text=True).strip()
 
 
 def run_cases(node, folder, python, *arguments):
@@ -344,9 +330,9 @@ print([value for value, *_ in found])
     assert run(near, folder, text, 250, FAR=FAR) == "[8]\n"
 
 
-@pytest.mark.extra
-@pytest.mark.timeout(400)  # The first run installs the libraries.
-def test_a_real_notebook_sends_its_live_objects(near, folder, scientific):
+@pytest.mark.slow
+@pytest.mark.timeout(900)  # The first run installs the libraries.
+def test_a_real_notebook_sends_its_live_objects(near, folder):
     cells = [
         "from leoronic import Cluster\npool = Cluster('cells', on='%s')" % FAR,
         "import math\nk = 2\ndef f(x): return math.floor(x) * k",
@@ -381,13 +367,13 @@ try:
 finally:
     manager.shutdown_kernel(now=True)
 """
-    out = run(near, folder, text, 250, python=scientific, CELLS=cells)
+    out = run(near, folder, text, 250, python=scientific_python(), CELLS=cells)
     assert out.splitlines() == ["8", "12", "-4", "2.0", "(5, True)", "['a', 'b']"]
 
 
-@pytest.mark.extra
-@pytest.mark.timeout(400)
-def test_real_libraries_return_the_same_results_as_locally(near, folder, scientific):
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_real_libraries_return_the_same_results_as_locally(near, folder):
     text = """
 import asyncio, os
 import dask.array, joblib, leoronic, numpy
@@ -431,5 +417,5 @@ with joblib.parallel_config("leoronic", on=FAR):
     nodes = joblib.Parallel()(joblib.delayed(os.getenv)("LEORONIC_NODE") for _ in "abc")
     print(all(node.endswith(FAR) for node in nodes))
 """
-    printed = run(near, folder, text, 250, python=scientific, FAR=FAR)
+    printed = run(near, folder, text, 250, python=scientific_python(), FAR=FAR)
     assert printed.split() == ["True"] * 7

@@ -8,12 +8,19 @@ import sys
 
 import pytest
 
-from tests.python.test_pool_answers import scientific  # noqa: F401
 from tests.support.helpers import CHECKOUT
 from tests.support.nodes import Cluster
-from tests.support.pool_scripts import AS_TASKS, HERE, NEWEST, VERSIONS, begin, run
+from tests.support.pool_scripts import (
+    AS_TASKS,
+    HERE,
+    NEWEST,
+    VERSIONS,
+    begin,
+    run,
+    scientific_python,
+)
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]  # with pip
 OLDEST = VERSIONS.get("3.7", sys.executable)
 ON_CLUSTER = "from leoronic import Cluster as Pool\n"
 ON_PROCESSES = """
@@ -89,8 +96,8 @@ def compare(script):
 
 
 @pytest.fixture
-def libraries(scientific):  # noqa: F811
-    return {"python": scientific}
+def libraries():
+    return {"python": scientific_python()}
 
 
 # --- imports and globals --------------------------------------------------------------
@@ -314,7 +321,6 @@ with Pool(1) as pool:
     assert before == after and after.startswith("(2, 2, ")
 
 
-@pytest.mark.extra
 def test_the_settings_of_matplotlib_arrive(compare, libraries):
     text = """
 import matplotlib, matplotlib.style
@@ -391,7 +397,6 @@ def invalid(): return Part(size=0)
 """
 
 
-@pytest.mark.extra
 def test_models_of_libraries_are_sent_by_value(compare, libraries):
     text = """
 with Pool(1) as pool:
@@ -404,7 +409,6 @@ with Pool(1) as pool:
     assert "area=150" in lines[0] and lines[-1] == "True" and not err
 
 
-@pytest.mark.extra
 def test_a_named_pool_recognises_a_model_in_its_next_run(script, libraries):
     text = """
 with Pool("models") as pool:
@@ -525,7 +529,6 @@ print(calls[0].cancelled(), calls[-1].cancelled(), all(c.done() for c in calls))
 # --- joblib ---------------------------------------------------------------------------
 
 
-@pytest.mark.extra
 def test_joblib_gives_the_results_of_loky(node, tmp_path, libraries):
     text = """
 import os, joblib, numpy, leoronic.joblib
@@ -555,7 +558,6 @@ with joblib.parallel_config(BACKEND, n_jobs=2):
     assert found.endswith("read-only\n['1']\n['2']\n")
 
 
-@pytest.mark.extra
 def test_two_additions_to_one_mapped_element_get_a_warning(script, libraries):
     text = """
 import joblib, numpy, time, leoronic.joblib
@@ -570,7 +572,6 @@ with joblib.parallel_config("leoronic", n_jobs=2):
     assert script(text, **libraries)[1].count("changed the same element") == 1
 
 
-@pytest.mark.extra
 def test_a_loop_of_joblib_gets_workers_with_its_own_setup(node, tmp_path, libraries):
     text = """
 import decimal, multiprocessing, os, joblib, numpy, leoronic.joblib

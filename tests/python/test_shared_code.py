@@ -9,6 +9,7 @@ from tests.support.nodes import Member
 FAILING = "raise SystemExit('the wrong module was imported')\n"
 
 
+@pytest.mark.medium
 def test_no_file_of_the_user_can_take_the_place_of_the_package(tmp_path):
     program = copy_program(tmp_path / "program")
     for name in "leoronic.py", "python.py", "python/leoronic.py", "python/net.py":

@@ -89,6 +89,7 @@ def walk(rng):
             yield old.value, what, new.value
 
 
+@pytest.mark.medium
 def test_the_lifecycle_in_the_manual_shows_exactly_the_possible_transitions():
     text = (CHECKOUT / "docs/developers/internals.md").read_text("utf-8")
     (drawing,) = re.findall(r"^```lifecycle\n(.*?)^```$", text, re.M | re.S)

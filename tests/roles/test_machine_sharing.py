@@ -25,6 +25,7 @@ def start_task(node, folder, tag):
     return task, int(until("it runs", lambda: path.exists() and path.read_text()))
 
 
+@pytest.mark.medium
 def test_pause_freezes_tasks_on_a_comrade_and_a_ghost(tmp_path):
     with GhostCluster(1, 2) as cluster:
         (node,), (ghost, doomed) = cluster.nodes, cluster.ghosts
@@ -78,6 +79,7 @@ def test_pause_resume_and_config_reach_a_named_node_from_either_role():
             assert node.ask("config", "--node", "nobody", env=env)[:2] == (1, b"")
 
 
+@pytest.mark.medium
 def test_a_node_outside_its_hours_is_paused_and_loads_no_psutil():
     node = Member(ADDRESS, free_port([ADDRESS]), [])
     hour = time.localtime().tm_hour
@@ -146,6 +148,7 @@ def test_the_temperature_is_read_from_the_kernels_files(tmp_path):
     assert sense(**hot) == "11.0 None"
 
 
+@pytest.mark.medium
 def test_a_node_pauses_on_its_battery_and_needs_no_psutil_for_that(tmp_path):
     isolated = ["unshare", "--map-root-user", "--mount"]
     if subprocess.run([*isolated, "true"], stderr=subprocess.DEVNULL).returncode:
@@ -160,6 +163,7 @@ def test_a_node_pauses_on_its_battery_and_needs_no_psutil_for_that(tmp_path):
             assert "battery" in node.printed() and "psutil" not in file.read()
 
 
+@pytest.mark.medium
 @pytest.mark.skipif(not HAS_PSUTIL, reason="needs psutil")
 def test_the_load_of_our_own_tasks_is_not_other_programs_load(monkeypatch):
     from node.running import sensors

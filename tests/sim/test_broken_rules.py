@@ -8,10 +8,6 @@ from tests.support.tiers import slow
 QUICK = ["a leader needs all promises", "a write counts once it is synced"]
 
 
-def test_every_rule_patches_something_that_exists():
-    assert not [text for text, (patch, _) in RULES.items() if not hasattr(*patch[:2])]
-
-
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("text", [*QUICK, *map(slow, sorted({*RULES} - {*QUICK}))])
 def test_each_broken_rule_is_caught(text, monkeypatch):

@@ -21,6 +21,7 @@ def taken_back(world):
     return sum(was_returned(run, CauseKind.TAKEN_BACK) for run in runs)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", extra_after(5, range(100)))
 def test_no_mix_of_machines_is_slower_than_the_laptop_alone_d22(seed):
     pick = random.Random(seed).choice
@@ -37,6 +38,7 @@ def test_no_mix_of_machines_is_slower_than_the_laptop_alone_d22(seed):
         assert took_s <= most_s + late_s, (home, paces, job, begun(world))
 
 
+@pytest.mark.medium
 def test_slow_machines_get_nothing_of_a_small_job_and_their_share_of_a_large_one():
     world = Home(**SLOW)
     world.map(4, "2.5 0")
@@ -141,6 +143,7 @@ def test_inputs_stay_at_home_in_a_short_job_unless_an_add_waits_for_their_copies
     assert world.node("a").safe_count(records(world)) == 26
 
 
+@pytest.mark.medium
 def test_a_long_job_gets_its_second_copies_while_a_ghost_is_fed():
     world = Home(link=WIFI, cores=2, b=1, x=1)
     world.offer("b", draining=True)

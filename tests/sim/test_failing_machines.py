@@ -43,6 +43,7 @@ def mostly_failing(count):
     return [int(draw.random() < 0.9) for _ in range(count)]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("label", ["job", ""])
 @pytest.mark.parametrize("size", [2, 3])
 def test_a_job_that_mostly_fails_is_not_slowed_by_a_paused_machine(size, label):
@@ -75,6 +76,7 @@ def test_nor_by_one_that_may_not_run_it():
     assert is_done_unhindered(world)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("codes, most", [([0], 2), ([0, 0, 0, 0, 1], 4)])
 def test_a_broken_machine_gets_little_of_a_job_and_the_user_is_told(codes, most):
     world = healthy(2, cores=1)

@@ -12,6 +12,7 @@ from tests.sim.world import World
 ON_X = {"conditions": ("worker:tag x",)}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "story, seconds, at",
     [
@@ -45,6 +46,7 @@ def test_a_ghosts_tasks_continue_whatever_happens_to_its_link(story, seconds, at
     assert [begun(world, key) for key in keys] == [["x"], ["x"]]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("at", "abc")
 def test_a_ghost_whose_free_disk_changes_causes_no_election_and_refuses_nothing(at):
     world = healthy(3, ghosts="x", at=at)

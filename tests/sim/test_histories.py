@@ -29,6 +29,7 @@ def test_a_healthy_cluster_starts_each_task_once_and_uses_all_nodes():
     assert sorted(begun(world)) == list("aabbcc")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "story, again",
     [
@@ -49,6 +50,7 @@ def test_whatever_happens_to_one_node_each_task_starts_once(story, again):
     assert len(begun(world)) == 16 + again
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seeds", seed_tiers(1, 12))
 def test_the_next_leader_hears_of_a_recent_end_before_it_gets_the_promise(seeds):
     """The leader dies within 50 ms of its grant.
@@ -89,6 +91,7 @@ def test_a_record_that_a_dead_comrade_sent_to_only_one_peer_soon_reaches_all():
     assert world.until(lambda: key in world.node("a").queue.records, 5)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "shape", [*map(slow, ["one link", "chain", "star", "bridge"]), "one way", "ring"]
 )
@@ -134,6 +137,7 @@ def test_a_grant_from_before_a_pause_is_not_started_after_it():
     assert len(begun(world)) == 4
 
 
+@pytest.mark.medium
 def test_a_late_grant_is_not_started_once_another_comrade_leads():
     world = healthy(4)
     for name in "cd":

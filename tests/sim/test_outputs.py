@@ -14,6 +14,7 @@ def foreign_outputs(process):
     return {run.detail["out"].digest for run in ends}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "victim, ghosts, size, command",
     [

@@ -87,6 +87,7 @@ WORK = {
 QUICK = ("render", "videos")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("leader", [extra("a"), "c"])
 @pytest.mark.parametrize("work", [w if w in QUICK else extra(w) for w in sorted(WORK)])
 def test_a_job_takes_little_longer_than_the_links_and_cores_allow_d18(work, leader):
@@ -118,6 +119,7 @@ def test_ghosts_are_sent_their_inputs_ahead_of_time(work):
     assert world.network.sent["a"] <= shape["count"] * shape["own"]
 
 
+@pytest.mark.medium
 def test_a_shared_file_flows_from_ghost_to_ghost():
     world, (shape, limit) = healthy(1, ghosts="xyz"), WORK["render"]
     assert limit / duration(world, job(**shape)) >= 0.9
@@ -148,6 +150,7 @@ def test_a_task_that_only_one_node_can_run_gets_its_input_there_first():
     assert begun(world) == ["d"] and world.network.sent["a"] <= 40 * MB + 1
 
 
+@pytest.mark.medium
 def test_inputs_that_a_node_still_has_are_not_sent_again():
     world = healthy(4)
     duration(world, job(**WORK["render"][0]))
@@ -156,6 +159,7 @@ def test_inputs_that_a_node_still_has_are_not_sent_again():
     assert sum(world.network.sent.values()) == sent
 
 
+@pytest.mark.medium
 def test_nodes_that_hear_the_leader_only_through_others_get_files_too():
     world = cluster(4)
     world.cut("ac", "ca", "ad", "da", "bd", "db")
@@ -233,6 +237,7 @@ def test_an_add_does_not_wait_for_the_files_of_a_task_that_has_finished():
     assert world.t - began < 1.2
 
 
+@pytest.mark.medium
 def test_a_job_survives_its_submitter_from_the_moment_that_it_is_reported_safe():
     world, counts = cluster(4), []
     submit(world, job(40, 20, own=3 * MB) + job(5, 20, own=1000, name="small"))
@@ -254,6 +259,7 @@ def test_a_task_whose_small_input_is_only_here_is_not_safe():
     assert world.until(lambda: world.node("a").safe_count(records(world)) == 1, 10)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("at", [slow(0.3), 2, slow(7), slow(12)])
 @pytest.mark.parametrize("work", [extra("photos"), "render"])
 def test_a_job_finishes_whenever_another_node_dies_even_the_leader(work, at):

@@ -7,6 +7,7 @@ from tests.sim.homes import Home
 from tests.sim.scenes import begun
 from tests.sim.test_placement import is_over, submit
 
+pytestmark = pytest.mark.medium
 SLOW = dict(b=50, c=50, d=50)  # They get no task, and the laptop leads.
 
 

@@ -55,6 +55,7 @@ def await_copy(world, key):
 # --- when a copy starts ---------------------------------------------------------------
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("ghosts", ["", "xyz"])
 @pytest.mark.parametrize("race, least, most", [(False, 12, 13), (True, 8, 9.5)])
 def test_a_slow_machine_does_not_hold_up_its_first_job(ghosts, race, least, most):
@@ -164,6 +165,7 @@ def test_the_original_is_stopped_and_is_neither_a_failure_nor_an_attempt():
     assert sorted(whys, key=bool) == [None, OUTRUN]
 
 
+@pytest.mark.medium
 def test_ends_at_nearly_the_same_time_have_one_winner_from_the_first_moment():
     """The judge compares every comrade's first outcome with all later ones."""
     outcomes = set()
@@ -179,6 +181,7 @@ def test_ends_at_nearly_the_same_time_have_one_winner_from_the_first_moment():
     assert {(True, 2), (False, 1)} <= outcomes
 
 
+@pytest.mark.medium
 def test_a_copy_that_fails_leaves_the_original_alone():
     world = healthy(6)
     key = straggler(world, "2 0 a b d e f", pace=20.0)
@@ -231,6 +234,7 @@ def test_a_deletion_stops_both_and_keeps_the_files_of_the_original():
 # --- faults ---------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fault", ["kill", "power_off", "stop"])
 @pytest.mark.parametrize("victim", ["original", "copy", "leader"])
 def test_a_race_ends_well_whichever_node_leaves(fault, victim):

@@ -27,6 +27,7 @@ def queued_on(world, name):
     return [task for task, run in runs if run.is_queued and run.worker == writer]
 
 
+@pytest.mark.medium
 def test_each_task_starts_once_and_ranges_grow_to_a_quarter_of_a_second():
     world = Home(programs=0, b=1, x=1)
     world.judge.is_healthy = True
@@ -78,6 +79,7 @@ def test_nothing_waits_behind_a_long_task():
     assert not any(w.refused for w in world.node("a").scheduler.workers.values())
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", "bx")
 def test_a_lost_range_uses_no_attempt_and_its_tasks_run_singly(name):
     world = Home(programs=0, **{name: 1})
@@ -117,6 +119,7 @@ def test_failures_lead_to_ranges_only_on_the_callers_machine(drained, has_ranges
     assert (max(lengths(world)) > 1) == has_ranges
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(6))
 def test_short_tasks_end_no_later_than_on_the_laptop_alone_d22(seed):
     pick = random.Random(seed).choice

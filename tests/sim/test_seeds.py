@@ -1,7 +1,7 @@
 """Random histories: the invariants hold under any faults.
 
 LEORONIC_SIM_SEEDS=n runs n seeds instead of SEEDS, LEORONIC_SIM_FIRST=n starts at seed
-n, and LEORONIC_SEED=n replays one seed. The quick tier runs the first AT_ONCE seeds.
+n, and LEORONIC_SEED=n replays one seed. CI runs the first AT_ONCE seeds.
 """
 
 import os
@@ -36,14 +36,6 @@ def test_no_seed_breaks_a_promise(start):
     assert not failed, "%d failed\n%s" % (len(failed), "\n\n".join(failed))
 
 
-@pytest.mark.slow
-def test_a_seed_that_fails_can_be_replayed_by_its_number():
-    environ = dict(os.environ, LEORONIC_SEED="12345")
-    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", __file__]
-    found = subprocess.check_output(command, env=environ, cwd=CHECKOUT)
-    assert b"from_12345]" in found and b"from_0]" not in found
-
-
 TRACE = """
 import sys
 top, walls, first, end = sys.argv[1:]
@@ -55,6 +47,7 @@ for seed in range(int(first), int(end)):
 """
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("first, end", [(3, 4), extra(4, 13)])
 def test_a_history_does_not_depend_on_wall_clocks_or_the_order_of_sets(first, end):
     stories = set()

@@ -28,6 +28,7 @@ def test_an_add_is_acknowledged_with_a_second_copy_and_its_files():
     finish(world)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "story, least, most, note",
     [

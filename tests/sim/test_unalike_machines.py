@@ -95,6 +95,7 @@ def test_with_no_repeats_a_void_run_fails_with_its_cause_and_spares_the_rest():
     assert {reasons.cause(record) for record in failed} == {"the machine lacks convert"}
 
 
+@pytest.mark.medium
 def test_a_check_that_succeeds_moves_the_job_and_requeues_the_other_failures():
     world = unalike()
     add(world, 40, "1 0 new")
@@ -157,6 +158,7 @@ def test_failures_count_after_a_single_wait_for_an_absent_last_resort():
     assert states(records) == {State.FAILED}
 
 
+@pytest.mark.medium
 def test_a_task_waits_for_the_only_machine_that_has_its_program():
     world = unalike()
     add(world, 8, "2 0 +convert")
@@ -170,6 +172,7 @@ def test_a_task_waits_for_the_only_machine_that_has_its_program():
     assert states(finish(world, "b")) == {State.DONE}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("wishes", [{}, slow(CONVERT), slow({"programs": "mine"})])
 def test_a_job_that_no_permitted_machine_can_run_fails_with_the_cause(wishes):
     world = unalike()

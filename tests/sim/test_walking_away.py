@@ -20,6 +20,7 @@ from tests.sim.views import equip, served_by
 from tests.sim.world import World
 from tests.support.tiers import extra_after
 
+pytestmark = pytest.mark.medium
 SEEDS = range(int(os.environ.get("LEORONIC_SIM_SEEDS", 20)))
 MIXED_MACHINES = [seed for seed in (82, 264, 283) if seed not in SEEDS]
 TASKS = 24

@@ -221,6 +221,7 @@ def test_a_machine_that_had_a_share_with_its_own_programs_finishes_the_job():
     assert finish(world, "b") == {State.DONE}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", extra_after(6, range(12)))
 @pytest.mark.parametrize(
     "wishes, ways", [({"above": "../x"}, ()), ({"is_unlisted": True}, [Way.DIRECTORY])]

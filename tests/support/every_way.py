@@ -8,19 +8,22 @@
     @in_ways(Way.FULL, Way.LOCAL)
     def test_only_in_some_ways(caller): ...
 
-The nodes belong to ordinary users (user_cluster.py), and last for one file of tests.
+The nodes belong to ordinary users (user_cluster.py). The tests of one way run in a row,
+whatever their files, and share a cluster. Each finds an empty home directory and no
+unfinished task. A cluster is replaced after a test that fails or restarts a node.
+
 The test fails unless a task has run, and all tasks have run in `caller.way`; a test
 that expects otherwise calls `caller.expect_ways`. The caller's machine is drained
 except in Way.LOCAL, so a task that needs it waits for a `leoronic_undrain`.
 
-Only the plain workspace is in the quick tier, and only it is tested without root.
+Only the plain workspace is in the medium tier, and only it is tested without root.
 """
 
 import os
 import re
+import subprocess
 import tempfile
-from contextlib import ExitStack
-from functools import lru_cache
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -41,7 +44,7 @@ class Caller:
     way       the way under test
     folder    an empty folder, where scripts start
     top       its parent, which is also this test's own
-    home      the user's home directory, which the tests of one file share
+    home      the user's home directory
     shared    a folder that all machines see and all users may write, for gates
     node      the user's comrade, a nodes.Member
     worker    the comrade that runs the tasks
@@ -124,7 +127,11 @@ class Caller:
 
 def _parameters(ways):
     return [
-        pytest.param(way, id=way.value, marks=[pytest.mark.slow] * (way in VIEWS))
+        pytest.param(
+            way,
+            id=way.value,
+            marks=pytest.mark.slow if way in VIEWS else pytest.mark.medium,
+        )
         for way in ways
     ]
 
@@ -146,24 +153,85 @@ def program_of_users():
     return CHECKOUT
 
 
-@pytest.fixture(scope="module")
-def clusters(tmp_path_factory, program_of_users):
-    """A function that returns the cluster for a way, and starts it on first use."""
-    with ExitStack() as stack:
+class SharedCluster:
+    """The one cluster that a process keeps from test to test."""
 
-        @lru_cache(maxsize=None)
-        def cluster_for(way):
+    def __init__(self, tmp_path_factory):
+        self._folders = tmp_path_factory
+        self._stack = ExitStack()
+        self._kind = self._cluster = None
+
+    def get(self, way, program):
+        if self._kind != (way, program):
+            self.close()
             if way is Way.PLAIN and os.geteuid() != 0:
-                return stack.enter_context(distant_cluster(tmp_path_factory, 101))
-            return stack.enter_context(user_cluster(way, program_of_users))
+                starting = distant_cluster(self._folders, 101)
+            else:
+                starting = user_cluster(way, program)
+            self._cluster = self._stack.enter_context(starting)
+            self._kind = way, program
+        return self._cluster
 
-        yield cluster_for
+    def close(self):
+        self._kind = self._cluster = None
+        self._stack.close()
+
+
+@pytest.fixture(scope="session")
+def shared_cluster(tmp_path_factory):
+    with closing(SharedCluster(tmp_path_factory)) as shared:
+        yield shared
+
+
+@pytest.fixture(autouse=True)
+def _no_cluster_beside_other_tests(request, shared_cluster):
+    if not _has_caller(request.node):
+        shared_cluster.close()
 
 
 @pytest.fixture
-def caller(way, clusters):
+def caller(request, way, program_of_users, shared_cluster):
     """A `Caller` whose tasks run in one way."""
-    with ExitStack() as stack:
-        user = Caller(way, clusters(way), stack)
-        yield user
-        user.reset()
+    cluster = shared_cluster.get(way, program_of_users)
+    pids = [node.pid for node in cluster.nodes]
+    failures = request.session.testsfailed
+    with ExitStack() as unless_reusable:
+        unless_reusable.callback(shared_cluster.close)
+        with ExitStack() as stack:
+            user = Caller(way, cluster, stack)
+            yield user
+            user.reset()
+        is_same = pids == [node.pid for node in cluster.nodes]
+        if is_same and request.session.testsfailed == failures and _empty(user.home):
+            unless_reusable.pop_all()
+
+
+def _empty(folder):
+    """Remove a folder's contents; return whether that was possible."""
+    remove = ["find", str(folder), "-xdev", "-mindepth", "1", "-delete"]
+    return subprocess.call(remove, stderr=subprocess.DEVNULL) == 0
+
+
+def _has_caller(item):
+    return {"caller", "way"} <= set(item.fixturenames)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items):
+    """Put the tests that can share a cluster next to each other, and last."""
+
+    def cluster_of(item):
+        if not _has_caller(item):
+            return ()
+        has_own_program = hasattr(item.module, "program_of_users")
+        owner = item.module.__name__ if has_own_program else "~"
+        return owner, item.callspec.params["way"].value
+
+    items.sort(key=cluster_of)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_call(item):
+    """After a test has passed, check in which ways its tasks ran."""
+    if _has_caller(item):
+        item.funcargs["caller"].check_ways()

@@ -197,7 +197,7 @@ class Member:
 
     # --- commands ---------------------------------------------------------------------
 
-    def sh(self, script, timeout=60.0, stdin=b"", cwd=None, env=None):
+    def sh(self, script, timeout=60.0, stdin=None, cwd=None, env=None):
         """Run a bash script with the utilities; return exit code, stdout and stderr.
 
         It starts in `cwd`, by default the node's working directory.
@@ -210,6 +210,7 @@ class Member:
             cwd=str(cwd or self.directory),
             env={**self.env, **(env or {})},
             input=stdin,
+            stdin=subprocess.DEVNULL if stdin is None else None,
             capture_output=True,
             timeout=timeout,
         )

@@ -5,6 +5,8 @@ import sys
 from functools import lru_cache
 from pathlib import Path
 
+import pytest
+
 from tests.support.helpers import CHECKOUT
 
 
@@ -38,6 +40,20 @@ from leoronic.pool.router import Router
 
 Router._prefers_workers = lambda *_: False
 """
+LIBRARIES = (
+    *("cloudpickle", "joblib", "scikit-learn", "scipy", "dask", "ipykernel"),
+    *("pydantic", "matplotlib", "attrs"),
+)
+
+
+@lru_cache(maxsize=None)
+def scientific_python():
+    """Return an interpreter with the libraries that the pool's users have."""
+    if sys.version_info < (3, 11):
+        pytest.skip("current versions of the libraries need Python 3.11 or newer")
+    script = 'source "$0"; environment "$@"'
+    words = [str(CHECKOUT / "tests" / "environments.bash"), HERE, "pool", *LIBRARIES]
+    return subprocess.check_output(["bash", "-c", script, *words], text=True).strip()
 
 
 @lru_cache(maxsize=None)

@@ -34,9 +34,10 @@ SINCE_1_3 = RELEASES[RELEASES.index(V1_3) :]  # They have views.
 
 
 def newest_in_ci(cases):
-    """Mark all cases but the last as extra, for a test that only compares names.
+    """Mark all cases but the last as extra.
 
-    Each release has passed such a test against all earlier ones.
+    This is for a comparison that each release has passed against all earlier ones, and
+    for a variant of an update. CI opens the stored state of every release.
     """
     return [*map(extra, cases[:-1]), cases[-1]]
 

@@ -13,6 +13,11 @@ def extra(*values, **more):
     return pytest.param(*values, marks=pytest.mark.extra, **more)
 
 
+def in_ci(*values, **more):
+    """Return a parameter of a test in the laboratory that CI runs too."""
+    return pytest.param(*values, marks=pytest.mark.ci, **more)
+
+
 def seed_tiers(quick, total):
     """Return two parameters: a range of the first seeds, and the rest, marked extra."""
     return [

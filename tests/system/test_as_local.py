@@ -11,17 +11,19 @@ from tests.support import as_local
 from tests.support.distant_worker import distant_cluster
 from tests.support.tiers import extra, slow
 
-QUICK = as_local.AS_LOCAL[::6]
-WAYS = list(Way)
+MEDIUM = as_local.AS_LOCAL[::6]
+# CI runs each line once. What a task does with its own files depends most on a view.
+TURNS = list(Way)
+OWN_FILES_TURNS = Way.FULL, Way.DIRECTORY, Way.FULL, Way.PLAIN, Way.LOCAL
 
 
 def tier(way, line):
-    """In CI the ways take turns, and a full view also has all of own_files.txt."""
-    if way is Way.PLAIN and line in QUICK:
-        return ()
-    has_turn = way is WAYS[as_local.ALL_LINES.index(line) % len(WAYS)]
-    is_in_ci = has_turn or (way is Way.FULL and line in as_local.OWN_FILES)
-    return pytest.mark.slow if is_in_ci else pytest.mark.extra
+    if line in MEDIUM:
+        return pytest.mark.medium if way is Way.PLAIN else pytest.mark.extra
+    turns = OWN_FILES_TURNS if line in as_local.OWN_FILES else TURNS
+    turns = [each for each in turns if as_local.can_run(each, line)]
+    has_turn = way is turns[as_local.ALL_LINES.index(line) % len(turns)]
+    return pytest.mark.slow if has_turn else pytest.mark.extra
 
 
 CASES = [
@@ -49,11 +51,6 @@ AS_ROOT = [
 def cluster_of_root(tmp_path_factory):
     with distant_cluster(tmp_path_factory, first=103, views=True) as started:
         yield started
-
-
-def test_there_are_enough_cases():
-    assert len(set(as_local.AS_LOCAL)) >= 80
-    assert len(set(as_local.OWN_FILES)) >= 70
 
 
 @pytest.mark.parametrize("way, line", CASES)

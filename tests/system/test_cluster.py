@@ -15,6 +15,7 @@ from tests.support.interpreters import find_python
 from tests.support.nodes import Cluster, at_once, await_component, await_equal, others
 from tests.support.tiers import slow_except
 
+pytestmark = pytest.mark.medium
 PYTHONS = ("3.7", "3.13", "3.11")
 MIB = 1 << 20
 

@@ -32,6 +32,7 @@ from tests.support.helpers import (
 from tests.support.nodes import Member, await_text, of_user
 from tests.support.tiers import slow_except
 
+pytestmark = pytest.mark.medium
 STOP_S = 2.0  # a node exits within this time
 SLACK_S = 2.0  # what a busy machine may add to that
 KILLED_S = 1.0  # D13: a killed comrade's tasks are gone by then

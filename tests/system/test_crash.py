@@ -182,6 +182,7 @@ def test_a_comrade_whose_disk_hangs_stays_up_and_refuses_adds_with_a_reason(thre
     await_component(three.nodes)
 
 
+@pytest.mark.medium
 def test_an_unreadable_store_is_set_aside_and_restored_from_the_peers(three):
     node, other = three.nodes[:2]
     tasks = [node.add("echo %d" % i) for i in range(20)]

@@ -58,6 +58,7 @@ def test_no_table_grows_with_a_series_of_calls(caller):
         sizes = sizes_at(caller)
         grown = sizes - before
         tables = {name for name in grown if "." in name and grown[name] >= CALLS}
+        print("grown:", tables - BOUNDED, "rows:", sizes["FileRow"])
         return tables <= BOUNDED and sizes["FileRow"] < INDEXES_MAX * FILES
 
     until("no table has an entry for each call", has_not_grown)

@@ -12,6 +12,7 @@ from tests.support.offline_comrade import OfflineComrade, task
 from tests.support.tiers import extra
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "name", [name if name == "placeholders" else extra(name) for name in SMALL]
 )

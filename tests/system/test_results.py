@@ -50,6 +50,7 @@ def shell(request, caller):
     return partial(caller.sh, from_ghost=request.param)
 
 
+@pytest.mark.medium
 def test_a_chain_passes_small_and_large_results_to_any_node(cluster, user, home):
     write(home, mid="yesterday\n")
     far, ghost = cluster.nodes[1].address, cluster.ghosts[0].address

@@ -37,6 +37,7 @@ def open_gate(node):
     (node.directory / "go").touch()
 
 
+@pytest.mark.medium
 def test_tasks_end_with_the_exit_code_and_output_that_a_shell_gives_them(node):
     commands = ["echo hello", "ls nofile", "echo what's up"]
     ids = [node.add(c, memory="1024", storage="1024") for c in commands]
@@ -124,6 +125,7 @@ def test_conditions_of_the_node_take_effect_when_they_become_true(node):
     assert {node.state(task) for task in (later, *never)} == {"waiting"}
 
 
+@pytest.mark.medium
 def test_a_catastrophic_regex_freezes_nothing(node):
     for i in range(5):
         node.add(GATE + " # %s%d" % ("a" * 4000, i))
@@ -218,6 +220,7 @@ def test_changes_to_the_shell_do_not_reach_the_next_task(node):
         assert out == [str(node.directory), "0022", "", "sub/file"]
 
 
+@pytest.mark.medium
 def test_outputs_are_exact_also_while_a_task_runs_and_after_a_restart(node):
     binary = bytes(range(256)) * 3 + b"no newline at the end"
     (node.directory / "blob").write_bytes(binary)

@@ -24,6 +24,7 @@ from tests.support.releases import V1_2, checkout
 from tests.support.tiers import slow_except
 from tests.support.unalike_cases import CASES, check_case
 
+pytestmark = pytest.mark.medium
 PATH = os.path.dirname(os.path.realpath(sys.executable)) + ":/usr/bin:/bin"
 OLD = {"old1", "old2"}
 NAMES = [name for name, case in CASES.items() if not case.is_for_lab]

@@ -8,7 +8,7 @@ from records.ways import Way
 from tests.support.every_way import VIEWS, in_ways
 
 
-@pytest.mark.parametrize("way", VIEWS, ids=lambda way: way.value)
+@in_ways(*VIEWS)
 def test_a_view_has_the_real_directory_and_only_one_user(caller):
     line = "pwd; id -u; cat /proc/self/[ug]id_map; grep CapEff /proc/self/status; :>new"
     directory, uid, *rest = caller.check(f"leoronic_run '{line}'").splitlines()

@@ -80,6 +80,7 @@ def test_a_wide_task_is_not_starved_by_an_owner_with_fewer_cores(bench):
     assert running(bench, worker) == {"wide": 1}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("varies", [{}, {"at_most": 5}, {"memory": None}])
 def test_placing_a_task_takes_as_many_calls_with_1000_jobs_as_with_two(varies):
     def calls(jobs):

@@ -120,6 +120,7 @@ def change_any(draw, bench, record):
         queue.cover({W: [[bench.n + 2, bench.n + 2]]})
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seeds", seed_tiers(10, 210))
 def test_every_pick_matches_an_oracle_that_examines_all_tasks(seeds):
     picks = 0
@@ -283,6 +284,7 @@ def test_a_refused_task_is_offered_again_with_backoff_and_elsewhere_at_once():
         bench.now += 0.01
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("workers", [3, extra(60)])
 def test_a_task_that_all_workers_refuse_is_kept_for_a_day(workers):
     bench = Bench()
@@ -408,6 +410,7 @@ KINDS = {
 }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("many", [1000, slow(10000)])
 @pytest.mark.parametrize("kind", sorted(KINDS))
 def test_placing_a_task_costs_the_same_with_many_waiting_as_with_100(kind, many):

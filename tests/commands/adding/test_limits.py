@@ -83,6 +83,7 @@ def test_a_node_cannot_offer_more_gpus_than_it_may_see():
         read_settings({**environ, "LEORONIC_HOME": "/none"}, "/program")
 
 
+@pytest.mark.medium
 def test_tasks_that_run_together_get_different_gpus(tmp_path):
     env = {"LEORONIC_RESOURCES": "gpu=2 scanner", "CUDA_VISIBLE_DEVICES": "5,7"}
     meet = f"cd '{tmp_path}'; touch {{}}; until [ -e a -a -e b ]; do sleep .05; done"
@@ -106,6 +107,7 @@ with Cluster(needs="gpu") as pool:
 """
 
 
+@pytest.mark.medium
 def test_a_call_of_a_pool_sees_its_own_gpu_and_not_the_scripts(tmp_path):
     (tmp_path / "script.py").write_text(POOL)
     with Member("127.0.0.62", env={"LEORONIC_RESOURCES": "gpu"}) as node:

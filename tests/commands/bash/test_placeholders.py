@@ -83,6 +83,7 @@ def filled(command, *row, fields=None, roots=()):
     return Template(command, fields or Fields(), roots).fill(7, row)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("command", PLACES)
 def test_a_value_stays_text(command, tmp_path):
     commands = [filled(command, value) for value in VALUES]
@@ -103,6 +104,7 @@ def test_a_value_stays_text_among_a_programs_arguments(words, tmp_path):
     assert printed(commands, tmp_path) == [f"<{value}>" for value in VALUES]
 
 
+@pytest.mark.medium
 def test_random_values_stay_text(tmp_path):
     rng = random.Random(57)
     pieces = [*"'\"\\`$(){}[] \t\n;&|<>#!*?~,=", "$(touch ran)", "${", "x"]

@@ -15,6 +15,7 @@ from tests.support import requires
 from tests.support.helpers import CHECKOUT, COOKIE, until
 from tests.support.nodes import Member
 
+pytestmark = pytest.mark.medium
 BUILDS = """
 for word; do [[ $word != *sync-out* ]] || eval "cd ${word#*/out }"; done
 echo built >>~/builds

@@ -109,6 +109,7 @@ def test_top_says_why_a_machine_is_idle_and_tells_tasks_apart(cluster):
     assert "old2 ruled out" in "".join(ask(cluster, "jobs", tty="1").lines)
 
 
+@pytest.mark.medium
 def test_errors_name_their_value_and_logs_and_retry_name_the_next_step():
     with Member() as node:
         line = "echo trouble {#} >&2; [ {} = fine ]"

@@ -104,6 +104,7 @@ def test_a_task_that_can_never_start_names_the_task_to_retry(comrade):
     assert "can't start" not in why(comrade, last)
 
 
+@pytest.mark.medium
 def test_a_cycle_of_waiting_tasks_is_reported_however_long_it_is(comrade):
     comrade.add(CONDITIONS="queue:all_with_cmd_done later; worker:tag x", ID="first")
     text = "1K 1 1K true queue:is_first '' 'later 0' t0\n"

@@ -154,6 +154,7 @@ def test_an_output_that_is_larger_than_the_readers_disk_is_printed():
         assert_prints(cluster.nodes[1].ask("get_output", task), bytes(50 << 20))
 
 
+@pytest.mark.medium
 def test_a_map_names_the_tasks_whose_output_is_gone_and_can_be_repeated():
     with Member(env=CORES) as node:
         with mapping(node, 4, 100_000) as finish:

@@ -97,6 +97,7 @@ def test_a_rotation_stored_by_the_first_release_continues_whatever_the_clock(
     assert node.ring.former() == []
 
 
+@pytest.mark.medium
 def test_a_cookie_that_the_user_put_in_place_voids_the_list(tmp_path):
     (tmp_path / "cookies").write_bytes(b"0 %s\n1000 %s\n" % (CREATED, SECRET))
     node = Node(tmp_path, b"another cluster's cookie")

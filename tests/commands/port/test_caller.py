@@ -61,6 +61,7 @@ def run_in(directory, control, script, **more):
     return ask(control, script, T=str(directory), P=str(CHECKOUT / "leoronic"), **more)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("run", ["leoronic_run", 'bash "$P" run'])
 @pytest.mark.parametrize(
     "kind, scripts", [(b"own", OWN), (b"shared", SHARED), (b"none", NONE)]
@@ -163,6 +164,7 @@ def test_questions_and_keys_need_a_terminal(control):
     assert control.replies == [(b"yes", COMPLETE), (b"", COMPLETE), (b"q", COMPLETE)]
 
 
+@pytest.mark.medium
 def test_ctrl_c_prints_the_nodes_note_and_leaves_no_trap(control):
     control.answer, control.stays_open = b"N they continue\nE waiting\n", True
     with terminal(control) as shell:

@@ -31,6 +31,7 @@ def forward_until_cut(proxy, port):
                 forwarded += len(data) if source is comrade else 0
 
 
+@pytest.mark.medium
 def test_the_error_of_a_broken_link_is_not_part_of_the_output(tmp_path):
     data, port = os.urandom(2 << 20), free_port([COMRADE, PROXY])
     with Member(COMRADE, port) as comrade, socket.socket() as proxy:

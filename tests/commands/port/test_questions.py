@@ -118,6 +118,7 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("through_ghost", [False, True])
 def test_a_shell_supplies_stdin_files_and_variables(cluster, through_ghost):
     node = cluster.nodes[0]
@@ -188,6 +189,7 @@ def user(request, cluster):
     return node.env, checkout("aaea8d9") if is_old else CHECKOUT
 
 
+@pytest.mark.medium
 def test_deleting_everything_asks_first(cluster, user):
     node = cluster.nodes[0]
     task = node.add("true", "worker:tag nobody")
@@ -200,6 +202,7 @@ def test_deleting_everything_asks_first(cluster, user):
         assert node.state(task) == state
 
 
+@pytest.mark.medium
 def test_q_quits_top_and_other_keys_do_not(user):
     with on_terminal(*user, "leoronic_top") as terminal:
         terminal.expect("MACHINE")
@@ -208,6 +211,7 @@ def test_q_quits_top_and_other_keys_do_not(user):
         terminal.expect("code 0")
 
 
+@pytest.mark.medium
 def test_a_ghost_answers_for_its_own_settings_and_drains_itself(cluster):
     node, ghost = cluster.nodes[0], cluster.ghosts[0]
     assert "ghost1 spooky (environment)" in node.call("leoronic_config", env=ghost.env)

@@ -62,6 +62,7 @@ def test_advice_repeats_the_command_as_typed(before, command, tmp_path):
     assert code == 3 and err.decode().endswith(f"with: {command} --background\n")
 
 
+@pytest.mark.medium
 def test_the_other_names_work_in_both_spellings(tmp_path):
     control = FakeControl(tmp_path / "home")
     script = "for v in status cancel logs version; do leoronic $v; leoronic_$v; done"

@@ -15,6 +15,7 @@ import pytest
 from node.program import INSTALLED_MARKER
 from tests.support.helpers import CHECKOUT, free_port
 
+pytestmark = pytest.mark.medium
 CRONTAB = """#!/bin/sh
 [ "$1" = - ] && exec cat >"$HOME/crontab"
 [ -e "$HOME/broken" ] && { echo 'permission denied' >&2; exit 1; }

@@ -12,6 +12,8 @@ import pytest
 from node.config.node_settings import read_settings
 from tests.support.helpers import CHECKOUT, PATIENCE_S, free_port, processes_of, until
 
+pytestmark = pytest.mark.medium
+
 
 class Newcomer:
     """A user with an empty home directory."""

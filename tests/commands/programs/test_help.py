@@ -31,6 +31,7 @@ def test_the_overview_lists_every_function_and_fits_a_terminal():
     assert listed == set(re.findall(r"(?m)^leoronic_([a-z]\w*)\(\)", source))
 
 
+@pytest.mark.medium
 def test_help_is_the_same_with_and_without_a_node():
     expected = (0, OfflineComrade().ask("wait", "--help").out.decode(), "")
     assert offline("wait") == offline("leoronic_wait") == expected
@@ -135,6 +136,7 @@ def test_completion_never_complains(comrade, args):
     assert (answer.code, answer.err) == (0, [])
 
 
+@pytest.mark.medium
 def test_verbs_and_options_complete_without_a_node():
     assert offline("--complete", "1", "leoronic", "jo")[1].split()[0] == "jobs"
     assert offline("--complete", "1", "leoronic_wait", "--t")[1] == "--timeout\n"

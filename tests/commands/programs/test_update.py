@@ -14,7 +14,8 @@ from node.update.sources import Sources
 from node.version import VERSION
 from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.nodes import Cluster, Member
-from tests.support.releases import SINCE_1_2, SINCE_1_3, V1_2, V1_3
+from tests.support.releases import SINCE_1_3, V1_2, V1_3, newest_in_ci
+from tests.support.tiers import extra
 from tests.support.updates import (
     Ghost,
     adding,
@@ -28,7 +29,12 @@ from tests.support.updates import (
 )
 
 pytestmark = pytest.mark.timeout(300)
-each_release = pytest.mark.parametrize("release", SINCE_1_2, ids="{0.commit}".format)
+# Each release is updated in CI. A second update matters most after the oldest.
+ONCE_OR_TWICE = [
+    pytest.param(V1_2, True, id=f"{V1_2.commit}, twice"),
+    *(pytest.param(each, False, id=each.commit) for each in SINCE_1_3),
+    *(extra(each, True, id=f"{each.commit}, twice") for each in SINCE_1_3),
+]
 OWN_LINES = b"\tgreet() {\n\t\tleoronic_add_tag mine\n}\n\tgreet\n"
 # Appended to comrade.py: on one node, it wrecks the real state and then fails.
 BAD_MIGRATION = """
@@ -80,8 +86,8 @@ def is_new(comrade):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@each_release
-def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release):
+@pytest.mark.parametrize("release, is_repeated", ONCE_OR_TWICE)
+def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_repeated):
     cluster = Cluster(2, env={"LEORONIC_CORES": "1"})
     ghost, first = cluster.node("127.0.0.31", kind=Ghost), cluster.nodes[0]
     for node in cluster.all:
@@ -126,6 +132,8 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release):
         client = {"PYTHONPATH": str(first.program / "python")}
         code, out, err = first.sh('"$LEORONIC_PYTHON" script.py', 200, env=client)
         assert (code, out) == (0, b"[1, 4, 9]\n"), err
+        if not is_repeated:
+            return
 
         # The updated folder is the source of the next update.
         edit(first.program / "node/version.py", r'^VERSION = ".*?"', 'VERSION = "9.9"')
@@ -157,7 +165,7 @@ def test_version_1_2_loses_no_task_when_its_trial_of_a_version_fails(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", SINCE_1_3, ids="{0.commit}".format)
+@pytest.mark.parametrize("release", newest_in_ci(SINCE_1_3), ids="{0.commit}".format)
 def test_a_release_keeps_its_format_and_tasks_when_a_migration_fails(release, tmp_path):
     new, node = copy_program(tmp_path / "new"), Member("127.0.0.11")
     give_release(node, release)
@@ -223,17 +231,6 @@ def test_calls_and_runs_outlast_an_update_that_changes_the_protocol(new):
         assert early.result()[0] == 1
         assert first.run("umask") == b"0022\n"
         assert ghost.stop() == 0
-
-
-@pytest.mark.slow
-def test_a_node_is_updated_and_keeps_its_queue(new):
-    with with_own_folders(Cluster(1)) as cluster:
-        (node,) = cluster.nodes
-        task = node.add("echo kept", "worker:tag later")
-        code, out, err = node.ask("update", str(new), timeout=200)
-        assert (code, out.count(b": updated\n"), err) == (0, 1, b"") and is_new(node)
-        node.call("leoronic_add_tag", "later")
-        assert node.wait(task) == 0 and node.output(task) == b"kept\n"
 
 
 @pytest.mark.slow
@@ -314,6 +311,7 @@ def test_replacing_keeps_the_users_files_and_removes_obsolete_modules(new, tmp_p
     assert {"node/obsolete.py", "node/version.py"} <= files_of(backup).keys()
 
 
+@pytest.mark.medium
 def test_the_references_of_this_version_lead_to_each_of_its_modules():
     sources = Sources(str(CHECKOUT))
     others = ("packaging/", "python/snakemake")

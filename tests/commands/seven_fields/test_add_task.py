@@ -210,6 +210,7 @@ def test_keep_names_needs_the_name_to_be_free_and_shows_no_digest(comrade):
     assert "FILES cannot include /: " in refused(comrade, *keep, *task(FILES="/"))
 
 
+@pytest.mark.medium
 def test_a_list_adds_the_same_tasks_as_its_lines_one_by_one():
     """Similar lines are parsed once; lines with names or options take another path."""
     rng, lines = random.Random(5), ["1K 1 1K true '' '' 'a#b # c'\r"]

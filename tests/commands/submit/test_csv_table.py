@@ -117,6 +117,7 @@ def test_rows_that_only_their_header_keeps_whole_are_reported():
     assert read("name\nann,30\n", "name", separator=NO_SEPARATOR)[1] == []
 
 
+@pytest.mark.medium
 def test_random_spreadsheets_are_read_correctly_or_refused():
     cells = ["0,5", "1.234,5", "7", "a.txt", "Doe, Jo", "x;y", "a|b", 'say "hi"', "z"]
     understood = 0
@@ -260,6 +261,7 @@ def shell(tmp_path_factory):
         )
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "table, words, printed",
     [
@@ -279,6 +281,7 @@ def test_a_map_runs_the_rows_of_its_table(shell, table, words, printed):
     assert (code, out.split()) == (0, printed.split()), err
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "table, words, message",
     [

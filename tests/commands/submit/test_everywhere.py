@@ -17,6 +17,7 @@ def names(cluster):
     return ["%s@%s" % (socket.gethostname(), a) for a in cluster.addresses]
 
 
+@pytest.mark.medium
 def test_a_command_runs_once_on_each_node_with_its_input_and_labelled_lines(
     cluster, tmp_path
 ):
@@ -28,6 +29,7 @@ def test_a_command_runs_once_on_each_node_with_its_input_and_labelled_lines(
     assert all("%s: oops\n" % name in err.decode() for name in names(cluster))
 
 
+@pytest.mark.medium
 def test_the_exit_code_is_1_if_a_node_fails_or_is_left_out(cluster):
     node, (first, second) = cluster.nodes[0], names(cluster)
     code, _, err = node.ask("run", "--everywhere", "test $LEORONIC_NODE = " + first)

@@ -16,6 +16,7 @@ from tests.support.ghost_member import Ghost
 from tests.support.helpers import copy_program, until
 from tests.support.nodes import Cluster
 
+pytestmark = pytest.mark.medium
 HOLD = """
 def store_file(contents, path, name, store_file=store_file):
     while os.path.exists(path + ".hold"):

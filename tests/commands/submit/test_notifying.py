@@ -12,6 +12,7 @@ from tests.support.ghost_member import Ghost
 from tests.support.helpers import until
 from tests.support.nodes import Cluster, await_component
 
+pytestmark = pytest.mark.medium
 TELL = 'echo $LEORONIC_JOB $LEORONIC_DONE $LEORONIC_FAILED $(ls) >>"$TOLD"'
 GATED = """'until [ -e "$GATE" ]; do sleep 0.05; done; touch out{}'"""
 

@@ -12,6 +12,8 @@ import pytest
 from tests.support.distant_worker import distant_cluster
 from tests.support.nodes import until
 
+pytestmark = pytest.mark.medium
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):

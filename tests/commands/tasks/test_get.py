@@ -66,6 +66,7 @@ def all_three(nodes):
     return nodes
 
 
+@pytest.mark.medium
 def test_files_are_collected_from_any_node_and_none_twice(all_three):
     for node in all_three:
         fill(node.directory)
@@ -84,6 +85,7 @@ def test_files_are_collected_from_any_node_and_none_twice(all_three):
             assert found == wanted
 
 
+@pytest.mark.medium
 def test_a_sent_file_reaches_every_node_and_a_task_waits_for_it(all_three):
     first, second, ghost = all_three
     task = first.add("cat 'data set'", "worker:tag spooky; worker:has_file data set")
@@ -126,6 +128,7 @@ def start_utility(node, script):
     return subprocess.Popen(words, env=node.env, stdout=pipe, stderr=pipe)
 
 
+@pytest.mark.medium
 def test_an_output_is_followed_from_any_node_wherever_it_runs(all_three):
     text = "echo one; until test -e gate; do sleep 0.05; done; echo two; exit 3"
     for runner in all_three:
@@ -157,6 +160,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.medium
 def test_mistakes_are_refused_in_the_same_words_on_every_node(all_three):
     for node in all_three:
         (node.directory / "bad list").write_text("# one\n1K 1 1K maybe '' '' true\n")

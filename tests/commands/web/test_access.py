@@ -19,6 +19,7 @@ from tests.support.helpers import copy_program, processes_of, until
 from tests.support.nodes import Member, of_user
 from tests.support.releases import checkout
 
+pytestmark = pytest.mark.medium
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs other accounts")
 OWNER, STRANGER = 65534, 1  # nobody and daemon
 PATHS = (

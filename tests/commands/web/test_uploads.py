@@ -15,6 +15,7 @@ from tests.support.distant_worker import unshare_command
 from tests.support.helpers import PATIENCE_S, until
 from tests.support.nodes import Member
 
+pytestmark = pytest.mark.medium
 CHUNKED = "Transfer-Encoding: chunked"
 
 

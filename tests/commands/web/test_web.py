@@ -397,6 +397,7 @@ def test_a_page_of_another_origin_can_embed_nothing(
     until("a link leads to the page", lambda: "3 nodes" in browser.text())
 
 
+@pytest.mark.medium
 def test_requests_without_the_right_host_or_key_are_refused(cluster, address):
     url, key = address
     port = url.split(":")[2].strip("/")
@@ -421,6 +422,7 @@ def test_requests_without_the_right_host_or_key_are_refused(cluster, address):
     assert request(seen + "api/do", ["retry", "bad"], X_Leoronic_Key=key)[0] == 403
 
 
+@pytest.mark.medium
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can be another user")
 def test_another_user_of_this_machine_sees_nothing(address):
     port = address[0].split(":")[2].strip("/")

@@ -56,6 +56,7 @@ def test_the_pool_takes_an_empty_home_variable_as_unset(tmp_path, monkeypatch):
     assert _state_directories() == [str(state)]
 
 
+@pytest.mark.medium
 def test_a_node_with_a_quoted_tilde_serves_the_launcher_and_the_pool(tmp_path):
     cluster = Cluster(1, first=187)
     (node,) = cluster.nodes

@@ -254,7 +254,7 @@ def each_seed(play, seeds):
 
 SITUATIONS = {"crash", "problem", "backup", "conflict"}
 SITUATIONS |= {"input replaced", "delivery replaced"}
-pytestmark = pytest.mark.timeout(180 + SEEDS)
+pytestmark = [pytest.mark.medium, pytest.mark.timeout(180 + SEEDS)]
 
 
 @with_seeds(8, SEEDS)

@@ -175,6 +175,7 @@ def forged_entry(rng, path):
     )
 
 
+@pytest.mark.medium
 def test_forged_results_change_nothing_outside_and_make_no_hidden_name():
     created = 0
     for seed in range(int(os.environ.get("LEORONIC_SIM_SEEDS", "30"))):

@@ -54,6 +54,7 @@ def project():
         machine.home.journal.close()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "line, why",
     [
@@ -68,6 +69,7 @@ def test_a_task_that_fails_or_destroys_the_history_changes_nothing(project, line
     assert why in project.withheld(project.ended(line))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "change",
     [
@@ -93,6 +95,7 @@ def test_edits_survive_a_stash_that_does_not_arrive(project):
     assert tree(project.directory)["a.~1~"] == "only copy"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "setup",
     [

@@ -353,6 +353,7 @@ def test_a_comrade_is_recognized_by_any_cookie_that_both_still_accept(hints):
     assert [is_ours for _, _, is_ours in hints.received] == [True] * 3
 
 
+@pytest.mark.medium
 def test_a_passphrase_of_version_1_2_is_recognized_but_guesses_are_rationed(hints):
     hints.ours[:] = [key_of(PASSPHRASE)]
     right = key_of(PASSPHRASE).unstretched_fingerprint

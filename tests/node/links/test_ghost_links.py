@@ -79,6 +79,7 @@ def test_a_direct_link_carries_contents_and_nothing_else():
     assert play(scenario) == (DATA, b"", "'secret'")
 
 
+@pytest.mark.medium
 def test_a_ghost_with_another_cookie_gets_no_link():
     async def scenario(a, b):
         await a.detours.open(b.name)

@@ -31,6 +31,7 @@ def run(node, folder, line, *options):
     return code, out, err.decode(), file.read_text() if file.exists() else None
 
 
+@pytest.mark.medium
 def test_a_slow_process_substitution_writes_its_file(node, tmp_path):
     answers = {
         f"echo x | tee >({SLOW} >f); wait": (0, b"x\n"),
@@ -54,6 +55,7 @@ def test_a_task_with_seven_fields_waits_for_a_process_substitution(node):
     assert (node.directory / "late").read_text() == "x\n"
 
 
+@pytest.mark.medium
 def test_a_daemon_is_stopped_and_the_log_that_it_held_open_is_written(node, tmp_path):
     line = "exec > >(sort >f); echo x; sleep 600 & echo | setsid -f sleep 600"
     code, _, err, file = run(node, tmp_path, line)

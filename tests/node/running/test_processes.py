@@ -19,6 +19,7 @@ box = sandbox_box.box
 DEADLY = "TERM INT HUP QUIT USR1 PIPE TSTP ALRM SEGV RTMIN KILL STOP".split()
 
 
+@pytest.mark.medium
 def test_a_task_that_signals_its_parent_fails_and_harms_no_other(box):
     other = box.start("until [ -e go ]; do sleep 0.05; done; echo fine")
     script = box.work / "script"
@@ -83,6 +84,7 @@ box.until(lambda: False)
 """ % (str(CHECKOUT), HIDDEN)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("limit", ["--rttime=200000:200000", "--locks=5:5"])
 def test_a_node_under_low_limits_takes_its_tasks_with_it(tmp_path, limit):
     argv = ["prlimit", limit, sys.executable, "-c", NODE, str(tmp_path)]
@@ -102,6 +104,7 @@ def test_tasks_end_when_their_node_and_their_parent_are_killed_together(tmp_path
     assert are_gone([task], 30)
 
 
+@pytest.mark.medium
 def test_without_ctypes_leftovers_are_found_by_their_marks(box, monkeypatch):
     source = slots.SOURCE.replace(b"import ctypes", b"import missing_module")
     assert source != slots.SOURCE
@@ -185,12 +188,14 @@ HOLD = PYTHON + (
 )
 
 
+@pytest.mark.medium
 def test_cpu_time_counts_children_and_orphans_but_not_other_tasks(box):
     assert 0.6 <= box.run("%s; (%s &) | cat" % (BURN, BURN)).cpu < 0.9
     assert box.run("sleep 0.2").cpu < 0.1
     assert box.run("kill -9 $PPID").peak != 0  # unknown, which is not zero
 
 
+@pytest.mark.medium
 def test_peak_memory_is_the_tasks_own(box):
     ballast = b"x" * (200 * MIB)  # The node's memory must not count.
     (box.work / "go").touch()

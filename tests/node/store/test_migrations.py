@@ -197,6 +197,7 @@ def test_a_damaged_format_1_database_is_salvaged_and_no_file_is_deleted(
     assert start(top) == (found, [])
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("number", [2, 3])
 def test_a_directory_in_the_layout_of_format_2_or_3_is_upgraded_with_its_tasks(number):
     """The layouts are imitated, so that one migration is tested without a release."""

@@ -429,6 +429,7 @@ def sweep(home, call, how):
     assert failed > 1
 
 
+@pytest.mark.medium
 @pytest.mark.skipif(not shutil.which("cc"), reason="there is no C compiler")
 @pytest.mark.parametrize(
     "call, how",

@@ -16,6 +16,7 @@ def test_a_cookie_that_a_node_created_is_not_stretched():
         assert key_of(cookie).secret == cookie and not key_of(cookie).is_stretched
 
 
+@pytest.mark.medium
 def test_any_other_cookie_is_stretched_before_anything_is_derived_from_it():
     key = key_of(PASSPHRASE)
     assert key.secret == pbkdf2_hmac(

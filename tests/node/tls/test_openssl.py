@@ -37,6 +37,7 @@ def test_chacha20_is_preferred():
     assert printed == b"TLS_CHACHA20_POLY1305_SHA256\n"
 
 
+@pytest.mark.medium
 def test_tasks_see_the_users_openssl_settings_and_links_do_not(tmp_path):
     (tmp_path / "settings").write_text(HOSTILE)
     with GhostCluster(1, 1) as cluster:

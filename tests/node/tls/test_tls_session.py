@@ -46,6 +46,7 @@ def test_both_ends_use_tls_1_3_and_present_the_certificate_of_their_cookie():
         assert end.session.tls.getpeercert(True) == ssl.PEM_cert_to_DER_cert(pem)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("number", FLIGHTS)
 def test_an_altered_flight_never_reaches_openssl(number):
     size = len(before_flight(number)[1])
@@ -86,6 +87,7 @@ def test_only_whole_encrypted_records_reach_openssl():
     assert not is_refused(bob, alice.seal("GOT", b"{}")[:-1])
 
 
+@pytest.mark.medium
 def test_each_altered_byte_of_a_record_ends_the_link_and_so_does_a_reflected_one():
     for at in range(len(Pair(client(), server()).ends[0].seal("GOT", b"{}"))):
         alice, bob = Pair(client(), server()).ends

@@ -159,6 +159,7 @@ def test_a_fetch_asks_one_node_once_and_reports_progress_or_failure(net):
     assert [(d.size, d.source) for d in b.transfers.recent] == [(len(data), "c")]
 
 
+@pytest.mark.medium
 def test_a_node_passes_a_file_on_while_it_is_still_receiving_it(net):
     a, b, c = net.nodes.values()
     data = os.urandom(24 * MIB)
@@ -246,6 +247,7 @@ def test_a_node_passes_compressed_blocks_on_as_they_arrived(net, monkeypatch):
     assert sum(size for _, size in net.frames) < len(data) // 10
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("base", ["sound", "damaged here", "damaged there", "gone"])
 def test_differences_travel_and_a_bad_base_only_costs_time(net, base):
     a, b, _ = net.nodes.values()

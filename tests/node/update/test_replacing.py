@@ -67,6 +67,7 @@ def small_version(folder, name):
     return folder
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "failure",
     [

@@ -158,6 +158,7 @@ def test_links_to_links_make_only_a_bounded_number_of_copies(top):
     assert len(entries) < 2 * small_files.SMALL_LOOKS_MAX
 
 
+@pytest.mark.medium
 def test_directories_do_not_count_as_files(top):
     make(top, " ".join(f"{number}/x" for number in range(600)))
     assert len(seen_by_both(top)) == 1200

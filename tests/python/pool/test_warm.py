@@ -26,6 +26,7 @@ def unfinished(node):
     ]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name, most", [("", 2), ("rounds", 6)])
 def test_the_initializer_runs_once_for_each_worker(node, tmp_path, name, most):
     text = """

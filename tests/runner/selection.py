@@ -1,0 +1,84 @@
+"""The pytest plugin that decides which tests run. tests/README.md has the tiers.
+
+Each test is in exactly one tier, and each test outside CI in exactly one part of
+`tests/run --rest`, so no mark can put a test where nothing runs it.
+"""
+
+from pathlib import Path
+
+import pytest
+
+TIERS = "quick", "medium", "slow", "extra", "long"
+# A test of the last two tiers is in the first part that has its tier and a prefix of
+# its id. `tests/run --rest --times` shows when a part has to be divided.
+PARTS = {
+    "lines": ("extra", "tests/system/test_as_local.py"),
+    "bare": ("extra", "tests/lab/test_views.py"),
+    "lab": ("extra", "tests/lab/"),
+    "variants": ("extra", ""),
+    "long": ("long", ""),
+}
+TIMED_PART = "timed"  # It has the tests with that mark, and runs them one at a time.
+
+
+def tier_of(item):
+    """Return the slowest tier that a test is marked with."""
+    marks = {"quick", *(mark.name for mark in item.iter_markers())}
+    if item.nodeid.startswith("tests/lab/"):
+        marks.add("slow" if "ci" in marks else "extra")
+    return [tier for tier in TIERS if tier in marks][-1]
+
+
+def part_of(item):
+    """Return a test's part, or None if CI runs it."""
+    for name, (tier, *prefixes) in PARTS.items():
+        if tier_of(item) == tier and item.nodeid.startswith(tuple(prefixes)):
+            return TIMED_PART if item.get_closest_marker("timed") else name
+    return None
+
+
+def pytest_addoption(parser):
+    add = parser.getgroup("leoronic").addoption
+    add("--tiers", type=lambda text: text.split(","), help="run only these tiers")
+    add("--part", choices=[*PARTS, TIMED_PART], help="run only this part of --rest")
+    add("--reverse", action="store_true", help="run the tests in the opposite order")
+    add("--list-failed", type=Path, help="append the failed tests to a file")
+    add("--list-passed", type=Path, help="append the passed tests to a file")
+    add("--omit-passed", type=Path, help="omit those, unless they are marked `varies`")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config, items):
+    option = config.option
+    if option.tiers:
+        items[:] = [item for item in items if tier_of(item) in option.tiers]
+    if option.part:
+        items[:] = [item for item in items if part_of(item) == option.part]
+    if option.omit_passed:
+        passed = set(option.omit_passed.read_text().split("\n"))
+        items[:] = [
+            item
+            for item in items
+            if item.nodeid not in passed or item.get_closest_marker("varies")
+        ]
+    if option.reverse:
+        items.reverse()
+
+
+def pytest_terminal_summary(config, terminalreporter):
+    if hasattr(config, "workerinput"):
+        return
+    option, stats = config.option, terminalreporter.stats
+    _list(option.list_passed, stats.get("passed", []))
+    _list(option.list_failed, stats.get("failed", []) + stats.get("error", []))
+    if option.tiers == ["quick"]:
+        count = len(stats.get("skipped", []))
+        others = f", and {count} that cannot run here (-rs)" if count else ""
+        line = f"Skipped: the slower tests (--ci, --rest){others}."
+        terminalreporter.write_line(line)
+
+
+def _list(path, reports):
+    if path:
+        with path.open("a") as file:
+            file.writelines(dict.fromkeys(report.nodeid + "\n" for report in reports))
