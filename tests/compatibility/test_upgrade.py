@@ -14,7 +14,7 @@ from node.version import FORMAT
 from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import Cluster, Member, await_component, await_equal
 from tests.support.released_state import INPUT, fill, upgrade
-from tests.support.releases import RELEASES, SINCE_1_2, checkout
+from tests.support.releases import RELEASES, SINCE_1_2, checkout, newest_in_ci
 from tests.support.tiers import extra
 
 LONG_LIST = 1200  # format 1 wrote a list of over 1,000 tasks in several parts
@@ -211,7 +211,7 @@ def test_a_result_that_a_ghost_could_not_report_survives_its_upgrade(old_cluster
 
 
 @pytest.mark.slow
-@each_release
+@pytest.mark.parametrize("release", newest_in_ci(RELEASES), ids=lambda r: r.commit)
 def test_a_cluster_that_is_upgraded_one_machine_at_a_time_loses_nothing(old_cluster):
     cluster, ghost = old_cluster(3, DEFAULT_HOME)
     nodes, ledger = cluster.nodes, cluster.ledger

@@ -96,9 +96,7 @@ def test_the_results_are_those_of_a_process_pool(near, folder, options):
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
-    "options",
-    [["python=python3"], pytest.param(["name=state"], marks=pytest.mark.slow)],
-    ids=str,
+    "options", [["python=python3"], extra(["name=state"])], ids=str
 )
 @pytest.mark.slow
 def test_calls_have_the_state_that_a_forked_process_has(near, folder, options):

@@ -10,6 +10,7 @@ from tests.support.distant_worker import distant_cluster
 from tests.support.helpers import CHECKOUT
 from tests.support.nodes import Cluster
 from tests.support.pool_scripts import AS_TASKS, HERE, begin, run
+from tests.support.tiers import extra
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -101,7 +102,7 @@ def check_reuse(node, top, where, name):
     assert computed() == {**new, "size": 6, "absent": True, "listed": ["new"]}
 
 
-@pytest.mark.parametrize("where", ["sent", ".unsent", "/outside"])
+@pytest.mark.parametrize("where", ["sent", extra(".unsent"), extra("/outside")])
 def test_on_the_scripts_machine(node, tmp_path, where):
     path = str(tmp_path) + where if where[0] == "/" else where
     check_reuse(node, tmp_path, path, where.strip("./"))

@@ -12,10 +12,13 @@ TIERS = "quick", "medium", "slow", "extra", "long"
 # A test of the last two tiers is in the first part that has its tier and a prefix of
 # its id. `tests/run --rest --times` shows when a part has to be divided.
 PARTS = {
+    "ranges": ("extra", "tests/system/test_as_local.py::test_a_line_has_that_result"),
     "lines": ("extra", "tests/system/test_as_local.py"),
     "bare": ("extra", "tests/lab/test_views.py"),
     "lab": ("extra", "tests/lab/"),
     "variants": ("extra", ""),
+    "limits": ("long", "tests/lab/test_large_limits", "tests/lab/test_kept_limits"),
+    "updates": ("long", "tests/lab/test_failing_updates.py"),
     "long": ("long", ""),
 }
 TIMED_PART = "timed"  # It has the tests with that mark, and runs them one at a time.

@@ -5,7 +5,7 @@
 coverage.py cannot follow nodes: they start without site packages, run as other users
 from copies of the folder, and end by os._exit or SIGKILL. So the tests run in a copy of
 the checkout in which each statement first sets a byte of one shared, mapped file. Line
-numbers stay the same, and a node is hardly slower.
+numbers stay the same, and the tests take about a third longer.
 
 Only simple statements inside functions count, so an import alone covers nothing. A
 process with another /tmp, as on the laboratory's bare machines, is not counted.

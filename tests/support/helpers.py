@@ -3,8 +3,8 @@
 import gc
 import os
 import random
-import shutil
 import socket
+import subprocess
 import sys
 import time
 from contextlib import suppress
@@ -13,6 +13,10 @@ from pathlib import Path
 CHECKOUT = Path(__file__).resolve().parents[2]
 COOKIE = "00112233445566778899aabbccddeeff" * 2 + "\n"
 PATIENCE_S = 60.0  # until a test concludes that something hangs; not a promise
+# The tests make hundreds of copies, and shutil takes much longer for each.
+COPY = """set -o pipefail
+tar -C "$0" -chf - --format=posix --no-recursion --null -T - |
+tar -C "$1" -xpf - --no-same-owner"""
 
 
 def until(what, holds, seconds=PATIENCE_S):
@@ -47,7 +51,15 @@ def copy_program(to, source=CHECKOUT):
 
     Cached bytecode is copied too, because compiling takes most of a first start.
     """
-    shutil.copytree(str(source), str(to), ignore=_not_copied)
+    names = []
+    for folder, folders, files in os.walk(str(source)):
+        omitted = set(_not_copied(folder, folders + files))
+        folders[:] = [name for name in folders if name not in omitted]
+        inner = os.path.relpath(folder, str(source))
+        names += [inner, *(f"{inner}/{name}" for name in files if name not in omitted)]
+    os.makedirs(str(to))
+    listed = os.fsencode("\0".join(names))
+    subprocess.run(["bash", "-c", COPY, str(source), str(to)], input=listed, check=True)
     return to
 
 

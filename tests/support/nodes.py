@@ -340,6 +340,18 @@ class Cluster:
         start_at_once(self.nodes)
         self.joined_s = time.monotonic() - began
 
+    def reset(self):
+        """Empty the queue and close the gate, for the next test."""
+        first = self.nodes[0]
+
+        def is_empty():
+            first.sh("leoronic_cancel --yes all; leoronic_clean")
+            return not any(node.rows() for node in self.nodes)
+
+        until("the queue is empty", is_empty)
+        with suppress(FileNotFoundError):
+            self.ledger.gate.unlink()
+
     __enter__ = Member.__enter__
 
     def __exit__(self, kind, problem, traceback):

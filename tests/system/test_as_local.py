@@ -42,7 +42,7 @@ AMONG_MANY = [
 ]
 # Root mounts views without a user namespace.
 AS_ROOT = [
-    extra(line) if number % 20 else slow(line)
+    extra(line) if number % 60 else slow(line)
     for number, line in enumerate(as_local.ALL_LINES)
 ]
 

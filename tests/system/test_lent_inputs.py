@@ -11,7 +11,7 @@ from node.contents.content_store import digest_of
 from node.view.lending import DIRECT_BYTES_MIN, LENT_BYTES_MIN, has_data_layers
 from records.ways import Way
 from tests.support.every_way import VIEWS, in_ways
-from tests.support.helpers import children_of
+from tests.support.helpers import children_of, until
 
 pytestmark = pytest.mark.slow
 SIZE = LENT_BYTES_MIN + 12345
@@ -95,10 +95,14 @@ def test_an_input_that_leaves_the_store_during_a_run_is_fetched(caller, work):
 
 @in_ways(Way.FULL, Way.LOCAL)
 def test_the_largest_inputs_bypass_the_server_if_the_kernel_can(caller):
+    def servers():
+        return children_of(caller.worker.pid, b"node.view.view_server")
+
     def served_bytes():
-        (pid,) = children_of(caller.worker.pid, b"node.view.view_server")
+        (pid,) = servers()
         return int(Path(f"/proc/{pid}/io").read_text().split()[3])
 
+    until("the views of earlier tests have ended", lambda: not servers())
     data = os.urandom(4 * DIRECT_BYTES_MIN)
     caller.check("mkdir -m 750 d; touch d/other; leoronic_run 'sha256sum d/other'")
     (caller.folder / "d/a b,c").write_bytes(data)

@@ -127,9 +127,14 @@ def test_cancelling_keeps_the_tasks_that_have_finished_in_a_range(caller):
     ran = map(str.split, log.read_text().split(f"{parent} odd")[0].splitlines())
     before = {f"r{number}" for pid, number in ran if pid == parent}
     results = set(os.listdir(str(caller.folder)))
-    states = [row["state"] for row in caller.node.rows()]
     assert before <= results and f"r{ODD}" not in results
-    assert set(states) == {"done", "deleted"} and states.count("done") == len(results)
+    assert set(caller.node.states().values()) == {"done", "deleted"}
+
+    def is_delivered():  # The end of a task on another core may cross the cancellation.
+        done = {f"r{r['value']}" for r in caller.node.rows() if r["state"] == "done"}
+        return done == set(os.listdir(str(caller.folder)))
+
+    until("exactly the tasks that are done have results", is_delivered)
 
 
 def test_find_and_map_pass_over_the_workspaces_of_a_running_job(caller):

@@ -8,6 +8,7 @@ import pytest
 from records.ways import Way
 from tests.support.every_way import VIEWS, in_ways
 from tests.support.helpers import children_of, until
+from tests.support.lan_faults import send
 
 pytestmark = pytest.mark.slow
 with_outside_paths = in_ways(Way.FULL, Way.LOCAL)
@@ -134,8 +135,7 @@ def test_a_run_whose_server_is_killed_does_not_count(caller, work):
     )
     task = caller.sh("leoronic_add sh slow", work)[1].strip()
     until("it runs", began.exists)
-    (server,) = children_of(caller.worker.pid, b"view_server")
-    os.kill(server, signal.SIGKILL)
+    send(children_of(caller.worker.pid, b"view_server"), signal.SIGKILL)
     gate.touch()
     script = f"leoronic_wait {task} && leoronic_get_output {task}"
     assert caller.sh(script, work)[:2] == (0, "1\n")

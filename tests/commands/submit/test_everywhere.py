@@ -7,7 +7,7 @@ import pytest
 from tests.support.nodes import Cluster, until
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster():
     with Cluster(2, first=181) as cluster:
         yield cluster

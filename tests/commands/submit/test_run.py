@@ -25,7 +25,8 @@ def user(cluster, tmp_path):
         code, out, err = cluster.nodes[node].sh(script, cwd=tmp_path, **more)
         return code, out.decode(), err.decode()
 
-    return call
+    yield call
+    cluster.reset()
 
 
 def names(folder):
@@ -63,7 +64,10 @@ def test_files_are_sent_and_new_or_changed_ones_are_delivered(cluster, user, tmp
     ]
     assert (tmp_path / "sorted").read_text() == "apple\npear\n"
     assert (tmp_path / "run.sh").read_text().startswith('sort "$1" > sortEd')
-    assert all(not os.listdir(str(node.directory)) for node in cluster.nodes)
+    until(
+        "no workspace is left",
+        lambda: not any(names(n.directory) for n in cluster.nodes),
+    )
 
 
 def test_no_file_of_the_users_is_overwritten(user, tmp_path):

@@ -49,12 +49,21 @@ def test_unique_names_keep_the_extension():
 # --- utilities, among two comrades and a ghost ----------------------------------------
 
 
-@pytest.fixture(scope="module")
-def nodes():
+def started_nodes():
     with Cluster(2, first=71) as cluster:
         cluster.node("127.0.0.73", Ghost, {"LEORONIC_TAGS": "spooky"}).start()
         until("the ghost is listed", lambda: len(cluster.nodes[1].members()) == 3)
         yield cluster.all
+
+
+@pytest.fixture(scope="module")
+def nodes():
+    yield from started_nodes()
+
+
+@pytest.fixture
+def own_nodes():
+    yield from started_nodes()
 
 
 @pytest.fixture
@@ -187,8 +196,8 @@ def test_a_ghost_forwards_large_or_abandoned_calls_and_answers_local_ones(all_th
 
 
 @pytest.mark.slow
-def test_a_killed_clairvoyant_ends_a_call_with_3_and_the_next_one_takes_over(all_three):
-    first, second, ghost = all_three
+def test_a_killed_clairvoyant_ends_a_call_with_3_and_the_next_one_takes_over(own_nodes):
+    first, second, ghost = own_nodes
     task = ghost.add("echo begun; sleep 600", "worker:is " + second.address)
     waiting = start_utility(ghost, "leoronic_get_output --follow " + task)
     assert waiting.stdout.readline() == b"begun\n"

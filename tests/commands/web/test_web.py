@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 import threading
+from contextlib import closing, contextmanager
 from functools import partial
 from http.client import HTTPException
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -56,16 +57,27 @@ def address(cluster):
     return url, key
 
 
-@pytest.fixture(scope="module")
-def browser(address, tmp_path_factory):
+@contextmanager
+def browser_at(url, tmp_path_factory):
     if not shutil.which("chromedriver"):
         pytest.skip("there is no browser: apt install chromium chromium-driver")
-    started = Browser(tmp_path_factory.mktemp("browser"))
-    try:
-        started.open("?key=".join(address))
+    with closing(Browser(tmp_path_factory.mktemp("browser"))) as started:
+        started.open(url)
         yield started
-    finally:
-        started.close()
+
+
+@pytest.fixture(scope="module")
+def browser(address, tmp_path_factory):
+    with browser_at("?key=".join(address), tmp_path_factory) as started:
+        yield started
+
+
+@pytest.fixture(autouse=True)
+def _empty_queue_afterwards(request):
+    cluster = "cluster" in request.fixturenames and request.getfixturevalue("cluster")
+    yield
+    if cluster:
+        cluster.reset()
 
 
 @pytest.mark.slow
@@ -274,7 +286,7 @@ def test_pause_really_pauses_a_node(cluster, browser):
 def test_delete_asks_first(cluster, browser):
     first = cluster.nodes[0]
     first.add("sleep 60", name="precious")
-    browser.show("task/precious", "running")
+    browser.show("task/precious", "precious", "Attempts", "running")
     browser.click("Delete")
     assert "precious, added by " in browser.answer(is_yes=False)
     browser.show("tasks", "precious")
@@ -475,11 +487,17 @@ def test_a_long_queue_does_not_slow_down_the_page(cluster, address):
 
 
 @pytest.mark.slow
-def test_a_killed_node_is_lost_and_the_page_says_where_to_continue(cluster, browser):
-    first, _, third = cluster.nodes
-    browser.show("now", "3 nodes")
-    third.kill9()
-    until("lost", lambda: "lost" in browser.text())
-    first.stop()
-    until("gone", lambda: 'To continue, run "leoronic web" on' in browser.text())
-    assert "@127.0.0.92" in browser.text()
+def test_a_killed_node_is_lost_and_the_page_says_where_to_continue(tmp_path_factory):
+    with Cluster(3, first=91) as cluster:
+        first, _, third = cluster.nodes
+        with browser_at(
+            first.call("leoronic_web").strip(), tmp_path_factory
+        ) as browser:
+            browser.show("now", "3 nodes")
+            third.kill9()
+            until("lost", lambda: "lost" in browser.text())
+            first.stop()
+            until(
+                "gone", lambda: 'To continue, run "leoronic web" on' in browser.text()
+            )
+            assert "@127.0.0.92" in browser.text()

@@ -44,6 +44,7 @@ from node.delivery import staging
 from node.delivery.journal import Journal
 from tests.support.exfat import ignoring_case
 from tests.support.round_trips import Ended, RoundTrips, tree, write
+from tests.support.tiers import seed_tiers
 
 SEEDS = int(os.environ.get("LEORONIC_SIM_SEEDS", "60"))
 STEPS = 60
@@ -228,11 +229,8 @@ class History:
 
 
 def with_seeds(quick, total):
-    """Run a test on the first `quick` seeds, and again on the rest as a slow test."""
-    first = pytest.param(range(quick), id="first")
-    rest = range(quick, max(total, 2 * quick))
-    slow = pytest.param(rest, id="rest", marks=pytest.mark.slow)
-    return pytest.mark.parametrize("seeds", [first, slow])
+    """Run a test on the first `quick` seeds, and in the extra tier on the rest."""
+    return pytest.mark.parametrize("seeds", seed_tiers(quick, max(total, 2 * quick)))
 
 
 def each_seed(play, seeds):
