@@ -274,7 +274,8 @@ class ContentStore:
         """Sync files and rename each to its digest, unless that content is here."""
         new = {}
         for path, digest in written:
-            self.mark_used(digest, is_fresh)
+            with self._lock:  # A removal that has been decided must finish first.
+                self.mark_used(digest, is_fresh)
             if self.is_whole(digest, os.path.getsize(path)):
                 self.touch(digest)
             elif digest not in new:
