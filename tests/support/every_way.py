@@ -116,6 +116,8 @@ class Caller:
     def reset(self):
         """Leave the cluster as the next test needs it."""
         self.node.sh("leoronic_cancel --yes all; leoronic_clean")
+        left = self.worker.directory.glob("[!.]*")  # The node's own names are hidden.
+        subprocess.check_call(["rm", "-rf", *map(str, left)])
         ready = [self.worker.address]
         if self.node.ready() != ready:
             self.node.sh(f"leoronic_drain; leoronic_undrain {self.worker.address}")
