@@ -27,8 +27,9 @@ def usage_of_pool(site: WorkSite, folder: str) -> str:
         sampler = Sampler(None)
         sampler.look(loaded.session)
         footprint = sampler.footprint()
-        for path in map(os.path.realpath, loaded.modules):
-            with suppress(OSError):
+        for module in loaded.modules:
+            with suppress(OSError):  # Some lie behind /proc, and the worker may end.
+                path = os.path.realpath(module)
                 footprint.add(path, os.path.getsize(path), ALL)
         library.learn(key, footprint)
     return key
