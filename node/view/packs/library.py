@@ -14,7 +14,7 @@ import os
 import threading
 from contextlib import suppress
 from functools import lru_cache, partial
-from typing import Callable, Iterator, Mapping, Sequence
+from typing import Callable, Iterable, Iterator, Mapping, Sequence
 from weakref import WeakValueDictionary
 
 from node.contents.content_store import ContentStore
@@ -129,8 +129,10 @@ class PackLibrary:
                 lacking = _affordable(expected, judge)
                 kept = self._useful(kept[:1], lacking, judge, False)
             if _is_worth_a_pack(lacking) and self._contents.has_spare_room():
+                recent = self._shelf.packs()[:PACKS_MAX]
                 for masks in _by_owner(lacking, source.scope):
-                    kept.append(self._store(_pack_of(masks, judge), masks, is_idle))
+                    pack = _pack_of(masks, judge, map(self._contents.path, recent))
+                    kept.append(self._store(pack, masks, is_idle))
             self._remember(usage.key, known, kept)
             self._shelf.note(PACK, kept)
             paths = {digest: self._contents.path(digest) for digest in kept}
@@ -234,9 +236,11 @@ def _is_wasteful(
 
 
 def _pack_of(
-    masks: Mapping[str, int], judge: Callable[[str], FileRow | None]
+    masks: Mapping[str, int],
+    judge: Callable[[str], FileRow | None],
+    earlier: Iterable[str],
 ) -> Iterator[bytes]:
-    writer = PackWriter()
+    writer = PackWriter(earlier)
     for path, mask in sorted(masks.items()):
         row = judge(path)
         if row is not None and mask:

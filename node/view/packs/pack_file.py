@@ -51,11 +51,20 @@ def select(chunk: bytes, mask: int) -> bytes:
 
 
 class PackWriter:
-    """A pack in the making."""
+    """A pack in the making.
 
-    def __init__(self) -> None:
+    Most programs share their libraries, and compressing is most of the work. So a piece
+    with the same hash in one of the `earlier` packs is copied from there.
+    """
+
+    def __init__(self, earlier: Iterable[str]) -> None:
         self._table: list[PackedFile] = []
         self._size = 0
+        self._earlier: dict[str, tuple[Piece, str]] = {}  # by hash, with its pack
+        for pack in earlier:
+            with suppress(OSError, ValueError):
+                for file in parse_table(read_table(pack)):
+                    self._earlier.update((p.hash, (p, pack)) for p in file.pieces)
 
     def add(
         self, path: str, row: FileRow, parts: Iterable[tuple[int, int, bytes]]
@@ -67,14 +76,19 @@ class PackWriter:
         pieces, body = [], bytearray()
         for number, mask, chunk in parts:
             pages = select(chunk, mask)
-            data, offset = zlib.compress(pages, 1), self._size + len(body)
             summary = entries.short_hash(pages)
+            data, offset = self._compressed(pages, summary), self._size + len(body)
             pieces.append(Piece(number, mask, offset, len(data), summary))
             body += data
         version = entries.version_key(path, row)
         self._table.append(PackedFile(path, row.size, version, pieces))
         self._size += len(body)
         return bytes(body)
+
+    def _compressed(self, pages: bytes, summary: str) -> bytes:
+        data = _stored(*self._earlier[summary]) if summary in self._earlier else b""
+        is_intact = data and chunk_cache.inflate(data) == pages
+        return data if is_intact else zlib.compress(pages, 1)
 
     def end(self) -> bytes:
         """Return what follows the pieces."""
@@ -144,10 +158,14 @@ def split(data: bytes, mask: int) -> dict[int, bytes]:
     return {page: data[start : start + PAGE_BYTES] for page, start in starts}
 
 
-def _from_pack(piece: Piece, pack: str) -> bytes:
+def _stored(piece: Piece, pack: str) -> bytes:
     with suppress(OSError), open(pack, "rb", 0) as file:
-        return chunk_cache.inflate(os.pread(file.fileno(), piece.size, piece.offset))
+        return os.pread(file.fileno(), piece.size, piece.offset)
     return b""
+
+
+def _from_pack(piece: Piece, pack: str) -> bytes:
+    return chunk_cache.inflate(_stored(piece, pack))
 
 
 def _from_own(piece: Piece, path: str) -> bytes:

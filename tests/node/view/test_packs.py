@@ -2,8 +2,11 @@
 
 import json
 import os
+import shutil
 import subprocess
+import zlib
 from collections import OrderedDict
+from unittest.mock import patch
 
 import pytest
 
@@ -239,3 +242,19 @@ def test_only_the_latest_traces_and_those_of_unfinished_jobs_stay(caller):
         digests += contents.keep_many([([b"%d" % number], 1)], is_fresh=False)
         shelf.Shelf(caller.state, contents).note(shelf.TRACE, digests[-1:])
     assert set(contents.held) == {digests[0], *digests[-2:]}
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_pages_that_another_pack_has_are_not_compressed_again(caller, is_damaged):
+    caller.learn(caller.library)
+    (earlier,) = caller.packs()
+    if is_damaged:
+        os.chmod(caller.contents.path(earlier.digest), 0o600)
+        with open(caller.contents.path(earlier.digest), "r+b") as file:
+            os.pwrite(file.fileno(), b"damage", 100)
+    copy = shutil.copy(str(caller.library), str(caller.top / "env/copy"))
+    caller.learn(copy)
+    with patch("node.view.packs.pack_file.zlib", wraps=zlib) as counted:
+        (pack,) = set(caller.packs()) - {earlier}
+    check_reads(caller.mirror([pack]), copy)
+    assert not caller.asked and counted.compress.call_count == is_damaged
