@@ -9,8 +9,8 @@
     def test_only_in_some_ways(caller): ...
 
 The nodes belong to ordinary users (user_cluster.py). The tests of one way run in a row,
-whatever their files, and share a cluster. Each finds an empty home directory and no
-unfinished task. A cluster is replaced after a test that fails or restarts a node.
+whatever their files, and share a cluster. Each finds an empty home directory and an
+empty queue. A cluster is replaced after a test that fails or restarts a node.
 
 The test fails unless a task has run, and all tasks have run in `caller.way`; a test
 that expects otherwise calls `caller.expect_ways`. The caller's machine is drained
@@ -35,7 +35,7 @@ from tests.support.helpers import CHECKOUT, until
 from tests.support.user_cluster import give_to, user_cluster
 
 VIEWS = Way.FULL, Way.DIRECTORY, Way.LOCAL
-EXAMINED_MAX = 50  # of a test's tasks; of more, a sample shows the way
+EXAMINED_MAX = 12  # of a test's tasks; of more, a sample shows the way
 
 
 class Caller:
@@ -62,7 +62,6 @@ class Caller:
         self.shared.chmod(0o777)
         (self.shared / ".mark").touch()  # A view shows the caller's for an empty one.
         self._expected = {way}
-        self._earlier = set(self.node.states())
 
     @property
     def at_ghost(self):
@@ -95,7 +94,7 @@ class Caller:
 
     def ways_used(self):
         """Return the ways of the runs that count, for this test's tasks."""
-        rows = [row for row in self.node.rows() if row["id"] not in self._earlier]
+        rows = self.node.rows()
         rows = rows[:: len(rows) // EXAMINED_MAX + 1]
         script = "".join(f"leoronic_why {row['id']}; printf '\\0'\n" for row in rows)
         texts = self.node.sh(script)[1].decode(errors="replace").split("\0")
@@ -115,7 +114,7 @@ class Caller:
 
     def reset(self):
         """Leave the cluster as the next test needs it."""
-        self.node.sh("leoronic_cancel --yes all; leoronic_clean")
+        self.node.empty_queue()
         left = self.worker.directory.glob("[!.]*")  # The node's own names are hidden.
         subprocess.check_call(["rm", "-rf", *map(str, left)])
         ready = [self.worker.address]

@@ -273,6 +273,12 @@ class Member:
         assert self.wait(task) == 0, self.row(task)
         return self.output(task)
 
+    def empty_queue(self):
+        """Remove all tasks, also those whose results were not delivered."""
+        script = """{ leoronic_cancel --yes all; leoronic_clean --force; } >/dev/null
+            leoronic_get_queue --json"""
+        until("the queue is empty", lambda: not json.loads(self.sh(script)[1]))
+
     def rows(self):
         """Return the queue without the field `reason`, which differs between nodes."""
         rows = json.loads(self.call("leoronic_get_queue", "--json"))
@@ -342,13 +348,8 @@ class Cluster:
 
     def reset(self):
         """Empty the queue and close the gate, for the next test."""
-        first = self.nodes[0]
-
-        def is_empty():
-            first.sh("leoronic_cancel --yes all; leoronic_clean")
-            return not any(node.rows() for node in self.nodes)
-
-        until("the queue is empty", is_empty)
+        for node in self.nodes:
+            node.empty_queue()
         with suppress(FileNotFoundError):
             self.ledger.gate.unlink()
 
