@@ -62,7 +62,7 @@ R() {
 	if [[ $line =~ \{[0-9./#]*\} || -p /dev/stdin || -f /dev/stdin ]]; then
 		leoronic_run "${options[@]}" "$@"
 	else
-		leoronic_map "${options[@]}" "if [ {} = 24 ]; then $line"$'\nfi' -- {1..60}
+		leoronic_map "${options[@]}" "[ {} = 24 ] || exit 0; $line" -- {1..60}
 	fi
 }
 shopt -s expand_aliases; alias M=leoronic_map
@@ -83,6 +83,7 @@ M() {
 	done
 }
 """
+BIG = random.Random(1).getrandbits(8 * 1_200_000).to_bytes(1_200_000, "big")
 FILES = {
     "words.txt": "pear\napple\nplum\napple\n",
     "nums.txt": "10\n2\n33\n4\n",
@@ -122,10 +123,7 @@ def create_files(top):
     for name, text in FILES.items():
         (top / name).parent.mkdir(parents=True, exist_ok=True)
         (top / name).write_text(text, "utf-8")
-    size = 1_200_000
-    (top / "big.bin").write_bytes(
-        random.Random(1).getrandbits(8 * size).to_bytes(size, "big")
-    )
+    (top / "big.bin").write_bytes(BIG)
     (top / "run.sh").chmod(0o755)
     (top / "out").mkdir()
     (top / "empty").mkdir()
