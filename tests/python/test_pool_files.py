@@ -9,7 +9,7 @@ import pytest
 from tests.support.distant_worker import distant_cluster
 from tests.support.helpers import CHECKOUT
 from tests.support.nodes import Cluster
-from tests.support.pool_scripts import HERE, NEWEST, begin, run
+from tests.support.pool_scripts import AS_TASKS, HERE, NEWEST, begin, run
 from tests.support.tiers import extra
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -331,3 +331,36 @@ print("".join(Cluster("mixed").map(read, range(16))))
         assert plain.output(folder, text) == ("k" * 16 + "\n", "")
     finally:
         plain.node.call("leoronic_drain")
+
+
+def test_a_result_may_be_a_closure_or_a_path_in_the_directory(plain):
+    text = """
+import os
+from leoronic import Cluster
+
+def make(n):
+    return (lambda x: x + n), [os.path.abspath("out")]
+
+with Cluster() as pool:
+    add, paths = pool.submit(make, 2).result()
+print(add(3), paths == [os.path.abspath("out")])
+"""
+    assert plain.output(plain.folder(), text) == ("5 True\n", "")
+
+
+def test_tasks_that_only_read_a_database_get_no_warning(plain):
+    text = """
+import sqlite3
+from leoronic import Cluster
+
+def count(_):
+    return sqlite3.connect("rows.db").execute("select count(*) from t").fetchone()[0]
+
+database = sqlite3.connect("rows.db", isolation_level=None)
+database.executescript("pragma journal_mode = wal; create table t (x)")
+with Cluster("readers") as pool:
+    for number in range(2):
+        database.execute("insert into t values (1)")
+        print(pool.submit(count, number).result())
+"""
+    assert plain.output(plain.folder(), AS_TASKS + text) == ("1\n2\n", "")

@@ -12,6 +12,7 @@ import time
 from typing import Awaitable, Iterator, Sequence
 
 from ..calls import Future, TaskDied, show_output
+from ..inputs.states import LOGS
 from ..messages import LARGE_BYTES, Broken, Look, Report, Unfit, Use, digest_of
 from ..pickling import logs
 from . import batches
@@ -413,7 +414,9 @@ class Queued:
         amended = {x.path: x.state for x in reversed(looks) if x.use is Use.AMEND}
         calls = list(task.calls.values())
         self._backlog.fail_if_update_is_lost(calls, lost_updates(amended, ending.notes))
-        for path in (path for path, state in amended.items() if not state):
+        created = (path for path, state in amended.items() if not state)
+        # Even a reader of a SQLite database creates its logs.
+        for path in (path for path in created if not path.endswith(LOGS)):
             if self._creators.setdefault(path, task.id) != task.id:
                 text = (
                     f"warning: several calls have created {path}, each in its own copy"
