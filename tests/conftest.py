@@ -4,6 +4,7 @@ The user's LEORONIC_* variables are cleared, because they would lead nodes to a 
 cluster, and a test that leaves one behind fails. .pytest.ini has the time limit.
 """
 
+import fcntl
 import gc
 import os
 import signal
@@ -45,6 +46,17 @@ def pytest_configure(config):
     if sys.version_info >= (3, 8) and hasattr(config, "cache"):
         sys.pycache_prefix = str(config.cache.mkdir("bytecode"))
         sys.dont_write_bytecode = False
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_make_collect_report(collector):
+    """Let one worker compile a file, and the others read its bytecode."""
+    if not isinstance(collector, pytest.Module):
+        yield
+        return
+    with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield
 
 
 def pytest_collection_finish():

@@ -91,10 +91,12 @@ make_environment() { # PYTHON FOLDER REQUIREMENT...
 		printf '%s\n' "$log" "no virtual environment; $python can't make one; on Debian: apt install python3-venv" >&2
 		return 1
 	fi
-	if ! log=$("$folder/bin/python" -m pip install --quiet --no-input --disable-pip-version-check "$@" 2>&1 </dev/null); then
+	if ! log=$("$folder/bin/python" -m pip install --quiet --no-input --disable-pip-version-check --no-compile "$@" 2>&1 </dev/null); then
 		printf '%s\n' "$log" "not installed: $*; pip found no index that has them; connect to one once" >&2
 		return 1
 	fi
+	# The libraries' own tests are never imported. Some other files are not meant to compile.
+	(cd "$folder" && bin/python -m compileall -qq -x /tests/ lib) >/dev/null 2>&1 || :
 	touch "$folder/complete"
 }
 

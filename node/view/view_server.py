@@ -136,7 +136,8 @@ class ViewServer:
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         self._cache, stage = ChunkCache(own.state), f"{own.state}/views/stage"
         entering.call("mount", "leoronic", stage, "tmpfs", 0, "mode=755")
-        self._denials = open(f"{stage}/denials", "ab", 0)  # noqa: SIM115; see undoing.py
+        # See undoing.py.
+        self._denials = open(f"{stage}/denials", "ab", 0)
         self.planner = MountPlanner(own, stage)
         self._data = MountedTrees(f"{stage}/trees", CHUNK_BYTES, self._on_denied)
         window = WINDOW_PAGES * PAGE_BYTES
