@@ -5,7 +5,7 @@ import pytest
 from node.contents.filesystem import PART_PREFIX
 from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.nodes import Member
-from tests.support.releases import RELEASES, SINCE_1_3
+from tests.support.releases import RELEASES, SINCE_1_3, newest_in_ci
 from tests.support.round_trips import tree
 from tests.support.updates import append, give_release
 
@@ -62,7 +62,7 @@ def test_the_files_of_a_killed_release_are_removed(release, tmp_path):
     assert tree(tmp_path) == {**RESULTS, **LOOKALIKE}
 
 
-@pytest.mark.parametrize("release", SINCE_1_3, ids="{0.commit}".format)
+@pytest.mark.parametrize("release", newest_in_ci(SINCE_1_3), ids="{0.commit}".format)
 def test_an_update_in_the_middle_of_a_delivery_leaves_only_results(release, tmp_path):
     with stalling_node(release) as node:
         stall(node, tmp_path, LINE + "; git init -q r; echo 3 >r/c; git -C r add c")

@@ -5,7 +5,7 @@ import pytest
 from tests.support import released_sessions
 from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import Member
-from tests.support.releases import RELEASES, SINCE_1_2, checkout
+from tests.support.releases import RELEASES, SINCE_1_2, checkout, newest_in_ci
 
 pytestmark = pytest.mark.slow
 TASK = "1K 1 1K true '' ''"
@@ -46,7 +46,7 @@ def test_a_node_at_its_default_place_is_found_used_and_stopped(release):
         until("the node has stopped", lambda: not node.is_up())
 
 
-@pytest.mark.parametrize("release", SINCE_1_2, ids="{0.commit}".format)
+@pytest.mark.parametrize("release", newest_in_ci(SINCE_1_2), ids="{0.commit}".format)
 def test_a_node_of_a_release_serves_the_same_sessions_as_it_did(release, tmp_path):
     sessions = [
         each for each in released_sessions.CURRENT if release.commit in each.releases

@@ -33,6 +33,7 @@ def test_a_session_works_with_the_current_version(session, node_of, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release, session", on_releases(CURRENT))
+@pytest.mark.rotates("release")
 def test_a_session_works_with_a_releases_functions_and_the_current_node(
     release, session, node_of, tmp_path
 ):

@@ -89,9 +89,7 @@ def await_reason(node, name, text):
 
 
 @pytest.mark.parametrize("seed", [0, *map(long, range(1, 5))])
-@pytest.mark.parametrize(
-    "fault", ["off", pytest.param("frozen", marks=pytest.mark.ci), "slow"]
-)
+@pytest.mark.parametrize("fault", ["off", "frozen", "slow"])
 def test_a_fault_at_any_moment_changes_no_result(fault, seed):
     rng = random.Random(f"{fault} {seed + int(os.environ.get('LEORONIC_SEED', '0'))}")
     with bare_lan(Setup(), Setup(has_views=False)) as lan:

@@ -166,7 +166,9 @@ ask("submit", "--ids", "--home", os.getcwd(), line, "--", "unmounted", cwd=folde
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", releases.SINCE_1_2, ids="{0.commit}".format)
+@pytest.mark.parametrize(
+    "release", releases.newest_in_ci(releases.SINCE_1_2), ids="{0.commit}".format
+)
 def test_a_named_pool_finds_the_results_of_a_release(release, three, tmp_path):
     text = """
 import os

@@ -123,6 +123,7 @@ def test_a_machine_is_cut_off_and_returns(cluster, outcome, tmp_path):
     ],
     ids=["full disk", "in a task", "ignored", "exception", "crash"],
 )
+@pytest.mark.rotates("cluster")
 def test_a_call_fails_after_it_has_written(outcome, mishap, options):
     assert outcome(mishap, **options) == CLEAN
 

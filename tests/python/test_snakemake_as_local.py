@@ -170,6 +170,7 @@ class TestInFullViews:
         files = {f"work/in/{number}": str(number) for number in range(4100)}
         check_as_local(cluster, {**files, "work/Snakefile": GATHER})
 
+    @pytest.mark.extra
     def test_the_snakefile_may_be_outside_the_working_directory(self, cluster):
         check_as_local(cluster, MOVED, "--configfile=more.yaml")
 

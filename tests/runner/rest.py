@@ -8,9 +8,9 @@ Each part is a run of its own. A failure ends no part, and all are listed at the
 import os
 import subprocess
 import sys
-import tempfile
 import time
 from itertools import takewhile
+from tempfile import NamedTemporaryFile
 
 from pytest import ExitCode
 
@@ -20,17 +20,18 @@ NAMES = [TIMED_PART, *PARTS]
 
 
 def run_part(name, arguments):
-    """Return its failures, or None if the arguments select none of its tests."""
-    with tempfile.NamedTemporaryFile("r") as failed:
+    """Return its failed and skipped tests, or None if the arguments select none."""
+    with NamedTemporaryFile("r") as failed, NamedTemporaryFile("r") as skipped:
         options = [f"--part={name}", f"--list-failed={failed.name}"]
+        options.append(f"--list-skipped={skipped.name}")
         options += ["--serial"] if name == TIMED_PART else []
         code = subprocess.call(["bash", "tests/run", "-q", *arguments, *options])
-        failures = failed.read().splitlines()
+        failures, skips = failed.read().splitlines(), skipped.readlines()
     if code == ExitCode.NO_TESTS_COLLECTED:
         return None
     if code and not (code == ExitCode.TESTS_FAILED and failures):
         failures.append(f"the part {name} did not finish (exit {code})")
-    return failures
+    return failures, skips
 
 
 def main(words):
@@ -47,13 +48,14 @@ def main(words):
             found = run_part(name, words[len(names) :])
             if found is not None:
                 minutes = (time.monotonic() - began) / 60
-                rows.append(f"{name:<12}{minutes:8.1f}{len(found):10}")
-                failures += found
+                failed, skipped = found
+                rows.append(f"{name:<12}{minutes:8.1f}{len(failed):10}{len(skipped):9}")
+                failures += failed
     except KeyboardInterrupt:
         failures.append(f"the part {name} was interrupted")
     if not rows and not failures:
         return "tests/run: the arguments select no test of these parts"
-    print("\nPART         MINUTES  FAILURES", *rows, "", sep="\n")
+    print("\nPART         MINUTES  FAILURES  SKIPPED", *rows, "", sep="\n")
     print("\n".join("FAILED " + each for each in failures) or "No test failed.")
     return 1 if failures else 0
 

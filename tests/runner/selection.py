@@ -4,6 +4,7 @@ Each test is in exactly one tier, and each test outside CI in exactly one part o
 `tests/run --rest`, so no mark can put a test where nothing runs it.
 """
 
+from collections import Counter, defaultdict
 from pathlib import Path
 
 import pytest
@@ -40,6 +41,32 @@ def part_of(item):
     return None
 
 
+def _rotate(items):
+    """Move most of the combinations of a test's cases and ways to the extra tier.
+
+    CI keeps each case in some way, and each way with some case. The mark `rotates`
+    names another parameter than `way`.
+    """
+    tests = defaultdict(lambda: defaultdict(dict))
+    for item in items:
+        mark = item.get_closest_marker("rotates")
+        name = mark.args[0] if mark else "way"
+        others = dict(item.callspec.params) if hasattr(item, "callspec") else {}
+        if name in others and part_of(item) is None:
+            way = others.pop(name)
+            tests[item.parent, item.originalname][repr(others)][way] = item
+    for cases in tests.values():
+        turns, others = Counter(), []
+        for by_way in cases.values():
+            way = min(by_way, key=turns.__getitem__)
+            turns[way] += 1
+            others += [pair for pair in by_way.items() if pair[0] != way]
+        for way, item in others:
+            if turns[way]:
+                item.add_marker("extra")
+            turns[way] += 1
+
+
 def pytest_addoption(parser):
     add = parser.getgroup("leoronic").addoption
     add("--tiers", type=lambda text: text.split(","), help="run only these tiers")
@@ -47,12 +74,14 @@ def pytest_addoption(parser):
     add("--reverse", action="store_true", help="run the tests in the opposite order")
     add("--list-failed", type=Path, help="append the failed tests to a file")
     add("--list-passed", type=Path, help="append the passed tests to a file")
+    add("--list-skipped", type=Path, help="append the skipped tests to a file")
     add("--omit-passed", type=Path, help="omit those, unless they are marked `varies`")
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
     option = config.option
+    _rotate(items)
     if option.tiers:
         items[:] = [item for item in items if tier_of(item) in option.tiers]
     if option.part:
@@ -73,6 +102,7 @@ def pytest_terminal_summary(config, terminalreporter):
         return
     option, stats = config.option, terminalreporter.stats
     _list(option.list_passed, stats.get("passed", []))
+    _list(option.list_skipped, stats.get("skipped", []))
     _list(option.list_failed, stats.get("failed", []) + stats.get("error", []))
     if option.tiers == ["quick"]:
         count = len(stats.get("skipped", []))

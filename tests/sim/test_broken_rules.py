@@ -3,13 +3,13 @@
 import pytest
 
 from tests.sim.rules import RULES
-from tests.support.tiers import slow
+from tests.support.tiers import extra
 
 QUICK = ["a leader needs all promises", "a write counts once it is synced"]
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("text", [*QUICK, *map(slow, sorted({*RULES} - {*QUICK}))])
+@pytest.mark.parametrize("text", [*QUICK, *map(extra, sorted({*RULES} - {*QUICK}))])
 def test_each_broken_rule_is_caught(text, monkeypatch):
     patch, test = RULES[text]
     monkeypatch.setattr(*patch)

@@ -126,15 +126,13 @@ class Caller:
             )
 
 
+def tier_for(way):
+    """Return the mark for a test in one way."""
+    return pytest.mark.slow if way in VIEWS else pytest.mark.medium
+
+
 def _parameters(ways):
-    return [
-        pytest.param(
-            way,
-            id=way.value,
-            marks=pytest.mark.slow if way in VIEWS else pytest.mark.medium,
-        )
-        for way in ways
-    ]
+    return [pytest.param(way, id=way.value, marks=tier_for(way)) for way in ways]
 
 
 def in_ways(*ways):

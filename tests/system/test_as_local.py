@@ -9,25 +9,11 @@ import pytest
 from records.ways import Way
 from tests.support import as_local
 from tests.support.distant_worker import distant_cluster
+from tests.support.every_way import tier_for
 from tests.support.tiers import extra, slow
 
-MEDIUM = as_local.AS_LOCAL[::6]
-# CI runs each line once. What a task does with its own files depends most on a view.
-TURNS = list(Way)
-OWN_FILES_TURNS = Way.FULL, Way.DIRECTORY, Way.FULL, Way.PLAIN, Way.LOCAL
-
-
-def tier(way, line):
-    if line in MEDIUM:
-        return pytest.mark.medium if way is Way.PLAIN else pytest.mark.extra
-    turns = OWN_FILES_TURNS if line in as_local.OWN_FILES else TURNS
-    turns = [each for each in turns if as_local.can_run(each, line)]
-    has_turn = way is turns[as_local.ALL_LINES.index(line) % len(turns)]
-    return pytest.mark.slow if has_turn else pytest.mark.extra
-
-
 CASES = [
-    pytest.param(way, line, id=f"{way.value}: {line}", marks=tier(way, line))
+    pytest.param(way, line, id=f"{way.value}: {line}", marks=tier_for(way))
     for way in Way
     for line in as_local.ALL_LINES
     if as_local.can_run(way, line)

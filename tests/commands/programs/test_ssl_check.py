@@ -8,6 +8,7 @@ from tests.support.helpers import CHECKOUT, until
 from tests.support.interpreters import python_without_ssl
 from tests.support.nodes import Cluster
 from tests.support.releases import V1_2
+from tests.support.tiers import extra
 from tests.support.updates import Ghost, append, files_of, give_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -71,7 +72,7 @@ def test_a_node_that_takes_no_task_is_checked_too(old):
     assert comrade.wait() == 0
 
 
-@pytest.mark.parametrize("folder", ["~/program", NEW], ids=["old", "new"])
+@pytest.mark.parametrize("folder", ["~/program", extra(NEW)], ids=["old", "new"])
 def test_an_update_that_is_killed_after_the_check_leaves_the_nodes_working(folder):
     cluster = Cluster(1, env={"LEORONIC_CORES": "1"})
     (comrade,) = cluster.nodes

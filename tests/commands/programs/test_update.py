@@ -14,7 +14,7 @@ from node.update.sources import Sources
 from node.version import VERSION
 from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.nodes import Cluster, Member
-from tests.support.releases import SINCE_1_3, V1_2, V1_3, newest_in_ci
+from tests.support.releases import SINCE_1_2, SINCE_1_3, V1_2, V1_3, newest_in_ci
 from tests.support.tiers import extra
 from tests.support.updates import (
     Ghost,
@@ -29,11 +29,9 @@ from tests.support.updates import (
 )
 
 pytestmark = pytest.mark.timeout(300)
-# Each release is updated in CI. A second update matters most after the oldest.
 ONCE_OR_TWICE = [
-    pytest.param(V1_2, True, id=f"{V1_2.commit}, twice"),
-    *(pytest.param(each, False, id=each.commit) for each in SINCE_1_3),
-    *(extra(each, True, id=f"{each.commit}, twice") for each in SINCE_1_3),
+    *(pytest.param(each, False, id=each.commit) for each in SINCE_1_2),
+    *(extra(each, True, id=f"{each.commit}, twice") for each in SINCE_1_2),
 ]
 OWN_LINES = b"\tgreet() {\n\t\tleoronic_add_tag mine\n}\n\tgreet\n"
 # Appended to comrade.py: on one node, it wrecks the real state and then fails.
