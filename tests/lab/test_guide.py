@@ -114,6 +114,7 @@ def test_the_slips_of_a_newcomer(type_):
     assert "cancelled 2 tasks" in type_("leoronic cancel next", "leoronic resume")
 
 
+@pytest.mark.ci
 def test_a_downloaded_model(type_, lan):
     folder = lan.first.folder("texts")
     (folder / "label.py").write_text(LABEL)
@@ -124,6 +125,7 @@ def test_a_downloaded_model(type_, lan):
     ] * 2
 
 
+@pytest.mark.ci
 def test_a_second_person(type_, lan):
     invitation, job = fenced("sh", GUIDE["A second person"])
     type_(invitation.strip().replace("bob@laptop2", "ann@old2 ann@old3"))
@@ -136,6 +138,7 @@ def test_a_second_person(type_, lan):
     assert "ann@old2" in type_("leoronic jobs")
 
 
+@pytest.mark.ci
 def test_a_classroom(type_):
     (line,) = commands("A classroom")
     assert (

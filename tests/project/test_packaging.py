@@ -107,7 +107,9 @@ def test_the_python_client_can_still_be_installed_alone(source, tmp_path):
 def test_the_debian_package_holds_a_working_program(source, tmp_path):
     if not shutil.which("dpkg-deb"):
         pytest.skip("dpkg-deb is not installed")
-    package = run(sys.executable, source / "packaging/build_deb.py", tmp_path).strip()
+    build = sys.executable, source / "packaging/build_deb.py", tmp_path
+    package = run("env", "DEBFULLNAME=Ann", "DEBEMAIL=a@example.org", *build).strip()
+    assert run("dpkg-deb", "-f", package, "Maintainer") == "Ann <a@example.org>\n"
     assert run("dpkg-deb", "-f", package, "Architecture") == "all\n"
     with open(str(tmp_path / "files.tar"), "wb") as file:
         subprocess.run(["dpkg-deb", "--fsys-tarfile", package], stdout=file, check=True)

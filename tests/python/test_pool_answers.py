@@ -302,24 +302,28 @@ print(isinstance(error, ImportError), error)
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_requirements_are_installed_once_on_a_node(near, folder):
-    with zipfile.ZipFile(str(folder / "tiny-1.0-py3-none-any.whl"), "w") as wheel:
-        wheel.writestr("tiny.py", "VALUE = 8")
-        info = "tiny-1.0.dist-info/"
-        wheel.writestr(
-            info + "METADATA", "Metadata-Version: 2.1\nName: tiny\nVersion: 1.0\n"
-        )
-        wheel.writestr(info + "WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
-        wheel.writestr(info + "RECORD", "")
+    (folder / "wheels").mkdir()
+    (folder / "needs.txt").write_text("listed\n")
+    for name, place in ("tiny", folder), ("listed", folder / "wheels"):
+        with zipfile.ZipFile(str(place / f"{name}-1.0-py3-none-any.whl"), "w") as wheel:
+            wheel.writestr(name + ".py", "VALUE = 8")
+            for part, text in {
+                "METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: 1.0\n",
+                "WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n",
+                "RECORD": "",
+            }.items():
+                wheel.writestr(f"{name}-1.0.dist-info/{part}", text)
     text = """
 import os
 from leoronic import Cluster
 
 def look(_):
-    import tiny
-    return tiny.VALUE, tiny.__file__, os.stat(tiny.__file__).st_ctime_ns
+    import listed, tiny
+    return listed.VALUE, tiny.__file__, os.stat(tiny.__file__).st_ctime_ns
 
 found = set()
 wanted = ["--no-index", "tiny-1.0-py3-none-any.whl"]
+wanted += ["--find-links wheels", "-r needs.txt"]
 for _ in range(2):
     with Cluster(requirements=wanted, on=FAR) as pool:
         found.update(pool.map(look, range(4)))
@@ -374,7 +378,7 @@ finally:
 def test_real_libraries_return_the_same_results_as_locally(near, folder):
     text = """
 import asyncio, os
-import dask.array, joblib, leoronic, numpy
+import dask.array, joblib, leoronic, numpy, sklearn
 from scipy.optimize import differential_evolution
 from sklearn.datasets import load_iris
 from sklearn.model_selection import GridSearchCV
@@ -401,7 +405,16 @@ async def gather(pool):
     calls = [loop.run_in_executor(pool, pow, x, 2) for x in range(3)]
     return await asyncio.gather(*calls)
 
+def configure():
+    numpy.set_printoptions(precision=2)
+    sklearn.set_config(working_memory=77)
+
+def settings():
+    return str(numpy.array([1 / 3])), sklearn.get_config()["working_memory"]
+
+configure()
 with numpy.errstate(divide="raise"), leoronic.Cluster(on=FAR) as pool:
+    print(pool.submit(settings).result() == ("[0.33]", 77))
     print(asyncio.run(gather(pool)) == [0, 1, 4])
     total = (dask.array.arange(1000, chunks=100) ** 2).sum()
     print(total.compute(scheduler=pool) == total.compute(scheduler="sync"))
@@ -416,4 +429,4 @@ with joblib.parallel_config("leoronic", on=FAR):
     print(all(node.endswith(FAR) for node in nodes))
 """
     printed = run(near, folder, text, 250, python=scientific_python(), FAR=FAR)
-    assert printed.split() == ["True"] * 7
+    assert printed.split() == ["True"] * 8

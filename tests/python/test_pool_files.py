@@ -364,3 +364,35 @@ with Cluster("readers") as pool:
         print(pool.submit(count, number).result())
 """
     assert plain.output(plain.folder(), AS_TASKS + text) == ("1\n2\n", "")
+
+
+def test_a_pool_takes_the_options_of_run(plain):
+    text = """
+import os
+from pathlib import Path
+from leoronic import Cluster
+
+def call(function, *args, **options):
+    with Cluster(mp_context=object(), **options) as pool:
+        return pool.submit(function, *args).result()
+
+def write(names):
+    for name in names:
+        Path(name).touch()
+
+def look():
+    return os.path.exists("yp.tpircs"[::-1]), os.environ.get("DROW"[::-1])
+
+call(write, "ab", results="a")
+call(write, "c", no_results=True)
+print([name for name in "abc" if os.path.exists(name)])
+print(call(look, no_send=True, env="WORD=given"))
+with Cluster(after="first", if_="worker:tag absent") as pool:
+    waiting, conditions = pool.submit(int), []
+    while len(conditions) < 2:
+        conditions = pool.queue()[-1]["conditions"]
+    print("worker:tag absent" in conditions, waiting.cancel())
+"""
+    folder = plain.folder()
+    plain.node.call("leoronic_run", "--name", "first", "true", cwd=folder)
+    assert plain.output(folder, text)[0] == "['a']\n(False, 'given')\nTrue True\n"

@@ -77,6 +77,7 @@ rule script:
     script: "script.py"
 rule code:
     output: "code"
+    shadow: "minimal"
     run: shell("echo {threads} {workflow.cores} >{output}")
 rule derived:
     output: "derived"
@@ -155,7 +156,6 @@ def cluster(request, tmp_path_factory):
 class TestInFullViews:
     HAS_VIEWS = True
 
-    @pytest.mark.extra
     def test_python_rules_use_the_interpreter_and_packages_of_the_caller(self, cluster):
         options = "--resources=gpu=1", "--config", r"tab=\t", "text=it's $x"
         files, _ = check_as_local(cluster, PYTHON, *options)

@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from cluster.working.pausing import IN_USE
 from node import OPTIONS
 from node.running.processes import read_process
 from tests.support.helpers import CHECKOUT, free_port, is_alive, until
@@ -94,6 +95,19 @@ def test_a_node_outside_its_hours_is_paused_and_loads_no_psutil():
         )
         with open("/proc/%d/maps" % node.pid) as file:
             assert "psutil" not in file.read()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not HAS_PSUTIL, reason="needs psutil")
+def test_a_node_that_yields_is_paused_by_another_program():
+    """lab/test_yielding.py shows that it resumes, which needs an idle machine."""
+    with Member(env={"LEORONIC_YIELD": "on"}) as node:
+        with subprocess.Popen(["nice", "yes"], stdout=subprocess.DEVNULL) as other:
+            try:
+                until("it pauses", lambda: IN_USE in node.printed())
+            finally:
+                other.kill()
+        assert node.members()[node.address]["paused"] == IN_USE
 
 
 SENSE = """

@@ -281,7 +281,8 @@ def check_beyond(case):
         assert outcome.is_queue_empty and outcome.stored_kib < 1024, outcome
     else:
         assert outcome.code == 0, "the task did not get the rest when it used it"
-        call = case.call.replace("leoronic_run", "leoronic_run --dry-run")
+        # The limit is named only if no machine is known to fetch the rest.
+        call = case.call.replace("leoronic_run", "leoronic_run --dry-run $NEVER")
         dry_run = try_at(case._replace(call=call), case.most + case.step)
         assert case.beyond in dry_run.err, dry_run
     return outcome

@@ -14,6 +14,7 @@ from node.contents.manifest import Entry, Kind, ManifestWriter
 from node.links.services import Service
 from node.transfer.blocks import DEFLATED, NO_BASE, Block
 from records.encoding import decode, text_of
+from records.ended import LEASE_ENDED
 from records.lease import parse_time_left
 from records.needs import File, Needs
 from records.record import NewTask, Phase
@@ -226,6 +227,17 @@ def test_a_pilot_gets_only_tasks_that_fit_its_time_and_have_their_own_directory(
     like_it = bench.add("has no timeout", label="job/1-" + W, **own)
     assert bench.pick(pilot) is like_it
     assert bench.pick(bench.worker(1, lease=400)) is None
+
+
+def test_a_task_that_has_outlasted_two_pilots_waits_for_another_machine():
+    bench = Bench()
+    task, lease = bench.add(results="*"), parse(["--time", "20m"]).seconds
+    assert lease == 1200
+    for number in 1, 2:
+        assert bench.take(bench.worker(number, lease=lease)) is task
+        bench.step(task, Phase.RETURNED, why=LEASE_ENDED)
+    assert bench.pick(bench.worker(3, lease=lease)) is None
+    assert bench.pick(bench.worker(4)) is task
 
 
 def test_as_many_pilots_are_submitted_as_the_tasks_fill_within_the_limit():

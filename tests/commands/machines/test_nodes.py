@@ -220,3 +220,13 @@ def test_an_address_that_a_comrade_has_left_is_not_dialled_for_ever():
                 link.close()
                 rounds[source] += 1
             assert not select.select([left], [], [], 0)[0]
+
+
+@pytest.mark.slow
+def test_a_lost_node_can_be_forgotten():
+    with Cluster(2) as cluster:
+        first, second = cluster.nodes
+        second.kill9()
+        until("lost", lambda: first.members()[second.address]["state"] == "lost")
+        first.call("leoronic_leave", "--forget", second.address)
+        assert list(first.members()) == [first.address]
