@@ -36,6 +36,7 @@ def stage(root: Path) -> None:
     layout.write(usr / "share/leoronic-apparmor/leoronic", profile)
     layout.write(usr / "share/doc/leoronic/copyright", fill("copyright"))
     layout.write(usr / "share/doc/leoronic/changelog.gz", compress(fill("changelog")))
+    layout.write(usr / "share/lintian/overrides/leoronic", fill("lintian-overrides"))
     man_page = usr / "share/man/man1/leoronic.1"
     for name in ("leoronic.1.gz", "leoronic_utilities.1.gz"):
         layout.write(man_page.with_name(name), compress(man_page.read_bytes()))
