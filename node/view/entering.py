@@ -30,6 +30,7 @@ LEAVING_S = 0.0001  # between two looks at a thread that is ending
 OVERLAY = "userxattr,volatile,upperdir={},workdir={},lowerdir="
 # Otherwise files have their layer's device, and `du -x` takes each for a mount point.
 # The layer goes into the high bits of inode numbers, which 32-bit programs may reject.
+# To list a merged folder, the kernel then looks up each name, even a mount that hangs.
 ONE_DEVICE = "xino=on," if sys.maxsize > 2**32 else ""
 REFERENCES = "userxattr,lowerdir={}::{}"  # The second layer supplies only data.
 
