@@ -34,7 +34,8 @@ def test_only_the_newest_hundred_thousand_finished_tasks_are_kept():
             node.call("leoronic_del_task", "--yes", "all", timeout=200)
 
         def kept():
-            return node.call("leoronic_get_queue", "--csv").splitlines()[1:]
+            table = node.call("leoronic_get_queue", "--csv", timeout=200)
+            return table.splitlines()[1:]
 
         until("the oldest are forgotten", lambda: len(kept()) <= 101_000, 120)
         shown = {row.partition(",")[0] for row in kept()}

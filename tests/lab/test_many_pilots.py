@@ -45,6 +45,7 @@ def processor_s(parts):
 
 
 @pytest.mark.parametrize("count", [200, 500])
+@pytest.mark.timed
 def test_ghosts_behind_one_tunnel_run_each_task_once(count):
     # Its own pilots stay pending: fake ones replace them.
     options = ("--", "--begin=now+1hour")

@@ -156,6 +156,7 @@ def cluster(request, tmp_path_factory):
 class TestInFullViews:
     HAS_VIEWS = True
 
+    @pytest.mark.extra
     def test_python_rules_use_the_interpreter_and_packages_of_the_caller(self, cluster):
         options = "--resources=gpu=1", "--config", r"tab=\t", "text=it's $x"
         files, _ = check_as_local(cluster, PYTHON, *options)
@@ -170,7 +171,6 @@ class TestInFullViews:
         files = {f"work/in/{number}": str(number) for number in range(4100)}
         check_as_local(cluster, {**files, "work/Snakefile": GATHER})
 
-    @pytest.mark.extra
     def test_the_snakefile_may_be_outside_the_working_directory(self, cluster):
         check_as_local(cluster, MOVED, "--configfile=more.yaml")
 

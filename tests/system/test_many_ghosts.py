@@ -19,6 +19,7 @@ def are_draining(*nodes):
 
 @pytest.mark.extra
 @pytest.mark.timeout(180)
+@pytest.mark.timed
 def test_two_hundred_ghosts_run_each_task_once_and_move_when_their_clairvoyant_dies():
     with Cluster(2) as cluster:
         first, second = cluster.nodes
