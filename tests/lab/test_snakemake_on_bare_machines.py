@@ -46,14 +46,8 @@ def lan():
         source = copy_program(home / "leoronic")
         # The lab has no route to a package index, so the wheels are fetched outside.
         subprocess.run([PYTHON, "-m", "venv", home / "builder"], check=True)
-        fetch = [
-            home / "builder/bin/python",
-            "-m",
-            "pip",
-            "wheel",
-            "-qw",
-            home / "wheels",
-        ]
+        fetch = [home / "builder/bin/python", "-m", "pip", "wheel", "--use-pep517"]
+        fetch += ["-qw", home / "wheels"]
         subprocess.run([*fetch, REQUIREMENT, source], check=True)
         for name in ("leoronic", "wheels"):
             caller.own(home / name)
