@@ -198,9 +198,9 @@ def on_small_disk(*names):
 
 def leave_free(disk, size):
     """Fill a disk with a file, until this many bytes are free."""
-    with open(str(disk / "hog"), "wb") as hog:
-        status = os.statvfs(str(disk))
-        os.posix_fallocate(hog.fileno(), 0, status.f_bavail * status.f_frsize - size)
+    with open(str(disk / "hog"), "wb", 0) as hog:
+        # If the node takes some of the room meanwhile, this write is merely short.
+        hog.write(bytes(shutil.disk_usage(str(disk)).free - size))
 
 
 def update_with_little_room(new, archive, names, sizes):
