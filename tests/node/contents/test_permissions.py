@@ -36,6 +36,7 @@ def set_acl(path, *words):
 
 
 def rights(path):
+    requires.programs("getfacl")
     words = ["getfacl", "--numeric", "--absolute-names", str(path)]
     return subprocess.check_output(words, text=True).splitlines()[1:]
 
