@@ -118,6 +118,7 @@ def many_open_files():
 
 
 @pytest.mark.long
+@pytest.mark.timed
 def test_a_thousand_nodes_run_each_task_once(many_open_files):
     node = capped_node(600, 300)
     node.prefix.append(f"--nofile={USUAL_OPEN_FILES}:")

@@ -14,9 +14,7 @@ from tempfile import NamedTemporaryFile
 
 from pytest import ExitCode
 
-from tests.runner.selection import PARTS, TIMED_PART
-
-NAMES = [TIMED_PART, *PARTS]
+from tests.runner.selection import PART_NAMES, TIMED_PARTS
 
 
 def run_part(name, arguments):
@@ -24,7 +22,7 @@ def run_part(name, arguments):
     with NamedTemporaryFile("r") as failed, NamedTemporaryFile("r") as skipped:
         options = [f"--part={name}", f"--list-failed={failed.name}"]
         options.append(f"--list-skipped={skipped.name}")
-        options += ["--serial"] if name == TIMED_PART else []
+        options += ["--serial"] if name in TIMED_PARTS.values() else []
         code = subprocess.call(["bash", "tests/run", "-q", *arguments, *options])
         failures, skips = failed.read().splitlines(), skipped.readlines()
     if code == ExitCode.NO_TESTS_COLLECTED:
@@ -36,13 +34,13 @@ def run_part(name, arguments):
 
 def main(words):
     names = list(takewhile(lambda word: not word.startswith("-"), words))
-    for name in set(names) - set(NAMES):
-        return f"tests/run: there is no part {name}; the parts are: {' '.join(NAMES)}"
+    for name in set(names) - set(PART_NAMES):
+        return f"tests/run: {name} is no part; the parts are: {' '.join(PART_NAMES)}"
     if os.geteuid() != 0:
         return "tests/run: --rest needs root, for namespaces and test accounts"
     rows, failures = [], []
     try:
-        for name in names or NAMES:
+        for name in names or PART_NAMES:
             print(f"\n== {name}", flush=True)
             began = time.monotonic()
             found = run_part(name, words[len(names) :])

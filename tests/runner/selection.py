@@ -22,7 +22,9 @@ PARTS = {
     "updates": ("long", "tests/lab/test_failing_updates.py"),
     "long": ("long", ""),
 }
-TIMED_PART = "timed"  # It has the tests with that mark, and runs them one at a time.
+# By tier: the parts that have the tests marked `timed`, and run them one at a time.
+TIMED_PARTS = {"extra": "timed", "long": "long-timed"}
+PART_NAMES = [*TIMED_PARTS.values(), *PARTS]
 
 
 def tier_of(item):
@@ -37,7 +39,7 @@ def part_of(item):
     """Return a test's part, or None if CI runs it."""
     for name, (tier, *prefixes) in PARTS.items():
         if tier_of(item) == tier and item.nodeid.startswith(tuple(prefixes)):
-            return TIMED_PART if item.get_closest_marker("timed") else name
+            return TIMED_PARTS[tier] if item.get_closest_marker("timed") else name
     return None
 
 
@@ -70,7 +72,7 @@ def _rotate(items):
 def pytest_addoption(parser):
     add = parser.getgroup("leoronic").addoption
     add("--tiers", type=lambda text: text.split(","), help="run only these tiers")
-    add("--part", choices=[*PARTS, TIMED_PART], help="run only this part of --rest")
+    add("--part", choices=PART_NAMES, help="run only this part of --rest")
     add("--reverse", action="store_true", help="run the tests in the opposite order")
     add("--list-failed", type=Path, help="append the failed tests to a file")
     add("--list-passed", type=Path, help="append the passed tests to a file")
