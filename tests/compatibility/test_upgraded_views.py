@@ -148,6 +148,7 @@ def test_undelivered_results_outside_the_directory_reach_home_and_the_next_step(
     ann.node.stop()
     open_gate(ann, [3, 50000])
     until("both are done", lambda: [*ann.worker.states().values()].count("done") == 2)
+    ann.worker.stop()  # A task shows as done before its end is on the disk.
     assert not tree(ann.top / "out")
     upgrade(*cluster.nodes)
     ann.worker.call("leoronic_add_tag", "go")
